@@ -20,7 +20,7 @@ from raftkv.router.postponed import Postponed
 from raftkv.router.reads import NOT_HERE, OwnReads, Reads
 from raftkv.router.shares import is_fair
 from raftkv.router.waiting import WAITING_KEY_BYTES, Line, Waiter, lines_of
-from raftkv.router.writes import Asker, OwnWrites
+from raftkv.router.writes import Asker, OwnWrites, Run
 
 OVERLOADED: Final = Failure("OVERLOADED", "this node holds as many requests as it may; wait and try again")
 
@@ -43,6 +43,9 @@ _FREE: Final = {
 }
 _FREE_BYTES: Final = 16
 """None of them has more."""
+
+_KEPT_PART: Final = 32
+"""One in so many parts of the room is not for bulk."""
 
 _GREEDY: Final = Failure("OVERLOADED", "the request would hold more while it waits than it leaves to all others; wait for fewer keys")
 
@@ -87,9 +90,10 @@ class Room:
         """Whether room was made just now: it takes a look at every client, and is worth that only now and then."""
 
     def has(self, commands: int, size: int) -> bool:
-        """Whether there is room for so many more requests of so many bytes."""
+        """Whether there is room for so many more requests of so many bytes. The last of it is kept for those who ask for little."""
         settings = self._settings
-        if self.commands + commands <= settings.max_commands and self.bytes + size <= settings.max_bytes:
+        kept = settings.max_bytes // _KEPT_PART if self.bytes and size > settings.bulk_weight else 0
+        if self.commands + commands <= settings.max_commands and self.bytes + size + kept <= settings.max_bytes:
             return True
         if self.relieved:
             return False
@@ -166,10 +170,10 @@ class Issuing:
     def write(self, connection: Connection, commands: list[Command], sizes: list[int], deadline_ms: int) -> None:
         """Consecutive writes of `sizes` bytes."""
         limit = self._settings.max_entry_bytes
-        size = sum(sizes)
-        if size <= limit or max(sizes) <= limit:
+        if max(sizes) <= limit:
             ticket = connection.expect_writes(len(commands))
-            self._writes.add(self._asker(connection, ticket, commands, deadline_ms), ticket, commands, sizes, size, deadline_ms)
+            run = Run(self._asker(connection, ticket, commands, deadline_ms), ticket, len(commands), deadline_ms)
+            self._writes.add(connection.id, run, commands, sizes)
             return
         for command, one in zip(commands, sizes, strict=True):
             if one <= limit:
@@ -222,7 +226,7 @@ class Issuing:
             if reply is not NOT_HERE:
                 waiter.writes_answered(waiter.ticket, [reply], 0)
                 return
-        self._writes.add(waiter, waiter.ticket, [waiter.attempt()], [waiter.size], waiter.size, deadline_ms)
+        self._writes.add(waiter.connection.id, Run(waiter, waiter.ticket, 1, deadline_ms), [waiter.attempt()], [waiter.size])
 
     def read(self, connection: Connection, commands: list[Command], deadline_ms: int) -> None:
         """Consecutive reads."""

@@ -16,6 +16,7 @@ from raftkv.kv.command import Command, Kind, Spec
 from raftkv.kv.commands import SPECS, fits, parse_as
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.session_commands import Once
+from raftkv.router.bulk import COMMAND_WEIGHT
 from raftkv.router.command_statistics import CommandStatistics
 from raftkv.router.connection import Connection, Lone
 from raftkv.router.issuing import Room
@@ -65,7 +66,7 @@ class LoneRequests:
         self._replica = replica
         self._timeout_ms = settings.timeout_ms
         self._connections = connections
-        self._max_entry_bytes = settings.max_entry_bytes
+        self._max_bytes = min(settings.max_entry_bytes, settings.bulk_weight - COMMAND_WEIGHT)
         self._room = room
         self._writes = writes
         self._reads = reads
@@ -95,7 +96,7 @@ class LoneRequests:
                 continue
             size = sum(map(len, request))
             held = size + ARGUMENT_BYTES * len(request)
-            if size > self._max_entry_bytes or not room.admits(held):
+            if size > self._max_bytes or not room.admits(held):
                 others.append(one)
                 continue
             command = self._parse(spec, request)

@@ -263,6 +263,10 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     """Arguments of one request. Each may take a few bytes more in an entry than it had when it came."""
     transaction_sets: int = 100_000
     """How long one transaction may take, in SETs of short values: some tenths of a second, in which no node applies anything else."""
+    bulk_weight: int = 8 << 10
+    """Writes of a connection that come together are bulk (bulk.py) if they weigh more: their bytes, and some for each command."""
+    bulk_window: int = 2 << 20
+    """The weight of bulk writes under way at which further ones wait. A short write waits for about so much."""
     group_commands: int = 1024
     window_groups: int = 512
     """Groups in flight; below the number whose replies the machine keeps of a session."""

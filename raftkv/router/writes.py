@@ -10,6 +10,8 @@ sequence numbers, and from there they may happen. What always holds:
 - A sealed group stays in the window until the state machine has answered it, also when its clients were told UNCERTAIN or are gone:
   later numbers cannot apply without it.
 
+Bulk writes may have to wait before they come into the queue (bulk.py).
+
 How a group leaves (proposed here, or forwarded to the leader) is not known here.
 """
 
@@ -30,6 +32,7 @@ from raftkv.kv.machine import GroupReplies
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.raft.types import Index, Term
 from raftkv.router.acknowledgement import NOTHING, AckedByLeader
+from raftkv.router.bulk import Bulk, BulkWrites
 from raftkv.router.ports import MachinePort, RouterSettings
 
 LATE = Failure("UNCERTAIN", "the time for this request is over and its outcome is not known; it may still happen")
@@ -66,6 +69,17 @@ class Run:
         self.count = count
         self.deadline_ms = deadline_ms
         self.logged = False
+
+    @property
+    def awaited(self) -> bool:
+        """Whether its client is there, and has not been told an outcome."""
+        return self.connection is not None and not self.connection.closed
+
+    def survives(self, verdict: Callable[[Run], Failure | None]) -> bool:
+        """Whether it is awaited, and `verdict` has nothing against it. If that has, the client is told."""
+        if self.awaited and (failure := verdict(self)) is not None:
+            self.give_up(failure)
+        return self.awaited
 
     def answer(self, replies: list[Reply], index: Index) -> None:
         """Hand `replies`, which the entry `index` brought (0 for none), to the client, unless it has been told already."""
@@ -156,6 +170,7 @@ class OwnWrites:
         self.session = session
         self._next_sequence = 1
         self._used_ms = 0
+        self._bulk = BulkWrites(settings)
         self._commands: list[Command] = []
         self._sizes: list[int] = []
         self._runs: deque[Run] = deque()
@@ -177,7 +192,7 @@ class OwnWrites:
     @property
     def waiting(self) -> bool:
         """Whether something has to be sent."""
-        return self._next < len(self._window) or bool(self._commands)
+        return self._next < len(self._window) or bool(self._commands or self._bulk.commands)
 
     @property
     def awaits_log(self) -> bool:
@@ -192,7 +207,7 @@ class OwnWrites:
     @property
     def queued(self) -> int:
         """Commands without a sequence number."""
-        return len(self._commands)
+        return len(self._commands) + self._bulk.commands
 
     @property
     def in_flight(self) -> int:
@@ -207,7 +222,7 @@ class OwnWrites:
     def busy(self) -> bool:
         """Whether so many commands, or bytes, wait for an answer that more would only wait behind them. Those whose clients have been
         told UNCERTAIN do not count: they stay for as long as nobody leads."""
-        commands, size = len(self._commands), self._queued_bytes
+        commands, size = self.queued, self._queued_bytes + self._bulk.size
         for sealed in self._window:
             if sealed.deadline_ms is not None:
                 commands += sealed.group.count
@@ -225,13 +240,16 @@ class OwnWrites:
 
     # Queueing.
 
-    def add(
-        self, connection: Asker, ticket: int, commands: list[Command], sizes: list[int], size: int, deadline_ms: int
-    ) -> None:
-        """Queue consecutive writes of `connection`, the first of which is request `ticket`; `size` is the sum of `sizes`."""
-        if type(connection) is AckedByLeader:
+    def add(self, connection_id: int, run: Run, commands: list[Command], sizes: list[int]) -> None:
+        """Queue `run`, the consecutive writes `commands` of a connection, which have `sizes` bytes."""
+        if type(run.connection) is AckedByLeader:
             self._early = True
-        self.add_runs([Run(connection, ticket, len(commands), deadline_ms)], commands, sizes, size, deadline_ms)
+        bulk = Bulk(run, commands, sizes, sum(sizes))
+        if not self._bulk.holds_back(connection_id, bulk):
+            self._let_in(bulk)
+
+    def _let_in(self, bulk: Bulk) -> None:
+        self.add_runs([bulk.run], bulk.commands, bulk.sizes, bulk.size, bulk.run.deadline_ms)
 
     def add_runs(self, runs: list[Run], commands: list[Command], sizes: list[int], size: int, deadline_ms: int) -> None:
         """Queue `runs`, of which `commands` are and which have the same deadline."""
@@ -255,6 +273,7 @@ class OwnWrites:
     def fail_queued(self, failure: Failure) -> None:
         """Answer everything that never left with `failure`, which must be definite."""
         self._sift(lambda run: failure)
+        self._bulk.sift(lambda run: failure)
 
     def _sift(self, verdict: Callable[[Run], Failure | None]) -> None:
         """Keep the runs of the queue for which `verdict` is None; answer the others with it; forget those of clients that left."""
@@ -265,16 +284,11 @@ class OwnWrites:
         start = 0
         for run in self._runs:
             end = start + run.count
-            connection = run.connection
-            if connection is not None and not connection.closed:
-                failure = verdict(run)
-                if failure is None:
-                    commands += self._commands[start:end]
-                    sizes += self._sizes[start:end]
-                    runs.append(run)
-                    deadline_ms = run.deadline_ms if deadline_ms is None else min(deadline_ms, run.deadline_ms)
-                else:
-                    run.give_up(failure)
+            if run.survives(verdict):
+                commands += self._commands[start:end]
+                sizes += self._sizes[start:end]
+                runs.append(run)
+                deadline_ms = run.deadline_ms if deadline_ms is None else min(deadline_ms, run.deadline_ms)
             start = end
         self._commands, self._sizes, self._runs = commands, sizes, runs
         self._queued_bytes = sum(sizes)
@@ -295,6 +309,9 @@ class OwnWrites:
         else:
             if self._some_closed:
                 self._sift(lambda run: None)
+            if self._bulk.commands:
+                for bulk in self._bulk.let_in(now_ms):
+                    self._let_in(bulk)
             if not self._commands or len(self._window) >= self._settings.window_groups:
                 return None
             sealed = self._seal(now_ms)
@@ -427,13 +444,19 @@ class OwnWrites:
 
     def expire(self, now_ms: int, unsent: Failure) -> None:
         """Answer what has waited too long: `unsent`, which is definite, for what never left; UNCERTAIN for the rest."""
+
+        def late(run: Run) -> Failure | None:
+            return unsent if run.deadline_ms <= now_ms else None
+
         for sealed in self._window:
             if sealed.deadline_ms is not None and sealed.deadline_ms <= now_ms:
                 sealed.expire(now_ms)
         if self._window and self._too_old(now_ms):
             self._abandon()
         if self._some_closed or (self._queue_deadline_ms is not None and self._queue_deadline_ms <= now_ms):
-            self._sift(lambda run: unsent if run.deadline_ms <= now_ms else None)
+            self._sift(late)
+        if self._bulk.commands:
+            self._bulk.sift(late)
 
     # Answers.
 

@@ -93,6 +93,9 @@ class Rates(Struct, frozen=True, kw_only=True):
     reshape: int = 0
 
 
+CROWDED = 0.25
+"""The share of swarms in which short pipelines are bulk already, and have to wait for each other."""
+
 RELAXED = 0.25
 """The share of seeds with clients who ask for other reads than linearizable ones."""
 
@@ -152,6 +155,9 @@ def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:
     unreadable = random.Random(f"blocks of {seed}").choice((0.0, 0.0, 0.5, 1.0))
     load = replace(drawn.load, transfers=transfers, lists=lists, sorted_sets=sorted_sets, elements=elements, libraries=libraries)
     drawn = replace(drawn, load=load, rates=replace(drawn.rates, diverge=diverge), unreadable=unreadable)
+    if random.Random(f"bulk of {seed}").random() < CROWDED:
+        router = replace(drawn.tuning.router, bulk_weight=1_024, bulk_window=2_048)
+        drawn = replace(drawn, tuning=replace(drawn.tuning, router=router))
     guarantees = random.Random(f"guarantees of {seed}")
     return _with_guarantees(drawn, guarantees) if guarantees.random() < RELAXED else drawn
 

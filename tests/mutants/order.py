@@ -13,11 +13,13 @@ from raftkv.kv.command import Kind, Read, Write
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply
 from raftkv.kv.sessions import SessionChanges
+from raftkv.router.bulk import BulkWrites
 from raftkv.router.connection import Connection
 from raftkv.router.router import Router
 from tests.mutants import storms
 from tests.mutants.cluster import found
-from tests.mutants.mutant import Shelf
+from tests.mutants.mutant import Checks, Shelf
+from tests.router import test_bulk
 
 SHELF = Shelf()
 plant = SHELF.plant
@@ -54,3 +56,10 @@ def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
 
     patch.setattr(Router, "_send_again", again)
     patch.setattr(Connection, "may_read", property(lambda connection: id(connection._changed) in changed or waits(connection)))
+
+
+@plant("58", by=Checks((test_bulk.test_a_short_write_does_not_pass_bulk_of_its_own_connection,)))
+def a_short_write_overtakes_the_bulk_of_its_connection(patch: pytest.MonkeyPatch) -> None:
+    """Each write waits, or does not, as if it were the only one of its connection."""
+    holds_back = BulkWrites.holds_back
+    patch.setattr(BulkWrites, "holds_back", lambda writes, connection_id, bulk: holds_back(writes, bulk.run.ticket, bulk))

@@ -1,0 +1,49 @@
+"""The fair queue: order for each sender, equal shares for all."""
+
+from __future__ import annotations
+
+from collections import deque
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from raftkv.router.fair_queue import FairQueue
+
+
+@given(st.lists(st.tuples(st.integers(0, 3), st.integers(1, 1_000)) | st.sampled_from(["pop", "keep"])))
+def test_the_items_of_a_sender_leave_in_their_order(steps: list[tuple[int, int] | str]) -> None:
+    """Whatever they weigh, and whatever is dropped between them; and it is known who has any."""
+    queue: FairQueue[tuple[int, int]] = FairQueue()
+    model: list[deque[int]] = [deque() for _ in range(4)]
+    for number, step in enumerate([*steps, *["pop"] * len(steps)]):
+        if isinstance(step, tuple):
+            queue.push(*step, (step[0], number))
+            model[step[0]].append(number)
+        elif step == "keep":
+            queue.keep(lambda item: item[1] % 3 > 0)
+            model = [deque(item for item in items if item % 3) for items in model]
+        elif any(model):
+            sender, item = queue.pop()
+            assert item == model[sender].popleft()
+        assert queue.senders.keys() == {sender for sender, items in enumerate(model) if items}
+
+
+def test_a_light_item_does_not_wait_for_all_heavy_ones() -> None:
+    """Also when the first of them have left."""
+    queue: FairQueue[str] = FairQueue()
+    for sender in range(100):
+        queue.push(sender, 1_000, "heavy")
+    queue.pop()
+    queue.push(100, 10, "light")
+    assert queue.pop() == "light"
+
+
+def test_a_heavy_item_does_not_wait_for_ever() -> None:
+    """Although there is a lighter one at any time."""
+    queue: FairQueue[str] = FairQueue()
+    queue.push(0, 1_000, "heavy")
+    left = []
+    for sender in range(1, 201):
+        queue.push(sender, 10, "light")
+        left.append(queue.pop())
+    assert "heavy" in left
