@@ -116,6 +116,11 @@ class RequestParser:
         awaited = self._length + ARGUMENT_OVERHEAD_BYTES if self._length >= 0 else 0
         return max(len(self._pending) + self._size - awaited, 1)
 
+    @property
+    def missing_bytes(self) -> int:
+        """How many bytes have yet to come of an argument whose length is known."""
+        return max(self._need - len(self._pending), 0) if self._length >= 0 else 0
+
     def feed(self, data: bytes, most: int = 1 << 30) -> list[list[bytes]]:
         """The requests that `data`, after everything fed before, completes: at most `most`.
 
@@ -320,10 +325,7 @@ def _parse_short(data: bytes, position: int, most: int, requests: list[list[byte
         begin, whole = _match(pieces, most, requests)
         if begin == 0:
             return position
-        position += len(window)
-        for piece in pieces[begin:-1]:
-            position -= len(piece) + 2
-        position -= len(pieces[-1])
+        position += len(window) - len(b"\r\n".join(pieces[begin:]))
     return position
 
 

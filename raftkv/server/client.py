@@ -13,6 +13,7 @@ from raftkv.codec.pieces import NESTED, Pieces
 from raftkv.codec.resp import BEFORE_AUTHENTICATION, RequestLimits, RequestParser, encode_replies, encode_reply, whole_requests
 from raftkv.kv.replies import Reply
 from raftkv.router.ports import SocketFacts
+from raftkv.server.intake import MUCH_BYTES
 from raftkv.server.sockets import as_text, has_hung_up
 
 if TYPE_CHECKING:
@@ -56,7 +57,8 @@ class Client(asyncio.Protocol):
 
     `in_flight` counts requests that were taken and not answered, `alone` says that there is one, and nothing else to do for the client;
     `ending` says that nothing more is read, because the client closed his side or broke the protocol, or was told goodbye. `full` says that
-    the router was told so, and `kept` is what came meanwhile and has not been parsed.
+    the router was told so, and `kept` is what came meanwhile and has not been parsed. `throttled` says that he has sent much, and is not
+    read from before it is his turn (`Intake`).
     """
 
     def __init__(self, server: ClientServer) -> None:
@@ -64,6 +66,8 @@ class Client(asyncio.Protocol):
         self.in_flight = 0
         self.in_flight_bytes = 0
         self.in_line = False
+        self.throttled = False
+        self._granted_bytes = 0  # what he may still send in his turn
         self.output: list[bytes] = []
         self.output_bytes = 0
         self.encoding: deque[tuple[Pieces, int]] = deque()  # replies that are not all in `output` yet, and how many requests they answer
@@ -108,6 +112,22 @@ class Client(asyncio.Protocol):
             self._server.mark(self)  # others have their turn before more is read from him
         else:
             self._take(data)
+        self._throttle(len(data))
+
+    def _throttle(self, size: int) -> None:
+        """`size` bytes have been read: if that is much, more are when it is his turn. A turn lasts to the end of the argument that he has
+        begun, for halves of many values would fill the memory, and be of use to nobody."""
+        self._granted_bytes -= size
+        if self._granted_bytes >= 0 or size <= MUCH_BYTES or self._ending:
+            return
+        self._granted_bytes = self._parser.missing_bytes
+        if not self._server.intake.admits(size + self._granted_bytes, self._unthrottle):
+            self.throttled = True
+            self._read(on=False)
+
+    def _unthrottle(self) -> None:
+        self.throttled = False
+        self._regulate()
 
     def _ask(self, data: bytes) -> bool:
         """Submit `data`, which comes from a client who waits for nothing, if it is one short request, as mostly, and no bound is near."""
@@ -220,7 +240,7 @@ class Client(asyncio.Protocol):
         else:
             waiting = self._parser.backlog or self._kept or self.in_flight_bytes >= INFLIGHT_BYTES
             read = not waiting and (not self.in_flight or self._room > 0)
-        if (read and not self._ending) != self._reading:
+        if (read and not (self._ending or self.throttled)) != self._reading:
             self._read(on=not self._reading)
 
     def _read(self, *, on: bool) -> None:

@@ -8,7 +8,8 @@ Requests go to the router in the order in which they came, replies come back in 
 - While a client leaves replies unread, nothing more is executed for him, and what he sends is only kept: many a client sends a whole
   pipeline before he reads, and would wait for the node for ever if it waited for him.
 - In one turn of the node a bounded number of requests is taken, and few while the router has much to do. Who has sent more stands in line
-  with the rest. So who asks for one thing does not wait for those who ask for thousands, however many these are.
+  with the rest. So who asks for one thing does not wait for those who ask for thousands, however many these are. The bytes that are
+  read meanwhile are bounded too (intake.py).
 - Replies that are made during one turn of the node leave in one write per client. Long ones are encoded in pieces, one in each turn,
   so that nobody waits for them but who asked; what comes behind them waits too.
 - A client that stops being RESP gets the replies to what he said before, then the error, and is disconnected. So is one that closes
@@ -32,6 +33,7 @@ from raftkv.codec.resp import RequestLimits, encode_reply
 from raftkv.kv.replies import Failure, Reply
 from raftkv.router.ports import Alone, SocketFacts
 from raftkv.server.client import Client
+from raftkv.server.intake import Intake
 from raftkv.server.open_files import REFUSED_AT_ONCE, room_for_connections
 from raftkv.server.settings import Address, Limits
 from raftkv.server.sockets import accept_all, as_text, descriptors, keep_alive, own_addresses, ports_of
@@ -117,6 +119,7 @@ class ClientServer:
         )
         self.max_in_flight = limits.max_commands_per_connection
         self.free_in_flight = limits.max_commands_in_flight
+        self.intake = Intake()
         self.taken = 0
         """Requests taken in this turn, where a long one counts as several."""
         self.share = REQUESTS_AT_ONCE
@@ -344,13 +347,20 @@ class ClientServer:
         self._arriving_bytes += pending - client.arriving_bytes
         client.arriving_bytes = pending
         if self._arriving_bytes > self._max_arriving_bytes:
-            largest = max(self._all, key=lambda other: other.arriving_bytes)
+            largest = self._most_dispensable()
             self._arriving_bytes -= largest.arriving_bytes
             largest.arriving_bytes = 0
             if not largest.in_flight:  # else it would be taken for the reply to a request that may well happen
                 largest.output.append(encode_reply(TOO_MUCH_ARRIVING, 2))
             largest.stop()
             self.events.warning("too_much_arriving", client=self.address_of(largest))
+
+    def _most_dispensable(self) -> Client:
+        """Who has to go when too much arrives: he of whom most has. But where those who wait for their turns have half of the room it is
+        one of them, or else nobody would come to the end of his request."""
+        waiting = [client for client in self._all if client.throttled]
+        crowded = 2 * sum([client.arriving_bytes for client in waiting]) > self._max_arriving_bytes
+        return max(waiting if crowded else self._all, key=lambda client: client.arriving_bytes)
 
     def may_keep(self, client: Client) -> bool:
         """Whether more may be kept of what `client` sends before he reads: never more than there is room left for others."""

@@ -7,10 +7,13 @@ import socket
 
 from raftkv.server.client import FEWEST_AT_ONCE
 from raftkv.server.clients import REQUESTS_PER_TURN
+from raftkv.server.intake import BYTES_PER_ITERATION
 from tests.server.conftest import Run
 from tests.server.test_clients import Sink, attach, make, request, start
 
 PIPELINE = request(b"ECHO", b"x") * 1_000
+LONG = request(b"SET", b"key", bytes(BYTES_PER_ITERATION))
+PIECE = 1 << 16
 
 
 def test_a_turn_takes_little_of_many_long_pipelines() -> None:
@@ -129,5 +132,60 @@ def test_who_leaves_the_line_by_disconnecting_takes_no_room_along() -> None:
         sink.much_to_do = False
         server.flush()
         assert server.free_in_flight == before
+
+    asyncio.run(main())
+
+
+def test_those_who_send_long_values_take_turns() -> None:
+    """One in each iteration, in their order, also when those before them send nothing more. Who sends little is read meanwhile."""
+
+    async def main() -> None:
+        sink = Sink(None)
+        server = make(sink)
+        senders = [attach(server) for _ in range(5)]
+        for client, _ in senders:
+            client.data_received(LONG[:PIECE])
+        modest, modest_wire = attach(server)
+        modest.data_received(request(b"GET", b"one") * 2)
+        assert (sink.asked, modest_wire.reading) == (2, True)
+        for turns in range(1, 6):
+            assert [wire.reading for _, wire in senders] == [True] * turns + [False] * (5 - turns)
+            await asyncio.sleep(0)
+
+    asyncio.run(main())
+
+
+def test_a_turn_lasts_to_the_end_of_a_value() -> None:
+    """And no longer: for the next one the client waits."""
+
+    async def main() -> None:
+        sink = Sink(lambda _: b"")
+        server = make(sink)
+        client, wire = attach(server)
+        for begin in range(0, len(LONG), PIECE):
+            assert wire.reading
+            client.data_received(LONG[begin : begin + PIECE])
+        server.flush()
+        assert (sink.asked, wire.reading) == (1, True)
+        client.data_received(LONG[:PIECE])
+        server.flush()
+        assert not wire.reading
+
+    asyncio.run(main())
+
+
+def test_a_crowd_that_waits_does_not_displace_whose_turn_it_is() -> None:
+    """He has sent most, but if he were the one to go when too much arrives, no value would ever be whole."""
+
+    async def main() -> None:
+        sink = Sink(None)
+        server = make(sink, max_request_bytes=2 << 20, max_bytes_in_flight=4 << 20)
+        first, *crowd = [attach(server)[0] for _ in range(100)]
+        first.data_received(LONG[:-PIECE])
+        for client in crowd:
+            client.data_received(LONG[:PIECE])
+        first.data_received(LONG[-PIECE:])
+        assert sink.asked == 1
+        assert any(client.stopped for client in crowd)
 
     asyncio.run(main())

@@ -50,7 +50,7 @@ def test_what_is_kept_leaves_room_for_others() -> None:
             while wire.reading:
                 client.data_received(bytes(1 << 16))
                 assert not wire.reading  # others have their turn
-                server.flush()
+                await asyncio.sleep(0)
             kept.append(client.arriving_bytes)
         assert kept == [3 << 19, 3 << 18]
         (first, _), (second, wire) = pairs
