@@ -87,7 +87,7 @@ class Connection:
     until `place_lone` it is in none of these counts and lists, and `idle` and `delivered` do not know of it. `plain` says that `look` has
     found nothing unusual, and that only such requests have come since: whatever else is done for a client begins with `place_lone`.
     `subscribed` says that it listens to a channel, `waiter` what it waits for in a blocking pop, and `ended` that the client will ask
-    nothing more.
+    nothing more. `read_bytes` were read for him in the last turn in which any were.
     """
 
     __slots__ = (
@@ -123,6 +123,7 @@ class Connection:
         "plain",
         "protocol",
         "pushes",
+        "read_bytes",
         "reads_out",
         "rewritten_bytes",
         "safety",
@@ -169,6 +170,7 @@ class Connection:
         self.asked: deque[Asked] = deque()
         self.writes_out = 0
         self.reads_out = 0
+        self.read_bytes = 0
         self.last_reads: OwnReads | None = None
         self.lone: Lone | None = None
         self.plain = False

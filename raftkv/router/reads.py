@@ -21,6 +21,7 @@ and those questions share a round. When the node's state machine has applied tha
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from raftkv.codec.peer import ReadPointFound, ReadPointWant, ReadsRefused
@@ -163,6 +164,8 @@ class Reads:
         self._pointed: list[_Round] = []
         self._line: list[OwnReads] = []
         """The reads whose point has been applied, in the order of their next turns."""
+        self._parked: dict[Connection, list[OwnReads]] = {}
+        """Those of clients who are to read first: there may be very many, for very long, and no turn goes through them."""
         self._lined_at: Index = 0
         """What the state had then, at least. One that was wrong may have been replaced by an older one since."""
         self._waited = 0
@@ -182,13 +185,13 @@ class Reads:
     def at_rest(self) -> bool:
         """Whether nobody waits for a read, here or at another node, and the last turn has spent nothing that this one may spend again."""
         return not (
-            self._early or self._collected or self._others or self._asked or self._pointed or self._line or self._spent_bytes
+            self._early or self._collected or self._others or self._asked or self._pointed or self._line or self._parked or self._spent_bytes
         )
 
     @property
     def in_flight(self) -> int:
         """Reads of this node's clients that wait."""
-        return sum(len(reads.commands) for reads in (*self._waiting(), *self._line) if not reads.over)
+        return sum(len(reads.commands) for reads in (*self._waiting(), *self._lined_up()) if not reads.over)
 
     def add(self, reads: OwnReads, now_ms: int) -> None:
         """Reads of a client of this node have come in."""
@@ -253,6 +256,10 @@ class Reads:
         yield from self._collected
         for round_ in (*self._pointed, *([self._asked] if self._asked else [])):
             yield from round_.reads
+
+    def _lined_up(self) -> Iterator[OwnReads]:
+        """What waits for its client, or for its turn."""
+        return chain(*self._parked.values(), self._line)
 
     # Asking for a read point.
 
@@ -362,8 +369,17 @@ class Reads:
                 self.add(reads, now_ms)
         if self._pointed:
             self._look_at_points()
+        if self._parked:
+            self._unpark()
         if self._line and self._replica.applied_index >= self._lined_at:
             self._take_turns()
+
+    def _unpark(self) -> None:
+        """The reads of clients who have read, or are gone, come behind those that have waited in line."""
+        for connection in [connection for connection in self._parked if connection.closed or not connection.full]:
+            parked = self._parked.pop(connection)
+            self._line[self._waited : self._waited] = parked
+            self._waited += len(parked)
 
     def _look_at_points(self) -> None:
         applied = self._replica.applied_index
@@ -391,13 +407,18 @@ class Reads:
 
     def _take_turns(self) -> None:
         """Execute what is in line, as far as a turn of the loop has time; who got nothing of it is first in the next. What has come since
-        the last turn goes before the others, but leaves them half of the time: so a short read does not wait for many long ones."""
+        the last turn goes before the others, but leaves them half of the time: so a short read does not wait for many long ones. How
+        long a read is shows only afterwards, so of those that have come it is their turn first whose clients read little last time."""
         new = self._line[self._waited :]
+        if self._waited:
+            new.sort(key=lambda reads: reads.connection.read_bytes)
         begun = self._execute_some(new, BYTES_PER_TURN // 2)
         line = self._line[: self._waited] + new[begun:]
         served = self._execute_some(line, 0)
-        left = line[served:] + new[:begun] + line[:served]
-        self._line = [reads for reads in left if reads.commands and not reads.connection.closed]
+        self._line = []
+        for reads in line[served:] + new[:begun] + line[:served]:
+            if reads.commands and not reads.connection.closed:
+                (self._parked.setdefault(reads.connection, []) if reads.connection.full else self._line).append(reads)
         self._waited = len(self._line)
         if any(reads.may_go_on for reads in self._line):
             self._wake()
@@ -421,7 +442,7 @@ class Reads:
         replies = [] if reads.commands[0].slow else self._read(reads.commands, reads.clock_ms, before + BYTES_PER_CLIENT - spent_bytes)
         read_bytes = machine.read_bytes - before
         self._left_bytes -= read_bytes
-        self._spent_bytes[connection] = spent_bytes + read_bytes
+        self._spent_bytes[connection] = connection.read_bytes = spent_bytes + read_bytes
         if replies:
             reads.answer(replies)
         else:
@@ -477,7 +498,7 @@ class Reads:
             if reads.deadline_ms <= now_ms:
                 reads.fail(late)
         if applied < self._lined_at:
-            for reads in self._line:
+            for reads in self._lined_up():
                 if reads.deadline_ms <= now_ms and not reads.away:
                     reads.fail(self._behind_failure(self._lined_at))
         self._early = [reads for reads in self._early if not reads.over]
@@ -487,13 +508,13 @@ class Reads:
 
     def fail_all(self, failure: Failure) -> None:
         """Answer every read of this node's clients with `failure`."""
-        for reads in (*self._waiting(), *self._line):
+        for reads in (*self._waiting(), *self._lined_up()):
             reads.fail(failure)
 
     def fail_hopeless(self, failure: Failure, leader: NodeId | None) -> None:
         """Answer with `failure` what is not read because its client does not take the replies before it; and without a `leader`, what waits
         for the state that one would name."""
-        for reads in self._line:
+        for reads in self._lined_up():
             if reads.connection.full:
                 reads.fail(failure)
         if leader is None:

@@ -146,3 +146,36 @@ def test_whoever_reads_in_the_end_is_answered(actions: list[tuple[int, str, int]
     for client, replies in expected.items():
         assert stand.answers(client) == replies
     assert stand.router.idle
+
+
+def test_the_reads_of_a_client_who_does_not_read_cost_no_turn_anything(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They are not looked at until he has read, and are counted all the same."""
+    stand = with_value()
+    for _ in range(100):
+        stand.ask("GET a", "GET a")
+    stand.router.full(1)
+    stand.flush()
+    settle(stand)
+    with monkeypatch.context() as patch:
+        patch.setattr(reads.OwnReads, "may_go_on", property(lambda _: pytest.fail("a read that waits was looked at")))
+        stand.flush()
+    assert stand.router.counts().reads == 200
+    stand.router.drained(1)
+    settle(stand)
+    assert len(stand.answers()) == 200
+
+
+def test_a_short_read_does_not_wait_for_long_ones_that_came_with_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Where there is a line, a client who read little last time is not sent to its end by those who ask for much again."""
+    monkeypatch.setattr(reads, "BYTES_PER_TURN", 2_000)
+    stand = with_value()
+    for number in range(3, 23):
+        stand.router.open(number, "")
+        stand.ask("GET a", connection=number)
+    stand.flush()
+    stand.confirm()
+    for number in list(stand.replies):
+        stand.ask("GET a", connection=number)
+    stand.do("GET nothing")
+    stand.confirm()
+    assert stand.answers() == [None]
