@@ -17,7 +17,8 @@ from __future__ import annotations
 
 import enum
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from contextlib import AbstractContextManager, nullcontext
 
 from raftkv.errors import DirectoryInUse, DiskFull, StorageError, Unreadable
 from raftkv.storage.disk import BLOCK_BYTES
@@ -384,6 +385,9 @@ class SimDisk:
     def unlink(self, path: str) -> None:
         self._file(path)
         self._rename("unlink", path, _Naming((*self._parent(path), None)))
+
+    def freeing_later(self, paths: Collection[str]) -> AbstractContextManager[None]:
+        return nullcontext()  # space that comes back late is no other than space that somebody else takes for a while
 
     def mkdir(self, path: str) -> None:
         found = self._find(path)

@@ -21,6 +21,7 @@ import shutil
 import sys
 import tempfile
 import threading
+import time
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Protocol
@@ -28,6 +29,7 @@ from typing import Protocol
 from raftkv.errors import Corrupt, DirectoryInUse, DiskFull, StorageError, Unreadable
 
 _ZEROES = bytes(1 << 20)
+_FREED_AT_ONCE_BYTES = 1 << 20
 _NO_SPACE = {errno.ENOSPC, getattr(errno, "EDQUOT", errno.ENOSPC)}
 BLOCK_BYTES = 4096
 """What file systems read and write at least. To change a part of a block they read the rest, which may be what the disk cannot do."""
@@ -98,6 +100,10 @@ class Disk(Protocol):
 
     def unlink(self, path: str) -> None:
         """Remove a name of a file."""
+
+    def freeing_later(self, paths: Collection[str]) -> contextlib.AbstractContextManager[None]:
+        """For the removal of large files by somebody who must not wait: the space of those at `paths` that are removed in here may come
+        back a moment later."""
 
     def mkdir(self, path: str) -> None:
         """Create one directory, whose parent exists. Harmless if it is there already."""
@@ -368,6 +374,20 @@ def _sync_directory(path: Path) -> None:
         os.close(descriptor)
 
 
+def _free(descriptors: list[int]) -> None:
+    """Give back the space of open files that were removed, and close them. To free tens of megabytes at once can take a disk tens of
+    milliseconds, in which it syncs nothing, so it is done in steps, with as much time between them as each takes."""
+    for descriptor in descriptors:
+        with contextlib.suppress(OSError), open(descriptor, "wb", buffering=0) as file:  # whatever is left is freed when it is closed
+            found = os.fstat(descriptor)
+            if found.st_nlink:  # it has another name, as in a backup
+                continue
+            for size in reversed(range(0, found.st_size, _FREED_AT_ONCE_BYTES)):
+                began = time.monotonic()
+                file.truncate(size)
+                time.sleep(time.monotonic() - began)
+
+
 def temporary_place() -> Path:
     """Where this system has its temporary files."""
     return Path(tempfile.gettempdir())
@@ -455,6 +475,21 @@ class OsDisk:
     def unlink(self, path: str) -> None:
         with _errors("remove", path):
             os.unlink(self._resolve(path))
+
+    @contextlib.contextmanager
+    def freeing_later(self, paths: Collection[str]) -> Iterator[None]:
+        # A file keeps its space for as long as it is open. Windows removes none that is.
+        with contextlib.ExitStack() as held:
+            descriptors = []
+            for path in paths if sys.platform != "win32" else ():
+                with contextlib.suppress(OSError):  # then it is freed at once
+                    descriptors.append(os.open(self._resolve(path), os.O_WRONLY))
+                    held.callback(os.close, descriptors[-1])
+            yield
+            if descriptors:
+                with contextlib.suppress(RuntimeError):  # so are all where no thread is to be had
+                    threading.Thread(target=_free, args=(descriptors,), name="raftkv-free", daemon=True).start()
+                    held.pop_all()
 
     def mkdir(self, path: str) -> None:
         with _errors("create", path):

@@ -391,10 +391,12 @@ class Wal:
         with self._looking:
             self._index.drop_segments(ids)
         self._close_segments(ids)
-        for id_ in ids:
-            self._disk.unlink(segment_path(LOG_DIRECTORY, id_))
-        if ids:
-            self._disk.sync_directory(LOG_DIRECTORY)
+        paths = [segment_path(LOG_DIRECTORY, id_) for id_ in ids]
+        with self._disk.freeing_later(paths):
+            for path in paths:
+                self._disk.unlink(path)
+            if paths:
+                self._disk.sync_directory(LOG_DIRECTORY)
 
     def _store(self, manifest: Manifest) -> None:
         store_manifest(self._disk, MANIFEST_PATH, manifest)

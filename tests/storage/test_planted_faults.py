@@ -77,6 +77,7 @@ class View:
         self.rename = disk.rename
         self.hard_link = disk.hard_link
         self.unlink = disk.unlink
+        self.freeing_later = disk.freeing_later
         self.mkdir = disk.mkdir
         self.remove_tree = disk.remove_tree
         self.sync_directory: Callable[[str], None] = disk.sync_directory
