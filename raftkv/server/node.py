@@ -17,6 +17,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import TypeVar
 
 import structlog
@@ -50,6 +51,7 @@ from raftkv.server.admin import AdminPages, AdminServer, Check
 from raftkv.server.at_hand import News, StateAtHand
 from raftkv.server.clients import ClientServer
 from raftkv.server.joining import as_told_now, find_cluster, in_epoch_of, new_identity, warn_of_other_cluster
+from raftkv.server.open_files import room_for_tables
 from raftkv.server.operations import Operations
 from raftkv.server.pace import Pace
 from raftkv.server.peers import Facts, Greet, PeerNetwork
@@ -75,7 +77,7 @@ from raftkv.storage.checkpoint import StateDirectory
 from raftkv.storage.damage import note_damage
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, create_identity, load_identity
-from raftkv.storage.store import RocksEngine
+from raftkv.storage.store import RocksEngine, StoreSettings
 from raftkv.storage.vanishing import VanishingDisk
 from raftkv.storage.wal import LOCK_PATH, Wal, WalSettings
 from raftkv.storage.writer import LogThread
@@ -348,9 +350,8 @@ class Node:
         )
 
     def _open_state(self, *, only_copy: bool) -> tuple[StateDirectory, KvMachine]:
-        def directory() -> StateDirectory:
-            return StateDirectory(self._disk, RocksEngine(self._disk.root), snapshot_meta_of)
-
+        engine = RocksEngine(self._disk.root, StoreSettings(max_open_files=room_for_tables()))
+        directory = partial(StateDirectory, self._disk, engine, snapshot_meta_of)
         return open_state(self._disk, directory, KvMachine, self._events, only_copy=only_copy)
 
     def _join(self, machine: KvMachine) -> None:

@@ -6,8 +6,12 @@ import contextlib
 import sys
 from typing import Final
 
-_OWN_FILES: Final = 512
-"""What a node needs for itself: RocksDB keeps 256 open, and a snapshot, a scan and the other nodes take some."""
+_OWN_FILES: Final = 256
+"""What a node needs besides the tables of its state: the log, a snapshot, a scan and the other nodes take some."""
+
+_FEWEST_TABLES: Final = 256
+_MOST_TABLES: Final = 2_048
+"""So many hold some tens of GB. A table that is not kept open is opened for each read."""
 
 REFUSED_AT_ONCE: Final = 32
 """Of connections for which there is no room, so many are accepted at a time to be told so: meanwhile they take some of those files."""
@@ -29,11 +33,21 @@ def raise_limit() -> None:
                 return
 
 
+def room_for_tables() -> int:
+    """How many files of its state a node may keep open."""
+    return min(max(_limit() // 8, _FEWEST_TABLES), _MOST_TABLES)
+
+
 def room_for_connections(wanted: int) -> int:
     """How many of `wanted` connections there is room for, besides what the node needs."""
+    limit = _limit()
+    return min(wanted, max(limit - _OWN_FILES - room_for_tables(), limit // 4))
+
+
+def _limit() -> int:
     if sys.platform == "win32":
-        return wanted
+        return sys.maxsize
     import resource
 
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return wanted if limit == resource.RLIM_INFINITY else min(wanted, max(limit - _OWN_FILES, limit // 4))
+    return sys.maxsize if limit == resource.RLIM_INFINITY else limit

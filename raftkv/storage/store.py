@@ -305,6 +305,10 @@ def _open(path: Path, settings: StoreSettings, *, read_only: bool = False) -> ro
     options.set_max_background_jobs(4)
     options.set_level_zero_file_num_compaction_trigger(8)
     options.set_max_bytes_for_level_base(128 << 20)
+    # A table goes to the disk all at once when it is finished, and the log's fsync waits behind it; `bytes_per_sync` does not prevent
+    # that in rocksdict's build. So those of the two upper levels, which are written most often, are small.
+    options.set_target_file_size_base(4 << 20)
+    options.set_target_file_size_multiplier(4)
     # Most of what is looked up to be written is new: this tells so without a search.
     options.set_memtable_prefix_bloom_ratio(0.05)
     options.set_memtable_whole_key_filtering(True)

@@ -17,7 +17,7 @@ resource = pytest.importorskip("resource", reason="the system has no such limits
 
 def test_a_node_takes_no_more_connections_than_it_has_files_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some hundred are left for its state, whatever the settings say."""
-    for limit, room in ((1024, 512), (400, 100), (100_000, 10_000), (resource.RLIM_INFINITY, 10_000)):
+    for limit, room in ((1024, 512), (400, 100), (8_192, 6_912), (100_000, 10_000), (resource.RLIM_INFINITY, 10_000)):
         monkeypatch.setattr(resource, "getrlimit", lambda which, limit=limit: (limit, limit))
         assert room_for_connections(10_000) == room
 
