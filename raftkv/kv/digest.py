@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
-from xxhash import xxh3_128_digest
+from xxhash import xxh3_128, xxh3_128_digest
 
 from raftkv.kv.store import Ranges, Writes
 
@@ -27,6 +27,9 @@ Pair = tuple[int, bytes]
 
 _DELETED: Final = 0xFFFFFFFF
 
+_LONG_BYTES: Final = 1 << 10
+"""Parts of this length on average are hashed where they are: that takes less than to copy them together, and comes to the same."""
+
 
 def advance(digest: bytes, about: bytes, cleared: Ranges, writes: Writes) -> bytes:
     """The digest after an entry.
@@ -37,19 +40,17 @@ def advance(digest: bytes, about: bytes, cleared: Ranges, writes: Writes) -> byt
         cleared: the ranges that go away before `writes`.
         writes: the rows that it writes; their order counts.
     """
-    values = writes.values()
-    count = len(writes)
-    numbers = [len(cleared), count, *map(len, writes)]
-    if None in values:
-        numbers += [_DELETED if value is None else len(value) for value in values]
-        body = b"".join([value for value in values if value is not None])
-    else:
-        present = [value for value in values if value is not None]
-        numbers += map(len, present)
-        body = b"".join(present)
-    ranges = b"".join([struct.pack("<II", len(start), len(end)) + start + end for start, end in cleared])
-    lengths = struct.pack(f"<{2 * count + 2}I", *numbers)
-    return xxh3_128_digest(b"".join((digest, about, lengths, ranges, b"".join(writes), body)))
+    values = [value for value in writes.values() if value is not None]
+    sizes = [_DELETED if value is None else len(value) for value in writes.values()]
+    lengths = struct.pack(f"<{2 * len(writes) + 2}I", len(cleared), len(writes), *map(len, writes), *sizes)
+    ranges = [struct.pack("<II", len(start), len(end)) + start + end for start, end in cleared]
+    parts = [digest, about, lengths, *ranges, *writes, *values]
+    if sum(map(len, values)) < _LONG_BYTES * len(parts):
+        return xxh3_128_digest(b"".join(parts))
+    hashed = xxh3_128()
+    for part in parts:
+        hashed.update(part)
+    return hashed.digest()
 
 
 class DigestRing:

@@ -17,6 +17,7 @@ def test_the_digest_is_a_format() -> None:
     """The digest of given effects is what replicas of other versions compute; it never changes."""
     assert advance(EMPTY, b"", (), {}).hex() == "10e45c7ce2292320743df94ee4c78a2a"
     assert advance(A, b"about", [(b"k", b"l")], {b"key": b"value", b"gone": None}).hex() == "912c3e9bb9c5159143a899ea469a96e1"
+    assert advance(A, b"about", [(b"k", b"l")], {b"key": b"long" * 10_000, b"gone": None}).hex() == "ab173961e83976162e0f3fa3802332d9"
 
 
 EFFECTS = st.tuples(
