@@ -14,8 +14,8 @@ from raftkv.kv.machine import Applied, KvMachine, Turn, Turns
 from raftkv.ports import Shell
 from raftkv.raft.types import Entry, EntryKind, Index
 
-LONG_PAYLOAD_BYTES = 16 << 10
-"""An entry of more bytes takes some milliseconds at least."""
+LONG_PAYLOAD_BYTES = 256 << 10
+"""An entry of more bytes takes some milliseconds at least, whatever its commands are. Of shorter ones the machine tells."""
 
 
 class Applier:

@@ -94,6 +94,9 @@ STEPS_AT_ONCE: Final = 5_000
 """When the first turn of an entry takes more steps (`kv.budget`) with visits and long values it is begun anew in the next one, which may be
 in another thread: about ten milliseconds. Decides nothing."""
 
+BYTES_AT_ONCE: Final = 16 << 10
+"""Commands of more bytes are not for the first turn, but for plain SETs: they take less than the way to another thread. Decides nothing."""
+
 STEPS_PER_LONG_READ: Final = 40_000_000
 """So many steps may a read in a thread of its own take, a minute or two. Elements that it goes through count where it is known before how
 many they are."""
@@ -309,8 +312,13 @@ class KvMachine:
         if first_ms is not None and due:
             delete_due(changes, self._store, first_ms)
         groups: list[GroupReplies] = []
+        size = 0
         for group in batch.groups:
-            replies = yield from _apply_group(group, changes, sessions, clients)
+            commands = _commands_of(group)
+            size += len(group.commands)
+            if size > BYTES_AT_ONCE and not _are_plain_sets(commands or [], changes):
+                yield Turn.COMPUTES
+            replies = yield from _apply_group(group, commands, changes, sessions, clients)
             groups.append(replies)
         tables = (sessions, clients) if clients.rows or self._client_sessions.table else (sessions,)
         for each in tables:
@@ -462,9 +470,8 @@ def _check_version(version: int, supported: int, index: int) -> None:
 
 
 def _apply_group(
-    group: Group, changes: Changes, sessions: SessionChanges, clients: SessionChanges
+    group: Group, commands: list[Read | Write] | None, changes: Changes, sessions: SessionChanges, clients: SessionChanges
 ) -> Generator[Turn, None, GroupReplies]:
-    commands = _commands_of(group)
     missing: int | Literal["gap", "unknown_session", "malformed"]
     missing = "malformed" if commands is None else sessions.missing(group)
     if commands is None or isinstance(missing, str):
@@ -495,10 +502,15 @@ def _decode_logged(commands: bytes) -> list[Read | Write] | None:
         raise InvariantBroken(f"commands of a session are nested too deeply to be read: {error}") from error
 
 
+def _are_plain_sets(commands: list[Read | Write], changes: Changes) -> bool:
+    """Whether all of `commands` write one row and read none, as in most groups."""
+    return not changes.collections and {*map(type, commands)} == {Set}
+
+
 def _apply_commands(
     commands: list[Read | Write], changes: Changes, clients: SessionChanges
 ) -> Generator[Turn, None, list[Reply]]:
-    if not changes.collections and {*map(type, commands)} == {Set}:  # as in most groups
+    if _are_plain_sets(commands, changes):
         return set_all(cast("list[Set]", commands), changes)
     replies: list[Reply] = []
     for command in commands:

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.codec.peer import EntriesFound, Health, Lack
-from raftkv.kv.machine import KvMachine
+from raftkv.kv.machine import KvMachine, Turn
 from raftkv.kv.space_commands import CountKeys
 from raftkv.ports import ReplicaSettings
 from raftkv.raft.config import Config
@@ -21,6 +21,7 @@ from raftkv.startup import snapshot_meta_of
 from raftkv.storage.checkpoint import StateDirectory
 from tests.kv.driver import batch, group
 from tests.replica.lone import MEMBERS, Lone, noops
+from tests.router.rows import MemoryRows
 
 ENTRIES = 1_000
 
@@ -179,3 +180,10 @@ def test_what_waits_to_be_applied_is_part_of_a_snapshot_that_comes(first: Entry)
     assert lone.applied_indexes == [*applied, after.index]
     assert lone.replica.machine.read(CountKeys()) == 1
     lone.replica.raft.check_invariants()
+
+
+@pytest.mark.parametrize(("command", "turn"), [("set", Turn.WRITES), ("rpush", Turn.COMPUTES)])
+def test_of_many_commands_only_plain_sets_are_applied_at_once(command: str, turn: Turn) -> None:
+    """Others take long enough for another thread."""
+    payload = batch([group(bytes(16), 1, [f"{command} key{number} {'x' * 100}" for number in range(200)])], 1)
+    assert next(KvMachine(MemoryRows()).apply_in_turns(1, 1, payload)) is turn
