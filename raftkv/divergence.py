@@ -21,6 +21,8 @@ class DivergenceWatch:
     def __init__(self, node: NodeId) -> None:
         self._node = node
         self._reports: dict[NodeId, tuple[Pair, ...]] = {}
+        self._told: tuple[dict[NodeId, Sequence[Pair]], Sequence[NodeId]] = {}, ()
+        self._verdict: Verdict | None = None
 
     def heard(self, node: NodeId, digests: tuple[Pair, ...], fenced: bool) -> None:
         """`node` tells its digests. A fenced node's state is being replaced: what it tells counts no more."""
@@ -43,4 +45,7 @@ class DivergenceWatch:
         Returns:
             None when no two differ at an index that both told.
         """
-        return verdict({**self._reports, self._node: own}, voters)
+        told = {**self._reports, self._node: own}, voters
+        if told != self._told:  # in an idle cluster it is the same again and again
+            self._told, self._verdict = told, verdict(*told)
+        return self._verdict

@@ -639,7 +639,8 @@ class Router:
     def tick(self, now_ms: int) -> None:
         """Some time has passed: deadlines, silence, and what is due by the log's clock."""
         self._room.relieved = False
-        self._writes.expire(now_ms, self._dispatch.unsent(self._leader, leading=self._leading))
+        if not self.idle or self._writes.waiting:
+            self._writes.expire(now_ms, self._dispatch.unsent(self._leader, leading=self._leading))
         self._reads.tick(now_ms, self._late_read)
         self._proposals.unblock()
         self._look_after_line(now_ms)

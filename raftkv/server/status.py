@@ -97,6 +97,7 @@ class Reporter:
         self._wal = wal
         self._started = time.monotonic()
         self._data_dir = "" if settings.data_dir is None else str(settings.data_dir.absolute())
+        self._client_address, self._peer_address = str(settings.client_address), str(settings.peer_address)
         self._run_id = secrets.token_hex(20)
         self._heard: dict[NodeId, Health] = {}
         self._heard_s: dict[NodeId, float] = {}
@@ -150,9 +151,9 @@ class Reporter:
             wall_ms=self.wall_ms(),
             applied=replica.applied_index,
             fenced=raft.fenced,
-            client_address=str(self._settings.client_address),
+            client_address=self._client_address,
             machine_version=replica.machine.machine_version,
-            peer_address=str(self._settings.peer_address),
+            peer_address=self._peer_address,
             process_id=os.getpid(),
             role=str(raft.role),
             term=raft.term,

@@ -541,8 +541,10 @@ class OsDisk:
         return tuple(descriptor for held, _ in tuple(self._locks.values()) for descriptor in held)
 
     def free_space(self) -> int:
-        with _errors("examine", str(self.root)):
+        try:
             return 0 if self._seems_full() else shutil.disk_usage(self.root).free
+        except OSError as error:
+            raise storage_error("examine", str(self.root), error) from error
 
     def _open(self, path: str, flags: int, action: str) -> OsFile:
         with _errors(action, path):
