@@ -232,7 +232,7 @@ class Issuing:
         """Consecutive reads."""
         ticket = connection.expect_reads(len(commands))
         before = connection.last_reads
-        reads = OwnReads(connection, ticket, commands, deadline_ms, None if before is None or before.over else before)
+        reads = OwnReads(connection, ticket, commands, deadline_ms, connection.freshness, None if before is None or before.over else before)
         connection.last_reads = reads
         self._reads.add(reads, deadline_ms - self._settings.timeout_ms)
 

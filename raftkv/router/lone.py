@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from raftkv.kv.command import Command, Kind, Spec
-from raftkv.kv.commands import SPECS, fits, parse_as
+from raftkv.kv.commands import fits, parse_as
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.session_commands import Once
 from raftkv.router.bulk import COMMAND_WEIGHT
@@ -22,16 +22,8 @@ from raftkv.router.connection import Connection, Lone
 from raftkv.router.issuing import Room
 from raftkv.router.ports import ARGUMENT_BYTES, Alone, ReplicaPort, RouterSettings
 from raftkv.router.reads import OwnReads, Reads
-from raftkv.router.runs import EDITS
+from raftkv.router.runs import PLAIN
 from raftkv.router.writes import OwnWrites, Run
-
-_LONE: Final[dict[bytes, Spec]] = {
-    spelling: spec
-    for name, spec in SPECS.items()
-    if spec.kind is not Kind.CONNECTION and not spec.subcommands and "blocking" not in spec.flags and name.encode() not in EDITS
-    for spelling in (name.encode(), name.upper().encode())
-}
-"""What may go the short way, as most clients spell it: reads and writes whose cost is that of one command."""
 
 _WRITE: Final = Kind.WRITE
 
@@ -90,7 +82,7 @@ class LoneRequests:
         for one in asked:
             connection_id, request = one
             connection = connections.get(connection_id)
-            spec = _LONE.get(request[0])
+            spec = PLAIN.get(request[0])
             if connection is None or spec is None or connection.lone is not None or not (connection.plain or connection.look()):
                 others.append(one)
                 continue
@@ -112,7 +104,7 @@ class LoneRequests:
                 sizes.append(size)
                 runs.append(Run(connection, connection.next_ticket, 1, deadline_ms))
             else:
-                connection.last_reads = reads = OwnReads(connection, connection.next_ticket, [command], deadline_ms)
+                connection.last_reads = reads = OwnReads(connection, connection.next_ticket, [command], deadline_ms, connection.freshness)
                 self._reads.add(reads, now_ms)
         if runs:
             self._writes.add_runs(runs, commands, sizes, sum(sizes), deadline_ms)

@@ -24,6 +24,8 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
+from msgspec import Struct
+
 from raftkv.codec.peer import ReadPointFound, ReadPointWant, ReadsRefused
 from raftkv.errors import NotLeader
 from raftkv.kv.budget import TakesLong
@@ -48,24 +50,19 @@ BYTES_PER_TURN: Final = 4 << 20
 """So many bytes the reads of all clients read in one turn of the loop."""
 
 
-class OwnReads:
+class OwnReads(Struct, eq=False):
     """Consecutive reads of one connection; a slow one is on its own. `commands` are those not answered yet, `before` the reads of the
     connection before them as long as they wait. `away` says that the first of them is being executed in another thread. Times to live count
     from `clock_ms` (0: from the log's clock). `freshness` is what the connection asked for."""
 
-    __slots__ = ("away", "before", "clock_ms", "commands", "connection", "deadline_ms", "freshness", "ticket")
-
-    def __init__(
-        self, connection: Connection, ticket: int, commands: list[Command], deadline_ms: int, before: OwnReads | None = None
-    ) -> None:
-        self.before = before
-        self.away = False
-        self.clock_ms = 0
-        self.freshness = connection.freshness
-        self.connection = connection
-        self.ticket = ticket
-        self.commands = commands
-        self.deadline_ms = deadline_ms
+    connection: Connection
+    ticket: int
+    commands: list[Command]
+    deadline_ms: int
+    freshness: Freshness
+    before: OwnReads | None = None
+    away: bool = False
+    clock_ms: int = 0
 
     @property
     def least(self) -> Index:
@@ -184,9 +181,8 @@ class Reads:
     @property
     def at_rest(self) -> bool:
         """Whether nobody waits for a read, here or at another node, and the last turn has spent nothing that this one may spend again."""
-        return not (
-            self._early or self._collected or self._others or self._asked or self._pointed or self._line or self._parked or self._spent_bytes
-        )
+        for_state = self._early or self._collected or self._others or self._asked or self._pointed
+        return not (for_state or self._line or self._parked or self._spent_bytes)
 
     @property
     def in_flight(self) -> int:

@@ -16,9 +16,10 @@ from collections.abc import Callable
 from typing import Final
 
 from raftkv.kv.budget import LONG_BYTES
-from raftkv.kv.command import Command, Kind
-from raftkv.kv.commands import parse_request
+from raftkv.kv.command import Command, Kind, Spec
+from raftkv.kv.commands import SPECS, parse_as, parse_request
 from raftkv.kv.replies import CommandError
+from raftkv.kv.session_commands import Once
 from raftkv.kv.string_commands import Get
 from raftkv.router.waiting import blocking_in
 
@@ -33,6 +34,14 @@ _TELL_VALUES: Final = frozenset((b"get", b"hget", b"hmget", b"mget"))
 
 EDITS: Final = frozenset((b"append", b"bitfield", b"setbit", b"setrange"))
 """Writes that change a part of the string at their first argument."""
+
+PLAIN: Final[dict[bytes, Spec]] = {
+    spelling: spec
+    for name, spec in SPECS.items()
+    if spec.kind is not Kind.CONNECTION and not spec.subcommands and "blocking" not in spec.flags and name.encode() not in EDITS
+    for spelling in (name.encode(), name.upper().encode())
+}
+"""Reads and writes whose cost is that of one command, as most clients spell them."""
 
 REWRITTEN_BYTES: Final = 16 << 20
 """So many bytes of long strings one client may have written anew at a time: some hundredths of a second."""
@@ -71,20 +80,27 @@ def run_of(
     end = 1
     edits = _Edits(size_of, rewritten_bytes)
     edits.add(requests[position])
+    name, count = requests[position][0], len(requests[position])
+    spec = None if type(command) is Once else PLAIN.get(name)  # that may hold any other
     for request in requests[position + 1 :]:
         if edits.total_bytes >= REWRITTEN_BYTES:
             break
+        alike = spec if request[0] == name and len(request) == count else None  # most are, and so have passed the table already
         try:
-            command = parse_request(request, draw)
+            command = parse_request(request, draw) if alike is None else parse_as(alike, request, draw)
         except CommandError:
             break
+        if alike is not None and type(command) is type(commands[0]) and not command.slow:
+            commands.append(command)
+            end = len(commands)
+            continue
         if command.slow or blocking_in(command) is not None:
             break
         if command.kind is not kind:
-            name = request[0].lower()
-            if kind is not Kind.WRITE or len(commands) - end == MOST_BETWEEN or name not in QUICK:
+            read = request[0].lower()
+            if kind is not Kind.WRITE or len(commands) - end == MOST_BETWEEN or read not in QUICK:
                 break
-            if name in _TELL_VALUES and size_of(command) > LONG_BYTES:
+            if read in _TELL_VALUES and size_of(command) > LONG_BYTES:
                 break
             commands.append(command)
         else:

@@ -57,18 +57,15 @@ class Asker(Protocol):
         """The replies to consecutive writes, the first of which is request `ticket`; the entry `index` brought them, or 0."""
 
 
-class Run:
+class Run(msgspec.Struct, eq=False):
     """Consecutive writes of one connection. `connection` is None once its client has been told an outcome; `logged` says that this was that
     the leader has them."""
 
-    __slots__ = ("connection", "count", "deadline_ms", "logged", "ticket")
-
-    def __init__(self, connection: Asker | None, ticket: int, count: int, deadline_ms: int) -> None:
-        self.connection = connection
-        self.ticket = ticket
-        self.count = count
-        self.deadline_ms = deadline_ms
-        self.logged = False
+    connection: Asker | None
+    ticket: int
+    count: int
+    deadline_ms: int
+    logged: bool = False
 
     @property
     def awaited(self) -> bool:
