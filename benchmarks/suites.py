@@ -83,7 +83,10 @@ def full() -> list[Chapter]:
             {Raftkv.name: partial(bounds.neighbours, seconds=5.0)},
         ),
         Chapter("An empty follower", on(partial(restart.with_nothing, megabytes=300), Raftkv)),
-        Chapter("Idle", on(partial(idle.idle, seconds=10.0), Raftkv, Etcd, Redis, ZooKeeper)),
+        Chapter("Idle", {
+            **on(partial(idle.idle, seconds=30.0), Raftkv),  # the system counts in steps of 10 ms: in 10 s, a tenth of the target
+            **on(partial(idle.idle, seconds=10.0), Etcd, Redis, ZooKeeper),
+        }),
         Chapter("Growth", {
             **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION, 10 * MILLION), seconds=3.0), Raftkv),
             **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION), seconds=3.0), Etcd),

@@ -45,6 +45,10 @@ NEIGHBOURS: Final[Mapping[str, Callable[[int], Neighbour]]] = {
     "2,000 who write 50 values at a time": lambda port: Neighbour(
         port, b"".join(encode(b"SET", key(number), VALUE) for number in range(50)), replies=50, connections=2_000
     ),
+    "500 who read 1 MiB": lambda port: Neighbour(port, encode(b"GET", b"large"), replies=1, connections=500),
+    "500 who write 1 MiB, twice what a node holds": lambda port: Neighbour(
+        port, encode(b"SET", b"large", LARGE), replies=1, connections=500
+    ),
 }
 
 
@@ -64,6 +68,8 @@ def neighbours(directory: Path, notebook: Notebook, *, seconds: float) -> None:
             if came.replies:
                 notebook.figure(f"{who}: they are answered", came.replies.get(NO_ERROR, 0.0), "/s")
                 notebook.figure(f"{who}: they are refused", came.replies.get(REFUSED, 0.0), "refusals/s")
+            for code in sorted(came.replies.keys() - {NO_ERROR, REFUSED}):
+                notebook.figure(f"{who}: they are told {code}", came.replies[code], "errors/s")
 
 
 @contextmanager
@@ -105,7 +111,8 @@ def _measure(servers: Raftkv, notebook: Notebook, beside: str, seconds: float) -
     port = servers.wait_for_leader().client_port
     outcome = generate(Plan(port, requests, CONNECTIONS, seconds, RATE, may_fail=True))
     for shown, value in zip(SHOWN, percentiles_ms([outcome.histogram], SHOWN.values()), strict=True):
-        notebook.figure(f"{beside}: {shown}", value, "ms", client_cores=outcome.client_cores)
+        if outcome.answered:  # of none there is no latency, least of all 0
+            notebook.figure(f"{beside}: {shown}", value, "ms", client_cores=outcome.client_cores)
     for code, histogram in outcome.errors.items():
         notebook.figure(f"{beside}: told {code} after, at most", percentiles_ms([histogram], [100])[0], "ms")
     notebook.figure(f"{beside}: largest node", max(map(servers.peak_bytes, servers.nodes)) / 1e6, "MB")

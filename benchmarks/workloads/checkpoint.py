@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+import os
+import time
+from pathlib import Path, PurePath
 
+from raftkv.kv.rows import value_key
+from raftkv.storage.store import RocksStore
 from raftkv_bench.histogram import percentiles_ms
 from raftkv_bench.loads.generator import Plan, generate
 from raftkv_bench.machine import fsyncs_beside
@@ -15,6 +19,8 @@ from raftkv_bench.waiting import BenchmarkFailed
 RATE = 1_000
 EVERY_S = 1.0
 """How often each node takes a checkpoint, about."""
+UNFLUSHED_KEYS = 40_000
+"""So many nearly fill what the state holds in memory before it writes it by itself."""
 
 
 class _Without(Raftkv):
@@ -30,6 +36,21 @@ def checkpoints(directory: Path, notebook: Notebook, *, keys: int, seconds: floa
         options = ("--compact-entries", str(max(1, round(growth * EVERY_S))))
 
     _measure(With(directory / "with"), notebook, "a checkpoint a second", keys, seconds)
+    _time_checkpoints(next((directory / "with").glob("*/state/gen-*")), notebook, keys)
+
+
+def _time_checkpoints(state: Path, notebook: Notebook, keys: int) -> None:
+    """Note how long it takes to make all of the `state` that a node has left durable, and to link a copy of it."""
+    store = RocksStore(state)
+    try:
+        for round_ in range(3):
+            store.write({value_key(key(number)): os.urandom(100) for number in range(min(keys, UNFLUSHED_KEYS))})
+            began = time.perf_counter()
+            store.flush()
+            store.checkpoint(PurePath(f"copy{round_}"))
+            notebook.figure("one checkpoint takes", (time.perf_counter() - began) * 1000, "ms", keys, "keys")
+    finally:
+        store.close()
 
 
 def _measure(nodes: Raftkv, notebook: Notebook, what: str, keys: int, seconds: float) -> float:

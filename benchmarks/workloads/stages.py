@@ -14,9 +14,16 @@ from raftkv_bench.results import Notebook
 from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.systems.servers import Node
 from raftkv_bench.waiting import NotMeasured, wait_for
+from raftkv_bench.workloads.idle import usages
 
 SECONDS: Final = 3.0
-LOADS: Final = (Load("SET", 1, SECONDS), Load("SET", 64, SECONDS), Load("SET", 1_000, SECONDS), Load("GET", 1_000, SECONDS))
+LOADS: Final = (
+    Load("SET", 1, SECONDS),
+    Load("SET", 64, SECONDS),
+    Load("SET", 1_000, SECONDS),
+    Load("SET", 64, SECONDS, pipeline=32),
+    Load("GET", 1_000, SECONDS),
+)
 PARTS: Final = {
     "server/": "connections and turns",
     "codec/": "parsing and encoding",
@@ -44,15 +51,14 @@ def of_the_leader(directory: Path, notebook: Notebook) -> None:
     with _Sampled(directory) as servers:
         leader = servers.wait_for_leader()
         for load in LOADS:
-            asked = f"{load.operation}, {load.clients:,} client{'s' * (load.clients > 1)}"
+            asked = f"{load.operation}, {load.clients:,} client{'s' * (load.clients > 1)}" + f" x {load.pipeline}" * (load.pipeline > 1)
             notebook.say(asked)
             servers.fill(load.keys)
             _take_samples(servers, leader)
-            answered, before = servers.answered(leader), servers.usage(leader)
+            answered, all_before = servers.answered(leader), usages(servers)
             servers.closed_loop(load)
-            after = servers.usage(leader)
-            if before is None or after is None:
-                raise NotMeasured("this system has no /proc that tells what a process uses")
+            spans = dict(zip(servers.nodes, zip(all_before, usages(servers), strict=True), strict=True))
+            before, after = spans.pop(leader)
             samples = _take_samples(servers, leader)
             requests = servers.answered(leader) - answered  # those of the warm-up too, as in what was used
             all_us, kernel_us = (1e6 * used / requests for used in (after.cpu_s - before.cpu_s, after.kernel_s - before.kernel_s))
@@ -60,6 +66,8 @@ def of_the_leader(directory: Path, notebook: Notebook) -> None:
                 notebook.figure(f"{asked}: {part}", samples[part] / max(samples.total(), 1) * all_us, "us")
             notebook.figure(f"{asked}: all", all_us, "us")
             notebook.figure(f"{asked}: of that, in the kernel", kernel_us, "us")
+            followers_s = sum(new.cpu_s - old.cpu_s for old, new in spans.values())
+            notebook.figure(f"{asked}: the followers together", 1e6 * followers_s / requests, "us")
 
 
 def _samples(node: Node) -> Path:
