@@ -4,7 +4,7 @@ The log is first come, first served, and nothing can be taken out of it. If all 
 them; and with more of them than the cluster does in the time of a request, each would be done when nobody waits for it any more. What
 always holds:
 
-- Bulk writes are let in while those under way weigh less than `bulk_window`. The others wait, in a fair queue.
+- Bulk writes are let in while those that were, and have no outcome yet, weigh less than `bulk_window`. The others wait, in a fair queue.
 - Other writes do not wait here, unless their connection has some that do: the writes of a connection keep their order.
 - What waits here has not happened. It is refused while that can be said for certain, rather than let in too late to be answered.
 """
@@ -30,6 +30,7 @@ COMMAND_WEIGHT: Final = 512
 
 TOO_LATE: Final = Failure("OVERLOADED", "more is written than the cluster can take; the request did not happen")
 
+_NEVER_MS: Final = 1 << 62
 _LAST_PART: Final = 5
 """Who has less than one in so many parts of his time left is not let in."""
 
@@ -53,9 +54,14 @@ class BulkWrites:
 
     def __init__(self, settings: RouterSettings) -> None:
         self._settings = settings
+        self._last_part_ms = settings.timeout_ms // _LAST_PART
         self._queue: FairQueue[Bulk] = FairQueue()
         self._under_way: deque[tuple[Run, int]] = deque()
         self._weight_under_way = 0
+        self._latest_ms = 0  # the latest deadline of all that have waited
+        self._excused_ms = 0  # what that was when the leader changed last: who has no later one may have waited for the election
+        self._moved_ms: int | None = None  # when something was let in last that had waited
+        self._look_ms = _NEVER_MS  # before this there is nothing for `expire` to do
         self.commands = 0
         self.size = 0
 
@@ -70,6 +76,8 @@ class BulkWrites:
         self._queue.push(connection_id, weight, bulk)
         self.commands += len(bulk.commands)
         self.size += bulk.size
+        self._latest_ms = max(self._latest_ms, bulk.run.deadline_ms)
+        self._look_ms = min(self._look_ms, bulk.run.deadline_ms)
         return True
 
     def let_in(self, now_ms: int) -> Iterator[Bulk]:
@@ -79,25 +87,42 @@ class BulkWrites:
             self._waits_no_more(bulk)
             if not bulk.run.awaited:
                 continue
-            if bulk.run.deadline_ms - now_ms < self._settings.timeout_ms // _LAST_PART:
+            if self._excused_ms < bulk.run.deadline_ms < now_ms + self._last_part_ms:
                 bulk.run.give_up(TOO_LATE)
             else:
                 self._enters(bulk)
+                self._moved_ms = now_ms
                 yield bulk
+
+    def leader_changed(self) -> None:
+        """That those who wait now are late is no sign of overload: they may use all of their time."""
+        self._excused_ms = self._latest_ms
+
+    def client_gone(self) -> None:
+        """A client disconnected: the next `expire` drops what he has here."""
+        self._look_ms = 0
+
+    def expire(self, now_ms: int, unsent: Failure) -> None:
+        """Refuse what has waited for all of its time: with `unsent`, unless others are let in, so that the leader is not to blame."""
+        if now_ms >= self._look_ms:
+            failure = TOO_LATE if self._moved_ms is not None and now_ms - self._moved_ms < self._last_part_ms else unsent
+            self.sift(lambda run: failure if run.deadline_ms <= now_ms else None)
 
     def sift(self, verdict: Callable[[Run], Failure | None]) -> None:
         """Keep what waits if `verdict` is None; answer the rest with it; forget that of clients who left."""
 
         def stays(bulk: Bulk) -> bool:
             if bulk.run.survives(verdict):
+                self._look_ms = min(self._look_ms, bulk.run.deadline_ms)
                 return True
             self._waits_no_more(bulk)
             return False
 
+        self._look_ms = _NEVER_MS
         self._queue.keep(stays)
 
     def _has_room(self) -> bool:
-        while self._under_way and not self._under_way[0][0].awaited:
+        while self._under_way and self._under_way[0][0].connection is None:
             self._weight_under_way -= self._under_way.popleft()[1]
         return self._weight_under_way < self._settings.bulk_window
 

@@ -58,8 +58,8 @@ class Asker(Protocol):
 
 
 class Run(msgspec.Struct, eq=False):
-    """Consecutive writes of one connection. `connection` is None once its client has been told an outcome; `logged` says that this was that
-    the leader has them."""
+    """Consecutive writes of one connection. `connection` is None once they were dropped, or their client has been told an outcome; `logged`
+    says that this was that the leader has them."""
 
     connection: Asker | None
     ticket: int
@@ -74,7 +74,9 @@ class Run(msgspec.Struct, eq=False):
 
     def survives(self, verdict: Callable[[Run], Failure | None]) -> bool:
         """Whether it is awaited, and `verdict` has nothing against it. If that has, the client is told."""
-        if self.awaited and (failure := verdict(self)) is not None:
+        if not self.awaited:
+            self.connection = None
+        elif (failure := verdict(self)) is not None:
             self.give_up(failure)
         return self.awaited
 
@@ -266,6 +268,7 @@ class OwnWrites:
     def client_gone(self) -> None:
         """A client disconnected: its queued writes are dropped before the next group is sealed."""
         self._some_closed = True
+        self._bulk.client_gone()
 
     def fail_queued(self, failure: Failure) -> None:
         """Answer everything that never left with `failure`, which must be definite."""
@@ -401,6 +404,7 @@ class OwnWrites:
         for sealed in self._window:
             if sealed.logged:
                 sealed.take_back_logged()
+        self._bulk.leader_changed()
         self._next = 0
         self._resume_ms = 0
         self._pause_ms = self._settings.retry_ms
@@ -441,19 +445,14 @@ class OwnWrites:
 
     def expire(self, now_ms: int, unsent: Failure) -> None:
         """Answer what has waited too long: `unsent`, which is definite, for what never left; UNCERTAIN for the rest."""
-
-        def late(run: Run) -> Failure | None:
-            return unsent if run.deadline_ms <= now_ms else None
-
         for sealed in self._window:
             if sealed.deadline_ms is not None and sealed.deadline_ms <= now_ms:
                 sealed.expire(now_ms)
         if self._window and self._too_old(now_ms):
             self._abandon()
         if self._some_closed or (self._queue_deadline_ms is not None and self._queue_deadline_ms <= now_ms):
-            self._sift(late)
-        if self._bulk.commands:
-            self._bulk.sift(late)
+            self._sift(lambda run: unsent if run.deadline_ms <= now_ms else None)
+        self._bulk.expire(now_ms, unsent)
 
     # Answers.
 

@@ -136,3 +136,48 @@ def test_bulk_leaves_room_for_those_who_ask_for_little() -> None:
     stand.do("SET short 1", connection=4)
     stand.commit()
     assert stand.answers(4) == [OK]
+
+
+def test_who_has_waited_for_an_election_may_use_all_of_his_time() -> None:
+    """A cluster that has nothing to do is not overloaded."""
+    stand = crowded()
+    stand.follow(None, 2)
+    stand.pass_time(4_100)
+    stand.lead(3)
+    commit_all(stand)
+    assert stand.replies == {1: [OK], 2: [OK]}
+
+
+def test_a_leader_that_answers_is_not_blamed_for_overload() -> None:
+    """CLUSTERDOWN would send the client to another node."""
+    stand = crowded()
+    stand.do(f"SET third {LONG * 2}", connection=3)
+    stand.replica.log.clear()
+    stand.follow("n2", 2)
+    groups = stand.forwarded()
+    stand.pass_time(4_500)
+    stand.commit_groups(*groups)
+    stand.pass_time(500)
+    assert stand.answers(3) == [TOO_LATE]
+
+
+def test_who_leaves_makes_no_room_while_his_bulk_is_under_way() -> None:
+    """Or clients who give up and come again would fill the log."""
+    stand = crowded()
+    stand.router.closed(1)
+    stand.flush()
+    assert stand.router.counts().queued == 1
+    commit_all(stand)
+    assert stand.answers(2) == [OK]
+
+
+def test_bulk_that_is_dropped_before_it_has_left_makes_room() -> None:
+    """Nobody will ever answer it."""
+    stand = Stand(bulk_window=10_000)
+    stand.router.open(2, "")
+    stand.do(f"SET first {LONG}")
+    stand.do(f"SET second {LONG}", connection=2)
+    stand.router.closed(1)
+    stand.lead()
+    stand.commit()
+    assert stand.answers(2) == [OK]

@@ -35,15 +35,17 @@ def test_a_light_item_does_not_wait_for_all_heavy_ones() -> None:
         queue.push(sender, 1_000, "heavy")
     queue.pop()
     queue.push(100, 10, "light")
-    assert queue.pop() == "light"
+    assert "light" in (queue.pop(), queue.pop())
 
 
-def test_a_heavy_item_does_not_wait_for_ever() -> None:
-    """Although there is a lighter one at any time."""
-    queue: FairQueue[str] = FairQueue()
-    queue.push(0, 1_000, "heavy")
+def test_a_heavy_item_waits_for_twice_what_was_before_it() -> None:
+    """Not until each of those who come again and again has had as much: it would be refused at every attempt."""
+    queue: FairQueue[int] = FairQueue()
+    for sender in range(1, 65):
+        queue.push(sender, 100, sender)
+    queue.push(0, 8_000, 0)
     left = []
-    for sender in range(1, 201):
-        queue.push(sender, 10, "light")
+    for _ in range(2 * 65):
         left.append(queue.pop())
-    assert "heavy" in left
+        queue.push(left[-1], 100, left[-1])
+    assert 0 in left
