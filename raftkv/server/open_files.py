@@ -9,7 +9,6 @@ from typing import Final
 _OWN_FILES: Final = 256
 """What a node needs besides the tables of its state: the log, a snapshot, a scan and the other nodes take some."""
 
-_FEWEST_TABLES: Final = 256
 _MOST_TABLES: Final = 2_048
 """So many hold some tens of GB. A table that is not kept open is opened for each read."""
 
@@ -35,7 +34,7 @@ def raise_limit() -> None:
 
 def room_for_tables() -> int:
     """How many files of its state a node may keep open."""
-    return min(max(_limit() // 8, _FEWEST_TABLES), _MOST_TABLES)
+    return min(_limit() // 4, _MOST_TABLES)
 
 
 def room_for_connections(wanted: int) -> int:

@@ -233,7 +233,7 @@ class RocksEngine:
     @contextlib.contextmanager
     def inspect(self, path: str) -> Iterator[RocksView]:
         # Opened without the right to write, the database changes no file of the state.
-        database = _open(self._root / path, StoreSettings(block_cache_bytes=1 << 20), read_only=True)
+        database = _open(self._root / path, StoreSettings(block_cache_bytes=1 << 20, max_open_files=32), read_only=True)
         view = RocksView(database.iter(), database.iter(), self._root / path)
         try:
             _verify(database.iter(), self._root / path)

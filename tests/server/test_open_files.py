@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from raftkv.server.open_files import REFUSED_AT_ONCE, raise_limit, room_for_connections
+from raftkv.server.open_files import REFUSED_AT_ONCE, raise_limit, room_for_connections, room_for_tables
 from raftkv.server.process import new_event_loop
 from tests.server.test_clients import Sink, start
 
@@ -17,9 +17,10 @@ resource = pytest.importorskip("resource", reason="the system has no such limits
 
 def test_a_node_takes_no_more_connections_than_it_has_files_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some hundred are left for its state, whatever the settings say."""
-    for limit, room in ((1024, 512), (400, 100), (8_192, 6_912), (100_000, 10_000), (resource.RLIM_INFINITY, 10_000)):
+    for limit, room in ((1024, 512), (400, 100), (8_192, 5_888), (100_000, 10_000), (resource.RLIM_INFINITY, 10_000)):
         monkeypatch.setattr(resource, "getrlimit", lambda which, limit=limit: (limit, limit))
         assert room_for_connections(10_000) == room
+        assert room_for_tables() == {1024: 256, 400: 100}.get(limit, 2_048)
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="the system has no such limits")
