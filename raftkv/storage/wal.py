@@ -392,7 +392,7 @@ class Wal:
             self._index.drop_segments(ids)
         self._close_segments(ids)
         paths = [segment_path(LOG_DIRECTORY, id_) for id_ in ids]
-        with self._disk.freeing_later(paths):
+        with self._disk.freeing_later(paths if self._spare else ()):  # without a spare the space is needed now
             for path in paths:
                 self._disk.unlink(path)
             if paths:

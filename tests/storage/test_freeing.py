@@ -59,8 +59,9 @@ def test_nothing_is_emptied_when_the_removal_fails(tmp_path: Path) -> None:
         assert gone.read() == CONTENT
 
 
-def test_a_compaction_does_not_wait_for_the_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every write of the node would wait with it."""
+@pytest.mark.parametrize("spare", [True, False])
+def test_a_compaction_waits_for_the_space_only_if_it_is_needed(spare: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every write of the node waits with it."""
     compacted, free = threading.Event(), disk_module._free
     in_time: list[bool] = []
 
@@ -72,8 +73,10 @@ def test_a_compaction_does_not_wait_for_the_space(tmp_path: Path, monkeypatch: p
     wal = Wal.open(OsDisk(tmp_path), WalSettings(segment_bytes=16_384))
     for index in range(1, 11):
         wal.write([LogWrite(index, HardState(1), None, (Entry(index, 1, EntryKind.BATCH, b"x" * 5_000),), index)])
+    if spare:
+        wal.reserve()
     wal.compact(SnapshotMeta(9, 1))
     compacted.set()
     wal.close()
     wait_until_freed()
-    assert in_time == [True]
+    assert in_time == [True] * spare
