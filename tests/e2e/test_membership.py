@@ -175,7 +175,8 @@ def test_a_node_without_its_data_is_replaced_by_itself(begin: Begin) -> None:
 
     def says_so(asked: str) -> bool:
         seen = cluster.status(asked)
-        return seen is not None and [node.name for node in seen.nodes if node.role == "not_admitted"] == [victim]
+        absent = {} if seen is None else {node.name: node.role for node in seen.nodes if node.role in ("not_admitted", "unreachable")}
+        return absent == {victim: "not_admitted"}  # a node that has just joined may not have heard of the health of all yet
 
     for name in (victim, other):
         cluster.wait(f"{name} to say who does not count", partial(says_so, name))
