@@ -9,6 +9,7 @@ from pathlib import Path
 from raftkv_bench import interpreter
 from raftkv_bench.results import Results
 from raftkv_bench.tables import NOTES, Table, client_tables, tables
+from raftkv_bench.targets import target_tables
 
 NO_DISK_MS = 0.01
 """An fsync that takes less has reached no disk."""
@@ -19,7 +20,7 @@ def markdown(results: Results, plots: Sequence[Path]) -> str:
     lines = [f"# raftkv bench {results.suite}, {results.began[:10]}", ""]
     lines += [f"- {line}" for line in facts(results)]
     lines += ["", *(f"{note}  " for note in NOTES)]
-    for table in tables(results):
+    for table in (*target_tables(results), *tables(results)):
         lines += _table(table, "##")
         lines += [f"\n![{plot.stem}]({plot.name})" for plot in plots if plot.stem.startswith(f"{file_name(table.title)}.")]
     if clients := client_tables(results):

@@ -12,6 +12,7 @@ NOTES = (
     "Each figure is the median of its rounds, and ± how far they were from it at most.",
     f"[2.5]: {REFERENCE}'s figure is 2.5 times this one.",
     "*: the load generator had hardly more to give, so the system may be able to do more.",
+    "~: with the best or the worst rounds, the verdict on a target would be the other one.",
 )
 
 

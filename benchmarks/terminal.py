@@ -17,6 +17,7 @@ from raftkv_bench.compare import Change
 from raftkv_bench.report import client_cost, facts
 from raftkv_bench.results import Results
 from raftkv_bench.tables import NOTES, number, tables
+from raftkv_bench.targets import target_tables
 
 WIDE = 160
 """Columns where there is no terminal, so that a log has whole lines."""
@@ -77,7 +78,7 @@ def print_results(results: Results) -> None:
     console = _output()
     for line in facts(results):
         console.print(line, markup=False)
-    for table in tables(results):
+    for table in (*tables(results), *target_tables(results)):
         shown = Table(title=f"\n{table.title}", title_justify="left", title_style="bold")
         shown.add_column("")
         shown.add_column("")

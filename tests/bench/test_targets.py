@@ -1,0 +1,37 @@
+"""How a run stands by the targets."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftkv_bench.results import Notebook
+from raftkv_bench.targets import target_tables
+from tests.bench.test_results import results
+
+
+@pytest.mark.parametrize(
+    ("rates", "measured", "verdict"),
+    [
+        ((140, 150, 160), "1.50", "met"),
+        ((120, 150, 160), "1.50", "met ~"),
+        ((90, 100, 140), "1.00", "MISSED ~"),
+        ((90, 100, 110), "1.00", "MISSED"),
+    ],
+)
+def test_a_target_is_judged_by_the_medians(rates: tuple[int, ...], measured: str, verdict: str) -> None:
+    """It is told when single rounds say otherwise, and what the sketch reaches. Of a latency less is better."""
+    run = results(*rates)
+    etcd, sketch = (Notebook(run, "SET and GET", system, print) for system in ("etcd", "sketch"))
+    etcd.figure("SET", 100, "/s", 1, "clients")
+    etcd.figure("SET: p50", 2, "ms", 1, "clients")
+    sketch.figure("SET", 200, "/s", 1, "clients")
+    [table] = target_tables(run)
+    assert table.rows == [
+        ["SET, 1 client", "x etcd", "at least 1.3", measured, verdict, "2.00"],
+        ["SET, 1 client: p50", "x etcd", "at most 1", "0.50", "met", ""],
+    ]
+
+
+def test_a_system_that_was_not_measured_is_not_beaten() -> None:
+    """There is no verdict."""
+    assert target_tables(results(1e9)) == []
