@@ -211,7 +211,8 @@ class Library:
                 self._answers, self._awaited = [], count
                 self._timer = self._schedule.after(int(timeout_s * 1_000_000) + 1, lambda: self._end_exchange("no answer in time"))
                 requests = RequestParser(RequestLimits()).feed(data)
-                self._later(lambda: self._ask(requests))
+                connection = self._connection
+                self._later(lambda: self._ask(connection, requests))
 
     def _later(self, action: Callable[[], None]) -> None:
         self._schedule.after(self._rng.randint(*DELAY_US), action)
@@ -230,7 +231,9 @@ class Library:
         if node is not None:
             node.close_client(self._connection)
 
-    def _ask(self, requests: list[list[bytes]]) -> None:
+    def _ask(self, connection: int, requests: list[list[bytes]]) -> None:
+        if connection != self._connection:  # it broke while they were on their way, and the client has another by now
+            return
         if self._node is None:
             self._end_exchange("the node died")
         else:
