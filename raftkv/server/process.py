@@ -12,14 +12,13 @@ import sys
 import structlog
 
 from raftkv.errors import RaftkvError
+from raftkv.server.allocator import tune_allocator
 from raftkv.server.input import when_input_ends
 from raftkv.server.logging import configure_logging
 from raftkv.server.node import Node
 from raftkv.server.open_files import raise_limit
 from raftkv.server.settings import NodeSettings
 from raftkv.server.stop_signals import STOP_SIGNALS, let_through
-
-_LARGEST_BLOCK_BYTES = 8 << 20
 
 
 def run(settings: NodeSettings) -> int:
@@ -32,7 +31,7 @@ def run(settings: NodeSettings) -> int:
     gc.enable()  # who has started this process may have loaded it without
     configure_logging(settings)
     raise_limit()
-    _keep_freed_memory()
+    tune_allocator()
     events = structlog.get_logger("raftkv").bind(node=settings.name)
     try:
         with asyncio.Runner(loop_factory=new_event_loop) as runner:
@@ -40,14 +39,6 @@ def run(settings: NodeSettings) -> int:
     except (RaftkvError, OSError) as error:
         events.error("node_cannot_run", kind=type(error).__name__, reason=str(error))
         return 1
-
-
-def _keep_freed_memory() -> None:
-    """Have the memory of one long value used for the next, rather than given to the system and faulted in again, page by page.
-
-    glibc keeps twice as much as the largest block that was ever freed (mallopt(3), M_MMAP_THRESHOLD). This one is never touched.
-    """
-    bytes(_LARGEST_BLOCK_BYTES)
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
