@@ -2,7 +2,8 @@
 
 Nobody is elected, and nothing is recovered, checked or bounded. The first process leads. All that came in one iteration of its event loop
 is one entry, which it sends to the others and writes to its file; when that and one of the others' are durable, the entry is applied and
-answered. Each process has the state on its disk, as raftkv does: a dict would be quicker, but neither bounded nor there after a restart.
+answered. An entry of reads alone is empty, and goes to no disk: it only asks the others whether they still follow.
+Each process has the state on its disk, as raftkv does: a dict would be quicker, but neither bounded nor there after a restart.
 
 `python -m raftkv_bench.loads.sketch CLIENT_PORT DIRECTORY PEER_PORT…` leads those on PEER_PORT…; `… 0 DIRECTORY PEER_PORT` follows.
 """
@@ -89,7 +90,8 @@ class Follower(asyncio.Protocol):
             requests += decode(self._data[end + ENTRY.size : end + ENTRY.size + length])
             number, end = following, end + ENTRY.size + length
         if end:
-            self._disk.log(self._data[:end])
+            if requests:
+                self._disk.log(self._data[:end])
             self._data = self._data[end:]
             self._leader.write(ENTRY.pack(number, 0))
             self._disk.apply(requests)
@@ -115,12 +117,14 @@ class Leader:
     def _replicate(self) -> None:
         self._number += 1
         collected, self._collected = self._collected, []
-        data = msgpack.encode([request for _, requests in collected for request in requests])
+        writes = [request for _, requests in collected for request in requests if len(request) > 2]  # a SET has a value
+        data = msgpack.encode(writes)
         entry = ENTRY.pack(self._number, len(data)) + data
         for follower in self.followers:
             follower.write(entry)
         self._waiting.append((self._number, collected))
-        self._disk.log(entry)
+        if writes:
+            self._disk.log(entry)
         self._answer()
 
     def copied(self, number: int) -> None:
@@ -154,7 +158,7 @@ class Copies(asyncio.Protocol):
 
 
 class Client(asyncio.Protocol):
-    """The requests of a client. Reads go through the log too."""
+    """The requests of a client."""
 
     def __init__(self, leader: Leader) -> None:
         self._leader = leader
