@@ -45,10 +45,11 @@ class Measured(Struct, frozen=True):
 
 
 class Output(NamedTuple):
-    """What a tool has printed, and the processors that it kept busy."""
+    """What a tool has printed, and the processors that it kept busy in the `seconds` from its start to its end."""
 
     text: str
     cores: float
+    seconds: float
 
 
 def timed(load: Load, run: Callable[[int], Measured]) -> Measured:
@@ -80,4 +81,4 @@ def run_tool(command: Sequence[str], accepted: Sequence[int] = (0,), said: bytes
         why = (done.stderr.decode(errors="replace") or text).strip()[-500:]
         raise BenchmarkFailed(f"{command[0]} ended with exit code {done.returncode}: {why}")
     used = after.children_user + after.children_system - before.children_user - before.children_system
-    return Output(text, used / seconds)
+    return Output(text, used / seconds, seconds)

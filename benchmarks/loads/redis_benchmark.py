@@ -6,7 +6,7 @@ import csv
 import shutil
 
 from raftkv.loopback import HOST
-from raftkv_bench.loads.closed_loop import Load, Measured, run_tool, timed
+from raftkv_bench.loads.closed_loop import Load, Measured, Output, run_tool, timed
 from raftkv_bench.waiting import BenchmarkFailed, NotMeasured
 
 
@@ -23,18 +23,21 @@ def redis_benchmark(port: int, load: Load) -> Measured:
 
     def run(count: int) -> Measured:
         output = run_tool([*command, "-n", str(count)])
-        return parse(output.text, output.cores)
+        return parse(output, count)
 
     return timed(load, run)
 
 
-def parse(text: str, cores: float) -> Measured:
-    """What a run with --csv has printed.
+def parse(output: Output, count: int) -> Measured:
+    """What a run of `count` requests with --csv has printed. Its processor time counts for the time of these alone: before them it sleeps
+    while it connects, most of a second for 1,000 clients.
 
     Raises:
         BenchmarkFailed: there is no result in it.
     """
-    rows = list(csv.DictReader(line for line in text.splitlines() if line.startswith('"')))
+    rows = list(csv.DictReader(line for line in output.text.splitlines() if line.startswith('"')))
     if len(rows) != 1:
-        raise BenchmarkFailed(f"redis-benchmark printed no result: {text.strip()[-500:]}")
-    return Measured(float(rows[0]["rps"]), float(rows[0]["p50_latency_ms"]), float(rows[0]["p99_latency_ms"]), cores)
+        raise BenchmarkFailed(f"redis-benchmark printed no result: {output.text.strip()[-500:]}")
+    per_second = float(rows[0]["rps"])
+    cores = min(1.0, output.cores * output.seconds * per_second / count)  # it has one thread
+    return Measured(per_second, float(rows[0]["p50_latency_ms"]), float(rows[0]["p99_latency_ms"]), cores)

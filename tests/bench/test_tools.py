@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from raftkv_bench.loads.closed_loop import Load, Measured, run_tool, timed
+from raftkv_bench.loads.closed_loop import Load, Measured, Output, run_tool, timed
 from raftkv_bench.loads.etcd_tools import parse_benchmark, parse_check_perf
 from raftkv_bench.loads.redis_benchmark import parse
 from raftkv_bench.waiting import BenchmarkFailed
@@ -29,7 +29,12 @@ Latency distribution:
 
 def test_redis_benchmark_is_read() -> None:
     """Requests a second and latencies come from its line of CSV."""
-    assert parse(REDIS, 0.5) == Measured(1215.95, 7.823, 11.919, 0.5)
+    assert parse(Output(REDIS, 0.0, 1.0), 1_000) == Measured(1215.95, 7.823, 11.919, 0.0)
+
+
+def test_the_time_in_which_redis_benchmark_connects_hides_no_busy_processor() -> None:
+    """It has slept for half of its time, and then had nothing more to give."""
+    assert parse(Output(REDIS, 0.48, 2 * 1_000 / 1215.95), 1_000).client_cores == pytest.approx(0.96)
 
 
 def test_etcds_benchmark_is_read() -> None:
@@ -56,7 +61,7 @@ def test_check_perf_is_read_whether_it_passes_or_not(line: str, rate: float) -> 
 def test_output_without_a_result_is_no_figure() -> None:
     """Half an output, or one with failed requests, ends the measurement."""
     with pytest.raises(BenchmarkFailed, match="no result"):
-        parse(REDIS.splitlines()[0], 0.5)
+        parse(Output(REDIS.splitlines()[0], 0.5, 1.0), 1_000)
     with pytest.raises(BenchmarkFailed, match="no result"):
         parse_benchmark(ETCD + "\nError distribution:\n  [3]	etcdserver: request timed out\n", 0.5)
     with pytest.raises(BenchmarkFailed, match="no result"):

@@ -1,0 +1,216 @@
+"""Three nodes in one thread, between which no time passes: the same requests take the same instructions, on any machine, however busy.
+
+They are the parts that a node runs, from the parser of requests to the log and the state on disk. What is missing is the shell: sockets,
+the event loop and the log's thread. One queue takes their place, in which everything happens in the order in which it was asked for.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
+from functools import partial
+from pathlib import Path
+from typing import Final, Self, TypeVar, cast
+
+from raftkv.admission import Admission, Place
+from raftkv.codec.frames import FrameDecoder, FrameSender
+from raftkv.codec.handshake import KIND_VALUE
+from raftkv.codec.peer import Health, Value, decode_value, encode_value, stream_of
+from raftkv.codec.resp import RequestLimits, RequestParser, encode_replies
+from raftkv.kv.clock import LogClock
+from raftkv.kv.machine import KvMachine
+from raftkv.kv.replies import Reply
+from raftkv.ports import ReplicaSettings
+from raftkv.raft import Raft, Role
+from raftkv.raft.config import Config
+from raftkv.raft.membership import View
+from raftkv.raft.types import Member, NodeId
+from raftkv.replica import Replica
+from raftkv.router.ports import Alone, RouterSettings
+from raftkv.router.router import Router
+from raftkv.startup import snapshot_meta_of, stored_state
+from raftkv.storage.checkpoint import StateDirectory
+from raftkv.storage.disk import OsDisk
+from raftkv.storage.identity import Identity, cluster_id, create_identity
+from raftkv.storage.plan import LogWrite
+from raftkv.storage.store import RocksEngine
+from raftkv.storage.wal import Wal, WalSettings
+from raftkv.turns import Turns
+from raftkv_bench.waiting import BenchmarkFailed
+
+MEMBERS: Final = tuple(Member(name, 0, f"{name}:1") for name in ("n1", "n2", "n3"))
+SETTINGS: Final = ReplicaSettings()
+MOST_TICKS: Final = 1_000
+
+_Result = TypeVar("_Result")
+
+
+class Lockstep:
+    """A cluster with its data in `directory`; a context manager, in which one of them leads. `at_work` is the node whose turn it is."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self.now_ms = 0
+        self.due: deque[tuple[Node, Callable[[], object]]] = deque()
+        self.at_work: Node | None = None
+
+    def __enter__(self) -> Self:
+        with ExitStack() as files:
+            self.nodes = {member.id: Node(member.id, self, self._directory / member.id, files) for member in MEMBERS}
+            self.leader = self._elect()
+            self._files = files.pop_all()
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._files.close()
+
+    def _elect(self) -> Node:
+        """Let time pass, for the last time, until somebody leads and all have applied what he has."""
+        for _ in range(MOST_TICKS):
+            self.now_ms += SETTINGS.tick_ms
+            for node in self.nodes.values():
+                node.wake()
+            self._settle()
+            for node in self.nodes.values():
+                raft = node.replica.raft
+                if raft.role is Role.LEADER and all(one.replica.applied_index == raft.last_index for one in self.nodes.values()):
+                    return node
+        raise BenchmarkFailed(f"nobody leads after {MOST_TICKS} ticks")
+
+    def ask(self, sent: Sequence[bytes]) -> list[bytes]:
+        """So many clients have `sent` short requests to the leader, all at once. What each is told."""
+        told = self.leader.told = [b""] * len(sent)
+        self.due.append((self.leader, partial(self.leader.take, sent)))
+        self._settle()
+        return told
+
+    def _settle(self) -> None:
+        while self.due:
+            self.at_work, act = self.due.popleft()
+            act()
+        self.at_work = None
+
+
+class Node:
+    """One of them, and all that surrounds its replica: `Shell`, `LogPort` and `Neighbours`. `files` close what it opens."""
+
+    size_bytes = 0  # so the log is never cut
+
+    def __init__(self, name: NodeId, cluster: Lockstep, directory: Path, files: ExitStack) -> None:
+        self._name, self._cluster = name, cluster
+        self._woken = False
+        self._parsers: list[RequestParser] = []
+        self._frames = FrameSender()
+        self._decoder = FrameDecoder()
+        self.told: list[bytes] = []
+        disk = OsDisk(directory)
+        self._wal = files.enter_context(closing(Wal.open(disk, WalSettings(segment_bytes=8 << 20))))
+        self.read, self.compact, self.clear_suspect = self._wal.read, self._wal.compact, self._wal.clear_suspect
+        identity = create_identity(disk, Identity(cluster_id("lockstep", MEMBERS), "lockstep", name, 1, 0, MEMBERS))
+        state = files.enter_context(closing(StateDirectory(disk, RocksEngine(disk.root), snapshot_meta_of)))
+        machine, clock, rng = KvMachine(state.store), LogClock(name), random.Random(name)
+        self.replica = Replica(
+            raft=Raft(Config(), stored_state(identity, self._wal, machine, None), rng),
+            log=self,
+            state=state,
+            machine=machine,
+            make_machine=KvMachine,
+            shell=self,
+            settings=SETTINGS,
+            health=lambda digests: Health(digests, cluster.now_ms, self.replica.applied_index, None, ""),
+            heard=lambda node, health: clock.observe(node, health.wall_ms, cluster.now_ms),
+        )
+        session = partial(rng.randbytes, 16)
+        self._router = Router(self.replica, RouterSettings(), session(), self.send, self._reply, clock, session, self.wake)
+        self.replica.attach(self._router)
+        self._turns = Turns(
+            self.replica,
+            self._router,
+            clock,
+            self._wal,
+            self,
+            lambda: cluster.now_ms,
+            Admission(self.replica, Place(incarnation=1, peer_address=f"{name}:1"), self.send, self),
+            lambda to: None,
+            tick_ms=SETTINGS.tick_ms,
+            heartbeat_ticks=SETTINGS.heartbeat_ticks,
+        )
+        self._turns.begin(cluster.now_ms)
+
+    # Clients.
+
+    def take(self, sent: Sequence[bytes]) -> None:
+        """What each client has sent, by his number. Whoever is new connects."""
+        for client in range(len(self._parsers), len(sent)):
+            self._router.open(client, f"client:{client}")
+            self._parsers.append(RequestParser(RequestLimits()))
+        alone: list[Alone] = []
+        for client, data in enumerate(sent):
+            requests = self._parsers[client].feed(data)
+            if len(requests) == 1:
+                alone.append((client, requests[0]))
+            else:
+                self._router.submit(client, requests, self._cluster.now_ms)
+        self._router.submit_each(alone, self._cluster.now_ms)
+        self.wake()
+
+    def _reply(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, unasked: int = 0) -> None:
+        self.told[connection_id] += encode_replies(replies, protocol)
+
+    # Turns.
+
+    def _later(self, act: Callable[[], object]) -> None:
+        self._cluster.due.append((self, act))
+
+    def wake(self) -> None:
+        """There is a turn when all that is due now has happened."""
+        if not self._woken:
+            self._woken = True
+            self._later(self._work)
+
+    def _work(self) -> None:
+        self._woken = False
+        self._turns.work(self._cluster.now_ms)
+        if self.replica.applies_last:
+            self._turns.finish(self._cluster.now_ms)
+
+    def after(self, delay_ms: int, act: Callable[[], None]) -> None:
+        """That time never comes."""
+
+    def background(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
+        """In this thread, later."""
+        self._later(lambda: done(work()))
+        self._later(self.wake)
+
+    background_read = background
+
+    def submit(self, write: LogWrite) -> None:
+        """Each write has an fsync of its own."""
+        self._later(partial(self._wal.write, [write]))
+        self._later(partial(self.replica.persisted, write.number))
+
+    # Other nodes.
+
+    def send(self, node: NodeId, value: object) -> bool:
+        """As frames, which arrive whole."""
+        sent = cast("Value", value)
+        self._frames.queue(KIND_VALUE, stream_of(sent), encode_value(sent))
+        other = self._cluster.nodes[node]
+        other._later(partial(other._receive, self._name, self._frames.take(self._frames.queued_bytes + (1 << 20))))
+        return True
+
+    def _receive(self, sender: NodeId, data: bytes) -> None:
+        for payload in self._decoder.feed(data):
+            self._turns.take(sender, decode_value(payload.data), self._cluster.now_ms)
+
+    def members_changed(self, view: View) -> None:
+        """All reach each other."""
+
+    def seek(self, node: NodeId, peer_address: str) -> None:
+        """All reach each other."""
+
+    def dismissed(self, reason: str) -> None:
+        """Nobody asks for that."""
+        raise BenchmarkFailed(f"{self._name} was removed: {reason}")
