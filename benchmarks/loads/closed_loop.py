@@ -19,6 +19,8 @@ from raftkv_bench.waiting import BenchmarkFailed
 KEYS = 10_000
 VALUE_BYTES = 100
 WARM_UP_SHARE = 0.25
+NEAR_ENOUGH = 0.7
+"""A warm-up that was not shorter than so much of its share is not repeated."""
 FEWEST = 100
 """Of fewer requests no percentiles can be told."""
 TOOL_SECONDS = 900.0
@@ -57,7 +59,7 @@ def timed(load: Load, run: Callable[[int], Measured]) -> Measured:
     count = max(FEWEST, 2 * load.clients * load.pipeline)
     warm = run(count)
     # A run that is too short to be timed has infinitely many a second.
-    while count < (more := int(min(warm.per_second * load.seconds * WARM_UP_SHARE, 20 * count))):
+    while count < NEAR_ENOUGH * (more := int(min(warm.per_second * load.seconds * WARM_UP_SHARE, 20 * count))):
         count = more
         warm = run(count)
     return run(max(int(warm.per_second * load.seconds), count))

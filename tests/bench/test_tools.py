@@ -82,6 +82,18 @@ def test_a_run_has_as_many_requests_as_fill_its_time(rate: float) -> None:
     assert counts == sorted(counts)
 
 
+def test_a_warm_up_is_not_repeated_for_a_few_requests_more() -> None:
+    """No two runs are equally quick, and each costs the time in which its clients connect."""
+    counts: list[int] = []
+
+    def run(count: int) -> Measured:
+        counts.append(count)
+        return Measured(1_000.0 + 10 * len(counts), 1.0, 1.0, 0.1)
+
+    timed(Load("SET", 1, 2.0), run)
+    assert counts == [100, 505, 2_040]
+
+
 def test_the_processors_of_a_tool_are_told() -> None:
     """A tool that computes all the time has used about one of them, unless others did, and more than none."""
     output = run_tool([sys.executable, "-c", "print(sum(range(5_000_000)))"])
