@@ -11,7 +11,7 @@ from raftkv_bench.loads.etcd_tools import CHECK_PERF_LIMIT
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.etcd import Etcd
 from raftkv_bench.systems.nothing import Nothing
-from raftkv_bench.systems.raftkv import Raftkv
+from raftkv_bench.systems.raftkv import Impatient, Raftkv
 from raftkv_bench.systems.redis import Redis
 from raftkv_bench.systems.sketch import Sketch
 from raftkv_bench.systems.zookeeper import ZooKeeper
@@ -77,6 +77,7 @@ def full() -> list[Chapter]:
             **on(partial(failover.leader_killed, times=10), Etcd),
         }),
         Chapter("Leader stopped", on(partial(failover.leader_stopped, times=10), Raftkv, Etcd)),
+        Chapter("Leader frozen", on(partial(failover.leader_frozen, times=7), Raftkv, Impatient, Etcd)),
         Chapter("Checkpoints", {Raftkv.name: partial(checkpoint.checkpoints, keys=MILLION, seconds=10.0)}),
         Chapter(
             f"Beside bad neighbours: {bounds.RATE} requests a second, half SET and half GET",

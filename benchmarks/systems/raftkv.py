@@ -129,6 +129,13 @@ class Raftkv(ReplicatedServers):
         return write
 
 
+class Impatient(Raftkv):
+    """What is gained by a shorter election timeout."""
+
+    name = "raftkv, election timeout 300 ms"
+    options = ("--election-timeout-ms", "300")
+
+
 def installed_for(interpreter: str) -> type[Raftkv]:
     """The raftkv that another Python interpreter has, as a system of its own."""
 

@@ -188,10 +188,10 @@ class Servers(ABC):
             )
 
     def kill(self, node: Node) -> None:
-        """SIGKILL."""
-        process = self._processes.pop(node.name)
-        process.kill()
-        process.wait()
+        """SIGKILL, unless it was ended before."""
+        if (process := self._processes.pop(node.name, None)) is not None:
+            process.kill()
+            process.wait()
 
     def stop(self, node: Node) -> None:
         """SIGTERM, and wait until the process is gone.

@@ -1,4 +1,4 @@
-"""How long nothing is written when the leader ends: killed, or stopped in order.
+"""How long nothing is written when the leader ends: killed, stopped in order, or frozen, so that it says nothing and closes no connection.
 
 Some clients of the other nodes write one thing after the other, and try again at once when that fails. What counts is the longest time that
 passed between any two acknowledgements, from the last one before the end of the leader.
@@ -6,6 +6,7 @@ passed between any two acknowledgements, from the last one before the end of the
 
 from __future__ import annotations
 
+import signal
 import statistics
 import threading
 import time
@@ -75,6 +76,11 @@ def leader_stopped(servers: ReplicatedServers, notebook: Notebook, *, times: int
     _leader_ends(servers, notebook, "stopped", servers.stop, times)
 
 
+def leader_frozen(servers: ReplicatedServers, notebook: Notebook, *, times: int) -> None:
+    """SIGSTOP: as when its machine dies, the others have to wait for their election timeouts."""
+    _leader_ends(servers, notebook, "frozen", lambda node: servers.signal(node, signal.SIGSTOP), times)
+
+
 def _leader_ends(servers: ReplicatedServers, notebook: Notebook, how: str, end: Callable[[Node], None], times: int) -> None:
     """End the leader and start it again, so many times."""
     gaps, failed = [], 0
@@ -100,6 +106,7 @@ def _leader_ends(servers: ReplicatedServers, notebook: Notebook, how: str, end: 
         for when in acknowledged:
             if 0 <= (step := int((when - began + BEFORE_S) // STEP_S)) < len(steps):
                 steps[step] += 1
+        servers.kill(leader)
         servers.start(leader)
         servers.wait_until_caught_up(leader)
     notebook.figure("no write for, median", statistics.median(gaps), "ms")
