@@ -17,7 +17,7 @@ from raftkv_bench.interpreter import optimizations
 from raftkv_bench.results import Machine
 from raftkv_bench.waiting import BenchmarkFailed
 
-BLOCK = bytes(4096)
+BLOCK_BYTES = 4096
 FSYNC_SECONDS = 0.3
 PAUSE_SECONDS = 0.005
 NO_DISK_MS = 0.01
@@ -45,14 +45,14 @@ def _processor() -> str:
     return next((line.partition(": ")[2] for line in lines if line.startswith("model name")), platform.processor())
 
 
-def fsync_ms(directory: Path) -> float:
-    """The median time that it takes to append 4 KiB to a file in `directory` and have them on the disk.
+def fsync_ms(directory: Path, size_bytes: int = BLOCK_BYTES) -> float:
+    """The median time that it takes to append `size_bytes` to a file in `directory` and have them on the disk.
 
     Raises:
         BenchmarkFailed: the disk does not take them.
     """
     end = time.perf_counter() + FSYNC_SECONDS
-    return statistics.median(_fsyncs_ms(directory, lambda: time.perf_counter() < end))
+    return statistics.median(_fsyncs_ms(directory, lambda: time.perf_counter() < end, size_bytes))
 
 
 @contextmanager
@@ -74,21 +74,21 @@ def fsyncs_beside(directory: Path) -> Iterator[list[float]]:
         taken += fsyncs.result()
 
 
-def _fsyncs_ms(directory: Path, again: Callable[[], bool]) -> list[float]:
+def _fsyncs_ms(directory: Path, again: Callable[[], bool], size_bytes: int = BLOCK_BYTES) -> list[float]:
     """What each takes: one, and more as long as `again` says so."""
-    path = directory / "fsync"
+    path, block = directory / "fsync", os.urandom(size_bytes)
     taken: list[float] = []
     sync = getattr(os, "fdatasync", os.fsync)
     try:
         with path.open("wb", buffering=0) as file:
             while not taken or again():
                 began = time.perf_counter()
-                file.write(BLOCK)
+                file.write(block)
                 sync(file.fileno())
                 taken.append((time.perf_counter() - began) * 1000)
         path.unlink()
     except OSError as error:
         with suppress(OSError):
             path.unlink()
-        raise BenchmarkFailed(f"the disk of {directory} does not take 4 KiB more: {error.strerror}") from error
+        raise BenchmarkFailed(f"the disk of {directory} does not take {size_bytes >> 10:,} KiB more: {error.strerror}") from error
     return taken

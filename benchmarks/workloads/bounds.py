@@ -18,6 +18,7 @@ from raftkv_bench.histogram import percentiles_ms
 from raftkv_bench.loads.closed_loop import KEYS, VALUE_BYTES
 from raftkv_bench.loads.generator import Plan, generate
 from raftkv_bench.loads.neighbour import NO_ERROR, Beside, Came, Neighbour
+from raftkv_bench.machine import fsync_ms
 from raftkv_bench.resp import encode, key
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.nothing import Nothing
@@ -58,6 +59,7 @@ def neighbours(directory: Path, notebook: Notebook, *, seconds: float) -> None:
     with _filled(directory / "alone") as servers:
         _measure(servers, notebook, "alone", seconds)
         _beside_a_stopped_follower(servers, notebook, "a follower that is stopped", seconds)
+    notebook.figure("the disk alone: 8 MiB for each of the three logs", fsync_ms(directory, Raftkv.count * len(LARGEST)), "ms")
     with Nothing(directory / "nothing") as nothing:
         for number, (who, neighbour) in enumerate(NEIGHBOURS.items()):
             with _filled(directory / f"beside{number}") as servers:  # new ones, which hold nothing for the neighbour before
