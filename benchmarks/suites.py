@@ -24,6 +24,7 @@ from raftkv_bench.workloads import (
     failover,
     growth,
     idle,
+    instructions,
     latency,
     restart,
     stages,
@@ -67,6 +68,7 @@ def full() -> list[Chapter]:
         Chapter("Other commands, 64 clients", on(partial(commands.all_kinds, seconds=1.0), Raftkv, Redis, Nothing), rounds=2),
         Chapter("Cost of a request", on(partial(cost.of_a_request, seconds=2.0), Raftkv, Redis), rounds=3),
         Chapter("What the leader's processor time goes to", {Raftkv.name: stages.of_the_leader}),
+        Chapter("Instructions for a request, without sockets and threads", {Raftkv.name: instructions.of_a_request}),
         Chapter(
             f"As etcdctl check perf, which asks etcd for {CHECK_PERF_LIMIT:,} a second at most",
             on(partial(throughput.like_check_perf, seconds=10.0), Raftkv, Etcd, Redis),

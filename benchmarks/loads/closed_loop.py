@@ -36,6 +36,11 @@ class Load(Struct, frozen=True):
     value_bytes: int = VALUE_BYTES
     keys: int = KEYS
 
+    @property
+    def label(self) -> str:
+        """Who asks for what."""
+        return f"{self.operation}, {self.clients:,} client{'s' * (self.clients > 1)}" + f" x {self.pipeline}" * (self.pipeline > 1)
+
 
 class Measured(Struct, frozen=True):
     """What came of a load. `client_cores`: processors that the load generator kept busy, on average."""

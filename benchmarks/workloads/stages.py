@@ -51,12 +51,12 @@ def of_the_leader(directory: Path, notebook: Notebook) -> None:
     with _Sampled(directory) as servers:
         leader = servers.wait_for_leader()
         for load in LOADS:
-            asked = f"{load.operation}, {load.clients:,} client{'s' * (load.clients > 1)}" + f" x {load.pipeline}" * (load.pipeline > 1)
+            asked = load.label
             notebook.say(asked)
             servers.fill(load.keys)
             _take_samples(servers, leader)
             answered, all_before = servers.answered(leader), usages(servers)
-            servers.closed_loop(load)
+            measured = servers.closed_loop(load)
             spans = dict(zip(servers.nodes, zip(all_before, usages(servers), strict=True), strict=True))
             before, after = spans.pop(leader)
             samples = _take_samples(servers, leader)
@@ -68,6 +68,7 @@ def of_the_leader(directory: Path, notebook: Notebook) -> None:
             notebook.figure(f"{asked}: of that, in the kernel", kernel_us, "us")
             followers_s = sum(new.cpu_s - old.cpu_s for old, new in spans.values())
             notebook.figure(f"{asked}: the followers together", 1e6 * followers_s / requests, "us")
+            notebook.figure(f"{asked}: the load generator", 1e6 * measured.client_cores / measured.per_second, "us")
 
 
 def _samples(node: Node) -> Path:

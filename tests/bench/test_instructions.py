@@ -1,0 +1,45 @@
+"""The guard against a slower hot path. It counts calls, which no busy machine and no version of Python changes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from raftkv.router.lone import LoneRequests
+from raftkv_bench.loads.closed_loop import Load
+from raftkv_bench.workloads.instructions import count
+from raftkv_bench.workloads.stages import LOADS
+
+CALLS = {
+    "SET, 1 client": (280, 130),
+    "SET, 64 clients": (20.5, 2.03),
+    "SET, 1,000 clients": (16.3, 0.131),
+    "SET, 64 clients x 32": (4.67, 0.0732),
+    "GET, 1,000 clients": (27.2, 0.047),
+}
+"""For one request, at the leader and at a follower. Whoever changes these says why in the commit."""
+
+TOLERANCE = 0.03
+
+
+@pytest.mark.parametrize("load", LOADS, ids=lambda load: load.label)
+def test_a_request_takes_as_many_calls_as_it_did(load: Load, tmp_path: Path) -> None:
+    """More are to be paid for by something; fewer are to be noted, so that they are not lost again."""
+    leader, follower = count(tmp_path, load)
+    assert (leader.calls, follower.calls) == pytest.approx(CALLS[load.label], rel=TOLERANCE)
+    assert leader.bytecodes > 10 * leader.calls
+
+
+def test_the_same_requests_take_the_same_instructions(tmp_path: Path) -> None:
+    """Nothing depends on time or chance."""
+    load = Load("SET", 8, 0.0)
+    assert count(tmp_path / "one", load) == count(tmp_path / "other", load)
+
+
+def test_a_short_way_that_is_lost_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """All replies are the same without it, so no other test would."""
+    monkeypatch.setattr(LoneRequests, "take", lambda self, asked, now_ms: asked)
+    load = Load("SET", 64, 0.0)
+    leader, _ = count(tmp_path, load)
+    assert leader.calls > (1 + TOLERANCE) * CALLS[load.label][0]
