@@ -59,7 +59,7 @@ def _benchmark(endpoints: str, clients: int) -> list[str]:
     if shutil.which("benchmark") is None:
         raise NotMeasured("etcd's load generator `benchmark` is not on the path; it comes with etcd's sources, in tools/benchmark")
     connections = min(clients, MAX_CONNECTIONS)
-    return ["benchmark", "--endpoints", endpoints, "--target-leader", "--clients", str(clients), "--conns", str(connections)]
+    return ["benchmark", "--endpoints", endpoints, "--target-leader", "--precise", "--clients", str(clients), "--conns", str(connections)]
 
 
 def parse_benchmark(text: str, cores: float) -> Measured:
@@ -68,8 +68,8 @@ def parse_benchmark(text: str, cores: float) -> Measured:
     Raises:
         BenchmarkFailed: there is no result in it, or requests have failed.
     """
-    rate = re.search(r"Requests/sec:\s+([\d.]+)", text)
-    found = re.findall(r"([\d.]+)% in ([\d.]+) (secs|ms)", text)  # newer ones tell milliseconds
+    rate = re.search(r"Requests/sec:\s+([\d.e+-]+)", text)
+    found = re.findall(r"([\d.]+)% in ([\d.e+-]+) (secs|ms)", text)  # newer ones tell milliseconds
     latencies_ms = {percentile: float(value) * (1 if unit == "ms" else 1000) for percentile, value, unit in found}
     if rate is None or "50" not in latencies_ms or "Error distribution" in text:
         raise BenchmarkFailed(f"etcd's benchmark printed no result: {text.strip()[-500:]}")

@@ -44,6 +44,11 @@ def test_etcds_benchmark_is_read() -> None:
     assert [measured.p50_ms, measured.p99_ms] == pytest.approx([4.3, 12.0])
 
 
+def test_all_digits_of_etcds_benchmark_are_read() -> None:
+    """With them, a short time has an exponent."""
+    assert parse_benchmark(ETCD.replace("0.0043 secs", "9.5e-05 secs"), 0.5).p50_ms == pytest.approx(0.095)
+
+
 def test_the_newest_benchmark_of_etcd_is_read() -> None:
     """It tells latencies in milliseconds."""
     measured = parse_benchmark(ETCD.replace("0.0043 secs", "4.312 ms").replace("0.0120 secs", "12.000 ms"), 0.5)
