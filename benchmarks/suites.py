@@ -71,7 +71,7 @@ def full() -> list[Chapter]:
         Chapter("Instructions for a request, without sockets and threads", {Raftkv.name: instructions.of_a_request}),
         Chapter(
             f"As etcdctl check perf, which asks etcd for {CHECK_PERF_LIMIT:,} a second at most",
-            on(partial(throughput.like_check_perf, seconds=10.0), Raftkv, Etcd, Redis),
+            on(partial(throughput.like_check_perf, seconds=20.0), Raftkv, Etcd),
         ),
         Chapter("A dict in the program", embedded.turns(), rounds=2),
         Chapter("Leader killed", {

@@ -27,7 +27,8 @@ TOOL_SECONDS = 900.0
 
 
 class Load(Struct, frozen=True):
-    """What clients ask for. `pipeline`: requests that each client sends at a time. `keys`: among how many theirs are drawn."""
+    """What clients ask for. `pipeline`: requests that each client sends at a time. `keys`: among how many theirs are drawn.
+    `prefix_bytes`: by how much those of SETs are longer than the usual 16 bytes."""
 
     operation: Literal["SET", "GET"]
     clients: int
@@ -35,6 +36,7 @@ class Load(Struct, frozen=True):
     pipeline: int = 1
     value_bytes: int = VALUE_BYTES
     keys: int = KEYS
+    prefix_bytes: int = 0
 
     @property
     def label(self) -> str:

@@ -16,6 +16,7 @@ MAX_CONNECTIONS = 100
 WRITING_CLIENTS = 1_000
 READ_KEY = "key:000000000000"
 CHECK_PERF_CLIENTS = 1_000
+CHECK_PERF_KEY_BYTES = 256
 CHECK_PERF_VALUE_BYTES = 1_024
 CHECK_PERF_LIMIT = 15_000
 """`--load xl` asks for no more writes a second than this."""
@@ -31,7 +32,8 @@ def etcd_benchmark(endpoints: str, load: Load) -> Measured:
         raise NotMeasured("etcd's clients have no pipelines")
     command = _benchmark(endpoints, load.clients)
     if load.operation == "SET":
-        command += ["put", "--key-size", "16", "--val-size", str(load.value_bytes), "--key-space-size", str(load.keys)]
+        command += ["put", "--key-size", str(16 + load.prefix_bytes), "--val-size", str(load.value_bytes)]
+        command += ["--key-space-size", str(load.keys)]
     else:
         command += ["range", READ_KEY, "--consistency", "l"]
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raftkv_bench.loads.closed_loop import KEYS, Load, Measured
-from raftkv_bench.loads.etcd_tools import CHECK_PERF_CLIENTS, CHECK_PERF_VALUE_BYTES, check_perf
+from raftkv_bench.loads.etcd_tools import CHECK_PERF_CLIENTS, CHECK_PERF_KEY_BYTES, CHECK_PERF_VALUE_BYTES, check_perf
+from raftkv_bench.resp import key
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.etcd import Etcd
 from raftkv_bench.systems.servers import Servers
@@ -38,13 +39,16 @@ def by_size(servers: Servers, notebook: Notebook, *, sizes: Sequence[int], clien
 
 
 def like_check_perf(servers: Servers, notebook: Notebook, *, seconds: float) -> None:
-    """The load of `etcdctl check perf --load xl`: by that tool at etcd, by their own at others."""
+    """The load of `etcdctl check perf --load xl`, new long keys with values of one byte repeated: by that tool at etcd, which takes a
+    minute, and by their own at others. These write about as many keys when they take less time by as much as they are quicker."""
     name = f"SET of {CHECK_PERF_VALUE_BYTES} bytes, {CHECK_PERF_CLIENTS:,} clients"
     if isinstance(servers, Etcd):
         per_second, cores = check_perf(servers.endpoint(servers.wait_for_leader()))
         notebook.figure(name, per_second, "/s", client_cores=cores)
     else:
-        measured = servers.closed_loop(Load("SET", CHECK_PERF_CLIENTS, seconds, value_bytes=CHECK_PERF_VALUE_BYTES))
+        prefix_bytes = CHECK_PERF_KEY_BYTES - len(key(0))
+        load = Load("SET", CHECK_PERF_CLIENTS, seconds, value_bytes=CHECK_PERF_VALUE_BYTES, keys=10**9, prefix_bytes=prefix_bytes)
+        measured = servers.closed_loop(load)
         notebook.figure(name, measured.per_second, "/s", client_cores=measured.client_cores)
 
 
