@@ -119,7 +119,10 @@ def against(python: str, rounds: int, output: Path | None, data_dir: Path | None
         terminal.print_changes(changes)
     for line in run.results.failed:
         click.echo(f"FAILED: {line}", err=True)
-    sys.exit(1 if run.results.failed or any(change.verdict == "worse" and change.unit == CPU_UNIT for change in changes) else 0)
+    verdicts = {change.verdict for change in changes if change.unit == CPU_UNIT}
+    if not (verdicts or run.results.failed):
+        raise click.ClickException(f"no processor time was measured: {'; '.join(run.results.skipped)}")
+    sys.exit(1 if run.results.failed or "worse" in verdicts else 0)
 
 
 @bench.command()

@@ -66,7 +66,7 @@ def full() -> list[Chapter]:
         Chapter("Latency at a fixed rate", on(at_rates, Raftkv, Redis, Nothing), rounds=3),
         Chapter("Size of the values", on(by_size, Raftkv, Etcd, Redis), rounds=2),
         Chapter("Other commands, 64 clients", on(partial(commands.all_kinds, seconds=1.0), Raftkv, Redis, Nothing), rounds=2),
-        Chapter("Cost of a request", on(partial(cost.of_a_request, seconds=2.0), Raftkv, Redis), rounds=3),
+        Chapter("Cost of a request", on(partial(cost.of_a_request, seconds=1.5), Raftkv, Etcd, Redis), rounds=2),
         Chapter("What the leader's processor time goes to", {Raftkv.name: stages.of_the_leader}),
         Chapter("Instructions for a request, without sockets and threads", {Raftkv.name: instructions.of_a_request}),
         Chapter(

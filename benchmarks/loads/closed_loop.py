@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Literal, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from raftkv_bench.waiting import BenchmarkFailed
 
@@ -45,12 +46,14 @@ class Load(Struct, frozen=True):
 
 
 class Measured(Struct, frozen=True):
-    """What came of a load. `client_cores`: processors that the load generator kept busy, on average."""
+    """What came of a load. `client_cores`: processors that the load generator kept busy, on average. `requests`: how many it has made,
+    with those of the warm-up; 0 where that is not known."""
 
     per_second: float
     p50_ms: float
     p99_ms: float
     client_cores: float
+    requests: int = 0
 
 
 class Output(NamedTuple):
@@ -63,13 +66,15 @@ class Output(NamedTuple):
 
 def timed(load: Load, run: Callable[[int], Measured]) -> Measured:
     """What `run` measures when it is given as many requests as take about `load.seconds`."""
-    count = max(FEWEST, 2 * load.clients * load.pipeline)
+    count = made = max(FEWEST, 2 * load.clients * load.pipeline)
     warm = run(count)
     # A run that is too short to be timed has infinitely many a second.
     while count < NEAR_ENOUGH * (more := int(min(warm.per_second * load.seconds * WARM_UP_SHARE, 20 * count))):
         count = more
+        made += count
         warm = run(count)
-    return run(max(int(warm.per_second * load.seconds), count))
+    count = max(int(warm.per_second * load.seconds), count)
+    return replace(run(count), requests=made + count)
 
 
 def run_tool(command: Sequence[str], accepted: Sequence[int] = (0,), said: bytes = b"") -> Output:

@@ -174,6 +174,16 @@ def test_a_version_that_needs_more_processor_time_is_refused(
     assert done.exit_code == code, done.output
 
 
+def test_a_version_that_was_not_measured_does_not_pass(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without a load generator `raftkv bench against` says what is missing."""
+    turns = dict.fromkeys(("raftkv", "the other"), noting(NotMeasured("no tool")))
+    monkeypatch.setattr(suites, "against", lambda other, rounds: [Chapter("Two versions", turns)])
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    done = CliRunner().invoke(command.bench, ["against", sys.executable, "--output", str(tmp_path)])
+    assert done.exit_code == 1
+    assert "no processor time was measured: raftkv: no tool" in done.stderr
+
+
 def test_an_interpreter_without_raftkv_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """`raftkv bench against` says what that one said, and leaves nothing behind."""
     monkeypatch.setattr("signal.signal", lambda *_: None)

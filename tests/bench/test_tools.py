@@ -95,7 +95,7 @@ def test_a_warm_up_is_not_repeated_for_a_few_requests_more() -> None:
         counts.append(count)
         return Measured(1_000.0 + 10 * len(counts), 1.0, 1.0, 0.1)
 
-    timed(Load("SET", 1, 2.0), run)
+    assert timed(Load("SET", 1, 2.0), run).requests == sum(counts)
     assert counts == [100, 505, 2_040]
 
 
