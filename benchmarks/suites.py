@@ -91,8 +91,8 @@ def full() -> list[Chapter]:
             **on(partial(idle.idle, seconds=10.0), Etcd, Redis, ZooKeeper),
         }),
         Chapter("Growth", {
-            **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION, 10 * MILLION), seconds=3.0), Raftkv),
-            **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION), seconds=3.0), Etcd),
+            **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION, 10 * MILLION), seconds=2.0, long_s=30.0), Raftkv),
+            **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION), seconds=2.0, long_s=2.0), Etcd),
         }),
     ]  # fmt: skip
 

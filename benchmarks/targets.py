@@ -69,7 +69,8 @@ TARGETS: Final = (
         "SET, ten million keys, beside ten thousand", Row("Growth", "SET, 64 clients, 10,000,000 keys"), "at least", 0.7,
         REFERENCE, Row("Growth", "SET, 64 clients, 10,000 keys"),
     ),
-    Target("memory, a million keys", Row("Growth", "memory of the largest server, 1,000,000 keys"), "at most", 250),
+    Target("memory, a million keys", Row("Growth", "most memory of a server, 1,000,000 keys"), "at most", 250),
+    Target("memory, ten million keys", Row("Growth", "most memory of a server, 10,000,000 keys"), "at most", 250),
     Target("idle: memory", Row("Idle", "largest server"), "at most", 60),
     Target("idle: processor", Row("Idle", "busiest server"), "at most", 1),
 )  # fmt: skip

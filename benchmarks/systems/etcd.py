@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load, Measured
-from raftkv_bench.loads.etcd_tools import READ_KEY, etcd_benchmark, put_all
+from raftkv_bench.loads.etcd_tools import READ_KEY, WRITING_CLIENTS, etcd_benchmark, put_all
 from raftkv_bench.systems.servers import HOST, Node, ReplicatedServers, first_line
 from raftkv_bench.waiting import NotMeasured
 
@@ -25,6 +25,7 @@ class Etcd(ReplicatedServers):
     settings = "3 nodes, defaults: a majority has fsynced a write, reads are linearizable"
     programs = ("etcd", "etcdctl")
     packages = "etcd-server etcd-client"
+    filled = f"by {WRITING_CLIENTS:,} clients"
 
     @classmethod
     def version(cls) -> str:

@@ -80,6 +80,8 @@ class Servers(ABC):
     packages: ClassVar[str] = ""
     """The Debian packages that have it."""
     count: ClassVar[int] = 3
+    filled: ClassVar[str] = "in pipelines"
+    """How `fill` writes."""
 
     def __init__(self, directory: Path) -> None:
         ports = Ports.free(self.count)
@@ -221,13 +223,24 @@ class Servers(ABC):
         Raises:
             NotMeasured: the system does not tell.
         """
-        process = self._told_of(node)
+        peak = self._memory_bytes(node, "VmHWM")
+        (self._told_of(node) / "clear_refs").write_text("5")  # begin again, see proc(5)
+        return peak
+
+    def anonymous_bytes(self, node: Node) -> int:
+        """What the process of `node` holds now that the system cannot take back, as it can the pages of a file.
+
+        Raises:
+            NotMeasured: the system does not tell.
+        """
+        return self._memory_bytes(node, "RssAnon")
+
+    def _memory_bytes(self, node: Node, field: str) -> int:
         try:
-            peak = next(line for line in (process / "status").read_text().splitlines() if line.startswith("VmHWM:"))
-            (process / "clear_refs").write_text("5")  # begin again, see proc(5)
+            line = next(line for line in (self._told_of(node) / "status").read_text().splitlines() if line.startswith(f"{field}:"))
         except (OSError, StopIteration) as error:
-            raise NotMeasured("this system has no /proc that tells the most memory that a process held") from error
-        return int(peak.split()[1]) * 1024
+            raise NotMeasured(f"this system has no /proc that tells the {field} of a process") from error
+        return int(line.split()[1]) * 1024
 
     def _told_of(self, node: Node) -> Path:
         """Where Linux tells of the process of `node`."""

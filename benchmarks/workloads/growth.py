@@ -6,17 +6,20 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from raftkv_bench.loads.closed_loop import Load
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.servers import Node, ReplicatedServers
-from raftkv_bench.workloads.idle import rest, usages
+from raftkv_bench.workloads.idle import rest
 from raftkv_bench.workloads.restart import after_a_crash
 
 PATIENCE_S = 300.0
 
 
-def by_keys(servers: ReplicatedServers, notebook: Notebook, *, sizes: Sequence[int], seconds: float) -> None:
-    """The same with each number of keys of `sizes`, which grow, as long as it takes no more than `PATIENCE_S` to write them."""
+def by_keys(servers: ReplicatedServers, notebook: Notebook, *, sizes: Sequence[int], seconds: float, long_s: float) -> None:
+    """The same with each number of keys of `sizes`, which grow, as long as it takes no more than `PATIENCE_S` to write them. Each load
+    takes `seconds`; that of the first and of the last size, once the servers are at rest, `long_s`: enough for what they put off."""
     there, rate = 0, float("inf")
     for keys in sizes:
         if (keys - there) / rate > PATIENCE_S:
@@ -27,14 +30,15 @@ def by_keys(servers: ReplicatedServers, notebook: Notebook, *, sizes: Sequence[i
         rate = servers.fill(keys) / (time.perf_counter() - began)
         there = keys
         at = (keys, "keys")
-        notebook.figure("keys added", rate, "/s", *at)
+        notebook.figure(f"keys added {servers.filled}", rate, "/s", *at)
         load = Load("SET", 64, seconds, keys=keys)
         notebook.figure("SET, 64 clients, at once", servers.closed_loop(load).per_second, "/s", *at)
         notebook.say("waiting until the servers have put in order what was written")
         rest(servers)
-        measured = servers.closed_loop(load)
+        measured = servers.closed_loop(replace(load, seconds=long_s) if keys in (sizes[0], sizes[-1]) else load)
         notebook.figure("SET, 64 clients", measured.per_second, "/s", *at, client_cores=measured.client_cores)
-        notebook.figure("memory of the largest server", max(one.resident_bytes for one in usages(servers)) / 1e6, "MB", *at)
+        notebook.figure("most memory of a server", max(map(servers.peak_bytes, servers.nodes)) / 1e6, "MB", *at)
+        notebook.figure("memory in the end, without mapped files", max(map(servers.anonymous_bytes, servers.nodes)) / 1e6, "MB", *at)
         notebook.figure("disk of the largest server", max(_disk_bytes(node) for node in servers.nodes) / 1e6, "MB", *at)
         after_a_crash(servers, notebook, keys=keys)
 
