@@ -81,10 +81,7 @@ def full() -> list[Chapter]:
         Chapter("Leader stopped", on(partial(failover.leader_stopped, times=10), Raftkv, Etcd)),
         Chapter("Leader frozen", on(partial(failover.leader_frozen, times=7), Raftkv, Impatient, Etcd)),
         Chapter("Checkpoints", {Raftkv.name: partial(checkpoint.checkpoints, keys=MILLION, seconds=10.0)}),
-        Chapter(
-            f"Beside bad neighbours: {bounds.RATE} requests a second, half SET and half GET",
-            {Raftkv.name: partial(bounds.neighbours, seconds=5.0)},
-        ),
+        Chapter(bounds.TITLE, {Raftkv.name: partial(bounds.neighbours, seconds=5.0)}),
         Chapter("An empty follower", on(partial(restart.with_nothing, megabytes=300), Raftkv)),
         Chapter("Idle", {
             **on(partial(idle.idle, seconds=30.0), Raftkv),  # the system counts in steps of 10 ms: in 10 s, a tenth of the target

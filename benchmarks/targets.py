@@ -1,15 +1,18 @@
 """What raftkv sets out to reach with three durable nodes on one machine of two processors, and how a run stands by that.
 
 A target is judged by the medians of one run, and only where the run has all its figures. Where it has them of the sketch too, that is
-told beside it: what the sketch does not reach, no care in raftkv's Python will.
+told beside it: it shows about what Python leaves of a target before anything is done for safety. It is no proof, for a program may be
+quicker than the sketch.
 """
 
 from __future__ import annotations
 
 from typing import Final, Literal, NamedTuple
 
+from raftkv.server.settings import Limits
 from raftkv_bench.results import Figure, Results
 from raftkv_bench.tables import REFERENCE, Table, number
+from raftkv_bench.workloads import bounds
 
 SKETCH: Final = "sketch"
 _UNBATCHED: Final = "PySyncObj without batches"
@@ -71,6 +74,7 @@ TARGETS: Final = (
     ),
     Target("memory, a million keys", Row("Growth", "most memory of a server, 1,000,000 keys"), "at most", 250),
     Target("memory, ten million keys", Row("Growth", "most memory of a server, 10,000,000 keys"), "at most", 250),
+    Target("memory beside any neighbour", Row(bounds.TITLE, bounds.ALL), "at most", 250 + round(2 * Limits().max_bytes_in_flight / 1e6)),
     Target("idle: memory", Row("Idle", "largest server"), "at most", 60),
     Target("idle: processor", Row("Idle", "busiest server"), "at most", 1),
 )  # fmt: skip

@@ -52,7 +52,8 @@ class Plan(Struct, frozen=True):
 class Outcome(Struct, frozen=True):
     """What came of a plan. `answered`: requests, those of the warm-up left out. `late_ms`: by how much 99 % of the requests at most were
     sent later than they were to begin. `client_cores`: processors that the generator used. `histogram`: the latencies, see
-    `raftkv_bench.histogram`; `errors`: those of the requests that had an error for an answer, by its code."""
+    `raftkv_bench.histogram`; `errors`: those of the requests that had an error for an answer, by its code; so many have
+    `failed`."""
 
     answered: int
     per_second: float
@@ -60,6 +61,7 @@ class Outcome(Struct, frozen=True):
     client_cores: float
     histogram: str
     errors: dict[str, str] = {}
+    failed: int = 0
 
 
 def generate(plan: Plan) -> Outcome:
@@ -222,7 +224,8 @@ def carry_out(plan: Plan) -> Outcome:
     late_ms = late[int(len(late) * 0.99)] * 1000 if late else 0.0
     answered = len(loop.latencies)
     errors = {code: encoded(latencies) for code, latencies in loop.errors.items()}
-    return Outcome(answered, answered / (loop.last_answer - loop.counted_from), late_ms, cores, encoded(loop.latencies), errors)
+    failed = sum(map(len, loop.errors.values()))
+    return Outcome(answered, answered / (loop.last_answer - loop.counted_from), late_ms, cores, encoded(loop.latencies), errors, failed)
 
 
 def main() -> None:

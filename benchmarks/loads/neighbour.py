@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import selectors
 import socket
+import statistics
 import subprocess
 import sys
 import time
-from collections import Counter
+from array import array
+from collections import defaultdict
 from types import TracebackType
 from typing import Self
 
@@ -40,10 +42,11 @@ class Neighbour(Struct, frozen=True):
 
 class Came(Struct, frozen=True):
     """What came of a plan. `replies`: how many there were a second, by the code of the error, `NO_ERROR` for the others. `lost`:
-    connections that the server closed."""
+    connections that the server closed. `median_ms`: how long after the beginning of their pipeline the replies came, by their code."""
 
     replies: dict[str, float]
     lost: int
+    median_ms: dict[str, float]
 
 
 class Beside:
@@ -89,6 +92,7 @@ class _Connection:
     def _begin(self) -> None:
         self._unsent = memoryview(self._plan.pipeline)
         self._missing = self._plan.replies
+        self._began = time.perf_counter()
 
     @property
     def wanted(self) -> int:
@@ -101,14 +105,15 @@ class _Connection:
         if not (self._unsent or self._plan.reads):
             self._begin()
 
-    def receive(self, counts: Counter[str]) -> None:
-        """Count the replies that have come, and begin again after the last."""
+    def receive(self, waited: defaultdict[str, array[float]]) -> None:
+        """Note the seconds that the replies took which have come, by their code, and begin again after the last."""
         data = self.socket.recv(RECEIVE_BYTES)
         if not data:
             raise ConnectionResetError
         self._reader.feed(data)
+        now = time.perf_counter()
         while (reply := self._reader.gets()) is not False:
-            counts[str(reply).partition(" ")[0] if isinstance(reply, hiredis.ReplyError) else NO_ERROR] += 1
+            waited[str(reply).partition(" ")[0] if isinstance(reply, hiredis.ReplyError) else NO_ERROR].append(now - self._began)
             self._missing -= 1
             if not self._missing:
                 self._begin()
@@ -117,7 +122,7 @@ class _Connection:
 def carry_out(plan: Neighbour) -> Came:
     """`plan`, until the input ends."""
     raise_limit()
-    counts: Counter[str] = Counter()
+    waited: defaultdict[str, array[float]] = defaultdict(lambda: array("d"))
     lost = 0
     began = time.perf_counter()
     with selectors.DefaultSelector() as selector:
@@ -129,10 +134,11 @@ def carry_out(plan: Neighbour) -> Came:
                 connection = key.data
                 if connection is None:
                     seconds = time.perf_counter() - began
-                    return Came({code: count / seconds for code, count in counts.items()}, lost)
+                    medians_ms = {code: 1000 * statistics.median(each) for code, each in waited.items()}
+                    return Came({code: len(each) / seconds for code, each in waited.items()}, lost, medians_ms)
                 try:
                     if events & selectors.EVENT_READ:
-                        connection.receive(counts)
+                        connection.receive(waited)
                     elif events & selectors.EVENT_WRITE:
                         connection.send()
                 except OSError:

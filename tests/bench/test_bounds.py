@@ -48,6 +48,7 @@ def test_a_neighbour_asks_again_whatever_it_is_told() -> None:
             came = neighbour.end()
     assert came.replies.keys() == {NO_ERROR, "OVERLOADED"}
     assert came.replies[NO_ERROR] == came.replies["OVERLOADED"] > 0
+    assert came.median_ms.keys() == came.replies.keys()
 
 
 def test_a_neighbour_that_reads_nothing_asks_without_end() -> None:
@@ -68,14 +69,19 @@ def test_errors_are_counted_where_they_may_come() -> None:
     with answering(b"-OVERLOADED try later\r\n") as port:
         outcome = carry_out(Plan(port, [PING], connections=1, seconds=0.1, rate=100, may_fail=True))
     assert (outcome.answered, list(outcome.errors)) == (0, ["OVERLOADED"])
+    assert outcome.failed in (9, 10)  # the first is due just when the warm-up ends
 
 
 def test_a_tiny_run_beside_one_neighbour(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Real nodes, one of which is stopped for a while, and a neighbour of theirs."""
     monkeypatch.setattr(bounds, "NEIGHBOURS", {"one": lambda port: Neighbour(port, PING, replies=1, connections=1)})
     monkeypatch.setattr(bounds, "SETTLED_S", 0.1)
+    monkeypatch.setattr(bounds, "MISSED_MB", 1)
+    monkeypatch.setattr(bounds, "rest", lambda servers: None)
     chapter = Chapter("Neighbours", {"raftkv": lambda directory, notebook: bounds.neighbours(directory, notebook, seconds=0.2)})
     results = run("test", [chapter], [], tmp_path, Silent())
     assert results.failed == []
-    found = {figure.name for figure in results.figures}
-    assert {"alone: p99", "a follower that is stopped: it catches up in", "one: largest node", "one: they are refused"} <= found
+    found = {figure.name: figure.median for figure in results.figures}
+    assert {"alone: p99", "a follower that is stopped, and has missed 1 MB: it catches up in"} <= found.keys()
+    assert (found["one: failed"], found["one: they are answered"] > 0) == (0, True)
+    assert found[bounds.ALL] == max(value for name, value in found.items() if name.endswith("largest node") and "another" not in name)
