@@ -64,7 +64,7 @@ def _ratio(old: Figure, new: Figure) -> float | None:
 
 
 def _of_others(pairs: list[tuple[Figure, Figure]]) -> float | None:
-    ratios = [ratio for old, new in pairs if old.system != REFERENCE and (ratio := _ratio(old, new))]
+    ratios = [ratio for old, new in pairs if not old.system.startswith(REFERENCE) and (ratio := _ratio(old, new))]
     return statistics.median(ratios) if ratios else None
 
 

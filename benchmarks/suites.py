@@ -9,9 +9,9 @@ from functools import partial
 from raftkv_bench.chapters import Chapter, System, on
 from raftkv_bench.loads.etcd_tools import CHECK_PERF_LIMIT
 from raftkv_bench.results import Notebook
-from raftkv_bench.systems.etcd import Etcd
+from raftkv_bench.systems.etcd import Etcd, ImpatientEtcd
 from raftkv_bench.systems.nothing import Nothing
-from raftkv_bench.systems.raftkv import Impatient, Raftkv
+from raftkv_bench.systems.raftkv import ImpatientRaftkv, Raftkv
 from raftkv_bench.systems.redis import Redis
 from raftkv_bench.systems.sketch import Sketch
 from raftkv_bench.systems.zookeeper import ZooKeeper
@@ -32,7 +32,7 @@ from raftkv_bench.workloads import (
 )
 from raftkv_bench.workloads import soak as long_load
 
-SYSTEMS: tuple[System, ...] = (Raftkv, Etcd, Redis, ZooKeeper, embedded.PySyncObjFacts, Sketch, Nothing)
+SYSTEMS: tuple[System, ...] = (Raftkv, Etcd, Redis, ZooKeeper, embedded.PySyncObjFacts, Sketch, Nothing, ImpatientRaftkv, ImpatientEtcd)
 CLIENTS = (1, 8, 64, 256, 1_000)
 
 
@@ -79,7 +79,7 @@ def full() -> list[Chapter]:
             **on(partial(failover.leader_killed, times=10), Etcd),
         }),
         Chapter("Leader stopped", on(partial(failover.leader_stopped, times=10), Raftkv, Etcd)),
-        Chapter("Leader frozen", on(partial(failover.leader_frozen, times=7), Raftkv, Impatient, Etcd)),
+        Chapter("Leader frozen", on(partial(failover.leader_frozen, times=5), Raftkv, Etcd, ImpatientRaftkv, ImpatientEtcd)),
         Chapter("Checkpoints", {Raftkv.name: partial(checkpoint.checkpoints, keys=MILLION, seconds=10.0)}),
         Chapter(bounds.TITLE, {Raftkv.name: partial(bounds.neighbours, seconds=5.0)}),
         Chapter("An empty follower", on(partial(restart.with_nothing, megabytes=300), Raftkv)),

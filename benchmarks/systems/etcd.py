@@ -94,6 +94,17 @@ class Etcd(ReplicatedServers):
         return write
 
 
+class ImpatientEtcd(Etcd):
+    """What is gained by a shorter election timeout."""
+
+    name = "etcd, timeout 300 ms"
+    settings = "as etcd, with that election timeout, and ten heartbeats in it"
+
+    def command(self, node: Node) -> list[str]:
+        """With both."""
+        return [*super().command(node), "--election-timeout", "300", "--heartbeat-interval", "30"]
+
+
 def _text(value: str) -> str:
     return b64encode(value.encode()).decode()
 

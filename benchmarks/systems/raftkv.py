@@ -129,10 +129,11 @@ class Raftkv(ReplicatedServers):
         return write
 
 
-class Impatient(Raftkv):
+class ImpatientRaftkv(Raftkv):
     """What is gained by a shorter election timeout."""
 
-    name = "raftkv, election timeout 300 ms"
+    name = "raftkv, timeout 300 ms"
+    settings = "as raftkv, with that election timeout"
     options = ("--election-timeout-ms", "300")
 
 

@@ -1,7 +1,8 @@
 """How long nothing is written when the leader ends: killed, stopped in order, or frozen, so that it says nothing and closes no connection.
 
 Some clients of the other nodes write one thing after the other, and try again at once when that fails. What counts is the longest time that
-passed between any two acknowledgements, from the last one before the end of the leader.
+passed between any two acknowledgements, from the last one before the end of the leader; and the longest that one write took, with all
+its tries.
 """
 
 from __future__ import annotations
@@ -25,7 +26,6 @@ TIMEOUT_S = 0.1
 PAUSE_S = 0.01
 """Between a failure and the next try."""
 BEFORE_S = 0.5
-AFTER_S = 2.5
 STEP_S = 0.05
 MORE_WRITES = 100
 """Writes are going on again when there were so many."""
@@ -33,9 +33,10 @@ MORE_WRITES = 100
 
 @dataclass
 class Written:
-    """When writes were acknowledged, and how many failed."""
+    """When writes were acknowledged, how many seconds each took with all its tries, and how many tries failed."""
 
     acknowledged: list[float] = field(default_factory=list)
+    took: list[float] = field(default_factory=list)
     failed: int = 0
 
 
@@ -46,6 +47,7 @@ def writing(servers: ReplicatedServers, nodes: list[Node]) -> Iterator[Written]:
     end = threading.Event()
 
     def write(client: Callable[[], None]) -> None:
+        began = time.perf_counter()
         while not end.is_set():
             try:
                 client()
@@ -53,7 +55,11 @@ def writing(servers: ReplicatedServers, nodes: list[Node]) -> Iterator[Written]:
                 written.failed += 1
                 end.wait(PAUSE_S)
             else:
-                written.acknowledged.append(time.perf_counter())
+                now = time.perf_counter()
+                written.acknowledged.append(now)
+                written.took.append(now - began)
+                began = now
+        written.took.append(time.perf_counter() - began)  # he may never have been answered
 
     threads = [threading.Thread(target=write, args=(servers.writer(nodes[i % len(nodes)], TIMEOUT_S),)) for i in range(WRITERS)]
     for thread in threads:
@@ -68,23 +74,25 @@ def writing(servers: ReplicatedServers, nodes: list[Node]) -> Iterator[Written]:
 
 def leader_killed(servers: ReplicatedServers, notebook: Notebook, *, times: int) -> None:
     """SIGKILL."""
-    _leader_ends(servers, notebook, "killed", servers.kill, times)
+    _leader_ends(servers, notebook, "killed", servers.kill, times, after_s=2.0)
 
 
 def leader_stopped(servers: ReplicatedServers, notebook: Notebook, *, times: int) -> None:
     """SIGTERM."""
-    _leader_ends(servers, notebook, "stopped", servers.stop, times)
+    _leader_ends(servers, notebook, "stopped", servers.stop, times, after_s=0.5)
 
 
 def leader_frozen(servers: ReplicatedServers, notebook: Notebook, *, times: int) -> None:
     """SIGSTOP: as when its machine dies, the others have to wait for their election timeouts."""
-    _leader_ends(servers, notebook, "frozen", lambda node: servers.signal(node, signal.SIGSTOP), times)
+    _leader_ends(servers, notebook, "frozen", lambda node: servers.signal(node, signal.SIGSTOP), times, after_s=2.5)
 
 
-def _leader_ends(servers: ReplicatedServers, notebook: Notebook, how: str, end: Callable[[Node], None], times: int) -> None:
-    """End the leader and start it again, so many times."""
-    gaps, failed = [], 0
-    steps = [0] * round((BEFORE_S + AFTER_S) / STEP_S)
+def _leader_ends(
+    servers: ReplicatedServers, notebook: Notebook, how: str, end: Callable[[Node], None], times: int, *, after_s: float
+) -> None:
+    """End the leader and start it again, so many times; each time when writes go on, and `after_s` have passed."""
+    gaps, failed, slowest_s = [], 0, 0.0
+    steps = [0] * round((BEFORE_S + after_s) / STEP_S)
     for number in range(1, times + 1):
         notebook.say(f"leader {how}, {number} of {times}")
         leader = servers.wait_for_leader()
@@ -97,12 +105,13 @@ def _leader_ends(servers: ReplicatedServers, notebook: Notebook, how: str, end: 
             wait_for(
                 "writes without the old leader",
                 lambda written=written, before=before, began=began: (  # type: ignore[misc]
-                    len(written.acknowledged) > before + MORE_WRITES and time.perf_counter() > began + AFTER_S
+                    len(written.acknowledged) > before + MORE_WRITES and time.perf_counter() > began + after_s
                 ),
             )
         acknowledged = sorted(written.acknowledged)
         gaps.append(max(later - earlier for earlier, later in pairwise(acknowledged[before:])) * 1000)
         failed += written.failed
+        slowest_s = max(slowest_s, *written.took[before:])
         for when in acknowledged:
             if 0 <= (step := int((when - began + BEFORE_S) // STEP_S)) < len(steps):
                 steps[step] += 1
@@ -111,6 +120,7 @@ def _leader_ends(servers: ReplicatedServers, notebook: Notebook, how: str, end: 
         servers.wait_until_caught_up(leader)
     notebook.figure("no write for, median", statistics.median(gaps), "ms")
     notebook.figure("no write for, longest", max(gaps), "ms")
+    notebook.figure("slowest write, with its tries", slowest_s * 1000, "ms")
     notebook.figure("requests that failed, each time", failed / times, "requests")
     notebook.figure("leaders", times, how)
     for step, count in enumerate(steps):

@@ -33,6 +33,7 @@ def with_nothing(servers: Raftkv, notebook: Notebook, *, megabytes: int, value_b
         took = _started_s(servers, follower, servers.replace)
     notebook.figure("an empty follower catches up", megabytes / took, "MB/s")
     notebook.figure("writes meanwhile", len(written.acknowledged) / took, "/s")
+    notebook.figure("slowest write meanwhile", max(written.took) * 1000, "ms")
 
 
 def _follower(servers: ReplicatedServers) -> Node:

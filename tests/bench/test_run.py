@@ -19,7 +19,7 @@ from raftkv_bench.results import Notebook, Results
 from raftkv_bench.systems import zookeeper
 from raftkv_bench.systems.etcd import Etcd
 from raftkv_bench.systems.nothing import Nothing
-from raftkv_bench.systems.raftkv import Impatient, Raftkv, installed_for
+from raftkv_bench.systems.raftkv import ImpatientRaftkv, Raftkv, installed_for
 from raftkv_bench.systems.redis import Redis
 from raftkv_bench.systems.servers import Node, Servers, in_new_directory
 from raftkv_bench.systems.zookeeper import ZooKeeper
@@ -324,16 +324,18 @@ def test_a_follower_that_lost_everything_comes_back(tmp_path: Path) -> None:
     chapter = Chapter("An empty follower", on(partial(with_nothing, megabytes=1), Raftkv))
     results = run("test", [chapter], [], tmp_path, Silent())
     assert results.failed == []
-    assert {figure.name for figure in results.figures} == {"an empty follower catches up", "writes meanwhile"}
+    assert {figure.name for figure in results.figures} == {"an empty follower catches up", "writes meanwhile", "slowest write meanwhile"}
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGSTOP")
 def test_a_frozen_leader_is_replaced_when_it_was_silent_for_long_enough(tmp_path: Path) -> None:
     """No connection tells the others of it, as one would of a kill: they wait for their timeout, from when they heard it last."""
-    chapter = Chapter("Leader frozen", on(partial(failover.leader_frozen, times=1), Impatient))
+    chapter = Chapter("Leader frozen", on(partial(failover.leader_frozen, times=1), ImpatientRaftkv))
     results = run("test", [chapter], [], tmp_path, Silent())
     assert results.failed == []
-    assert next(figure.median for figure in results.figures if figure.name == "no write for, longest") > 200
+    found = {figure.name: figure.median for figure in results.figures}
+    assert found["slowest write, with its tries"] >= found["no write for, longest"] > 200
 
 
 def test_another_version_is_not_taken_from_the_current_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
