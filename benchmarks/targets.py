@@ -12,7 +12,7 @@ from typing import Final, Literal, NamedTuple
 from raftkv.server.settings import Limits
 from raftkv_bench.results import Figure, Results
 from raftkv_bench.tables import REFERENCE, Table, number
-from raftkv_bench.workloads import bounds
+from raftkv_bench.workloads import bounds, embedded
 
 SKETCH: Final = "sketch"
 _UNBATCHED: Final = "PySyncObj without batches"
@@ -56,8 +56,7 @@ TARGETS: Final = (
     Target("GET, 1,000 clients", Row("SET and GET", "GET, 1,000 clients"), "at least", 4, "etcd"),
     Target("SET, 64 clients", _SET_64, "at least", 0.5, "Redis"),
     Target("pipelined SET", _PIPELINED, "at least", 0.35, "Redis"),
-    Target("dict, 1,000 writes outstanding", _OUTSTANDING, "at least", 3, "PySyncObj"),
-    Target("dict, 1,000 writes outstanding", _OUTSTANDING, "at least", 3, _UNBATCHED),
+    *(Target("dict, 1,000 writes outstanding", _OUTSTANDING, "at least", 3, mode) for mode in embedded.MODES),
     Target("dict, one write: p50", Row(_DICT, "one write after the other, p50"), "at most", 1, _UNBATCHED),
     Target("dict, reads", Row(_DICT, "reads in one thread"), "at least", 300_000),
     Target("leader killed: median pause", Row("Leader killed", "no write for, median"), "at most", 100),

@@ -1,7 +1,7 @@
 """A replicated dict in the process of a program, beside PySyncObj's.
 
 Three processes on this machine have a node each; the one that leads measures. raftkv has every write on the disks of a majority before it
-is acknowledged; PySyncObj keeps everything in memory, and is measured with and without its batches.
+is acknowledged; PySyncObj keeps everything in memory, and is measured in each of its `MODES`.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -32,6 +33,13 @@ VALUE: Final = "x" * 100
 KEYS: Final = [f"key:{number}" for number in range(10)]
 MANY_KEYS: Final = [f"key:{number}" for number in range(OUTSTANDING)]
 """One for each write that is outstanding: where two store under the same key, only the last needs to be applied."""
+
+MODES: Final[Mapping[str, Mapping[str, object]]] = {
+    "PySyncObj": {},
+    "PySyncObj, batches every 5 ms": {"appendEntriesPeriod": 0.005, "autoTickPeriod": 0.005},
+    "PySyncObj without batches": {"appendEntriesUseBatch": False},
+}
+"""Of its own engine. By default it sends a batch every 100 ms."""
 
 FIGURES: Final = {
     "write_ms": ("one write after the other, p50", "ms"),
@@ -100,12 +108,15 @@ class PySyncObj:
     def __init__(self, number: int, ports: list[int], directory: Path, engine: str) -> None:
         package: Any = __import__("raftkv.objects.syncobj" if engine == "raftkv" else "pysyncobj", fromlist=["SyncObj"])
         batteries: Any = package if engine == "raftkv" else __import__("pysyncobj.batteries", fromlist=["ReplDict"])
-        options = {"journalFile": str(directory / "journal")} if engine == "raftkv" else {"appendEntriesUseBatch": engine == "batches"}
+        options = {"journalFile": str(directory / "journal")} if engine == "raftkv" else {"connectionRetryTime": 0.1, **MODES[engine]}
         addresses = [f"{HOST}:{port}" for port in ports[:3]]
         own = addresses.pop(number)
         self._dict = batteries.ReplDict()
         self._object = package.SyncObj(own, addresses, package.SyncObjConf(**options), consumers=[self._dict])
         self._object.waitReady()
+        # Who does not hear the leader deposes it, and the write that is under way fails.
+        wait_for("both others", lambda: all(map(self._object.isNodeConnected, self._object.otherNodes)))
+        self.failure = 0
         self.read = self._dict.get
 
     def leads(self) -> bool:
@@ -120,8 +131,7 @@ class PySyncObj:
         """Store; `done` is called when that is acknowledged."""
 
         def told(result: object, reason: int) -> None:
-            if reason:
-                raise BenchmarkFailed(f"a write failed for the reason {reason}")
+            self.failure = self.failure or reason  # an error here would be swallowed
             done()
 
         self._dict.set(key, value, callback=told)
@@ -164,8 +174,7 @@ class Sketch:
 ENGINES: Final[Mapping[str, Callable[[int, list[int], Path], Any]]] = {
     "raftkv": Native,
     "raftkv.objects.syncobj": lambda number, ports, directory: PySyncObj(number, ports, directory, "raftkv"),
-    "PySyncObj": lambda number, ports, directory: PySyncObj(number, ports, directory, "batches"),
-    "PySyncObj without batches": lambda number, ports, directory: PySyncObj(number, ports, directory, "single"),
+    **{mode: partial(PySyncObj, engine=mode) for mode in MODES},
     "sketch": Sketch,
 }
 
@@ -178,6 +187,8 @@ def measure(engine: Any) -> dict[str, float]:
     figures = {"write_ms": write_ms(engine)}
     of_tasks = isinstance(engine, Native)
     figures["writes_per_second"] = asyncio.run(task_writes_per_second(engine.of_tasks)) if of_tasks else writes_per_second(engine)
+    if isinstance(engine, PySyncObj) and engine.failure:
+        raise BenchmarkFailed(f"a write failed for the reason {engine.failure}")
     if isinstance(engine, Sketch):
         return figures  # it has no other way to read
     figures["reads_per_second"] = reads_per_second(engine)
