@@ -1,4 +1,8 @@
-"""What clients notice while nodes take checkpoints: the same load at a fixed rate, with them and without."""
+"""What clients notice while nodes take checkpoints: the same load at a fixed rate, with them and without.
+
+A checkpoint is the state made durable, so that the log can be cut behind it; where a copy is needed it is linked. One that is to be sent to
+another node is read through and checked besides, which grows with the keys: that is part of what an empty follower takes (restart.py).
+"""
 
 from __future__ import annotations
 
@@ -15,6 +19,7 @@ from raftkv_bench.resp import encode, key
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.waiting import BenchmarkFailed
+from raftkv_bench.workloads.idle import rest
 
 RATE = 1_000
 EVERY_S = 1.0
@@ -55,10 +60,11 @@ def _time_checkpoints(state: Path, notebook: Notebook, keys: int) -> None:
 
 def _measure(nodes: Raftkv, notebook: Notebook, what: str, keys: int, seconds: float) -> float:
     """Note what clients see of `nodes`. How many entries a second the log grows by: requests that come together share one."""
-    requests = [encode(b"SET", key(number), b"x" * 100) for number in range(0, keys, max(1, keys // 10_000))]
+    requests = [encode(b"SET", key(number), os.urandom(100)) for number in range(0, keys, max(1, keys // 10_000))]
     with nodes as servers:
         notebook.say(f"{what}: writing {keys:,} keys")
         servers.fill(keys)
+        rest(servers)
         leader = servers.wait_for_leader()
         taken, applied = _taken(servers), servers.applied(leader)
         notebook.say(f"{what}: {RATE:,} requests a second")
