@@ -7,12 +7,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from raftkv_bench import interpreter
+from raftkv_bench.machine import NO_DISK_MS
 from raftkv_bench.results import Results
 from raftkv_bench.tables import NOTES, Table, client_tables, tables
 from raftkv_bench.targets import target_tables
-
-NO_DISK_MS = 0.01
-"""An fsync that takes less has reached no disk."""
 
 
 def markdown(results: Results, plots: Sequence[Path]) -> str:

@@ -87,7 +87,7 @@ def _counting(account: Callable[[], Executed]) -> Iterator[None]:
         if frame.f_globals.get("__name__", "").partition(".")[0] != "raftkv":
             return None
         account().calls += frame.f_code.co_name not in _INLINED
-        frame.f_trace = step  # before the next line, or Python 3.12 and later leave out the first call of each function
+        frame.f_trace = step  # newer Pythons report the bytecodes of a frame only if it has a tracer when they are asked for
         frame.f_trace_lines, frame.f_trace_opcodes = False, True
         return step
 
