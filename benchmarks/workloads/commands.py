@@ -13,6 +13,8 @@ from raftkv_bench.systems.servers import Servers
 CONNECTIONS = 64
 DIFFERENT = 1_000
 """So many different requests are made, and then the same ones again."""
+HALF = DIFFERENT // 2
+"""The second half undoes the first, where a request would change nothing when it comes again."""
 BATCH = 100
 BATCH_NAME = f"MSET of {BATCH} keys"
 VALUE = b"x" * 100
@@ -42,8 +44,8 @@ KINDS: Final = {
     BATCH_NAME: Kind(_batch),
     "HSET": Kind(lambda n: encode(b"HSET", b"hash:%d" % (n % 10), b"field:%d" % n, VALUE)),
     "LPUSH and RPOP, half each": Kind(lambda n: encode(b"LPUSH", b"list", VALUE) if n % 2 else encode(b"RPOP", b"list")),
-    "SADD": Kind(lambda n: encode(b"SADD", b"set:%d" % (n % 10), b"member:%d" % n)),
-    "ZADD": Kind(lambda n: encode(b"ZADD", b"sorted:%d" % (n % 10), b"%d" % (n * 7 % DIFFERENT), b"member:%d" % n)),
+    "SADD and SREM, half each": Kind(lambda n: encode(b"SADD" if n < HALF else b"SREM", b"set:%d" % (n % 10), b"member:%d" % (n % HALF))),
+    "ZADD, with another score": Kind(lambda n: encode(b"ZADD", b"sorted:%d" % (n % 10), b"%d" % n, b"member:%d" % (n % HALF))),
     "XADD": Kind(lambda n: encode(b"XADD", b"stream", b"MAXLEN", b"~", b"10000", b"*", b"field", VALUE)),
 }
 
