@@ -37,8 +37,8 @@ CLIENTS = (1, 8, 64, 256, 1_000)
 
 
 MILLION = 1_000_000
-LIMIT_S = {"quick": 100.0, "full": 2_100.0}
-"""When no further turn begins; the longest one still fits into the time that the suite is said to take."""
+LIMIT_S = {"quick": 100.0, "full": 2_300.0}
+"""When no further turn begins; those that come last still fit into the time that the suite is said to take."""
 SIZES = (16, 1 << 10, 16 << 10, 128 << 10, 1 << 20)
 
 
@@ -55,24 +55,14 @@ def quick() -> list[Chapter]:
 
 
 def full() -> list[Chapter]:
-    """Under forty minutes."""
+    """Under forty minutes. What has targets comes first: on a slow machine the end is left out."""
     by_clients = partial(throughput.by_clients, clients=CLIENTS, seconds=1.5)
     pipelined = partial(throughput.pipelined, clients=64, pipeline=32, seconds=2.0)
-    at_rates = partial(latency.at_rates, rates=(1_000, 5_000), seconds=5.0)
-    by_size = partial(throughput.by_size, sizes=SIZES, clients=8, seconds=1.5)
+    at_rates = partial(latency.at_rates, rates=(1_000, 5_000), seconds=3.0)
+    by_size = partial(throughput.by_size, sizes=SIZES, clients=8, seconds=1.0)
     return [
         Chapter("SET and GET", on(by_clients, Raftkv, Etcd, Redis, ZooKeeper, Sketch), rounds=3),
         Chapter("Pipelined", on(pipelined, Raftkv, Redis, Sketch), rounds=3),
-        Chapter("Latency at a fixed rate", on(at_rates, Raftkv, Redis, Nothing), rounds=3),
-        Chapter("Size of the values", on(by_size, Raftkv, Etcd, Redis), rounds=2),
-        Chapter("Other commands, 64 clients", on(partial(commands.all_kinds, seconds=1.0), Raftkv, Redis, Nothing), rounds=2),
-        Chapter("Cost of a request", on(partial(cost.of_a_request, seconds=1.5), Raftkv, Etcd, Redis), rounds=2),
-        Chapter("What the leader's processor time goes to", {Raftkv.name: stages.of_the_leader}),
-        Chapter("Instructions for a request, without sockets and threads", {Raftkv.name: instructions.of_a_request}),
-        Chapter(
-            f"As etcdctl check perf, which asks etcd for {CHECK_PERF_LIMIT:,} a second at most",
-            on(partial(throughput.like_check_perf, seconds=20.0), Raftkv, Etcd),
-        ),
         Chapter("A dict in the program", embedded.turns(), rounds=2),
         Chapter("Leader killed", {
             **on(partial(failover.leader_killed, times=50), Raftkv),
@@ -91,6 +81,16 @@ def full() -> list[Chapter]:
             **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION, 10 * MILLION), seconds=2.0, long_s=30.0), Raftkv),
             **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION), seconds=2.0, long_s=2.0), Etcd),
         }),
+        Chapter("Latency at a fixed rate", on(at_rates, Raftkv, Redis, Nothing), rounds=3),
+        Chapter("Size of the values", on(by_size, Raftkv, Etcd, Redis), rounds=2),
+        Chapter("Other commands, 64 clients", on(partial(commands.all_kinds, seconds=1.0), Raftkv, Redis, Nothing), rounds=2),
+        Chapter("Cost of a request", on(partial(cost.of_a_request, seconds=1.5), Raftkv, Etcd, Redis), rounds=2),
+        Chapter("What the leader's processor time goes to", {Raftkv.name: stages.of_the_leader}),
+        Chapter("Instructions for a request, without sockets and threads", {Raftkv.name: instructions.of_a_request}),
+        Chapter(
+            f"As etcdctl check perf, which asks etcd for {CHECK_PERF_LIMIT:,} a second at most",
+            on(partial(throughput.like_check_perf, seconds=20.0), Raftkv, Etcd),
+        ),
     ]  # fmt: skip
 
 
