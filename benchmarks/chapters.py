@@ -6,7 +6,6 @@ So a machine that gets slower meanwhile does so for all. Only the system whose t
 from __future__ import annotations
 
 import shutil
-import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -15,9 +14,6 @@ from itertools import product
 from pathlib import Path
 from typing import Protocol, TypeVar
 
-import msgspec
-
-from raftkv.errors import RaftkvError
 from raftkv_bench.machine import describe, fsync_ms
 from raftkv_bench.results import Notebook, Results, SystemFacts
 from raftkv_bench.systems.servers import Servers
@@ -125,7 +121,8 @@ def _take_turn(measure: Measure, notebook: Notebook, parent: Path, results: Resu
     except KeyboardInterrupt:
         shutil.rmtree(directory)
         raise
-    except (BenchmarkFailed, OSError, RaftkvError, subprocess.SubprocessError, msgspec.DecodeError) as error:
-        results.failed.append(f"{what}: {' '.join(str(error).split())}; the logs are in {directory}")
+    except Exception as error:  # whatever it is, half an hour of other turns is not lost for it
+        why = str(error) if isinstance(error, BenchmarkFailed | OSError) else repr(error)
+        results.failed.append(f"{what}: {' '.join(why.split())}; the logs are in {directory}")
         return
     shutil.rmtree(directory)

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import shutil
 import signal
-import subprocess
 import sys
 from functools import partial
 from pathlib import Path
 
-import msgspec
 import pytest
 from click.testing import CliRunner
 
-from raftkv.errors import StorageError
 from raftkv_bench import command, suites
 from raftkv_bench.chapters import Chapter, Measure, on, run
 from raftkv_bench.machine import fsyncs_beside
@@ -85,11 +82,11 @@ def test_a_failed_turn_keeps_its_logs_and_the_others_go_on(tmp_path: Path) -> No
     assert counted(results)["C"] == 2
 
 
-@pytest.mark.parametrize("error", [StorageError("no state"), subprocess.TimeoutExpired("neighbour", 1.0), msgspec.DecodeError("no JSON")])
-def test_an_error_of_a_library_ends_its_turn_alone(tmp_path: Path, error: Exception) -> None:
+def test_an_unforeseen_error_ends_its_turn_alone(tmp_path: Path) -> None:
     """Half an hour of measurements is not lost for it."""
-    results = run("test", [Chapter("one", {"A": noting(error), "B": noting()})], [], tmp_path, Silent())
-    assert (len(results.failed), counted(results)["B"]) == (1, 1)
+    results = run("test", [Chapter("one", {"A": noting(KeyError("header")), "B": noting()})], [], tmp_path, Silent())
+    assert [line.partition(";")[0] for line in results.failed] == ["one, A: KeyError('header')"]
+    assert counted(results)["B"] == 1
 
 
 def test_no_turn_begins_when_the_time_is_over(tmp_path: Path) -> None:
