@@ -73,8 +73,9 @@ def neighbours(directory: Path, notebook: Notebook, *, seconds: float) -> None:
             with _filled(directory / f"beside{number}") as servers:  # new ones, which hold nothing for the neighbour before
                 elsewhere = neighbour(nothing.nodes[0].client_port)
                 if elsewhere.reads:  # that server would wait for who does not
-                    with _there(elsewhere):
+                    with _there(elsewhere) as process:
                         _measure(servers, notebook, f"{who}, but of another server", seconds)
+                        process.end()
                 with _there(neighbour(servers.wait_for_leader().client_port)) as process:
                     peaks_mb.append(_measure(servers, notebook, who, seconds))
                     _note_told(notebook, who, process.end())
@@ -123,7 +124,7 @@ def _beside_a_stopped_follower(servers: Raftkv, notebook: Notebook, seconds: flo
     began = time.perf_counter()
     servers.wait_until_caught_up(follower)
     notebook.figure(f"{name}: it catches up in", time.perf_counter() - began, "s")
-    return peak_mb
+    return max(peak_mb, _note_peak_mb(servers, notebook, f"{name}, while it catches up"))
 
 
 def _measure(servers: Raftkv, notebook: Notebook, beside: str, seconds: float, leader: Node | None = None) -> float:
@@ -138,6 +139,10 @@ def _measure(servers: Raftkv, notebook: Notebook, beside: str, seconds: float, l
     notebook.figure(f"{beside}: failed", outcome.failed, "requests")
     for code, histogram in outcome.errors.items():
         notebook.figure(f"{beside}: told {code} after, at most", percentiles_ms([histogram], [100])[0], "ms")
+    return _note_peak_mb(servers, notebook, beside)
+
+
+def _note_peak_mb(servers: Raftkv, notebook: Notebook, beside: str) -> float:
     peak_mb = max(map(servers.peak_bytes, servers.nodes)) / 1e6
     notebook.figure(f"{beside}: largest node", peak_mb, "MB")
     return peak_mb
