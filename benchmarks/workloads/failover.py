@@ -18,7 +18,7 @@ from itertools import pairwise
 
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.servers import Node, ReplicatedServers
-from raftkv_bench.waiting import wait_for
+from raftkv_bench.waiting import BenchmarkFailed, NotMeasured, wait_for
 
 WRITERS = 4
 TIMEOUT_S = 0.1
@@ -27,6 +27,7 @@ PAUSE_S = 0.01
 """Between a failure and the next try."""
 BEFORE_S = 0.5
 STEP_S = 0.05
+MORE_TRIES = 5
 MORE_WRITES = 100
 """Writes are going on again when there were so many."""
 
@@ -84,6 +85,8 @@ def leader_stopped(servers: ReplicatedServers, notebook: Notebook, *, times: int
 
 def leader_frozen(servers: ReplicatedServers, notebook: Notebook, *, times: int) -> None:
     """SIGSTOP: as when its machine dies, the others have to wait for their election timeouts."""
+    if not hasattr(signal, "SIGSTOP"):
+        raise NotMeasured("this system has no signal that stops a process")
     _leader_ends(servers, notebook, "frozen", lambda node: servers.signal(node, signal.SIGSTOP), times, after_s=2.5)
 
 
@@ -91,14 +94,20 @@ def _leader_ends(
     servers: ReplicatedServers, notebook: Notebook, how: str, end: Callable[[Node], None], times: int, *, after_s: float
 ) -> None:
     """End the leader and start it again, so many times; each time when writes go on, and `after_s` have passed."""
-    gaps, failed, slowest_s = [], 0, 0.0
+    gaps: list[float] = []
+    failed, deposed, slowest_s = 0, 0, 0.0
     steps = [0] * round((BEFORE_S + after_s) / STEP_S)
-    for number in range(1, times + 1):
-        notebook.say(f"leader {how}, {number} of {times}")
+    while len(gaps) < times:
+        notebook.say(f"leader {how}, {len(gaps) + 1} of {times}")
         leader = servers.wait_for_leader()
         with writing(servers, [node for node in servers.nodes if node != leader]) as written:
             wait_for("writes", lambda written=written: len(written.acknowledged) > MORE_WRITES)  # type: ignore[misc]
             time.sleep(BEFORE_S)
+            if servers.wait_for_leader() != leader:
+                deposed += 1
+                if deposed > times + MORE_TRIES:
+                    raise BenchmarkFailed(f"{deposed} leaders were deposed before they could be {how}")
+                continue
             before = len(written.acknowledged) - 1
             began = time.perf_counter()
             end(leader)
@@ -123,6 +132,8 @@ def _leader_ends(
     notebook.figure("slowest write, with its tries", slowest_s * 1000, "ms")
     notebook.figure("requests that failed, each time", failed / times, "requests")
     notebook.figure("leaders", times, how)
+    if deposed:
+        notebook.figure("leaders", deposed, "deposed before")
     for step, count in enumerate(steps):
         middle = (step + 0.5) * STEP_S - BEFORE_S
         notebook.point("writes, mean of all times", f"seconds after the leader was {how}", "writes/s", middle, count / STEP_S / times)

@@ -14,7 +14,11 @@ REST_SECONDS = 120.0
 
 
 def rest(servers: Servers) -> None:
-    """Wait until the servers have nothing left to do, but no longer than `REST_SECONDS`: some always have."""
+    """Wait until the servers have nothing left to do, but no longer than `REST_SECONDS`: some always have. Where the system does not
+    tell, wait for a tenth of that."""
+    if servers.usage(servers.nodes[0]) is None:
+        time.sleep(REST_SECONDS / 10)
+        return
     end = time.perf_counter() + REST_SECONDS
     while time.perf_counter() < end and busiest(servers, 1.0) > AT_REST:
         pass
