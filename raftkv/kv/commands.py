@@ -166,6 +166,8 @@ def spec_of(args: Sequence[bytes]) -> Spec:
 def parse_as(spec: Spec, args: Sequence[bytes], draw: Callable[[], int] = lambda: 0) -> Command:
     """The command that a client asks for, which is `spec`; `draw` as in `parse_request`.
 
+    Where no argument is longer than a key may be and `spec` is not `random`, this is `spec.parse`: `router/lone.py` relies on that.
+
     Raises:
         CommandError: there is something wrong with its arguments.
     """

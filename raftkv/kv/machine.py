@@ -39,7 +39,7 @@ from raftkv.kv.rows import CLIENT_SESSIONS, COLLECTIONS_ROW, CONFIGURATION_ROW, 
 from raftkv.kv.session_commands import OfSession, Once
 from raftkv.kv.sessions import LIMITS, SESSION_BYTES, Limits, Problem, SessionChanges, Sessions
 from raftkv.kv.store import Ranges, Rows, Store, View, Writes
-from raftkv.kv.string_commands import Set, set_all
+from raftkv.kv.string_commands import Get, Set, set_all
 from raftkv.kv.transactions import Transaction
 
 MACHINE: Final = 0
@@ -170,6 +170,7 @@ class KvMachine:
         self._sessions = Sessions(store, limits)
         self._client_sessions = Sessions(store, limits, CLIENT_SESSIONS)
         self._first_due_ms = first_due_ms(store)
+        self._plain_keys = Keyspace(store, 0)
         self.digest_ring = DigestRing()
         self.moment = 0
         """Grows when a write of the state begins and when it has ended, so it is odd meanwhile."""
@@ -233,6 +234,12 @@ class KvMachine:
             TakesLong: it visits so many elements that it is for a view.
             StorageError: the store cannot be read.
         """
+        if type(command) is Get:  # most are; it visits nothing, and asks for no time to live
+            keys = self._plain_keys
+            keys.clock_ms, keys.read_bytes = self._position.clock_ms, 0
+            reply = _read(command, keys, self.faults)
+            self.read_bytes += keys.read_bytes
+            return reply
         keys = _ShortReadKeys(self._store, self._position.clock_ms, now_ms, ELEMENTS_PER_TURN)
         keys.ends = self._ends
         try:

@@ -350,7 +350,7 @@ class Connection:
         elif not index and isinstance(replies[-1], Failure) and replies[-1].code == "UNCERTAIN":
             self.doubtful_after = self.newest
         if self.lone is not None:
-            self._lone_answered(self.lone, replies[0])
+            self.lone_answered(self.lone, replies[0])
             return
         self.writes_out -= len(replies)
         self._fill(ticket, replies)
@@ -358,12 +358,13 @@ class Connection:
     def reads_answered(self, ticket: int, replies: list[Reply]) -> None:
         """The replies to consecutive reads, the first of which is request `ticket`."""
         if self.lone is not None:
-            self._lone_answered(self.lone, replies[0])
+            self.lone_answered(self.lone, replies[0])
             return
         self.reads_out -= len(replies)
         self._fill(ticket, replies)
 
-    def _lone_answered(self, lone: Lone, reply: Reply) -> None:
+    def lone_answered(self, lone: Lone, reply: Reply) -> None:
+        """The reply to `lone`, its only request."""
         self.gave_up = False
         lone.reply = reply
         self._answered.append(self)

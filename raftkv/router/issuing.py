@@ -101,15 +101,6 @@ class Room:
         self._relieve()
         return self.has(commands, size)
 
-    def admits(self, size: int) -> bool:
-        """Hold another request, of so many bytes, if there is room for it."""
-        settings = self._settings
-        if (self.commands >= settings.max_commands or self.bytes + size > settings.max_bytes) and not self.has(1, size):
-            return False
-        self.commands += 1
-        self.bytes += size
-        return True
-
     def _relieve(self) -> None:
         """Keep little behind requests that may wait for ever."""
         most = self._settings.max_bytes

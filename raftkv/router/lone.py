@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from raftkv.kv.command import Command, Kind, Spec
+from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
 from raftkv.kv.commands import fits, parse_as
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.session_commands import Once
@@ -56,9 +56,9 @@ class LoneRequests:
         hand_over: Callable[[Connection, list[Reply], bool], None],
     ) -> None:
         self._replica = replica
-        self._timeout_ms = settings.timeout_ms
+        self._settings = settings
         self._connections = connections
-        self._max_bytes = min(settings.max_entry_bytes, settings.bulk_weight - COMMAND_WEIGHT)
+        self._max_bytes = min(settings.max_entry_bytes, settings.bulk_weight - COMMAND_WEIGHT, MAX_KEY_BYTES)  # see `parse_as`
         self._room = room
         self._writes = writes
         self._reads = reads
@@ -77,8 +77,9 @@ class LoneRequests:
         commands: list[Command] = []
         sizes: list[int] = []
         runs: list[Run] = []
-        connections, room, tally_of = self._connections, self._room, self._statistics.tally_of
-        deadline_ms = now_ms + self._timeout_ms
+        connections, tally_of, add_reads = self._connections, self._statistics.tally_of, self._reads.add
+        deadline_ms = now_ms + self._settings.timeout_ms
+        room, most = self._room, self._settings
         for one in asked:
             connection_id, request = one
             connection = connections.get(connection_id)
@@ -88,14 +89,12 @@ class LoneRequests:
                 continue
             size = sum(map(len, request))
             held = size + ARGUMENT_BYTES * len(request)
-            if size > self._max_bytes or not room.admits(held):
+            crowded = room.commands >= most.max_commands or room.bytes + held > most.max_bytes  # the long way may make room
+            if crowded or size > self._max_bytes or (command := self._parse(spec, request)) is None:
                 others.append(one)
                 continue
-            command = self._parse(spec, request)
-            if command is None:
-                room.take(-1, -held)
-                others.append(one)
-                continue
+            room.commands += 1
+            room.bytes += held
             connection.command = request[0]
             writes = spec.kind is _WRITE
             connection.lone = Lone(held, tally_of(request), now_ms, writes)
@@ -105,17 +104,17 @@ class LoneRequests:
                 runs.append(Run(connection, connection.next_ticket, 1, deadline_ms))
             else:
                 connection.last_reads = reads = OwnReads(connection, connection.next_ticket, [command], deadline_ms, connection.freshness)
-                self._reads.add(reads, now_ms)
+                add_reads(reads, now_ms)
         if runs:
             self._writes.add_runs(runs, commands, sizes, sum(sizes), deadline_ms)
         return others
 
     def _parse(self, spec: Spec, request: Sequence[bytes]) -> Command | None:
-        """The command, if it is a usual one."""
+        """The command, if it is a usual one. No key of so short a request is too long."""
         if spec.arity != len(request) and not fits(spec.arity, len(request)):
             return None
         try:
-            command = parse_as(spec, request, self._draw)
+            command = parse_as(spec, request, self._draw) if spec.random else spec.parse(request)
         except CommandError:
             return None
         return None if command.slow or (type(command) is Once and command.waits) else command

@@ -32,7 +32,7 @@ from raftkv.kv.budget import TakesLong
 from raftkv.kv.command import Command
 from raftkv.kv.replies import Failure, Reply, reply_bytes
 from raftkv.raft.types import Index, NodeId
-from raftkv.router.connection import Connection
+from raftkv.router.connection import Connection, Lone
 from raftkv.router.guarantees import LINEARIZABLE, Freshness, Level
 from raftkv.router.ports import ReplicaPort, RouterSettings
 
@@ -424,8 +424,25 @@ class Reads:
         for served, reads in enumerate(line):
             if self._left_bytes <= least_bytes:
                 return served
-            self._execute(reads)
+            connection = reads.connection
+            if connection.lone is None or connection.full or reads.away or not reads.commands:
+                self._execute(reads)
+            else:
+                self._execute_lone(reads, connection, connection.lone)
         return len(line)
+
+    def _execute_lone(self, reads: OwnReads, connection: Connection, lone: Lone) -> None:
+        """As `_execute`, for the only request of a client (lone.py): he is there, nothing is before it, and nothing else was read for
+        him in this turn."""
+        machine = self._replica.machine
+        before = machine.read_bytes
+        try:
+            connection.lone_answered(lone, machine.read(reads.commands[0], reads.clock_ms))
+            reads.commands = []
+        except TakesLong:
+            self._execute_slow(reads)
+        self._spent_bytes[connection] = connection.read_bytes = read_bytes = machine.read_bytes - before
+        self._left_bytes -= read_bytes
 
     def _execute(self, reads: OwnReads) -> None:
         """Answer as many of `reads` as this turn of the loop has time for, if it is their turn."""

@@ -12,11 +12,11 @@ from raftkv_bench.workloads.instructions import count
 from raftkv_bench.workloads.stages import LOADS
 
 CALLS = {
-    "SET, 1 client": (280, 130),
-    "SET, 64 clients": (20.5, 2.03),
-    "SET, 1,000 clients": (16.3, 0.131),
+    "SET, 1 client": (278, 130),
+    "SET, 64 clients": (18.5, 2.03),
+    "SET, 1,000 clients": (14.3, 0.131),
     "SET, 64 clients x 32": (4.67, 0.0732),
-    "GET, 1,000 clients": (27.2, 0.047),
+    "GET, 1,000 clients": (19.2, 0.047),
 }
 """For one request, at the leader and at a follower. Whoever changes these says why in the commit."""
 

@@ -100,6 +100,22 @@ def test_all_clients_together_have_one_too(monkeypatch: pytest.MonkeyPatch) -> N
     assert [len(stand.answers(client)) for client in clients] == [2] * 5
 
 
+def test_reads_that_come_alone_count_for_the_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They go a way of their own, on which a turn has no more time."""
+    monkeypatch.setattr(reads, "BYTES_PER_TURN", 2500)
+    stand = with_value()
+    clients = range(1, 6)
+    for client in clients:
+        if client > 2:
+            stand.router.open(client, "")
+        stand.ask("GET a", connection=client)
+    stand.flush()
+    stand.confirm()
+    assert [len(stand.answers(client)) for client in clients] == [1, 1, 1, 0, 0]
+    stand.flush()
+    assert [len(stand.answers(client)) for client in clients] == [1] * 5
+
+
 def test_a_node_that_stops_does_not_wait_for_who_does_not_read() -> None:
     """What waits for him to read is refused, so that he may ask another node for it."""
     stand = with_value()

@@ -9,8 +9,10 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.errors import Unavailable
-from raftkv.kv.replies import OK
+from raftkv.kv.command import MAX_KEY_BYTES
+from raftkv.kv.replies import OK, Failure
 from raftkv.router.connection import Connection
+from raftkv.router.issuing import OVERLOADED
 from raftkv.router.lone import LoneRequests
 from tests.router.stand import Stand
 
@@ -156,6 +158,28 @@ def test_what_comes_together_is_as_what_comes_alone(seed: int) -> None:
         return [stand.replies, stand.router.counts()]
 
     assert answers(together=True) == answers(together=False)
+
+
+@pytest.mark.parametrize("bound", [{"max_commands": 3}, {"max_bytes": 3_700, "max_entry_bytes": 3_000}], ids=["commands", "bytes"])
+def test_what_comes_together_shares_the_room(bound: dict[str, int]) -> None:
+    """Those for whom none is left are refused."""
+    stand = Stand(**bound)
+    stand.lead()
+    clients = range(2, 8)
+    for client in clients:
+        stand.router.open(client, "")
+    stand.router.submit_each([(client, [b"SET", b"a", bytes(1_000)]) for client in clients], stand.now_ms)
+    stand.flush()
+    stand.commit()
+    assert [stand.replies[client] for client in clients] == [[OK]] * 3 + [[OVERLOADED]] * 3
+
+
+def test_a_key_that_is_too_long_is_refused_however_long_a_short_request_may_be() -> None:
+    """The short way does not look at keys."""
+    stand = Stand(bulk_weight=1 << 20)
+    stand.lead()
+    stand.do(f"SET {'k' * (MAX_KEY_BYTES + 1)} 1")
+    assert [type(reply) for reply in stand.replies[1]] == [Failure]
 
 
 def test_a_request_that_comes_meanwhile_waits_its_turn() -> None:
