@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
-from raftkv_bench.results import Notebook
-from raftkv_bench.targets import target_tables
+from raftkv_bench.results import Notebook, read
+from raftkv_bench.targets import TARGETS, target_tables
 from tests.bench.test_results import results
 
 
@@ -35,3 +37,9 @@ def test_a_target_is_judged_by_the_medians(rates: tuple[int, ...], measured: str
 def test_a_system_that_was_not_measured_is_not_beaten() -> None:
     """There is no verdict."""
     assert target_tables(results(1e9)) == []
+
+
+def test_the_reference_run_has_a_verdict_on_every_target() -> None:
+    """A target whose row is spelled otherwise than the workloads do would be left out of every table."""
+    [table] = target_tables(read(Path(__file__).parents[2] / "benchmarks" / "reference" / "results.json"))
+    assert [row[0] for row in table.rows] == [target.what for target in TARGETS]
