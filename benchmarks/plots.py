@@ -99,7 +99,8 @@ def _percentiles(axes: Any, distributions: Sequence[Distribution]) -> None:
 
 def _over_time(axes: Any, curves: Sequence[Curve]) -> None:
     for one in curves:
-        axes.plot(one.x, one.y, color=COLOURS.get(one.system), label=one.system, linewidth=1.2)
+        system, _, variant = one.system.partition(", ")
+        axes.plot(one.x, one.y, "--" if variant else "-", color=COLOURS.get(system), label=one.system, linewidth=1.2)
     axes.set_xlabel(curves[0].x_unit)
     axes.set_ylabel(curves[0].unit)
     axes.set_ylim(bottom=0)
