@@ -72,6 +72,7 @@ def test_errors_are_counted_where_they_may_come() -> None:
     assert outcome.failed in (9, 10)  # the first is due just when the warm-up ends
 
 
+@pytest.mark.long
 def test_a_tiny_run_beside_one_neighbour(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Real nodes, one of which is stopped for a while, and a neighbour of theirs."""
     monkeypatch.setattr(bounds, "NEIGHBOURS", {"one": lambda port: Neighbour(port, PING, replies=1, connections=1)})

@@ -318,6 +318,7 @@ def test_a_tiny_run_measures_raftkv(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     assert "no write for, longest" in compared.stdout
 
 
+@pytest.mark.long
 def test_a_soak_takes_as_long_as_it_is_told(tmp_path: Path) -> None:
     """A part of a minute too."""
     chapter = Chapter("Soak", on(partial(soak, minutes=0.01, rate=200), Raftkv))
@@ -326,6 +327,7 @@ def test_a_soak_takes_as_long_as_it_is_told(tmp_path: Path) -> None:
     assert [curve.x[0] < 1 for curve in results.curves] == [True] * 4
 
 
+@pytest.mark.long
 def test_a_follower_that_lost_everything_comes_back(tmp_path: Path) -> None:
     """It gets all data from the others, and counts again."""
     chapter = Chapter("An empty follower", on(partial(with_nothing, megabytes=1), Raftkv))
@@ -345,6 +347,7 @@ def test_a_frozen_leader_is_replaced_when_it_was_silent_for_long_enough(tmp_path
     assert found["slowest write, with its tries"] >= found["no write for, longest"] > 200
 
 
+@pytest.mark.long
 def test_another_version_is_not_taken_from_the_current_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever measures a checkout stands in it, or has PYTHONPATH lead to it, and Python looks there first: both versions would be the same
     one."""

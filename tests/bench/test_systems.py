@@ -33,6 +33,7 @@ def test_a_node_that_refuses_to_answer_tells_no_status(tmp_path: Path) -> None:
         assert Raftkv(tmp_path).status(Node("n1", port, 0, 0, tmp_path)) is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("system", [Etcd, Redis, ZooKeeper, Sketch, Nothing])
 def test_a_system_starts_and_takes_load(system: type[Servers], tmp_path: Path) -> None:
     """It tells its version, answers writes and reads, and a follower that was killed comes back where there is one."""
