@@ -81,18 +81,24 @@ def test_a_client_has_one_allowance_in_a_turn(monkeypatch: pytest.MonkeyPatch) -
     assert counts == [4, 8, 10]
 
 
+def asked_by(clients: range, *lines: str) -> Stand:
+    """Each of `clients` has asked for `lines`, and the first turn of their reads is over."""
+    stand = with_value()
+    for client in clients:
+        if client > 2:
+            stand.router.open(client, "")
+        stand.ask(*lines, connection=client)
+    stand.flush()
+    stand.confirm()
+    return stand
+
+
 def test_all_clients_together_have_one_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who got nothing in a turn of the loop is first in the next, so that everybody goes on."""
     monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 1)
     monkeypatch.setattr(reads, "BYTES_PER_TURN", 2500)
-    stand = with_value()
     clients = range(1, 6)
-    for client in clients:
-        if client > 2:
-            stand.router.open(client, "")
-        stand.ask("GET a", "GET a", connection=client)
-    stand.flush()
-    stand.confirm()
+    stand = asked_by(clients, "GET a", "GET a")
     assert [len(stand.answers(client)) for client in clients] == [1, 1, 1, 0, 0]
     stand.flush()
     assert [len(stand.answers(client)) for client in clients] == [2, 1, 1, 1, 1]
@@ -103,14 +109,8 @@ def test_all_clients_together_have_one_too(monkeypatch: pytest.MonkeyPatch) -> N
 def test_reads_that_come_alone_count_for_the_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """They go a way of their own, on which a turn has no more time."""
     monkeypatch.setattr(reads, "BYTES_PER_TURN", 2500)
-    stand = with_value()
     clients = range(1, 6)
-    for client in clients:
-        if client > 2:
-            stand.router.open(client, "")
-        stand.ask("GET a", connection=client)
-    stand.flush()
-    stand.confirm()
+    stand = asked_by(clients, "GET a")
     assert [len(stand.answers(client)) for client in clients] == [1, 1, 1, 0, 0]
     stand.flush()
     assert [len(stand.answers(client)) for client in clients] == [1] * 5
