@@ -35,6 +35,7 @@ _FEW = 10
 _WINDOW = 32 * 1024
 _WINDOW_OF_ONE = 256  # as many bytes are looked at for each request that is wanted
 _SMALL = 1024
+_BLOCK = 128  # so many arguments of a request are tried at once
 # The lines that begin an argument of each short length, and a request of few arguments. Looking a line up proves it well-formed.
 _BULK_LINES = [b"$%d" % length for length in range(_SHORT)]
 _LENGTHS = {b"$%d\r" % length: length for length in range(_SHORT)}
@@ -213,7 +214,7 @@ class RequestParser:
                         self._empty += 1
                 position = line_end + 1
                 continue
-            position = self._parse_arguments(data, position)
+            position = self._parse_many(data, position) if self._missing > _FEW else self._parse_arguments(data, position, _FEW)
             if self._missing:
                 return position
             requests.append(self._arguments)
@@ -221,14 +222,32 @@ class RequestParser:
             self._size = 0
         return position
 
-    def _parse_arguments(self, data: bytes, position: int) -> int:
-        """Take as many of the missing arguments as `data` holds from `position` on; how far it came."""
+    def _parse_many(self, data: bytes, position: int) -> int:
+        """Take as many of the missing arguments as `data` holds from `position` on; how far it came. Blocks of short ones are taken at
+        once, as by `_parse_short`."""
+        while self._missing:
+            block, size = _short_arguments(data, position, min(self._missing, _BLOCK)) if self._length < 0 else ([], 0)
+            held = self._size + sum(map(len, block)) + ARGUMENT_OVERHEAD_BYTES * len(block)
+            if block and held <= self.limits.max_request_bytes:
+                self._arguments += block
+                self._missing -= len(block)
+                self._size = held
+                position += size
+            else:
+                left = self._missing - _BLOCK
+                position = self._parse_arguments(data, position, _BLOCK)
+                if self._missing > left:
+                    break
+        return position
+
+    def _parse_arguments(self, data: bytes, position: int, most: int) -> int:
+        """The same one by one, for `most` of them."""
         arguments = self._arguments
         length = self._length
         size = self._size
         limits = self.limits
         line_bytes = limits.max_line_bytes + 1
-        for _ in range(self._missing):
+        for _ in range(min(self._missing, most)):
             if length < 0:
                 line_end = data.find(b"\n", position, position + line_bytes)
                 if line_end < 0:
@@ -327,6 +346,17 @@ def _parse_short(data: bytes, position: int, most: int, requests: list[list[byte
             return position
         position += len(window) - len(b"\r\n".join(pieces[begin:]))
     return position
+
+
+def _short_arguments(data: bytes, position: int, most: int) -> tuple[list[bytes], int]:
+    """Up to `most` whole arguments from `position` on, and the bytes that they take there; none unless all that are cut out are short,
+    and what the lines before them say."""
+    pieces = data[position : position + _WINDOW_OF_ONE * most].split(b"\r\n", 2 * most)
+    del pieces[(len(pieces) - 1) // 2 * 2 :]
+    arguments = pieces[1::2]
+    if max(map(len, arguments), default=_SHORT) >= _SHORT or [_BULK_LINES[len(argument)] for argument in arguments] != pieces[::2]:
+        return [], 0
+    return arguments, sum(map(len, pieces)) + 2 * len(pieces)
 
 
 def _match(pieces: list[bytes], most: int, requests: list[list[bytes]]) -> tuple[int, bool]:

@@ -53,6 +53,31 @@ def test_requests_are_found_however_they_are_cut(wanted: list[list[bytes]], plac
     assert parse(cut(data, places), most=most) == (wanted, None)
 
 
+@settings(max_examples=200, deadline=None)
+@given(
+    st.lists(st.tuples(arguments | st.just(b"a\r\n$1\r\na"), st.integers(1, 140)), min_size=1, max_size=4),
+    st.integers(0, 3_000),
+    st.sampled_from([None, b"", b"0", b"\r", b"\n", b"\r\n", b"$"]),
+    st.lists(st.integers(0, 1 << 14), max_size=3),
+    st.sampled_from([50_000, 16 << 20]),
+)
+def test_many_arguments_are_found_as_one_by_one(
+    runs: list[tuple[bytes, int]], place: int, slip: bytes | None, places: list[int], max_bytes: int
+) -> None:
+    """In blocks they are the same, and so is the error: of a byte that is wrong, or of a request that is too big."""
+    request = [argument for argument, count in runs for _ in range(count)]
+    data = encode(request) + encode([b"PING"])
+    if slip is not None:
+        data = data[:place] + slip + data[place + 1 :]
+    limits = RequestLimits(max_bulk_bytes=8_192, max_request_bytes=max_bytes)
+    found = parse(cut(data, places), limits)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("raftkv.codec.resp._short_arguments", lambda data, position, most: ([], 0))
+        assert found == parse([data], limits)
+    if slip is None and max_bytes == 16 << 20:
+        assert found == ([request, [b"PING"]], None)
+
+
 @settings(max_examples=25, deadline=None)
 @given(st.lists(st.lists(st.binary(max_size=12), min_size=1, max_size=4), max_size=4))
 def test_one_byte_at_a_time(wanted: list[list[bytes]]) -> None:
