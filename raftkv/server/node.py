@@ -327,7 +327,7 @@ class Node:
         self._log = LogThread(self._wal, self._log_persisted, self._log_failed, self._log_full)
         self._replica = Replica(
             raft=raft,
-            log=_Log(self._wal, self._log),
+            log=self._log,
             state=state,
             machine=machine,
             make_machine=KvMachine,
@@ -683,18 +683,3 @@ class Node:
         disk = getattr(self, "_disk", None)
         if isinstance(disk, VanishingDisk):
             disk.vanish()
-
-
-class _Log:
-    """The log as the replica sees it: written by the thread, read directly."""
-
-    def __init__(self, wal: Wal, thread: LogThread) -> None:
-        self._wal = wal
-        self.submit = thread.submit
-        self.compact = thread.compact
-        self.clear_suspect = thread.clear_suspect
-        self.read = wal.read
-
-    @property
-    def size_bytes(self) -> int:
-        return self._wal.size_bytes

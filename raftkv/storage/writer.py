@@ -23,12 +23,12 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from msgspec import Struct
 
 from raftkv.errors import Busy, DiskFull, InvalidSettings, StorageError
-from raftkv.raft.types import SnapshotMeta
+from raftkv.raft.types import Entry, Index, SnapshotMeta
 from raftkv.storage.plan import LogWrite
 from raftkv.storage.wal import Wal
 
@@ -134,6 +134,11 @@ class LogThread:
         return self._backlog_bytes
 
     @property
+    def size_bytes(self) -> int:
+        """What the log takes on disk."""
+        return self._wal.size_bytes
+
+    @property
     def is_full(self) -> bool:
         """Whether there is no space for the next segment, or not even for what is queued."""
         return self._full
@@ -153,6 +158,10 @@ class LogThread:
         """For how long the disk has been at what the log asks of it; 0 when that is nothing. A disk that hangs shows here."""
         since = self._busy_since
         return 0.0 if since is None else self._clock() - since
+
+    def read(self, first: Index, last: Index, max_bytes: int) -> Sequence[Entry]:
+        """`Wal.read`, in the caller's thread."""
+        return self._wal.read(first, last, max_bytes)
 
     def submit(self, write: LogWrite) -> None:
         """Queue a write. Call `stay` or `begin` after it, or after several.
