@@ -1,136 +1,122 @@
 """Bulk writes, which are long values and long pipelines, wait before the log and not in it.
 
 The log is first come, first served, and nothing can be taken out of it. If all were let in as they come, every short write would wait for
-them; and with more of them than the cluster does in the time of a request, each would be done when nobody waits for it any more. What
-always holds:
+them; and with more of them than the cluster does in the time of a request, each would be done when nobody waits for it any more. So they
+pass a gate (gate.py). Pipelines are cut into short entries; a *huge* command cannot be, and all others wait for as long as it takes. So
+these pass another gate first, which stays shut for a while after one that had others wait. What always holds:
 
-- Bulk writes are let in while those that were, and have no outcome yet, weigh less than `bulk_window`. The others wait, in a fair queue.
 - Other writes do not wait here, unless their connection has some that do: the writes of a connection keep their order.
-- What waits here has not happened. It is refused while that can be said for certain, rather than let in too late to be answered.
+- Time is shared as if all who wanted it took turns: a huge write has one part of it, and so has each who asked for something meanwhile, up
+  to `OTHERS_COUNTED`. Where nobody else does, huge writes lose nothing.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
-from msgspec import Struct
-
-from raftkv.kv.command import Command
 from raftkv.kv.replies import Failure
-from raftkv.router.fair_queue import FairQueue
+from raftkv.router.gate import Bulk, Gate
 from raftkv.router.ports import RouterSettings
 
 if TYPE_CHECKING:
     from raftkv.router.writes import Run
 
-COMMAND_WEIGHT: Final = 512
-"""What a command weighs beyond its bytes: so many of those take the cluster as long."""
-
-TOO_LATE: Final = Failure("OVERLOADED", "more is written than the cluster can take; the request did not happen")
-
-_NEVER_MS: Final = 1 << 62
-_LAST_PART: Final = 5
-"""Who has less than one in so many parts of his time left is not let in."""
-
-
-class Bulk(Struct, frozen=True):
-    """The writes of `run`, of `sizes` bytes each and `size` together."""
-
-    run: Run
-    commands: list[Command]
-    sizes: list[int]
-    size: int
-
-    @property
-    def weight(self) -> int:
-        """What they cost, in bytes."""
-        return self.size + COMMAND_WEIGHT * len(self.commands)
+OTHERS_COUNTED: Final = 4
+"""So one who writes huge values has a fifth of the time at least."""
 
 
 class BulkWrites:
-    """Those of one node. `commands` and `size` say how many wait, and with how many bytes."""
+    """Those of one node. `commands` says how many wait.
 
-    def __init__(self, settings: RouterSettings) -> None:
+    Args:
+        settings: the bounds.
+        wake_in: asks for a `let_in` in so many milliseconds.
+    """
+
+    def __init__(self, settings: RouterSettings, wake_in: Callable[[int], None]) -> None:
         self._settings = settings
-        self._last_part_ms = settings.timeout_ms // _LAST_PART
-        self._queue: FairQueue[Bulk] = FairQueue()
-        self._under_way: deque[tuple[Run, int]] = deque()
-        self._weight_under_way = 0
-        self._latest_ms = 0  # the latest deadline of all that have waited
-        self._excused_ms = 0  # what that was when the leader changed last: who has no later one may have waited for the election
-        self._moved_ms: int | None = None  # when something was let in last that had waited
-        self._look_ms = _NEVER_MS  # before this there is nothing for `expire` to do
+        self._wake_in = wake_in
+        self._huge = Gate(settings)
+        self._all = Gate(settings)
+        self._shut_until_ms = 0
+        self._timed_since_ms = 0
+        self.timed: Run | None = None
+        """A huge write under way, of which `answered` is to see how long it takes."""
+        self.others = 0
+        """Requests of others that have come, or were applied, since that was let in. They are counted by whoever sees them."""
         self.commands = 0
-        self.size = 0
 
-    def holds_back(self, connection_id: int, bulk: Bulk) -> bool:
-        """Whether `bulk` has to wait: then it is kept until `let_in` gives it. Otherwise it is let in now."""
-        weight = bulk.weight
-        if weight <= self._settings.bulk_weight and connection_id not in self._queue.senders:
+    @property
+    def soon(self) -> tuple[int, int]:
+        """How many commands of how many bytes wait that more bulk would have to wait for: huge ones let it pass."""
+        return self._all.commands, self._all.size
+
+    def holds_back(self, bulk: Bulk) -> bool:
+        """Whether `bulk` is kept until `let_in` gives it, or has been refused. Otherwise it is let in now."""
+        if not self.commands and bulk.weight <= self._settings.bulk_weight:
             return False
-        if not self.commands and self._has_room():
-            self._enters(bulk)
+        if self._is_huge(bulk) or self._huge.holds(bulk.sender):
+            self._huge.keep(bulk)
+        elif self._passes(bulk):
             return False
-        self._queue.push(connection_id, weight, bulk)
-        self.commands += len(bulk.commands)
-        self.size += bulk.size
-        self._latest_ms = max(self._latest_ms, bulk.run.deadline_ms)
-        self._look_ms = min(self._look_ms, bulk.run.deadline_ms)
+        self._count()
         return True
 
     def let_in(self, now_ms: int) -> Iterator[Bulk]:
         """What has waited, and finds room now."""
-        while self.commands and self._has_room():
-            bulk = self._queue.pop()
-            self._waits_no_more(bulk)
-            if not bulk.run.awaited:
-                continue
-            if self._excused_ms < bulk.run.deadline_ms < now_ms + self._last_part_ms:
-                bulk.run.give_up(TOO_LATE)
-            else:
-                self._enters(bulk)
-                self._moved_ms = now_ms
-                yield bulk
+        if now_ms >= self._shut_until_ms:
+            for bulk in self._huge.let_in(now_ms):
+                if self.timed is None and self._is_huge(bulk):
+                    self.timed, self._timed_since_ms, self.others = bulk.run, now_ms, 0
+                if self._passes(bulk):
+                    yield bulk
+        yield from self._all.let_in(now_ms)
+        self._count()
+
+    def answered(self, now_ms: int) -> None:
+        """Writes have had their outcome. If `timed` is one of them, it is the turn of those who have waited for it."""
+        if self.timed is None or self.timed.connection is not None:
+            return
+        self.timed = None
+        rest_ms = (now_ms - self._timed_since_ms) * min(self.others, OTHERS_COUNTED) // (self._huge.senders + 1)
+        if rest_ms := min(rest_ms, self._settings.patience_ms // 2):
+            self._shut_until_ms = now_ms + rest_ms
+            self._wake_in(rest_ms + 1)
 
     def leader_changed(self) -> None:
-        """That those who wait now are late is no sign of overload: they may use all of their time."""
-        self._excused_ms = self._latest_ms
+        """The time that this took is nobody's fault."""
+        self.timed = None
+        self._huge.leader_changed()
+        self._all.leader_changed()
 
     def client_gone(self) -> None:
-        """A client disconnected: the next `expire` drops what he has here."""
-        self._look_ms = 0
+        """See `Gate`."""
+        self._huge.client_gone()
+        self._all.client_gone()
 
     def expire(self, now_ms: int, unsent: Failure) -> None:
-        """Refuse what has waited for all of its time: with `unsent`, unless others are let in, so that the leader is not to blame."""
-        if now_ms >= self._look_ms:
-            failure = TOO_LATE if self._moved_ms is not None and now_ms - self._moved_ms < self._last_part_ms else unsent
-            self.sift(lambda run: failure if run.deadline_ms <= now_ms else None)
+        """See `Gate`."""
+        self._all.expire(now_ms, unsent)
+        self._huge.expire(now_ms, unsent)
+        self._count()
 
     def sift(self, verdict: Callable[[Run], Failure | None]) -> None:
-        """Keep what waits if `verdict` is None; answer the rest with it; forget that of clients who left."""
+        """See `Gate`."""
+        self._all.sift(verdict)
+        self._huge.sift(verdict)
+        self._count()
 
-        def stays(bulk: Bulk) -> bool:
-            if bulk.run.survives(verdict):
-                self._look_ms = min(self._look_ms, bulk.run.deadline_ms)
-                return True
-            self._waits_no_more(bulk)
-            return False
+    def _is_huge(self, bulk: Bulk) -> bool:
+        return max(bulk.sizes) >= self._settings.huge_bytes
 
-        self._look_ms = _NEVER_MS
-        self._queue.keep(stays)
+    def _passes(self, bulk: Bulk) -> bool:
+        """Whether `bulk` passes the last gate at once. If not, that has it."""
+        short = bulk.weight <= self._settings.bulk_weight and not self._all.holds(bulk.sender)
+        if short or self._all.passes(bulk):
+            return True
+        self._all.keep(bulk)
+        return False
 
-    def _has_room(self) -> bool:
-        while self._under_way and self._under_way[0][0].connection is None:
-            self._weight_under_way -= self._under_way.popleft()[1]
-        return self._weight_under_way < self._settings.bulk_window
-
-    def _enters(self, bulk: Bulk) -> None:
-        weight = bulk.weight
-        self._under_way.append((bulk.run, weight))
-        self._weight_under_way += weight
-
-    def _waits_no_more(self, bulk: Bulk) -> None:
-        self.commands -= len(bulk.commands)
-        self.size -= bulk.size
+    def _count(self) -> None:
+        self.commands = self._huge.commands + self._all.commands

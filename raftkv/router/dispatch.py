@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftkv.codec.peer import ForwardWrites, WritesRefused
+from raftkv.kv.batch import Group
 from raftkv.kv.replies import Failure
 from raftkv.raft.types import NodeId
 from raftkv.router.ports import RouterSettings
@@ -52,6 +53,12 @@ class Dispatch:
         elif leader is not None and not self._writes.paused(now_ms):
             self._forward(leader, now_ms)
 
+    def forwarded(self, node: NodeId, group: Group, leader: NodeId | None, *, leading: bool) -> None:
+        """Have `group`, of another `node`, proposed with the next, or tell why not. The other arguments are those of `flush`."""
+        reason = self._proposals.accept(node, group) if leading else "not the leader"
+        if reason is not None:
+            self._refuse(node, group, reason, leader)
+
     def unsent(self, leader: NodeId | None, *, leading: bool) -> Failure:
         """What to say of a request whose time is over and that never left this node. The arguments are those of `flush`."""
         seconds = self._settings.timeout_ms / 1000
@@ -76,7 +83,10 @@ class Dispatch:
             reason = self._proposals.unavailable
             self._writes.fail_queued(Failure("CLUSTERDOWN", reason))
             for node, group in self._proposals.give_back():
-                self._send(node, WritesRefused(group.session, group.first, reason[:1000], leader))
+                self._refuse(node, group, reason, leader)
+
+    def _refuse(self, node: NodeId, group: Group, reason: str, leader: NodeId | None) -> None:
+        self._send(node, WritesRefused(group.session, group.first, reason[:1000], leader))
 
     def _forward(self, leader: NodeId, now_ms: int) -> None:
         writes = self._writes

@@ -23,6 +23,7 @@ class FairQueue(Generic[_Item]):
         self._by_arrival: OrderedDict[int, tuple[int, int, int, _Item]] = OrderedDict()  # finish, sender, weight, item
         self._by_finish: list[tuple[int, int]] = []  # a heap of finish and arrival, also of items that have left as the oldest
         self._arrivals = 0
+        self._weight = 0
         self._owed = 0
         """How much more weight has left by fair queueing than by age."""
         self._served = 0
@@ -34,8 +35,14 @@ class FairQueue(Generic[_Item]):
         """Add `item`, which takes `weight` to serve, at least 1."""
         finish = self.senders[sender] = max(self._served, self.senders.get(sender, 0)) + weight
         self._arrivals += 1
+        self._weight += weight
         self._by_arrival[self._arrivals] = finish, sender, weight, item
         heappush(self._by_finish, (finish, self._arrivals))
+
+    def ahead_of(self, sender: int, weight: int) -> int:
+        """About the weight that would leave before an item that is pushed now: all that is here, or less for a light one."""
+        own = max(self.senders.get(sender, 0) - self._served, 0) + weight
+        return min(self._weight, 2 * own * len(self.senders))
 
     def pop(self) -> _Item:
         """Take out the next item.
@@ -51,6 +58,7 @@ class FairQueue(Generic[_Item]):
                 heappop(self._by_finish)
             finish, sender, weight, item = self._by_arrival.pop(heappop(self._by_finish)[1])
             self._owed += weight
+        self._weight -= weight
         self._served += max(weight // len(self.senders), 1)
         if self.senders[sender] == finish:
             del self.senders[sender]
@@ -60,4 +68,5 @@ class FairQueue(Generic[_Item]):
         """Drop all items but those for which `stays` is true. It is asked in the order in which they came."""
         self._by_arrival = OrderedDict([(arrival, place) for arrival, place in self._by_arrival.items() if stays(place[-1])])
         self._by_finish = sorted([(place[0], arrival) for arrival, place in self._by_arrival.items()])
+        self._weight = sum([weight for _, _, weight, _ in self._by_arrival.values()])
         self.senders = {sender: finish for finish, sender, _, _ in self._by_arrival.values()}

@@ -16,9 +16,9 @@ from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
 from raftkv.kv.commands import fits, parse_as
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.session_commands import Once
-from raftkv.router.bulk import COMMAND_WEIGHT
 from raftkv.router.command_statistics import CommandStatistics
 from raftkv.router.connection import Connection, Lone
+from raftkv.router.gate import COMMAND_WEIGHT
 from raftkv.router.issuing import Room
 from raftkv.router.ports import ARGUMENT_BYTES, Alone, ReplicaPort, RouterSettings
 from raftkv.router.reads import OwnReads, Reads

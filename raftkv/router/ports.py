@@ -244,6 +244,13 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     peers: tuple[PeerFacts, ...] = ()
 
 
+class ReplyPort(Protocol):
+    """Takes replies to a connection: in order, in RESP version `protocol`; with `close`, the connection ends after them. As many as
+    `unasked` of them are pushes that answer no request."""
+
+    def __call__(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, unasked: int = 0) -> None: ...
+
+
 class RouterSettings(Struct, frozen=True, kw_only=True):
     """Bounds and periods of one router. Durations are in milliseconds.
 
@@ -267,6 +274,10 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     """Writes of a connection that come together are bulk (bulk.py) if they weigh more: their bytes, and some for each command."""
     bulk_window: int = 2 << 20
     """The weight of bulk writes under way at which further ones wait. A short write waits for about so much."""
+    huge_bytes: int = 1 << 20
+    """A command of so many bytes is huge (bulk.py)."""
+    crowd: int = 16
+    """So many connections whose bulk writes wait may be a sign of overload (gate.py)."""
     group_commands: int = 1024
     window_groups: int = 512
     """Groups in flight; below the number whose replies the machine keeps of a session."""
@@ -303,3 +314,8 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
             raise InvalidSettings(f"max_retry_ms is {self.max_retry_ms}; it must be at least retry_ms ({self.retry_ms})")
         if self.session_renewal_ms <= self.timeout_ms:
             raise InvalidSettings(f"session_renewal_ms is {self.session_renewal_ms}; it must be more than timeout_ms ({self.timeout_ms})")
+
+    @property
+    def patience_ms(self) -> int:
+        """How long a bulk write may wait under overload, and how much time it must have left to be begun."""
+        return max(self.timeout_ms // 5, 1)

@@ -25,7 +25,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
-from typing import Protocol
 
 from raftkv.codec.peer import ForwardWrites, Publish, ReadPointFound, ReadPointWant, ReadsRefused, WritesRefused
 from raftkv.kv.batch import Group
@@ -36,6 +35,7 @@ from raftkv.kv.replies import CommandError, Failure, Reply
 from raftkv.raft.ready import Role, RoleChange
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.acknowledgement import Everywhere
+from raftkv.router.bulk import BulkWrites
 from raftkv.router.channels import PUBLISHING, Channels, refusal_in_context
 from raftkv.router.clients import changes_replies, is_greeting
 from raftkv.router.command_statistics import CommandStatistics
@@ -54,6 +54,7 @@ from raftkv.router.ports import (
     NoOperations,
     OperationsPort,
     ReplicaPort,
+    ReplyPort,
     RouterSettings,
     SocketFacts,
 )
@@ -86,13 +87,6 @@ REBUILDING = Failure("CLUSTERDOWN", "this node is rebuilding its state; ask anot
 STOPPING = Failure("CLUSTERDOWN", "this node is stopping; ask another node")
 
 
-class ReplyPort(Protocol):
-    """Takes replies to a connection: in order, in RESP version `protocol`; with `close`, the connection ends after them. As many as
-    `unasked` of them are pushes that answer no request."""
-
-    def __call__(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, unasked: int = 0) -> None: ...
-
-
 class Router:
     """See the module.
 
@@ -108,6 +102,7 @@ class Router:
         facts: what INFO and ROLE tell about the node.
         operations: does what an operator asks, where there is one.
         sockets: what CLIENT LIST tells about a connection.
+        after: calls what it is given in so many milliseconds; without it, what has to wait for a time waits for the `tick` behind that.
     """
 
     def __init__(
@@ -123,6 +118,7 @@ class Router:
         facts: Callable[[], NodeFacts] = NodeFacts,
         operations: OperationsPort | None = None,
         sockets: Callable[[int], SocketFacts] = lambda connection_id: SocketFacts(),
+        after: Callable[[int, Callable[[], None]], None] = lambda delay_ms, act: None,
     ) -> None:
         self._replica = replica
         self._settings = settings
@@ -141,7 +137,8 @@ class Router:
         self._term = 0
         self._leading = False
         self._leaderless_since_ms: int | None = None
-        self._writes = OwnWrites(settings, session, new_session)
+        self._bulk = BulkWrites(settings, lambda delay_ms: after(delay_ms, wake))
+        self._writes = OwnWrites(settings, session, new_session, self._bulk)
         self._proposals = Proposals(replica, settings, clock, self._writes)
         self._reads = Reads(replica, settings, send, wake, int.from_bytes(session[:6]) << 15, self._clock_ms)
         self._draw = partial(Random(session).getrandbits, 63)
@@ -172,12 +169,7 @@ class Router:
             )
         )
         self._transactions = Transactions(
-            settings,
-            self._desk.names | PUBLISHING,
-            self._attend_now,
-            self._issuing.write_queued,
-            self._issuing.read,
-            self._draw,
+            settings, self._desk.names | PUBLISHING, self._attend_now, self._issuing.write_queued, self._issuing.read, self._draw
         )
         self.busy = self._writes.busy
         self._late_read = Failure("CLUSTERDOWN", f"the read was not answered within {settings.timeout_ms / 1000:g} s; a read has no effect")
@@ -252,6 +244,7 @@ class Router:
     def submit_each(self, asked: Sequence[Alone], now_ms: int) -> None:
         """Each of several clients has `asked` for one thing."""
         others = asked if self._stopping or self._monitors.watching else self._lone.take(asked, now_ms)
+        self._bulk.others += len(asked) - len(others)
         for connection_id, request in others:
             self._submit(connection_id, [request], now_ms)
 
@@ -536,9 +529,7 @@ class Router:
         if group.count < 1 or group.first < 1 or group.machine != 0:
             self.refused_frames += 1
             return
-        reason = self._proposals.accept(node, group) if self._leading else "not the leader"
-        if reason is not None:
-            self._send(node, WritesRefused(group.session, group.first, reason[:1000], self._leader))
+        self._dispatch.forwarded(node, group, self._leader, leading=self._leading)
 
     def _take_question(self, node: NodeId, want: ReadPointWant) -> None:
         if self._leading and self._replica.ready_to_serve:
@@ -597,8 +588,12 @@ class Router:
         for replies in groups:
             if replies.session == self._writes.session:
                 self._writes.answered(replies, index, now_ms)
-            elif self._leading:
-                self._proposals.applied(replies)
+                if self._bulk.timed is not None:
+                    self._bulk.answered(now_ms)
+            else:
+                self._bulk.others += 1
+                if self._leading:
+                    self._proposals.applied(replies)
         if pushed != ():
             self._line.pushed(pushed)  # behind the answers: who was told that there is nothing waits by now
         if self._leading:

@@ -32,7 +32,8 @@ from raftkv.kv.machine import GroupReplies
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.raft.types import Index, Term
 from raftkv.router.acknowledgement import NOTHING, AckedByLeader
-from raftkv.router.bulk import Bulk, BulkWrites
+from raftkv.router.bulk import BulkWrites
+from raftkv.router.gate import COMMAND_WEIGHT, Bulk
 from raftkv.router.ports import MachinePort, RouterSettings
 
 LATE = Failure("UNCERTAIN", "the time for this request is over and its outcome is not known; it may still happen")
@@ -161,15 +162,16 @@ class OwnWrites:
         settings: the bounds.
         session: the first session, 16 random bytes.
         new_session: draws another.
+        bulk: where bulk writes wait.
     """
 
-    def __init__(self, settings: RouterSettings, session: bytes, new_session: Callable[[], bytes]) -> None:
+    def __init__(self, settings: RouterSettings, session: bytes, new_session: Callable[[], bytes], bulk: BulkWrites) -> None:
         self._settings = settings
         self._new_session = new_session
         self.session = session
         self._next_sequence = 1
         self._used_ms = 0
-        self._bulk = BulkWrites(settings)
+        self._bulk = bulk
         self._commands: list[Command] = []
         self._sizes: list[int] = []
         self._runs: deque[Run] = deque()
@@ -221,7 +223,9 @@ class OwnWrites:
     def busy(self) -> bool:
         """Whether so many commands, or bytes, wait for an answer that more would only wait behind them. Those whose clients have been
         told UNCERTAIN do not count: they stay for as long as nobody leads."""
-        commands, size = self.queued, self._queued_bytes + self._bulk.size
+        commands, size = self._bulk.soon
+        commands += len(self._commands)
+        size += self._queued_bytes
         for sealed in self._window:
             if sealed.deadline_ms is not None:
                 commands += sealed.group.count
@@ -243,8 +247,9 @@ class OwnWrites:
         """Queue `run`, the consecutive writes `commands` of a connection, which have `sizes` bytes."""
         if type(run.connection) is AckedByLeader:
             self._early = True
-        bulk = Bulk(run, commands, sizes, sum(sizes))
-        if not self._bulk.holds_back(connection_id, bulk):
+        size = sum(sizes)
+        bulk = Bulk(connection_id, run, commands, sizes, size, size + COMMAND_WEIGHT * len(commands))
+        if not self._bulk.holds_back(bulk):
             self._let_in(bulk)
 
     def _let_in(self, bulk: Bulk) -> None:

@@ -57,7 +57,7 @@ from raftkv.server.pace import Pace
 from raftkv.server.peers import Facts, Greet, PeerNetwork
 from raftkv.server.readiness import Readiness
 from raftkv.server.repairing import RepairPhase
-from raftkv.server.settings import TICK_MS, Address, NodeSettings
+from raftkv.server.settings import TICK_MS, Address, Limits, NodeSettings
 from raftkv.server.sockets import check_free, listen_at
 from raftkv.server.status import Reporter
 from raftkv.startup import (
@@ -79,7 +79,7 @@ from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, create_identity, load_identity
 from raftkv.storage.store import RocksEngine, StoreSettings
 from raftkv.storage.vanishing import VanishingDisk
-from raftkv.storage.wal import LOCK_PATH, Wal, WalSettings
+from raftkv.storage.wal import LOCK_PATH, WalSettings
 from raftkv.storage.writer import LogThread
 from raftkv.turns import Turns
 
@@ -370,13 +370,7 @@ class Node:
         self._network.on_superseded = self._superseded
         self._router = Router(
             self._replica,
-            RouterSettings(
-                timeout_ms=limits.request_timeout_ms,
-                max_commands=limits.max_commands_in_flight + limits.max_connections,  # each client may always ask for one thing
-                max_bytes=limits.max_bytes_in_flight,
-                max_entry_bytes=limits.max_entry_bytes,
-                max_arguments=limits.max_request_arguments,
-            ),
+            _router_settings(limits),
             secrets.token_bytes(16),
             self.send,
             self._clients.reply,
@@ -386,6 +380,7 @@ class Node:
             self._reporter.facts,
             Operations(self._replica, self._reporter, self.send),
             self._clients.facts_of,
+            self.after,
         )
         self._router.watch(self._news)
         self._replica.attach(self._router)
@@ -683,3 +678,13 @@ class Node:
         disk = getattr(self, "_disk", None)
         if isinstance(disk, VanishingDisk):
             disk.vanish()
+
+
+def _router_settings(limits: Limits) -> RouterSettings:
+    return RouterSettings(
+        timeout_ms=limits.request_timeout_ms,
+        max_commands=limits.max_commands_in_flight + limits.max_connections,  # each client may always ask for one thing
+        max_bytes=limits.max_bytes_in_flight,
+        max_entry_bytes=limits.max_entry_bytes,
+        max_arguments=limits.max_request_arguments,
+    )

@@ -301,6 +301,7 @@ class SimNode(Host):
             self.clock,
             self._session,
             self.wake,
+            after=self.after,
         )
         self.replica.attach(self.router)
         self.turns = Turns(

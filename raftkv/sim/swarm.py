@@ -95,6 +95,8 @@ class Rates(Struct, frozen=True, kw_only=True):
 
 CROWDED = 0.25
 """The share of swarms in which short pipelines are bulk already, and have to wait for each other."""
+HUGE = 0.4
+"""The share of those in which a value of a KiB is huge, and two clients are a crowd."""
 
 RELAXED = 0.25
 """The share of seeds with clients who ask for other reads than linearizable ones."""
@@ -157,6 +159,8 @@ def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:
     drawn = replace(drawn, load=load, rates=replace(drawn.rates, diverge=diverge), unreadable=unreadable)
     if random.Random(f"bulk of {seed}").random() < CROWDED:
         router = replace(drawn.tuning.router, bulk_weight=1_024, bulk_window=2_048)
+        if random.Random(f"huge of {seed}").random() < HUGE:
+            router = replace(router, huge_bytes=1_024, crowd=2)
         drawn = replace(drawn, tuning=replace(drawn.tuning, router=router))
     guarantees = random.Random(f"guarantees of {seed}")
     return _with_guarantees(drawn, guarantees) if guarantees.random() < RELAXED else drawn

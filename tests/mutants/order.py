@@ -6,6 +6,7 @@ from collections.abc import Generator
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from raftkv.kv import machine as machine_module
 from raftkv.kv.applying import read_one
@@ -15,11 +16,12 @@ from raftkv.kv.replies import Reply
 from raftkv.kv.sessions import SessionChanges
 from raftkv.router.bulk import BulkWrites
 from raftkv.router.connection import Connection
+from raftkv.router.gate import Gate
 from raftkv.router.router import Router
 from tests.mutants import storms
 from tests.mutants.cluster import found
 from tests.mutants.mutant import Checks, Shelf
-from tests.router import test_bulk
+from tests.router import test_bulk, test_huge
 
 SHELF = Shelf()
 plant = SHELF.plant
@@ -58,8 +60,14 @@ def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Connection, "may_read", property(lambda connection: id(connection._changed) in changed or waits(connection)))
 
 
+@plant("58", by=Checks((test_huge.test_nothing_passes_a_huge_write_of_its_own_connection,)))
+def a_write_overtakes_a_huge_one_of_its_connection(patch: pytest.MonkeyPatch) -> None:
+    """No gate knows of whom it has something."""
+    patch.setattr(Gate, "holds", lambda gate, sender: False)
+
+
 @plant("58", by=Checks((test_bulk.test_a_short_write_does_not_pass_bulk_of_its_own_connection,)))
 def a_short_write_overtakes_the_bulk_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """Each write waits, or does not, as if it were the only one of its connection."""
     holds_back = BulkWrites.holds_back
-    patch.setattr(BulkWrites, "holds_back", lambda writes, connection_id, bulk: holds_back(writes, bulk.run.ticket, bulk))
+    patch.setattr(BulkWrites, "holds_back", lambda writes, bulk: holds_back(writes, replace(bulk, sender=bulk.run.ticket)))

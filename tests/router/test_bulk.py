@@ -6,7 +6,7 @@ import pytest
 
 from raftkv.kv.replies import OK, Failure
 from raftkv.kv.string_commands import Get
-from raftkv.router.bulk import TOO_LATE
+from raftkv.router.gate import TOO_LATE
 from raftkv.router.issuing import OVERLOADED
 from tests.router.stand import Stand
 

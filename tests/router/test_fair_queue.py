@@ -49,3 +49,13 @@ def test_a_heavy_item_waits_for_twice_what_was_before_it() -> None:
         left.append(queue.pop())
         queue.push(left[-1], 100, left[-1])
     assert 0 in left
+
+
+def test_what_would_leave_before_an_item() -> None:
+    """All that is there, for a heavy one; for a light one, twice as much of each sender as its own has."""
+    queue: FairQueue[int] = FairQueue()
+    for sender in range(12):
+        queue.push(sender, 1_000, sender)
+    queue.keep(lambda sender: sender < 11)
+    queue.pop()
+    assert [queue.ahead_of(*item) for item in ((20, 1_000), (20, 10), (5, 10))] == [10_000, 200, 10_000]

@@ -1,0 +1,172 @@
+"""Where writes wait that would have others wait too long if they went into the log as they come. What always holds:
+
+- Writes are let in while those that were, and have no outcome yet, weigh less than `bulk_window`. The others wait, in a fair queue.
+- What waits here has not happened. It is refused while that can be said for certain, rather than let in too late to be answered.
+- A burst may wait. But when many clients have kept the queue from running empty for a fifth of the time of a request, who would have to
+  wait longer than that is refused as he comes: a queue that stands serves nobody sooner (Nichols and Jacobson, "Controlling Queue Delay",
+  2012). A few clients are never refused so, for each sends little more before he is answered.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from raftkv.kv.command import Command
+from raftkv.kv.replies import Failure
+from raftkv.router.fair_queue import FairQueue
+from raftkv.router.ports import RouterSettings
+
+if TYPE_CHECKING:
+    from raftkv.router.writes import Run
+
+COMMAND_WEIGHT: Final = 512
+"""What a command weighs beyond its bytes: so many of those take the cluster as long."""
+
+TOO_LATE: Final = Failure("OVERLOADED", "more is written than the cluster can take; the request did not happen")
+
+_UNBOUNDED: Final = 1 << 62
+
+
+class Bulk(Struct, frozen=True):
+    """The writes of `run`, which the connection `sender` asked for, of `sizes` bytes each and `size` together. They cost as much as
+    `weight` bytes: see `COMMAND_WEIGHT`."""
+
+    sender: int
+    run: Run
+    commands: list[Command]
+    sizes: list[int]
+    size: int
+    weight: int
+
+
+class Gate:
+    """One queue and its window. `commands` and `size` say how many wait, and with how many bytes."""
+
+    def __init__(self, settings: RouterSettings) -> None:
+        self._settings = settings
+        self._patience_ms = settings.patience_ms
+        self._queue: FairQueue[Bulk] = FairQueue()
+        self._under_way: deque[tuple[Run, int]] = deque()
+        self._weight_under_way = 0
+        self._flow = _Flow(settings.patience_ms)
+        self._latest_ms = 0  # the latest deadline of all that have waited
+        self._excused_ms = 0  # what that was when the leader changed last: who has no later one may have waited for the election
+        self._moved_ms: int | None = None  # when something was let in last that had waited
+        self._look_ms = _UNBOUNDED  # before this there is nothing for `expire` to do
+        self.commands = 0
+        self.size = 0
+
+    @property
+    def senders(self) -> int:
+        """How many connections have something here."""
+        return len(self._queue.senders)
+
+    def holds(self, sender: int) -> bool:
+        """Whether that connection has."""
+        return sender in self._queue.senders
+
+    def passes(self, bulk: Bulk) -> bool:
+        """Let `bulk` in at once if nobody waits and there is room; whether that was so."""
+        if self.commands or not self._has_room():
+            return False
+        self._enters(bulk)
+        return True
+
+    def keep(self, bulk: Bulk) -> None:
+        """Have `bulk` wait until `let_in` gives it, or refuse it now."""
+        if not self.commands:
+            self._flow.forget()
+        elif self.senders >= self._settings.crowd and self._queue.ahead_of(bulk.sender, bulk.weight) > self._flow.weight:
+            bulk.run.give_up(TOO_LATE)
+            return
+        self._queue.push(bulk.sender, bulk.weight, bulk)
+        self.commands += len(bulk.commands)
+        self.size += bulk.size
+        self._latest_ms = max(self._latest_ms, bulk.run.deadline_ms)
+        self._look_ms = min(self._look_ms, bulk.run.deadline_ms)
+
+    def let_in(self, now_ms: int) -> Iterator[Bulk]:
+        """What has waited, and finds room now."""
+        while self.commands and self._has_room():
+            bulk = self._queue.pop()
+            self._waits_no_more(bulk)
+            if not bulk.run.awaited:
+                continue
+            if self._excused_ms < bulk.run.deadline_ms < now_ms + self._patience_ms:
+                bulk.run.give_up(TOO_LATE)
+            else:
+                self._enters(bulk)
+                self._moved_ms = now_ms
+                self._flow.add(bulk.weight, now_ms)
+                yield bulk
+
+    def leader_changed(self) -> None:
+        """That those who wait now are late is no sign of overload: they may use all of their time."""
+        self._excused_ms = self._latest_ms
+        self._flow.forget()
+
+    def client_gone(self) -> None:
+        """A client disconnected: the next `expire` drops what he has here."""
+        self._look_ms = 0
+
+    def expire(self, now_ms: int, unsent: Failure) -> None:
+        """Refuse what has waited for all of its time: with `unsent`, unless others are let in, so that the leader is not to blame."""
+        moves = self._moved_ms is not None and now_ms - self._moved_ms < self._patience_ms
+        if not moves:
+            self._flow.forget()
+        if now_ms >= self._look_ms:
+            failure = TOO_LATE if moves else unsent
+            self.sift(lambda run: failure if run.deadline_ms <= now_ms else None)
+
+    def sift(self, verdict: Callable[[Run], Failure | None]) -> None:
+        """Keep what waits if `verdict` is None; answer the rest with it; forget that of clients who left."""
+
+        def stays(bulk: Bulk) -> bool:
+            if bulk.run.survives(verdict):
+                self._look_ms = min(self._look_ms, bulk.run.deadline_ms)
+                return True
+            self._waits_no_more(bulk)
+            return False
+
+        self._look_ms = _UNBOUNDED
+        self._queue.keep(stays)
+
+    def _has_room(self) -> bool:
+        while self._under_way and self._under_way[0][0].connection is None:
+            self._weight_under_way -= self._under_way.popleft()[1]
+        return self._weight_under_way < self._settings.bulk_window
+
+    def _enters(self, bulk: Bulk) -> None:
+        self._under_way.append((bulk.run, bulk.weight))
+        self._weight_under_way += bulk.weight
+
+    def _waits_no_more(self, bulk: Bulk) -> None:
+        self.commands -= len(bulk.commands)
+        self.size -= bulk.size
+
+
+class _Flow:
+    """The `weight` that leaves a queue in `period_ms`, as it did in the last one. It is unbounded until one has passed."""
+
+    def __init__(self, period_ms: int) -> None:
+        self._period_ms = period_ms
+        self.forget()
+
+    def forget(self) -> None:
+        """What has left so far tells nothing of what can."""
+        self.weight = _UNBOUNDED
+        self._began_ms: int | None = None
+        self._left = 0
+
+    def add(self, weight: int, now_ms: int) -> None:
+        """So much leaves now."""
+        if self._began_ms is None:
+            self._began_ms = now_ms
+        elif now_ms - self._began_ms >= self._period_ms:
+            self.weight = self._left * self._period_ms // (now_ms - self._began_ms)
+            self._began_ms, self._left = now_ms, 0
+        self._left += weight
