@@ -26,6 +26,7 @@ from raftkv_bench.workloads import (
     idle,
     instructions,
     latency,
+    overload,
     restart,
     stages,
     throughput,
@@ -72,6 +73,7 @@ def full() -> list[Chapter]:
         Chapter("Leader frozen", on(partial(failover.leader_frozen, times=5), Raftkv, Etcd, ImpatientRaftkv, ImpatientEtcd)),
         Chapter("Checkpoints", {Raftkv.name: partial(checkpoint.checkpoints, keys=MILLION, seconds=10.0)}),
         Chapter(bounds.TITLE, {Raftkv.name: partial(bounds.neighbours, seconds=5.0)}),
+        Chapter(overload.TITLE, on(partial(overload.beyond_capacity, seconds=3.0, settled_s=5.0), Raftkv)),
         Chapter("An empty follower", on(partial(restart.with_nothing, megabytes=300), Raftkv)),
         Chapter("Idle", {
             **on(partial(idle.idle, seconds=30.0), Raftkv),  # the system counts in steps of 10 ms: in 10 s, a tenth of the target

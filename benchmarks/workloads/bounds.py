@@ -34,7 +34,7 @@ CONNECTIONS: Final = 100
 VALUE: Final = b"x" * VALUE_BYTES
 SETTLED_S: Final = 1.0
 """After so long a neighbour is there with all its connections."""
-SHOWN: Final = {"p50": 50.0, "p99": 99.0, "slowest": 100.0}
+SHOWN: Final = {"p50": 50.0, "p90": 90.0, "p99": 99.0, "slowest": 100.0}
 
 LARGEST: Final = random.Random(0).randbytes(8 << 20)
 """No value may be larger. No database can compress it."""
@@ -48,9 +48,8 @@ NEIGHBOURS: Final[Mapping[str, Callable[[int], Neighbour]]] = {
     "50 who ask for 1 MiB again and again, and read nothing": lambda port: Neighbour(
         port, encode(b"GET", b"large") * 1_000, replies=1_000, connections=50, reads=False
     ),
-    "one who writes and reads 8 MiB": lambda port: Neighbour(
-        port, encode(b"SET", b"largest", LARGEST) + encode(b"GET", b"largest"), replies=2, connections=1
-    ),
+    "one who writes 8 MiB": lambda port: Neighbour(port, encode(b"SET", b"largest", LARGEST), replies=1, connections=1),
+    "one who reads 8 MiB": lambda port: Neighbour(port, encode(b"GET", b"largest"), replies=1, connections=1),
     "2,000 who write 50 values at a time": lambda port: Neighbour(
         port, b"".join(encode(b"SET", key(number), VALUE) for number in range(50)), replies=50, connections=2_000
     ),
@@ -97,8 +96,9 @@ def _filled(directory: Path) -> Iterator[Raftkv]:
     """Nodes with what is asked of them."""
     with Raftkv(directory) as servers:
         servers.fill(KEYS)
-        if (answer := ask(servers.wait_for_leader().client_port, b"SET", b"large", LARGE)) != b"+OK":
-            raise BenchmarkFailed(f"a SET of 1 MiB was answered {answer!r}")
+        for name, value in ((b"large", LARGE), (b"largest", LARGEST)):
+            if (answer := ask(servers.wait_for_leader().client_port, b"SET", name, value)) != b"+OK":
+                raise BenchmarkFailed(f"a SET of {len(value) >> 20} MiB was answered {answer!r}")
         yield servers
 
 

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import socket
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from raftkv.loopback import HOST
-from raftkv_bench.chapters import Chapter, run
+from raftkv_bench.chapters import Chapter, on, run
 from raftkv_bench.loads.generator import Plan, carry_out
 from raftkv_bench.loads.neighbour import NO_ERROR, Beside, Neighbour
 from raftkv_bench.resp import encode
-from raftkv_bench.workloads import bounds
+from raftkv_bench.systems.raftkv import Raftkv
+from raftkv_bench.workloads import bounds, overload
 from tests.bench.test_generator import answering
 from tests.bench.test_run import Silent
 
@@ -86,3 +88,16 @@ def test_a_tiny_run_beside_one_neighbour(tmp_path: Path, monkeypatch: pytest.Mon
     assert {"alone: p99", "a follower that is stopped, and has missed 1 MB: it catches up in"} <= found.keys()
     assert (found["one: failed"], found["one: they are answered"] > 0) == (0, True)
     assert found[bounds.ALL] == max(value for name, value in found.items() if name.endswith("largest node") and "another" not in name)
+
+
+@pytest.mark.long
+def test_a_tiny_overload(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Real nodes, and so short a time that it is a burst: all of it is done."""
+    monkeypatch.setattr(overload, "CONNECTIONS", 20)
+    monkeypatch.setattr(overload, "REQUESTS", {"one": overload.REQUESTS["MSET of 1,000 keys"]})
+    chapter = Chapter("Overload", on(partial(overload.beyond_capacity, seconds=0.3, settled_s=0.0), Raftkv))
+    results = run("test", [chapter], [], tmp_path, Silent())
+    assert results.failed == []
+    found = {figure.name: figure.median for figure in results.figures}
+    assert found["one, 3 times as many: done"] > found["one, 0.5 times as many: done"] > 0
+    assert "one, 3 times as many: done after, p99" in found
