@@ -25,6 +25,7 @@ class Etcd(ReplicatedServers):
     settings = "3 nodes, defaults: a majority has fsynced a write, reads are linearizable"
     programs = ("etcd", "etcdctl")
     packages = "etcd-server etcd-client"
+    oldest = (3, 4)
     filled = f"by {WRITING_CLIENTS:,} clients"
 
     @classmethod

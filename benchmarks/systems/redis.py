@@ -13,6 +13,7 @@ class Redis(Servers):
     settings = "1 node, appendonly yes, appendfsync always"
     programs = ("redis-server", "redis-benchmark")
     packages = "redis-server redis-tools"
+    oldest = (6, 2)
     count = 1
 
     @classmethod

@@ -7,6 +7,7 @@ ask the one that leads.
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -79,6 +80,8 @@ class Servers(ABC):
     """What must be on the path."""
     packages: ClassVar[str] = ""
     """The Debian packages that have it."""
+    oldest: ClassVar[tuple[int, ...]] = ()
+    """The first version that understands what is asked of it here."""
     count: ClassVar[int] = 3
     filled: ClassVar[str] = "in pipelines"
     """How `fill` writes."""
@@ -96,7 +99,12 @@ class Servers(ABC):
     def missing(cls) -> str | None:
         """What keeps this system from being measured here, and how to install it; None when nothing does."""
         absent = [program for program in cls.programs if shutil.which(program) is None]
-        return f"{', '.join(absent)} not found; on Debian: apt-get install {cls.packages}" if absent else None
+        advice = f"on Debian: apt-get install {cls.packages}"
+        if absent:
+            return f"{', '.join(absent)} not found; {advice}"
+        if cls.oldest and tuple(map(int, re.findall(r"\d+", found := cls.version()))) < cls.oldest:
+            return f"version {found} is older than {'.'.join(map(str, cls.oldest))}; {advice}"
+        return None
 
     @classmethod
     @abstractmethod
@@ -108,8 +116,10 @@ class Servers(ABC):
         """The command line that runs `node` in the foreground. What it needs on disk is written here."""
 
     def environment(self) -> dict[str, str]:
-        """The variables that a node gets: not what this shell has set for servers of its own."""
-        return {name: value for name, value in os.environ.items() if not name.startswith(("RAFTKV_", "ETCD_"))}
+        """The variables that a node gets: not what this shell has set for servers of its own. And Python may keep what it has compiled, as
+        it does of every package that is installed: else a node that runs from a checkout would compile all of it at each start."""
+        unwanted = ("RAFTKV_", "ETCD_", "PYTHONDONTWRITEBYTECODE")
+        return {name: value for name, value in os.environ.items() if not name.startswith(unwanted)}
 
     @abstractmethod
     def wait_for_leader(self, but_not: Node | None = None) -> Node:
@@ -216,6 +226,17 @@ class Servers(ABC):
         fields = (process / "stat").read_text().rpartition(")")[2].split()
         own, kernel = (int(ticks) / os.sysconf("SC_CLK_TCK") for ticks in fields[11:13])
         return Usage(own + kernel, kernel, int(fields[21]) * os.sysconf("SC_PAGE_SIZE"))
+
+    def waited_s(self, node: Node) -> float:
+        """For how many seconds the first thread of `node` has been ready to run, and has had no processor.
+
+        Raises:
+            NotMeasured: the system does not tell.
+        """
+        try:
+            return int((self._told_of(node) / "schedstat").read_text().split()[1]) / 1e9
+        except OSError as error:
+            raise NotMeasured("this system has no /proc that tells how long a thread waits for a processor") from error
 
     def peak_bytes(self, node: Node) -> int:
         """The most memory that the process of `node` has held since this was asked last.

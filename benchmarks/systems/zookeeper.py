@@ -27,6 +27,7 @@ class ZooKeeper(Servers):
     settings = "3 nodes, defaults: a majority has fsynced a write; a sync before each read"
     programs = ("java",)
     packages = "zookeeper"
+    oldest = (3, 6)
 
     @classmethod
     def missing(cls) -> str | None:

@@ -55,7 +55,7 @@ def of_the_leader(directory: Path, notebook: Notebook) -> None:
             notebook.say(asked)
             servers.fill(load.keys)
             _take_samples(servers, leader)
-            answered, all_before = servers.answered(leader), usages(servers)
+            answered, waited_s, all_before = servers.answered(leader), servers.waited_s(leader), usages(servers)
             measured = servers.closed_loop(load)
             spans = dict(zip(servers.nodes, zip(all_before, usages(servers), strict=True), strict=True))
             before, after = spans.pop(leader)
@@ -66,9 +66,11 @@ def of_the_leader(directory: Path, notebook: Notebook) -> None:
                 notebook.figure(f"{asked}: {part}", samples[part] / max(samples.total(), 1) * all_us, "us")
             notebook.figure(f"{asked}: all", all_us, "us")
             notebook.figure(f"{asked}: of that, in the kernel", kernel_us, "us")
+            notebook.figure(f"{asked}: its loop waits for a processor", 1e6 * (servers.waited_s(leader) - waited_s) / requests, "us")
             followers_s = sum(new.cpu_s - old.cpu_s for old, new in spans.values())
             notebook.figure(f"{asked}: the followers together", 1e6 * followers_s / requests, "us")
             notebook.figure(f"{asked}: the load generator", 1e6 * measured.client_cores / measured.per_second, "us")
+            notebook.figure(f"{asked}: from one reply to the next", 1e6 / measured.per_second, "us")
 
 
 def _samples(node: Node) -> Path:

@@ -27,6 +27,21 @@ def test_etcd_is_credited_with_all_that_it_writes(tmp_path: Path, monkeypatch: p
     assert [servers.fill(100), servers.fill(1_000), servers.fill(1_000)] == [*written, 0] == [100, 1_000, 0]
 
 
+@pytest.mark.parametrize(("version", "taken"), [("3.3.27", False), ("3.4.0", True), ("3.10.1-rc.0", True)])
+def test_a_system_that_is_too_old_is_skipped(version: str, taken: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With a line that says what to install."""
+    monkeypatch.setattr(Etcd, "programs", ())
+    monkeypatch.setattr(Etcd, "version", lambda: version)
+    advice = f"version {version} is older than 3.4; on Debian: apt-get install etcd-server etcd-client"
+    assert Etcd.missing() == (None if taken else advice)
+
+
+def test_nodes_do_not_compile_themselves_at_each_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """That would be half of the time of a restart, and no installed raftkv does it."""
+    monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "1")
+    assert "PYTHONDONTWRITEBYTECODE" not in Raftkv(tmp_path).environment()
+
+
 def test_a_node_that_refuses_to_answer_tells_no_status(tmp_path: Path) -> None:
     """That is waited for, and ends no run: 2,000 neighbours can be more than it may have open files for."""
     with answering(b"-ERR max number of clients reached\r\n") as port:
