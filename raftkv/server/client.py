@@ -41,7 +41,8 @@ TOGETHER_BYTES = 64 << 10
 """Replies that wait behind a long one are encoded together until they have so many bytes."""
 
 KEPT_AT_ONCE_BYTES = 64 << 10
-"""Of what a client has sent meanwhile, so much is parsed at a time."""
+"""What a client has sent meanwhile is kept in pieces of this size, and one is parsed at a time. In one piece it would be moved again and
+again as it grows, while all others wait, and leave holes in the memory that are as large as itself."""
 
 STALLED_SECONDS = 60
 """A client that has not read a byte of the replies waiting for him for so long is disconnected."""
@@ -83,7 +84,8 @@ class Client(asyncio.Protocol):
         self._reading = True
         self._output_full = False
         self._full = False
-        self._kept = bytearray()
+        self._kept: list[bytearray] = []
+        self._kept_bytes = 0
         self._ending = False
         self.stopped = False
         self.alone = False
@@ -106,13 +108,23 @@ class Client(asyncio.Protocol):
             return
         self.alone = False
         if self._full or self._kept:
-            self._kept += data
+            self._keep(data)
             self._server.arriving(self, self.arriving_bytes + len(data))
             self._read(on=False)
             self._server.mark(self)  # others have their turn before more is read from him
         else:
             self._take(data)
         self._throttle(len(data))
+
+    def _keep(self, data: bytes) -> None:
+        kept, left = self._kept, memoryview(data)
+        self._kept_bytes += len(data)
+        while left:
+            if not kept or len(kept[-1]) == KEPT_AT_ONCE_BYTES:
+                kept.append(bytearray())
+            room = KEPT_AT_ONCE_BYTES - len(kept[-1])
+            kept[-1] += left[:room]
+            left = left[room:]
 
     def _throttle(self, size: int) -> None:
         """`size` bytes have been read: if that is much, more are when it is his turn. A turn lasts to the end of the argument that he has
@@ -178,7 +190,7 @@ class Client(asyncio.Protocol):
         left = server.turn_left()
         most = server.share if left > server.share else max(left, FEWEST_AT_ONCE - (len(data) >> _LONG_SHIFT), 1)
         requests = parser.feed(data, min(self._room, most))
-        arriving = parser.pending_bytes + len(self._kept)
+        arriving = parser.pending_bytes + self._kept_bytes
         if requests:
             size = max(self.arriving_bytes + len(data) - arriving, 0)
             server.taken += len(requests) + (size >> _LONG_SHIFT)
@@ -226,8 +238,8 @@ class Client(asyncio.Protocol):
         """Take some more of what has come already."""
         data = b""
         if not self._parser.backlog:
-            data = bytes(self._kept[:KEPT_AT_ONCE_BYTES])
-            del self._kept[:KEPT_AT_ONCE_BYTES]
+            data = bytes(self._kept.pop(0))
+            self._kept_bytes -= len(data)
             self._server.arriving(self, self.arriving_bytes - len(data))
         self._take(data)
 
@@ -363,6 +375,7 @@ class Client(asyncio.Protocol):
         self._ending = self.stopped = True
         self._parser = RequestParser(self._server.request_limits)
         self._kept.clear()
+        self._kept_bytes = 0
         coming = sum(count for _, count in self.encoding)
         self._server.free_in_flight += self.in_flight - coming
         self.in_flight = coming
