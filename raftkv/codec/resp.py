@@ -348,15 +348,15 @@ def _parse_short(data: bytes, position: int, most: int, requests: list[list[byte
     return position
 
 
-def _short_arguments(data: bytes, position: int, most: int) -> tuple[list[bytes], int]:
-    """Up to `most` whole arguments from `position` on, and the bytes that they take there; none unless all that are cut out are short,
-    and what the lines before them say."""
-    pieces = data[position : position + _WINDOW_OF_ONE * most].split(b"\r\n", 2 * most)
-    del pieces[(len(pieces) - 1) // 2 * 2 :]
+def _short_arguments(data: bytes, position: int, count: int) -> tuple[list[bytes], int]:
+    """`count` arguments from `position` on, and the bytes that they take there; none unless all are whole, short, and what the lines before
+    them say."""
+    window = data[position : position + _WINDOW_OF_ONE * count]
+    *pieces, rest = window.split(b"\r\n", 2 * count)
     arguments = pieces[1::2]
-    if max(map(len, arguments), default=_SHORT) >= _SHORT or [_BULK_LINES[len(argument)] for argument in arguments] != pieces[::2]:
+    if len(arguments) < count or max(map(len, arguments)) >= _SHORT or [_BULK_LINES[len(one)] for one in arguments] != pieces[::2]:
         return [], 0
-    return arguments, sum(map(len, pieces)) + 2 * len(pieces)
+    return arguments, len(window) - len(rest)
 
 
 def _match(pieces: list[bytes], most: int, requests: list[list[bytes]]) -> tuple[int, bool]:

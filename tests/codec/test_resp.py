@@ -72,7 +72,7 @@ def test_many_arguments_are_found_as_one_by_one(
     limits = RequestLimits(max_bulk_bytes=8_192, max_request_bytes=max_bytes)
     found = parse(cut(data, places), limits)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("raftkv.codec.resp._short_arguments", lambda data, position, most: ([], 0))
+        patch.setattr("raftkv.codec.resp._short_arguments", lambda data, position, count: ([], 0))
         assert found == parse([data], limits)
     if slip is None and max_bytes == 16 << 20:
         assert found == ([request, [b"PING"]], None)
