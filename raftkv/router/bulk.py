@@ -6,13 +6,15 @@ pass a gate (gate.py). Pipelines are cut into short entries; a *huge* command ca
 these pass another gate first, which stays shut for a while after one that had others wait. What always holds:
 
 - Other writes do not wait here, unless their connection has some that do: the writes of a connection keep their order.
-- Time is shared as if all who wanted it took turns: a huge write has one part of it, and so has each who asked for something meanwhile, up
-  to `OTHERS_COUNTED`. Where nobody else does, huge writes lose nothing.
+- Time is shared as if all who wanted it took turns: each client of this node who writes huge values has one part of it, and so has each who
+  asked for something else meanwhile, up to `OTHERS_COUNTED`. Where nobody does, huge writes lose nothing. Of the clients of other nodes
+  only writes are seen, and each group of them counts as one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from raftkv.kv.replies import Failure
@@ -23,7 +25,7 @@ if TYPE_CHECKING:
     from raftkv.router.writes import Run
 
 OTHERS_COUNTED: Final = 4
-"""So one who writes huge values has a fifth of the time at least."""
+"""So the gate is shut for four fifths of the time at most."""
 
 
 class BulkWrites:
@@ -41,10 +43,10 @@ class BulkWrites:
         self._all = Gate(settings)
         self._shut_until_ms = 0
         self._timed_since_ms = 0
-        self.timed: Run | None = None
-        """A huge write under way, of which `answered` is to see how long it takes."""
-        self.others = 0
-        """Requests of others that have come, or were applied, since that was let in. They are counted by whoever sees them."""
+        self.timed: Bulk | None = None
+        """A huge write under way, of which `applied` is to see how long it takes."""
+        self.others: set[Hashable] = set()
+        """Who has asked for something while there is such a one. Whoever sees that puts the number of his connection here."""
         self.commands = 0
 
     @property
@@ -57,6 +59,7 @@ class BulkWrites:
         if not self.commands and bulk.weight <= self._settings.bulk_weight:
             return False
         if self._is_huge(bulk) or self._huge.holds(bulk.sender):
+            self.others.discard(bulk.sender)
             self._huge.keep(bulk)
         elif self._passes(bulk):
             return False
@@ -65,21 +68,26 @@ class BulkWrites:
 
     def let_in(self, now_ms: int) -> Iterator[Bulk]:
         """What has waited, and finds room now."""
-        if now_ms >= self._shut_until_ms:
-            for bulk in self._huge.let_in(now_ms):
-                if self.timed is None and self._is_huge(bulk):
-                    self.timed, self._timed_since_ms, self.others = bulk.run, now_ms, 0
-                if self._passes(bulk):
-                    yield bulk
-        yield from self._all.let_in(now_ms)
+        passed = filter(self._passes, self._huge.let_in(now_ms)) if now_ms >= self._shut_until_ms else ()
+        for bulk in chain(passed, self._all.let_in(now_ms)):
+            if self.timed is None and self._is_huge(bulk):
+                self.timed, self._timed_since_ms = bulk, now_ms
+                self.others.clear()
+            yield bulk
         self._count()
 
-    def answered(self, now_ms: int) -> None:
-        """Writes have had their outcome. If `timed` is one of them, it is the turn of those who have waited for it."""
-        if self.timed is None or self.timed.connection is not None:
+    def applied(self, foreign: list[Hashable], now_ms: int) -> None:
+        """An entry has been applied, with the groups `foreign` of other nodes. If `timed` has its outcome by now, it is the turn of those
+        who have waited for it."""
+        self.others.update(foreign)
+        timed = self.timed
+        if timed is None or timed.run.connection is not None:
             return
         self.timed = None
-        rest_ms = (now_ms - self._timed_since_ms) * min(self.others, OTHERS_COUNTED) // (self._huge.senders + 1)
+        if now_ms > timed.run.deadline_ms:  # it was refused or given up, who knows when
+            return
+        self.others.discard(timed.sender)
+        rest_ms = (now_ms - self._timed_since_ms) * min(len(self.others), OTHERS_COUNTED) // (self._huge.senders + 1)
         if rest_ms := min(rest_ms, self._settings.patience_ms // 2):
             self._shut_until_ms = now_ms + rest_ms
             self._wake_in(rest_ms + 1)

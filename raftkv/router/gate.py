@@ -2,8 +2,8 @@
 
 - Writes are let in while those that were, and have no outcome yet, weigh less than `bulk_window`. The others wait, in a fair queue.
 - What waits here has not happened. It is refused while that can be said for certain, rather than let in too late to be answered.
-- A burst may wait. But when many clients have kept the queue from running empty for a fifth of the time of a request, who would have to
-  wait longer than that is refused as he comes: a queue that stands serves nobody sooner (Nichols and Jacobson, "Controlling Queue Delay",
+- A burst may wait. But when the queue has not been empty for twice `patience_ms`, and a `crowd` is in it, who would have to wait longer
+  than `patience_ms` is refused as he comes: a queue that stands serves nobody sooner (Nichols and Jacobson, "Controlling Queue Delay",
   2012). A few clients are never refused so, for each sends little more before he is answered.
 """
 
@@ -94,11 +94,8 @@ class Gate:
         while self.commands and self._has_room():
             bulk = self._queue.pop()
             self._waits_no_more(bulk)
-            if not bulk.run.awaited:
-                continue
-            if self._excused_ms < bulk.run.deadline_ms < now_ms + self._patience_ms:
-                bulk.run.give_up(TOO_LATE)
-            else:
+            # Who has left is done with by this too: another gate may have it under way.
+            if bulk.run.survives(lambda run: TOO_LATE if self._excused_ms < run.deadline_ms < now_ms + self._patience_ms else None):
                 self._enters(bulk)
                 self._moved_ms = now_ms
                 self._flow.add(bulk.weight, now_ms)
@@ -150,7 +147,8 @@ class Gate:
 
 
 class _Flow:
-    """The `weight` that leaves a queue in `period_ms`, as it did in the last one. It is unbounded until one has passed."""
+    """The `weight` that leaves a queue in `period_ms`, as it did in the better of the last two: a disk that stalls once is no measure. It
+    is unbounded until two have passed."""
 
     def __init__(self, period_ms: int) -> None:
         self._period_ms = period_ms
@@ -158,7 +156,7 @@ class _Flow:
 
     def forget(self) -> None:
         """What has left so far tells nothing of what can."""
-        self.weight = _UNBOUNDED
+        self.weight = self._latest = _UNBOUNDED
         self._began_ms: int | None = None
         self._left = 0
 
@@ -167,6 +165,7 @@ class _Flow:
         if self._began_ms is None:
             self._began_ms = now_ms
         elif now_ms - self._began_ms >= self._period_ms:
-            self.weight = self._left * self._period_ms // (now_ms - self._began_ms)
+            latest = self._left * self._period_ms // (now_ms - self._began_ms)
+            self.weight, self._latest = max(latest, self._latest), latest
             self._began_ms, self._left = now_ms, 0
         self._left += weight

@@ -239,12 +239,15 @@ class Router:
         if len(requests) == 1:
             self.submit_each([(connection_id, requests[0])], now_ms)
         elif requests:
+            if self._bulk.timed is not None:
+                self._bulk.others.add(connection_id)
             self._submit(connection_id, requests, now_ms)
 
     def submit_each(self, asked: Sequence[Alone], now_ms: int) -> None:
         """Each of several clients has `asked` for one thing."""
         others = asked if self._stopping or self._monitors.watching else self._lone.take(asked, now_ms)
-        self._bulk.others += len(asked) - len(others)
+        if self._bulk.timed is not None:
+            self._bulk.others.update([connection_id for connection_id, _ in asked])
         for connection_id, request in others:
             self._submit(connection_id, [request], now_ms)
 
@@ -588,12 +591,10 @@ class Router:
         for replies in groups:
             if replies.session == self._writes.session:
                 self._writes.answered(replies, index, now_ms)
-                if self._bulk.timed is not None:
-                    self._bulk.answered(now_ms)
-            else:
-                self._bulk.others += 1
-                if self._leading:
-                    self._proposals.applied(replies)
+            elif self._leading:
+                self._proposals.applied(replies)
+        if self._bulk.timed is not None:
+            self._bulk.applied([(one.session, one.first) for one in groups if one.session != self._writes.session], now_ms)
         if pushed != ():
             self._line.pushed(pushed)  # behind the answers: who was told that there is nothing waits by now
         if self._leading:

@@ -97,7 +97,7 @@ class Stand:
         self.unasked: dict[int, int] = {}
         self.broken: set[int] = set()
         self.wakes = 0
-        self.timers: list[int] = []
+        self.timers: list[tuple[int, Callable[[], None]]] = []
         self.facts = NodeFacts()
         self.sockets: dict[int, SocketFacts] = {}
         self._sessions = (bytes([number]) * 16 for number in itertools.count(2))
@@ -116,7 +116,7 @@ class Stand:
             self._wake,
             lambda: self.facts,
             sockets=lambda number: self.sockets.get(number, SocketFacts()),
-            after=lambda delay_ms, act: self.timers.append(self.now_ms + delay_ms),
+            after=lambda delay_ms, act: self.timers.append((self.now_ms + delay_ms, act)),
         )
         self.router.open(1, "127.0.0.1:50001")
 

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 from raftkv.kv.batch import Group
 from raftkv.kv.commands import encode_commands
@@ -47,7 +51,34 @@ def test_each_who_waited_has_as_much_time_as_the_huge_write_took(others: int, ti
     """Up to four of them; and the node is woken when that is over. Who is alone loses nothing."""
     stand = after_a_huge_write(others)
     assert waits_ms(stand) == times * TOOK_MS
-    assert stand.timers == [stand.now_ms + 1] * bool(times)
+    assert [due_ms for due_ms, _ in stand.timers] == [stand.now_ms + 1] * bool(times)
+    wakes = stand.wakes
+    for _, act in stand.timers:
+        act()
+    assert stand.wakes == wakes + bool(times)
+
+
+@pytest.mark.parametrize(
+    "asked",
+    [[["GET a", "GET b"]], [["MULTI", "SET a 1", "EXEC"]], [[f"SET a {'x' * 9_000}"]], [["READONLY"], ["GET a"], ["GET a"], ["GET a"]]],
+    ids=["pipeline", "transaction", "bulk", "one after the other"],
+)
+def test_a_client_counts_once_whatever_he_asks_for(asked: list[list[str]]) -> None:
+    """And however he does."""
+    stand = Stand(huge_bytes=len(HUGE))
+    stand.lead()
+    stand.router.open(2, "")
+    stand.do(f"SET first {HUGE}")
+    for requests in asked:
+        stand.do(*requests, connection=2)
+    stand.now_ms += TOOK_MS
+    commit_all(stand)
+    assert waits_ms(stand) == TOOK_MS
+
+
+def test_those_who_write_huge_values_do_not_pause_for_each_other() -> None:
+    """The cluster would only be idle."""
+    assert waits_ms(after_a_huge_write(0, writers=4)) == 0
 
 
 def test_several_who_write_huge_values_have_a_share_each() -> None:
@@ -100,10 +131,25 @@ def test_the_time_of_an_election_is_not_charged() -> None:
     assert waits_ms(stand) == 0
 
 
+def test_a_huge_write_that_was_refused_long_ago_is_not_charged() -> None:
+    """Its end is noticed when something else is applied."""
+    stand = Stand(huge_bytes=len(HUGE))
+    stand.router.open(2, "")
+    stand.follow("n2")
+    stand.reachable.clear()
+    stand.do(f"SET first {HUGE}")
+    stand.pass_time(60_000)
+    stand.reachable.add("n2")
+    stand.do("SET short 1", connection=2)
+    stand.commit_groups(*stand.forwarded())
+    assert (stand.answers(2), stand.timers) == ([OK], [])
+
+
 def test_pipelines_of_others_pass_a_huge_write_that_waits() -> None:
     """Nor does it make the node busy for them."""
     stand = after_a_huge_write(1)
-    stand.do(f"SET second {HUGE}")
+    stand.do(f"SET second {HUGE}", *["SET behind 1"] * 9_000)
+    assert not stand.router.busy()
     stand.do(*["SET many 1"] * 50, connection=2)
     commit_all(stand)
     assert (stand.answers(), stand.answers(2)) == ([OK], [OK] * 50)
@@ -136,3 +182,40 @@ def test_a_huge_write_that_waits_is_dropped_or_refused_as_other_bulk() -> None:
     stand.flush()
     assert stand.answers(2) == [Failure("CLUSTERDOWN", "this node is stopping; ask another node")]
     assert stand.router.counts().queued == 0
+
+
+VALUES = {"huge": HUGE, "bulk": HUGE[:10_000], "short": "x"}
+STEPS = st.sampled_from([*VALUES, "leaves", "commit", "time", "election"])
+
+
+@given(st.lists(st.tuples(STEPS, st.integers(1, 3)), max_size=20))
+@example([("bulk", 1), ("huge", 2), ("leaves", 2), ("commit", 1)])
+def test_whatever_clients_do_the_gates_open_again(steps: list[tuple[str, int]]) -> None:
+    """All who stay are answered, and nothing is taken for under way for ever: not a write of one who left between the two gates."""
+    stand = Stand(huge_bytes=len(HUGE), bulk_window=10_000)
+    stand.lead()
+    numbers, asked = {client: client + 1 for client in (1, 2, 3)}, Counter[int]()
+    for number in numbers.values():
+        stand.router.open(number, "")
+    for step, client in steps:
+        if step == "leaves":
+            stand.router.closed(numbers[client])
+            numbers[client] += 3
+            stand.router.open(numbers[client], "")
+        elif step == "commit":
+            stand.commit(client)
+        elif step == "time":
+            stand.pass_time(10**client)
+        elif step == "election":
+            stand.follow(None, stand.replica.term + 1)
+            stand.lead(stand.replica.term + 1)
+        else:
+            stand.do(f"SET key {VALUES[step]}", connection=numbers[client])
+            asked[numbers[client]] += 1
+    for _ in range(len(steps)):
+        commit_all(stand)
+        stand.pass_time(500)
+    stand.do(f"SET last {HUGE}")
+    commit_all(stand)
+    assert stand.answers() == [OK]
+    assert [len(stand.answers(number)) for number in numbers.values()] == [asked[number] for number in numbers.values()]

@@ -52,9 +52,9 @@ class Crowd:
 
 
 def overloaded(**settings: int) -> Crowd:
-    """Three times as many have been coming as can be served, for so long that those of the first second are gone."""
+    """Three times as many have been coming as can be served, for so long that those of the first seconds are gone."""
     crowd = Crowd(**settings)
-    crowd.go_on(4_000, 3)
+    crowd.go_on(7_000, 3)
     return crowd
 
 
@@ -89,6 +89,19 @@ def test_a_few_clients_are_not_refused_for_what_they_keep_waiting() -> None:
     for _ in range(150):
         crowd.come()
     crowd.go_on(4_000, 1)
+    assert {reply for _, reply, _ in crowd.told} == {OK}
+
+
+@pytest.mark.parametrize("phase_ms", range(0, 1_000, 200))
+@pytest.mark.parametrize("stall_ms", [700, 900])
+def test_one_stall_is_not_taken_for_what_the_cluster_can_do(stall_ms: int, phase_ms: int) -> None:
+    """Many clients who each wait for half a second are not refused after it."""
+    crowd = Crowd()
+    for _ in range(25):
+        crowd.come()
+    crowd.go_on(3_000 + phase_ms, 1)
+    crowd.go_on(stall_ms, 0, commits=False)
+    crowd.go_on(3_000, 1)
     assert {reply for _, reply, _ in crowd.told} == {OK}
 
 
