@@ -53,7 +53,7 @@ class Outcome(Struct, frozen=True):
     """What came of a plan. `answered`: requests, those of the warm-up left out. `late_ms`: by how much 99 % of the requests at most were
     sent later than they were to begin. `client_cores`: processors that the generator used. `histogram`: the latencies, see
     `raftkv_bench.histogram`; `errors`: those of the requests that had an error for an answer, by its code; so many have
-    `failed`."""
+    `failed`. `in_time`: the answers without an error that came within the plan's `seconds`, whenever they were asked for."""
 
     answered: int
     per_second: float
@@ -62,6 +62,7 @@ class Outcome(Struct, frozen=True):
     histogram: str
     errors: dict[str, str] = {}
     failed: int = 0
+    in_time: int = 0
 
 
 def generate(plan: Plan) -> Outcome:
@@ -137,6 +138,7 @@ class _Loop:
         self.errors: defaultdict[str, array[float]] = defaultdict(lambda: array("d"))
         self.late = array("d")
         self.waiting = 0
+        self.in_time = 0
         self.last_answer = self.began
 
     def step(self, timeout_s: float) -> list[_Connection]:
@@ -152,6 +154,7 @@ class _Loop:
             now = time.perf_counter()
             self.waiting -= len(answered)
             for due, error in answered:
+                self.in_time += not error and self.counted_from <= now < self.end
                 if due >= self.counted_from:
                     (self.errors[error] if error else self.latencies).append(now - due)
             self.last_answer = now
@@ -225,7 +228,8 @@ def carry_out(plan: Plan) -> Outcome:
     answered = len(loop.latencies)
     errors = {code: encoded(latencies) for code, latencies in loop.errors.items()}
     failed = sum(map(len, loop.errors.values()))
-    return Outcome(answered, answered / (loop.last_answer - loop.counted_from), late_ms, cores, encoded(loop.latencies), errors, failed)
+    per_second = answered / (loop.last_answer - loop.counted_from)
+    return Outcome(answered, per_second, late_ms, cores, encoded(loop.latencies), errors, failed, loop.in_time)
 
 
 def main() -> None:

@@ -49,6 +49,9 @@ NEIGHBOURS: Final[Mapping[str, Callable[[int], Neighbour]]] = {
         port, encode(b"GET", b"large") * 1_000, replies=1_000, connections=50, reads=False
     ),
     "one who writes 8 MiB": lambda port: Neighbour(port, encode(b"SET", b"largest", LARGEST), replies=1, connections=1),
+    "one who writes 900 KiB, too little for a pause": lambda port: Neighbour(
+        port, encode(b"SET", b"long", LARGE[: 900 << 10]), replies=1, connections=1
+    ),
     "one who reads 8 MiB": lambda port: Neighbour(port, encode(b"GET", b"largest"), replies=1, connections=1),
     "2,000 who write 50 values at a time": lambda port: Neighbour(
         port, b"".join(encode(b"SET", key(number), VALUE) for number in range(50)), replies=50, connections=2_000

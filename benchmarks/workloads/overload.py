@@ -28,8 +28,8 @@ REQUESTS: Final[Mapping[str, Callable[[int], bytes]]] = {
 
 
 def beyond_capacity(servers: Servers, notebook: Notebook, *, seconds: float, settled_s: float) -> None:
-    """Each of `REQUESTS`: how many eight clients get done, and then `TIMES` as many at a fixed rate. What is counted of an overload comes
-    when it has lasted for `settled_s`: until then it may be a burst, which is let wait."""
+    """Ten different ones of each of `REQUESTS`: how many eight clients get done, and then `TIMES` as many at a fixed rate. The first
+    `settled_s` of an overload are left out, and are its worst: it may be a burst then, which is let wait."""
     port = servers.wait_for_leader().client_port
     for name, request in REQUESTS.items():
         notebook.say(name)
@@ -43,8 +43,9 @@ def beyond_capacity(servers: Servers, notebook: Notebook, *, seconds: float, set
 
 def _note(notebook: Notebook, name: str, plan: Plan) -> None:
     outcome = generate(plan)
-    notebook.figure(f"{name}: done", outcome.answered / plan.seconds, "/s", client_cores=outcome.client_cores)
+    notebook.figure(f"{name}: done", outcome.in_time / plan.seconds, "/s", client_cores=outcome.client_cores)
     notebook.figure(f"{name}: failed", outcome.failed / plan.seconds, "errors/s")
+    notebook.figure(f"{name}: sent late by, p99", outcome.late_ms, "ms")
     histograms = {"done": outcome.histogram} if outcome.answered else {}
     for told, histogram in (histograms | {f"told {code}": each for code, each in outcome.errors.items()}).items():
         for shown, value in zip(SHOWN, percentiles_ms([histogram], SHOWN.values()), strict=True):

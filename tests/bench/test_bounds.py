@@ -74,6 +74,13 @@ def test_errors_are_counted_where_they_may_come() -> None:
     assert outcome.failed in (9, 10)  # the first is due just when the warm-up ends
 
 
+def test_what_is_answered_after_the_end_is_no_throughput() -> None:
+    """A server that only queues what it is asked for would seem to keep up with any rate."""
+    with answering(b"+PONG\r\n") as port:
+        outcome = carry_out(Plan(port, [PING], connections=1, seconds=1e-8, rate=1e9, warm_up_s=0.0))
+    assert (outcome.answered, outcome.in_time) == (10, 0)
+
+
 @pytest.mark.long
 def test_a_tiny_run_beside_one_neighbour(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Real nodes, one of which is stopped for a while, and a neighbour of theirs."""
@@ -99,5 +106,5 @@ def test_a_tiny_overload(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
     results = run("test", [chapter], [], tmp_path, Silent())
     assert results.failed == []
     found = {figure.name: figure.median for figure in results.figures}
-    assert found["one, 3 times as many: done"] > found["one, 0.5 times as many: done"] > 0
+    assert (found["one, 0.5 times as many: failed"], found["one, 3 times as many: failed"]) == (0, 0)
     assert "one, 3 times as many: done after, p99" in found
