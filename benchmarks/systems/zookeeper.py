@@ -13,7 +13,7 @@ from pathlib import Path
 from raftkv_bench.loads.closed_loop import Load, Measured
 from raftkv_bench.loads.kazoo_client import kazoo_load
 from raftkv_bench.systems.servers import HOST, Node, Servers, first_line
-from raftkv_bench.waiting import NotMeasured
+from raftkv_bench.waiting import BenchmarkFailed, NotMeasured
 
 MOST_UNDER_WAY = 256
 """Behind some more than these, kazoo holds up whoever asks for another."""
@@ -34,7 +34,10 @@ class ZooKeeper(Servers):
         """The Java program, or ZooKeeper for it, from Debian or below $ZOOKEEPER_HOME."""
         if not DEBIAN_JAR.is_file() and "ZOOKEEPER_HOME" not in os.environ:
             return f"{DEBIAN_JAR} not found and ZOOKEEPER_HOME not set; on Debian: apt-get install {cls.packages}"
-        return super().missing()
+        try:
+            return super().missing()
+        except BenchmarkFailed as error:  # an older one has no such way to tell its version
+            return f"no ZooKeeper of 3.6 or later answers ({' '.join(str(error).split())}); on Debian: apt-get install {cls.packages}"
 
     @classmethod
     def version(cls) -> str:
