@@ -35,8 +35,7 @@ from raftkv_bench.workloads import soak as long_load
 
 SYSTEMS: tuple[System, ...] = (Raftkv, Etcd, Redis, ZooKeeper, embedded.PySyncObjFacts, Sketch, Nothing, ImpatientRaftkv, ImpatientEtcd)
 CLIENTS = (1, 8, 64, 256, 1_000)
-
-
+RATES = (1_000, 5_000)
 MILLION = 1_000_000
 LIMIT_S = {"quick": 100.0, "full": 2_300.0}
 """When no further turn begins; those that come last still fit into the time that the suite is said to take."""
@@ -59,7 +58,6 @@ def full() -> list[Chapter]:
     """Under forty minutes. What has targets comes first: on a slow machine the end is left out."""
     by_clients = partial(throughput.by_clients, clients=CLIENTS, seconds=1.5)
     pipelined = partial(throughput.pipelined, clients=64, pipeline=32, seconds=2.0)
-    at_rates = partial(latency.at_rates, rates=(1_000, 5_000), seconds=3.0)
     by_size = partial(throughput.by_size, sizes=SIZES, clients=8, seconds=1.0)
     return [
         Chapter("SET and GET", on(by_clients, Raftkv, Etcd, Redis, ZooKeeper, Sketch), rounds=3),
@@ -73,7 +71,7 @@ def full() -> list[Chapter]:
         Chapter("Leader frozen", on(partial(failover.leader_frozen, times=5), Raftkv, Etcd, ImpatientRaftkv, ImpatientEtcd)),
         Chapter("Checkpoints", {Raftkv.name: partial(checkpoint.checkpoints, keys=MILLION, seconds=10.0)}),
         Chapter(bounds.TITLE, {Raftkv.name: partial(bounds.neighbours, seconds=5.0)}),
-        Chapter(overload.TITLE, on(partial(overload.beyond_capacity, seconds=3.0, settled_s=5.0), Raftkv)),
+        Chapter(overload.TITLE, on(partial(overload.beyond_capacity, seconds=3.0, settled_s=7.0), Raftkv)),
         Chapter("An empty follower", on(partial(restart.with_nothing, megabytes=300), Raftkv)),
         Chapter("Idle", {
             **on(partial(idle.idle, seconds=30.0), Raftkv),  # the system counts in steps of 10 ms: in 10 s, a tenth of the target
@@ -83,9 +81,15 @@ def full() -> list[Chapter]:
             **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION, 10 * MILLION), seconds=2.0, long_s=30.0), Raftkv),
             **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION), seconds=2.0, long_s=2.0), Etcd),
         }),
-        Chapter("Latency at a fixed rate", on(at_rates, Raftkv, Redis, Nothing), rounds=3),
+        Chapter("Latency at a fixed rate", {
+            **on(partial(latency.at_rates, rates=RATES, seconds=3.0), Raftkv, Redis, Nothing),
+            **on(partial(latency.of_etcd, rates=RATES, seconds=2.0), Etcd),
+        }, rounds=3),
         Chapter("Size of the values", on(by_size, Raftkv, Etcd, Redis), rounds=2),
-        Chapter("Other commands, 64 clients", on(partial(commands.all_kinds, seconds=1.0), Raftkv, Redis, Nothing), rounds=2),
+        Chapter("Other commands, 64 clients", {
+            **on(partial(commands.all_kinds, seconds=1.0), Raftkv, Redis, Nothing),
+            **on(partial(commands.of_etcd, seconds=1.0), Etcd),
+        }, rounds=2),
         Chapter("Cost of a request", on(partial(cost.of_a_request, seconds=1.5), Raftkv, Etcd, Redis), rounds=2),
         Chapter("What the leader's processor time goes to", {Raftkv.name: stages.of_the_leader}),
         Chapter("Instructions for a request, without sockets and threads", {Raftkv.name: instructions.of_a_request}),

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import re
 import shutil
+from functools import partial
 
-from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load, Measured, run_tool, timed
+from raftkv_bench.loads.closed_loop import FEWEST, VALUE_BYTES, WARM_UP_SHARE, Load, Measured, run_tool, timed
 from raftkv_bench.waiting import BenchmarkFailed, NotMeasured
 
 MAX_CONNECTIONS = 100
@@ -30,18 +31,30 @@ def etcd_benchmark(endpoints: str, load: Load) -> Measured:
     """
     if load.pipeline != 1:
         raise NotMeasured("etcd's clients have no pipelines")
-    command = _benchmark(endpoints, load.clients)
-    if load.operation == "SET":
-        command += ["put", "--key-size", str(16 + load.prefix_bytes), "--val-size", str(load.value_bytes)]
-        command += ["--key-space-size", str(load.keys)]
-    else:
-        command += ["range", READ_KEY, "--consistency", "l"]
+    asked = ["put", *_written(load)] if load.operation == "SET" else ["range", READ_KEY, "--consistency", "l"]
+    return timed(load, partial(_run, [*_benchmark(endpoints, load.clients), *asked]))
 
-    def run(count: int) -> Measured:
-        output = run_tool([*command, "--total", str(count)])
-        return parse_benchmark(output.text, output.cores)
 
-    return timed(load, run)
+def transactions(endpoints: str, load: Load, puts: int) -> Measured:
+    """The same for transactions, each of which is so many `puts` of `load`."""
+    return timed(load, partial(_run, [*_benchmark(endpoints, load.clients), "txn-put", "--txn-ops", str(puts), *_written(load)]))
+
+
+def paced(endpoints: str, load: Load, rate: int) -> Measured:
+    """The same for no more than `rate` puts a second, after a warm-up. That is no open loop: a latency counts from when the request is
+    sent, and none is while all clients wait."""
+    command = [*_benchmark(endpoints, load.clients), "put", "--rate", str(rate), *_written(load)]
+    _run(command, max(FEWEST, round(rate * load.seconds * WARM_UP_SHARE)))
+    return _run(command, max(FEWEST, round(rate * load.seconds)))
+
+
+def _written(load: Load) -> list[str]:
+    return ["--key-size", str(16 + load.prefix_bytes), "--val-size", str(load.value_bytes), "--key-space-size", str(load.keys)]
+
+
+def _run(command: list[str], count: int) -> Measured:
+    output = run_tool([*command, "--total", str(count)])
+    return parse_benchmark(output.text, output.cores)
 
 
 def put_all(endpoints: str, keys: int) -> None:

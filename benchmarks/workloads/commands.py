@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from raftkv_bench.loads.closed_loop import Load
+from raftkv_bench.loads.etcd_tools import transactions
 from raftkv_bench.loads.generator import Plan, generate
 from raftkv_bench.resp import encode, key
 from raftkv_bench.results import Notebook
+from raftkv_bench.systems.etcd import Etcd
 from raftkv_bench.systems.servers import Servers
 
 CONNECTIONS = 64
@@ -17,6 +20,7 @@ HALF = DIFFERENT // 2
 """The second half undoes the first, where a request would change nothing when it comes again."""
 BATCH = 100
 BATCH_NAME = f"MSET of {BATCH} keys"
+HOT_NAME = "SET of one key"
 VALUE = b"x" * 100
 
 
@@ -38,7 +42,7 @@ def _batch(number: int) -> bytes:
 
 KINDS: Final = {
     "SET and GET, half each": Kind(lambda n: encode(b"SET", key(n), VALUE) if n % 2 else encode(b"GET", key(n + 1))),
-    "SET of one key": Kind(lambda n: encode(b"SET", b"hot", VALUE)),
+    HOT_NAME: Kind(lambda n: encode(b"SET", b"hot", VALUE)),
     "INCR of one key": Kind(lambda n: encode(b"INCR", b"counter")),
     "MULTI, SET, INCR, EXEC": Kind(_transaction, replies=4),
     BATCH_NAME: Kind(_batch),
@@ -58,3 +62,11 @@ def all_kinds(servers: Servers, notebook: Notebook, *, seconds: float) -> None:
         requests = [kind.request(number) for number in range(DIFFERENT)]
         outcome = generate(Plan(port, requests, CONNECTIONS, seconds, replies=kind.replies))
         notebook.figure(name, outcome.per_second, "/s", client_cores=outcome.client_cores)
+
+
+def of_etcd(servers: Etcd, notebook: Notebook, *, seconds: float) -> None:
+    """Those of them that etcd's own tool has something like."""
+    hot = servers.closed_loop(Load("SET", CONNECTIONS, seconds, keys=1))
+    notebook.figure(HOT_NAME, hot.per_second, "/s", client_cores=hot.client_cores)
+    batches = transactions(servers.endpoints, Load("SET", CONNECTIONS, seconds, keys=BATCH * DIFFERENT), BATCH)
+    notebook.figure(BATCH_NAME, batches.per_second, "/s", client_cores=batches.client_cores)

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raftkv_bench.histogram import percentiles_ms
-from raftkv_bench.loads.closed_loop import KEYS
+from raftkv_bench.loads.closed_loop import KEYS, Load
+from raftkv_bench.loads.etcd_tools import paced
 from raftkv_bench.loads.generator import Plan, generate
 from raftkv_bench.resp import encode, key
 from raftkv_bench.results import Notebook
+from raftkv_bench.systems.etcd import Etcd
 from raftkv_bench.systems.servers import Servers
 
 CONNECTIONS = 64
@@ -23,7 +25,19 @@ def at_rates(servers: Servers, notebook: Notebook, *, rates: Sequence[int], seco
         notebook.say(f"SET, {rate:,} a second")
         outcome = generate(Plan(port, requests, CONNECTIONS, seconds, rate))
         name = f"SET, {rate:,} a second"
+        notebook.figure(f"{name}: done", outcome.in_time / seconds, "/s")
         notebook.latencies(name, outcome.histogram)
         for shown, value in zip(SHOWN, percentiles_ms([outcome.histogram], SHOWN.values()), strict=True):
             notebook.figure(f"{name}: {shown}", value, "ms", client_cores=outcome.client_cores)
         notebook.figure(f"{name}: sent late by, p99", outcome.late_ms, "ms")
+
+
+def of_etcd(servers: Etcd, notebook: Notebook, *, rates: Sequence[int], seconds: float) -> None:
+    """As near to that as etcd's own tool comes. It leaves out what it is too late for, which flatters etcd: `done` tells how much."""
+    for rate in rates:
+        name = f"SET, {rate:,} a second"
+        notebook.say(name)
+        measured = paced(servers.endpoints, Load("SET", CONNECTIONS, seconds), rate)
+        notebook.figure(f"{name}: done", measured.per_second, "/s")
+        notebook.figure(f"{name}: p50", measured.p50_ms, "ms", client_cores=measured.client_cores)
+        notebook.figure(f"{name}: p99", measured.p99_ms, "ms", client_cores=measured.client_cores)

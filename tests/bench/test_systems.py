@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
 
+from raftkv_bench.chapters import Chapter, on, run
 from raftkv_bench.loads.closed_loop import Load
+from raftkv_bench.results import Notebook
 from raftkv_bench.systems import etcd
 from raftkv_bench.systems.etcd import Etcd
 from raftkv_bench.systems.nothing import Nothing
@@ -16,7 +19,9 @@ from raftkv_bench.systems.servers import Node, ReplicatedServers, Servers
 from raftkv_bench.systems.sketch import Sketch
 from raftkv_bench.systems.zookeeper import ZooKeeper
 from raftkv_bench.waiting import NotMeasured
+from raftkv_bench.workloads import commands, latency
 from tests.bench.test_generator import answering
+from tests.bench.test_run import Silent
 
 
 def test_etcd_is_credited_with_all_that_it_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -71,3 +76,20 @@ def test_a_system_starts_and_takes_load(system: type[Servers], tmp_path: Path) -
             servers.writer(leader, 10.0)()
             servers.start(follower)
             servers.wait_until_caught_up(follower)
+
+
+@pytest.mark.long
+def test_etcd_is_asked_for_what_its_tool_has(tmp_path: Path) -> None:
+    """A rate, one key and transactions, in the rows of the others."""
+    if (missing := Etcd.missing()) is not None or shutil.which("benchmark") is None:
+        pytest.skip(missing or "etcd's benchmark is not on the path")
+
+    def measure(servers: Etcd, notebook: Notebook) -> None:
+        latency.of_etcd(servers, notebook, rates=(200,), seconds=0.1)
+        commands.of_etcd(servers, notebook, seconds=0.1)
+
+    results = run("test", [Chapter("etcd", on(measure, Etcd))], [], tmp_path, Silent())
+    found = {figure.name: figure.median for figure in results.figures}
+    assert results.failed == []
+    assert 0 < found["SET, 200 a second: done"] < 210
+    assert found.keys() & commands.KINDS.keys() == {commands.HOT_NAME, commands.BATCH_NAME}
