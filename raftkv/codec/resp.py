@@ -224,7 +224,8 @@ class RequestParser:
 
     def _parse_many(self, data: bytes, position: int) -> int:
         """Take as many of the missing arguments as `data` holds from `position` on; how far it came. Blocks of short ones are taken at
-        once, as by `_parse_short`."""
+        once, as by `_parse_short`; each time that this fails, more are taken one by one before it is tried again."""
+        stride = _BLOCK
         while self._missing:
             block, size = _short_arguments(data, position, min(self._missing, _BLOCK)) if self._length < 0 else ([], 0)
             held = self._size + sum(map(len, block)) + ARGUMENT_OVERHEAD_BYTES * len(block)
@@ -233,9 +234,11 @@ class RequestParser:
                 self._missing -= len(block)
                 self._size = held
                 position += size
+                stride = _BLOCK
             else:
-                left = self._missing - _BLOCK
-                position = self._parse_arguments(data, position, _BLOCK)
+                left = self._missing - stride
+                position = self._parse_arguments(data, position, stride)
+                stride *= 4
                 if self._missing > left:
                     break
         return position
