@@ -3,7 +3,7 @@
 The log is first come, first served, and nothing can be taken out of it. If all were let in as they come, every short write would wait for
 them; and with more of them than the cluster does in the time of a request, each would be done when nobody waits for it any more. So they
 pass a gate (gate.py). Pipelines are cut into short entries; a *huge* command cannot be, and all others wait for as long as it takes. So
-these pass another gate first, which stays shut for a while after one that had others wait. What always holds:
+these pass another gate first, which stays shut for a while after one during which others asked for anything. What always holds:
 
 - Other writes do not wait here, unless their connection has some that do: the writes of a connection keep their order.
 - Time is shared as if all who wanted it took turns: each client of this node who writes huge values has one part of it, and so has each who
@@ -13,7 +13,7 @@ these pass another gate first, which stays shut for a while after one that had o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
@@ -43,10 +43,10 @@ class BulkWrites:
         self._all = Gate(settings)
         self._shut_until_ms = 0
         self._timed_since_ms = 0
-        self.timed: Bulk | None = None
+        self._timed_sender = 0
+        self._others: set[Hashable] = set()  # who has asked for something since then, as far as that matters
+        self.timed: Run | None = None
         """A huge write under way, of which `applied` is to see how long it takes."""
-        self.others: set[Hashable] = set()
-        """Who has asked for something while there is such a one. Whoever sees that puts the number of his connection here."""
         self.commands = 0
 
     @property
@@ -59,7 +59,7 @@ class BulkWrites:
         if not self.commands and bulk.weight <= self._settings.bulk_weight:
             return False
         if self._is_huge(bulk) or self._huge.holds(bulk.sender):
-            self.others.discard(bulk.sender)
+            self._others.discard(bulk.sender)
             self._huge.keep(bulk)
         elif self._passes(bulk):
             return False
@@ -71,23 +71,29 @@ class BulkWrites:
         passed = filter(self._passes, self._huge.let_in(now_ms)) if now_ms >= self._shut_until_ms else ()
         for bulk in chain(passed, self._all.let_in(now_ms)):
             if self.timed is None and self._is_huge(bulk):
-                self.timed, self._timed_since_ms = bulk, now_ms
-                self.others.clear()
+                self.timed, self._timed_sender, self._timed_since_ms = bulk.run, bulk.sender, now_ms
+                self._others.clear()
             yield bulk
         self._count()
 
+    def asked(self, connections: Iterable[int]) -> None:
+        """These have asked for something. To be told while there is a `timed`."""
+        if self.timed is not None and (self.timed.awaited or self.timed.logged):
+            self._meet(sender for sender in connections if sender != self._timed_sender)
+        else:  # it has ended, and not by an entry
+            self.timed = None
+
     def applied(self, foreign: list[Hashable], now_ms: int) -> None:
-        """An entry has been applied, with the groups `foreign` of other nodes. If `timed` has its outcome by now, it is the turn of those
-        who have waited for it."""
-        self.others.update(foreign)
+        """An entry has been applied, with the groups `foreign` of other nodes. If `timed` has its outcome by now, it is the others'
+        turn."""
+        self._meet(foreign)
         timed = self.timed
-        if timed is None or timed.run.connection is not None:
+        if timed is None or timed.connection is not None:
             return
         self.timed = None
-        if now_ms > timed.run.deadline_ms:  # it was refused or given up, who knows when
+        if now_ms > timed.deadline_ms:  # it was given up, who knows when
             return
-        self.others.discard(timed.sender)
-        rest_ms = (now_ms - self._timed_since_ms) * min(len(self.others), OTHERS_COUNTED) // (self._huge.senders + 1)
+        rest_ms = (now_ms - self._timed_since_ms) * len(self._others) // (self._huge.senders + 1)
         if rest_ms := min(rest_ms, self._settings.patience_ms // 2):
             self._shut_until_ms = now_ms + rest_ms
             self._wake_in(rest_ms + 1)
@@ -114,6 +120,12 @@ class BulkWrites:
         self._all.sift(verdict)
         self._huge.sift(verdict)
         self._count()
+
+    def _meet(self, others: Iterable[Hashable]) -> None:
+        for other in others:
+            if len(self._others) == OTHERS_COUNTED:
+                return
+            self._others.add(other)
 
     def _is_huge(self, bulk: Bulk) -> bool:
         return max(bulk.sizes) >= self._settings.huge_bytes

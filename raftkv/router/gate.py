@@ -2,7 +2,7 @@
 
 - Writes are let in while those that were, and have no outcome yet, weigh less than `bulk_window`. The others wait, in a fair queue.
 - What waits here has not happened. It is refused while that can be said for certain, rather than let in too late to be answered.
-- A burst may wait. But when the queue has not been empty for twice `patience_ms`, and a `crowd` is in it, who would have to wait longer
+- A burst may wait. But when a `crowd` is in the queue, and half of one has been for twice `patience_ms`, who would have to wait longer
   than `patience_ms` is refused as he comes: a queue that stands serves nobody sooner (Nichols and Jacobson, "Controlling Queue Delay",
   2012). A few clients are never refused so, for each sends little more before he is answered.
 """
@@ -78,7 +78,7 @@ class Gate:
 
     def keep(self, bulk: Bulk) -> None:
         """Have `bulk` wait until `let_in` gives it, or refuse it now."""
-        if not self.commands:
+        if 2 * self.senders < self._settings.crowd:
             self._flow.forget()
         elif self.senders >= self._settings.crowd and self._queue.ahead_of(bulk.sender, bulk.weight) > self._flow.weight:
             bulk.run.give_up(TOO_LATE)

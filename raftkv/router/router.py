@@ -240,14 +240,14 @@ class Router:
             self.submit_each([(connection_id, requests[0])], now_ms)
         elif requests:
             if self._bulk.timed is not None:
-                self._bulk.others.add(connection_id)
+                self._bulk.asked([connection_id])
             self._submit(connection_id, requests, now_ms)
 
     def submit_each(self, asked: Sequence[Alone], now_ms: int) -> None:
         """Each of several clients has `asked` for one thing."""
         others = asked if self._stopping or self._monitors.watching else self._lone.take(asked, now_ms)
         if self._bulk.timed is not None:
-            self._bulk.others.update([connection_id for connection_id, _ in asked])
+            self._bulk.asked(connection_id for connection_id, _ in asked)
         for connection_id, request in others:
             self._submit(connection_id, [request], now_ms)
 

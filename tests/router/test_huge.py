@@ -131,18 +131,31 @@ def test_the_time_of_an_election_is_not_charged() -> None:
     assert waits_ms(stand) == 0
 
 
-def test_a_huge_write_that_was_refused_long_ago_is_not_charged() -> None:
-    """Its end is noticed when something else is applied."""
+@pytest.mark.parametrize("leaves", [False, True])
+def test_a_huge_write_that_never_left_the_node_earns_no_pause(leaves: bool) -> None:
+    """It was refused, or its client has gone."""
     stand = Stand(huge_bytes=len(HUGE))
     stand.router.open(2, "")
     stand.follow("n2")
     stand.reachable.clear()
     stand.do(f"SET first {HUGE}")
-    stand.pass_time(60_000)
+    stand.do("PING", connection=2)
+    if leaves:
+        stand.router.closed(1)
+    stand.pass_time(3_000 if leaves else 60_000)
     stand.reachable.add("n2")
     stand.do("SET short 1", connection=2)
     stand.commit_groups(*stand.forwarded())
-    assert (stand.answers(2), stand.timers) == ([OK], [])
+    assert (stand.answers(2)[-1], stand.timers) == (OK, [])
+
+
+def test_who_has_had_his_turn_is_not_counted_again() -> None:
+    """The second huge write is alone."""
+    stand = after_a_huge_write(1)
+    assert waits_ms(stand) == TOOK_MS
+    stand.now_ms += TOOK_MS
+    stand.commit()
+    assert waits_ms(stand) == 0
 
 
 def test_pipelines_of_others_pass_a_huge_write_that_waits() -> None:

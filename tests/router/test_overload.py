@@ -83,6 +83,18 @@ def test_a_burst_waits() -> None:
     assert [reply for _, reply, _ in crowd.told] == [OK] * 150
 
 
+def test_a_burst_waits_behind_a_few_who_always_do() -> None:
+    """That their queue is never empty does no harm."""
+    crowd = Crowd()
+    for _ in range(3):
+        crowd.come()
+    crowd.go_on(3_000, 1)
+    for _ in range(150):
+        crowd.come()
+    crowd.go_on(3_200, 0)
+    assert {reply for _, reply, _ in crowd.told} == {OK}
+
+
 def test_a_few_clients_are_not_refused_for_what_they_keep_waiting() -> None:
     """They send no more than they are answered."""
     crowd = Crowd(crowd=200)
