@@ -227,16 +227,11 @@ class Servers(ABC):
         own, kernel = (int(ticks) / os.sysconf("SC_CLK_TCK") for ticks in fields[11:13])
         return Usage(own + kernel, kernel, int(fields[21]) * os.sysconf("SC_PAGE_SIZE"))
 
-    def waited_s(self, node: Node) -> float:
-        """For how many seconds the first thread of `node` has been ready to run, and has had no processor.
-
-        Raises:
-            NotMeasured: the system does not tell.
-        """
-        try:
-            return int((self._told_of(node) / "schedstat").read_text().split()[1]) / 1e9
-        except OSError as error:
-            raise NotMeasured("this system has no /proc that tells how long a thread waits for a processor") from error
+    def waited_s(self, node: Node) -> float | None:
+        """For how many seconds the first thread of `node` has been ready to run, and has had no processor; None where /proc does not
+        tell."""
+        told = self._told_of(node) / "schedstat"
+        return int(told.read_text().split()[1]) / 1e9 if told.is_file() else None
 
     def peak_bytes(self, node: Node) -> int:
         """The most memory that the process of `node` has held since this was asked last.

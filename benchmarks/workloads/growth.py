@@ -20,7 +20,7 @@ PATIENCE_S = 300.0
 def by_keys(servers: ReplicatedServers, notebook: Notebook, *, sizes: Sequence[int], seconds: float, long_s: float) -> None:
     """The same with each number of keys of `sizes`, which grow, as long as it takes no more than `PATIENCE_S` to write them. Each load
     takes `seconds`; that of the first and of the last size, once the servers are at rest, `long_s`: enough for what they put off. Right
-    after keys were added it takes a fifth of that, for a shorter one tells only whether a compaction was under way."""
+    after keys were added it takes twice `seconds`, for it depends much on whether a compaction is under way."""
     there, rate = 0, float("inf")
     for keys in sizes:
         if (keys - there) / rate > PATIENCE_S:
@@ -33,7 +33,7 @@ def by_keys(servers: ReplicatedServers, notebook: Notebook, *, sizes: Sequence[i
         at = (keys, "keys")
         notebook.figure(f"keys added {servers.filled}", rate, "/s", *at)
         load = Load("SET", 64, seconds, keys=keys)
-        at_once = replace(load, seconds=max(seconds, long_s / 5))
+        at_once = replace(load, seconds=2 * seconds)
         notebook.figure("SET, 64 clients, at once", servers.closed_loop(at_once).per_second, "/s", *at)
         notebook.say("waiting until the servers have put in order what was written")
         rest(servers)

@@ -66,7 +66,8 @@ def of_the_leader(directory: Path, notebook: Notebook) -> None:
                 notebook.figure(f"{asked}: {part}", samples[part] / max(samples.total(), 1) * all_us, "us")
             notebook.figure(f"{asked}: all", all_us, "us")
             notebook.figure(f"{asked}: of that, in the kernel", kernel_us, "us")
-            notebook.figure(f"{asked}: its loop waits for a processor", 1e6 * (servers.waited_s(leader) - waited_s) / requests, "us")
+            if waited_s is not None and (later_s := servers.waited_s(leader)) is not None:
+                notebook.figure(f"{asked}: its loop waits for a processor", 1e6 * (later_s - waited_s) / requests, "us")
             followers_s = sum(new.cpu_s - old.cpu_s for old, new in spans.values())
             notebook.figure(f"{asked}: the followers together", 1e6 * followers_s / requests, "us")
             notebook.figure(f"{asked}: the load generator", 1e6 * measured.client_cores / measured.per_second, "us")

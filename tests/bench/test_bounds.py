@@ -107,4 +107,5 @@ def test_a_tiny_overload(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
     assert results.failed == []
     found = {figure.name: figure.median for figure in results.figures}
     assert (found["one, 0.5 times as many: failed"], found["one, 3 times as many: failed"]) == (0, 0)
+    assert found["one, 0.5 times as many: done"] > 0
     assert "one, 3 times as many: done after, p99" in found
