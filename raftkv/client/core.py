@@ -242,21 +242,22 @@ class Core:
 
     def insist(self, step: Callable[[float], _Step], deadline_s: float) -> _Step:
         """Do `step`, which is told how many seconds are left, again until it tells no problem, with pauses; its last problem when there is
-        no more time."""
-        reason = "no node was asked"
+        no more time. The last try may have had only a moment, so what the first half of the time ended with is told too."""
+        reason = earlier = "no node was asked"
         failures = 0
+        half_s = (deadline_s - self.clock()) / 2
         while (left_s := deadline_s - self.clock()) > 0:
             problem = yield from step(left_s)
             if problem is None:
                 return None
             if self.ended is not None:
                 return self.ended
-            reason = problem
+            reason, earlier = problem, problem if left_s > half_s or not failures else earlier
             failures += 1
             seconds = min(self.routes.pause_s(failures, self._rng.random()), deadline_s - self.clock())
             if seconds > 0:
                 yield Pause(seconds)
-        return reason
+        return reason if reason == earlier else f"{reason} (before that: {earlier})"
 
     def _advance(self, lane: Lane, call: Call, reserve_s: float, left_s: float) -> _Step:
         """Send what can be sent now, and take the answers."""
