@@ -97,6 +97,7 @@ class Replica:
         except Unavailable:  # unless all have come to know it since
             if not self._agree(end_s):
                 raise
+            self._host.wait_until_saved(_left_s(end_s) / 2)  # as at the start; the command needs time too
             return self._state.call(name, args, named)
 
     def query(self, name: str, args: tuple[object, ...], named: dict[str, object]) -> Any:

@@ -20,6 +20,7 @@ import raftkv
 from raftkv import Node
 from raftkv.errors import UnknownFormat
 from raftkv.objects import machine_replica
+from raftkv.objects.journal import Journal
 from raftkv_cli.processes import HOST, Ports
 from raftkv_cli.waiting import wait_until
 from tests.objects.conftest import MakeNode
@@ -148,7 +149,6 @@ def test_a_new_version_is_used_when_all_nodes_know_it(node: Node) -> None:
             wait_until("the old program is told", lambda: _refusal(old), 10)
             with pytest.raises(UnknownFormat, match=r"version \d of the command \w+, which Bank does not have"):
                 Bank.replicated(node, "versions")
-    wait_until("a checkpoint", lambda: node.client.exists("versions:checkpoint"), 10)
     with NewestBank.replicated(node, "versions") as newest:
         assert newest.deposit("alice", 1) == 11
 
@@ -160,6 +160,19 @@ def test_a_program_that_ends_at_once_has_saved_the_new_versions(node: Node) -> N
     with NewBank.replicated(node, "released"):
         pass
     with NewestBank.replicated(node, "released") as newest:
+        assert newest.deposit("alice", 1) == 6
+
+
+def test_so_has_one_that_agreed_to_them_for_a_command(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The others came to know them after its start. Saving takes longer here than the command does."""
+    save, ended = Journal.save, threading.Event()
+    node.client.hset("later:programs", "n2", msgspec.json.encode({"deposit": [1]}))
+    with NewBank.replicated(node, "later") as new:
+        node.client.hdel("later:programs", "n2")
+        monkeypatch.setattr(Journal, "save", lambda journal, place, state: ended.wait(0.3) or save(journal, place, state))
+        new.deposit("alice", 5, "a gift")
+    ended.set()
+    with NewestBank.replicated(node, "later") as newest:
         assert newest.deposit("alice", 1) == 6
 
 
