@@ -2,7 +2,8 @@
 
 ::
 
-    router.py       the order on a connection, forwarding, deadlines, outcomes; the one class that others use
+    router.py       forwarding, deadlines, outcomes; the one class that others use
+    order.py        which request of a connection may be taken up now, and who gets it
     connection.py   one client: what it asked, what was answered, in which order replies leave
     writes.py       this node's session: sequence numbers, groups in flight, sending again
     proposals.py    at the leader: groups of all nodes become batches

@@ -7,8 +7,7 @@ and replies leave.
 
 What always holds:
 
-- The commands of a connection take effect in their order, and their replies leave in their order. A run of writes is issued
-  together (runs.py); a read waits until the writes before it are answered, a write until the reads are, and everything else until all is.
+- The commands of a connection take effect in their order (order.py), and their replies leave in their order.
 - An acknowledged write was applied exactly once. CLUSTERDOWN and OVERLOADED are said only of what surely did not happen,
   UNCERTAIN of what may have.
 - Everything that waits is bounded in number, bytes and time.
@@ -28,24 +27,22 @@ from random import Random
 
 from raftkv.codec.peer import ForwardWrites, Publish, ReadPointFound, ReadPointWant, ReadsRefused, WritesRefused
 from raftkv.kv.batch import Group
-from raftkv.kv.command import Command, ConnectionCommand, Kind
-from raftkv.kv.commands import SPECS, parse_request
 from raftkv.kv.machine import GroupReplies
-from raftkv.kv.replies import CommandError, Failure, Reply
+from raftkv.kv.replies import Failure, Reply
 from raftkv.raft.ready import Role, RoleChange
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.acknowledgement import Everywhere
 from raftkv.router.bulk import BulkWrites
-from raftkv.router.channels import PUBLISHING, Channels, refusal_in_context
-from raftkv.router.clients import changes_replies, is_greeting
+from raftkv.router.channels import Channels
 from raftkv.router.command_statistics import CommandStatistics
 from raftkv.router.connection import Chunk, Connection
 from raftkv.router.desk import Desk
 from raftkv.router.dispatch import Dispatch
 from raftkv.router.info import Counts
-from raftkv.router.issuing import OVERLOADED, REFUSED, Issuing, Room, place_of
+from raftkv.router.issuing import OVERLOADED, Issuing, Room, place_of
 from raftkv.router.lone import LoneRequests
 from raftkv.router.monitors import Monitors
+from raftkv.router.order import Order
 from raftkv.router.ports import (
     ARGUMENT_BYTES,
     Alone,
@@ -61,24 +58,9 @@ from raftkv.router.ports import (
 from raftkv.router.postponed import Postponed
 from raftkv.router.proposals import Proposals
 from raftkv.router.reads import Reads
-from raftkv.router.runs import run_of
 from raftkv.router.surroundings import Surroundings
-from raftkv.router.transactions import NAMES as TRANSACTION_NAMES
-from raftkv.router.transactions import Transactions
-from raftkv.router.waiting import Line, Watched, blocking_in
+from raftkv.router.waiting import Line, Watched
 from raftkv.router.writes import OwnWrites
-
-_CONNECTION, _READ, _WRITE = Kind.CONNECTION, Kind.READ, Kind.WRITE  # members of an enum cost more to look up than names
-
-_QUICK = frozenset(spec.name for spec in SPECS.values() if spec.kind is _CONNECTION and "fast" in spec.flags)
-_SLOW_PER_TURN = 10
-"""How many other commands about a connection or the node, but for greetings, are executed before others have their turn: the documentation
-of all commands takes a millisecond."""
-
-_ARGUMENTS_OF_ONE = 20
-"""So many arguments more count as one more."""
-_PATTERNS_OF_ONE = 2_000
-"""A message that is compared with so many patterns counts as one of them."""
 
 _NAME_BYTES = 64
 """So much of the name of a command is kept for CLIENT LIST; none has so many."""
@@ -126,9 +108,6 @@ class Router:
         self._reply = reply
         self._connections: dict[int, Connection] = {}
         self._changed: list[Connection] = []
-        self._slow_commands = 0
-        self._next_turn: dict[Connection, bool] = {}
-        """Whose next request has to wait for that, and who of them had something of this turn: the others come first in the next."""
         self._postponed = Postponed(replica)
         self._room = Room(settings, self._connections, self._postponed)
         self._wake = wake
@@ -152,7 +131,7 @@ class Router:
         self._lone = LoneRequests(
             replica, settings, self._connections, self._room, self._writes, self._reads, self._statistics, self._draw, self._hand_over
         )
-        self._desk = Desk(
+        desk = Desk(
             Surroundings(
                 replica=replica,
                 facts=facts,
@@ -168,9 +147,7 @@ class Router:
                 monitors=self._monitors,
             )
         )
-        self._transactions = Transactions(
-            settings, self._desk.names | PUBLISHING, self._attend_now, self._issuing.write_queued, self._issuing.read, self._draw
-        )
+        self._order = Order(settings, self._issuing, desk, self._channels, self._postponed, self._draw, self._reads.size_of)
         self.busy = self._writes.busy
         self._late_read = Failure("CLUSTERDOWN", f"the read was not answered within {settings.timeout_ms / 1000:g} s; a read has no effect")
         self.refused_frames = 0
@@ -186,7 +163,8 @@ class Router:
 
     def open(self, connection_id: int, address: str) -> None:
         """A client has connected."""
-        self._connections[connection_id] = Connection(connection_id, address, self._changed, self._lone.answered, self._transactions.open())
+        transaction = self._order.transactions.open()
+        self._connections[connection_id] = Connection(connection_id, address, self._changed, self._lone.answered, transaction)
 
     def closed(self, connection_id: int) -> None:
         """A client is gone. Its writes that never left are dropped; the others run on."""
@@ -200,7 +178,7 @@ class Router:
         if connection is not None:
             self._line.client_ended(connection)
             if self._postponed.holds(connection_id):
-                self._end_waiting(connection)
+                self._order.end_waiting(connection)
 
     def full(self, connection_id: int) -> None:
         """So much waits to be written to a client that he is asked to read first: nothing more is read for him until `drained`."""
@@ -275,7 +253,7 @@ class Router:
         if connection.chunks or connection.full:
             connection.chunks.append(Chunk(requests, sizes, deadline_ms, 0, refusal))
             return
-        position = self._take(connection, requests, sizes, 0, deadline_ms, now_ms, self._refusal or refusal)
+        position = self._order.take(connection, requests, sizes, 0, deadline_ms, now_ms, self._refusal or refusal)
         if position < count and not connection.closing:
             connection.chunks.append(Chunk(requests, sizes, deadline_ms, position, refusal))
 
@@ -296,125 +274,17 @@ class Router:
                 chunk.deadline_ms = now_ms + self._settings.timeout_ms
             late = self._dispatch.unsent(self._leader, leading=self._leading) if chunk.deadline_ms <= now_ms else None
             refusal = self._refusal or chunk.refusal or late
-            position = self._take(connection, chunk.requests, chunk.sizes, chunk.position, chunk.deadline_ms, now_ms, refusal)
+            position = self._order.take(connection, chunk.requests, chunk.sizes, chunk.position, chunk.deadline_ms, now_ms, refusal)
             if position < len(chunk.requests):
                 chunk.position = position
                 return
             connection.chunks.pop(0)
-
-    def _take(
-        self,
-        connection: Connection,
-        requests: list[list[bytes]],
-        sizes: list[int],
-        position: int,
-        deadline_ms: int,
-        now_ms: int,
-        refusal: Failure | None,
-    ) -> int:
-        """Take up requests from `position` on until one has to wait; its position is returned.
-
-        With `refusal`, nothing is taken up but what concerns the connection or the node.
-        """
-        begin, end = position, len(requests)
-        connection.settle()
-        transaction = connection.transaction
-        while position < end and not connection.closing and connection.waiter is None:
-            if self._slow_commands >= _SLOW_PER_TURN:
-                self._next_turn.setdefault(connection, position > begin)
-                break
-            if transaction.items is not None:
-                if not self._transactions.take_inside(connection, requests[position], sizes[position], deadline_ms, refusal):
-                    break
-                position += 1
-                continue
-            if connection.subscribed and connection.protocol == 2:
-                failure = refusal if requests[position] is REFUSED else refusal_in_context(requests[position])
-                if failure is not None:
-                    connection.reply(failure)
-                    position += 1
-                    continue
-            try:
-                command = parse_request(requests[position], self._draw)
-            except CommandError as error:
-                connection.reply(self._transactions.refused(connection, requests[position], error))
-                position += 1
-                continue
-            if command.kind is _CONNECTION:
-                if not self._attend(connection, command, deadline_ms, now_ms, refusal):
-                    break
-                position += 1
-            elif refusal is not None:
-                connection.reply(refusal)
-                position += 1
-            elif command.kind is _WRITE:
-                if not connection.may_write:
-                    break
-                blocking = blocking_in(command)
-                if blocking is not None:
-                    self._issuing.block(connection, command, blocking, sizes[position], deadline_ms, now_ms)
-                    position += 1
-                    break
-                commands = self._run_of(connection, requests, position, command)
-                after = position + len(commands)
-                self._issuing.write(connection, commands, sizes[position:after], deadline_ms)
-                position = after
-            else:
-                if not connection.may_read:
-                    break
-                commands = [command] if command.slow else self._run_of(connection, requests, position, command)
-                after = position + len(commands)
-                self._issuing.read(connection, commands, deadline_ms)
-                position = after
-        return position
-
-    def _run_of(self, connection: Connection, requests: list[list[bytes]], position: int, command: Command) -> list[Command]:
-        rewritten_bytes = connection.rewritten_bytes if connection.writes_out else 0
-        run, connection.rewritten_bytes = run_of(requests, position, command, self._draw, self._reads.size_of, rewritten_bytes)
-        return run
 
     def _unblock(self, connection_id: int, error: bool) -> bool:
         connection = self._connections.get(connection_id)
         if connection is None:
             return False
         return self._line.unblock(connection, error=error) or self._postponed.unblock(connection_id, error=error)
-
-    def _attend(self, connection: Connection, command: Command, deadline_ms: int, now_ms: int, refusal: Failure | None) -> bool:
-        """Execute a command that concerns the connection or the node, once everything before it has been answered. What changes how replies
-        are written also waits until those before it have left; WAIT until what it waits for is there."""
-        if not isinstance(command, ConnectionCommand):
-            raise TypeError(f"{type(command).__name__} is not a command of a connection")
-        if command.name in TRANSACTION_NAMES:
-            return self._transactions.take(connection, command, deadline_ms, refusal)
-        if not connection.idle:
-            return False
-        if not connection.delivered and changes_replies(command):
-            connection.held_back = True
-            return False
-        try:
-            if not self._postponed.may_answer(connection, command, now_ms):
-                connection.gave_up = False  # it waits because it was asked to: what is behind it has its time after that
-                if connection.ended:
-                    self._end_waiting(connection)
-                return False
-            connection.reply(self._attend_now(connection, command))
-        except CommandError as error:
-            connection.reply(error.failure)
-        return True
-
-    @staticmethod
-    def _end_waiting(connection: Connection) -> None:
-        """The client will ask nothing more, and waits for what may never come: he is taken for gone, as by Redis."""
-        connection.closing = True
-        connection.touch()
-
-    def _attend_now(self, connection: Connection, command: ConnectionCommand) -> Reply:
-        if not (command.name in _QUICK or is_greeting(command)):
-            self._slow_commands += 1 + len(command.args) // _ARGUMENTS_OF_ONE
-        if command.name in self._channels.names:
-            self._slow_commands += self._channels.patterns // _PATTERNS_OF_ONE
-            return self._channels.attend(connection, command)
-        return self._desk.attend(connection, command)
 
     # The end of an iteration.
 
@@ -423,7 +293,7 @@ class Router:
         changed = self._changed
         if not changed and self._at_rest:
             return
-        self._slow_commands = 0
+        self._order.slow_commands = 0
         if self._postponed.held or self._postponed.keys.over:
             self._postponed.look(now_ms)
         if self._everywhere.kept:
@@ -461,10 +331,10 @@ class Router:
                     connection.touch()
             if not changed:
                 break
-        for connection in sorted(self._next_turn, key=self._next_turn.__getitem__):
+        for connection in sorted(self._order.next_turn, key=self._order.next_turn.__getitem__):
             connection.touch()
-        if self._line.woken or self._next_turn or self._lone.answered:  # by those whom this flush has closed
-            self._next_turn.clear()
+        if self._line.woken or self._order.next_turn or self._lone.answered:  # by those whom this flush has closed
+            self._order.next_turn.clear()
             self._wake()
 
     def _deliver(self, connection: Connection, now_ms: int) -> None:
@@ -494,11 +364,11 @@ class Router:
             or self._writes.waiting
             or self._proposals.waiting_bytes
             or self._line.woken
-            or self._next_turn
+            or self._order.next_turn
             or self._postponed.held
             or self._postponed.keys.over
             or self._everywhere.kept
-            or self._slow_commands
+            or self._order.slow_commands
             or not self._reads.at_rest
         )
 

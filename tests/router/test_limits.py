@@ -7,7 +7,7 @@ import pytest
 from raftkv.errors import InvalidSettings
 from raftkv.kv.replies import MUTED, OK, Failure, Reply, Simple
 from raftkv.raft.ready import Role
-from raftkv.router import RouterSettings, reads, router
+from raftkv.router import RouterSettings, order, reads
 from raftkv.router.ports import ARGUMENT_BYTES
 from tests.router.stand import Stand
 
@@ -49,7 +49,7 @@ def test_what_a_turn_has_spent_is_not_held_against_a_later_one(monkeypatch: pyte
 
 def test_messages_that_are_compared_with_many_patterns_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever subscribes to thousands makes each message take long; others are served between them."""
-    monkeypatch.setattr(router, "_PATTERNS_OF_ONE", 1)
+    monkeypatch.setattr(order, "_PATTERNS_OF_ONE", 1)
     stand = Stand()
     stand.lead()
     stand.router.open(2, "")

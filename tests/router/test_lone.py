@@ -121,7 +121,7 @@ class Run:
 def test_both_ways_look_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients are answered the same, in the same order and at the same time, and the same is counted, held and written to the log, if every
     request goes the long way."""
-    monkeypatch.setattr("raftkv.router.router._SLOW_PER_TURN", 1 << 30)  # only what goes the long way waits for a turn without so many
+    monkeypatch.setattr("raftkv.router.order._SLOW_PER_TURN", 1 << 30)  # only what goes the long way waits for a turn without so many
     short = [Run(seed).go() for seed in range(SEEDS)]
     monkeypatch.setattr(LoneRequests, "take", lambda self, asked, now_ms: asked)
     for seed, found in enumerate(short):

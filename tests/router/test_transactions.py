@@ -260,7 +260,7 @@ def test_a_transaction_is_as_large_as_an_entry_at_most() -> None:
     refusal = err("the transaction has more than 1000 bytes, which is max_entry_bytes; nothing of it is done")
     value = "x" * 400
     assert ask(stand, "MULTI", f"SET a {value}", f"SET b {value}", f"SET c {value}") == [OK, QUEUED, QUEUED, refusal]
-    assert (stand.router._transactions.account.commands, stand.router._transactions.account.held_bytes) == (0, 0)
+    assert (stand.router._order.transactions.account.commands, stand.router._order.transactions.account.held_bytes) == (0, 0)
     assert ask(stand, "SET d 1", "EXEC", "EXISTS a b d") == [QUEUED, ABORTED, 0]
     assert ask(stand, "MULTI", "SET a " + "x" * 994, "EXEC", "GET a") == [OK, QUEUED, [OK], b"x" * 994]
     many = ["MULTI", *["INCR n"] * 48]
@@ -296,14 +296,14 @@ def test_a_transaction_whose_encoding_is_too_large_is_refused_by_exec() -> None:
     """What the arguments did not tell is told before anything is proposed, and the connection goes on."""
     stand = leading(max_entry_bytes=200)
     ask(stand, "MULTI", *["SET a 1"] * 8)
-    stand.router._transactions._settings = leading(max_entry_bytes=20).settings
+    stand.router._order.transactions._settings = leading(max_entry_bytes=20).settings
     assert codes(ask(stand, "EXEC", "GET a")) == ["ERR", None]
 
 
 def test_what_is_queued_and_watched_counts_among_what_is_held() -> None:
     """Until EXEC it takes from the room of other transactions, then from that of requests; and nothing is left of it in the end."""
     stand = leading(max_bytes=2000)
-    account = stand.router._transactions.account
+    account = stand.router._order.transactions.account
     stand.router.open(2, "")
     for line in ("WATCH a", "MULTI", "SET b " + "x" * 500, "INCR n"):
         ask(stand, line)
@@ -322,7 +322,7 @@ def test_what_is_queued_and_watched_counts_among_what_is_held() -> None:
 def test_a_client_that_leaves_gives_back_what_it_held() -> None:
     """In the middle of MULTI, and while its transaction is on its way, which runs on."""
     stand = leading()
-    account = stand.router._transactions.account
+    account = stand.router._order.transactions.account
     ask(stand, "WATCH a", "MULTI", "SET b 1")
     stand.router.closed(1)
     assert (account.commands, account.held_bytes) == (0, 0)
@@ -345,7 +345,7 @@ def test_an_abandoned_transaction_is_over() -> None:
     assert connection.transaction.queued == 1
     connection.abandon_transaction()
     assert connection.transaction.queued == -1
-    assert stand.router._transactions.account.held_bytes == 0
+    assert stand.router._order.transactions.account.held_bytes == 0
     assert ask(stand, "SET a 1", "EXEC") == [OK, err("EXEC without MULTI")]
     assert ask(stand, "MULTI", "GET b", "EXEC") == [OK, QUEUED, [None]]
 
@@ -418,7 +418,7 @@ def test_what_concerns_the_connection_is_not_executed_while_an_entry_is_applied(
         attended.append(args)
         return PONG
 
-    monkeypatch.setattr(stand.router._transactions, "_attend", attend)
+    monkeypatch.setattr(stand.router._order.transactions, "_attend", attend)
     for payload in stand.replica.log:
         stand.apply(payload)
     assert attended == []

@@ -1,0 +1,181 @@
+"""The requests of a connection are taken up in their order: which of them may be now, and who gets it.
+
+A run of writes is issued together (runs.py). A read waits until the writes before it are answered, a write until the reads are, and
+everything else until all is. What concerns a connection or the node is executed here and now; where that takes long, only so much of it in
+one turn of the node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from raftkv.kv.command import Command, ConnectionCommand, Kind
+from raftkv.kv.commands import SPECS, parse_request
+from raftkv.kv.replies import CommandError, Failure, Reply
+from raftkv.router.channels import PUBLISHING, Channels, refusal_in_context
+from raftkv.router.clients import changes_replies, is_greeting
+from raftkv.router.connection import Connection
+from raftkv.router.desk import Desk
+from raftkv.router.issuing import REFUSED, Issuing
+from raftkv.router.ports import RouterSettings
+from raftkv.router.postponed import Postponed
+from raftkv.router.runs import run_of
+from raftkv.router.transactions import NAMES as TRANSACTION_NAMES
+from raftkv.router.transactions import Transactions
+from raftkv.router.waiting import blocking_in
+
+_CONNECTION, _WRITE = Kind.CONNECTION, Kind.WRITE  # members of an enum cost more to look up than names
+
+_QUICK = frozenset(spec.name for spec in SPECS.values() if spec.kind is _CONNECTION and "fast" in spec.flags)
+_SLOW_PER_TURN = 10
+"""How many other commands about a connection or the node, but for greetings, are executed before others have their turn: the documentation
+of all commands takes a millisecond."""
+
+_ARGUMENTS_OF_ONE = 20
+"""So many arguments more count as one more."""
+_PATTERNS_OF_ONE = 2_000
+"""A message that is compared with so many patterns counts as one of them."""
+
+
+class Order:
+    """Takes up requests, for all connections of a node.
+
+    Args:
+        settings: the bounds.
+        issuing: gets reads and writes.
+        desk: executes what concerns a connection or the node.
+        channels: executes what concerns published messages.
+        postponed: says when a request that was asked to wait may be answered.
+        draw: draws a random number, for commands that need one.
+        size_of: about how many bytes a read would answer at present.
+    """
+
+    def __init__(
+        self,
+        settings: RouterSettings,
+        issuing: Issuing,
+        desk: Desk,
+        channels: Channels,
+        postponed: Postponed,
+        draw: Callable[[], int],
+        size_of: Callable[[Command], int],
+    ) -> None:
+        self._issuing = issuing
+        self._desk = desk
+        self._channels = channels
+        self._postponed = postponed
+        self._draw = draw
+        self._size_of = size_of
+        self.transactions = Transactions(settings, desk.names | PUBLISHING, self._attend_now, issuing.write_queued, issuing.read, draw)
+        self.slow_commands = 0
+        """How many have been executed in this turn; the router begins the next."""
+        self.next_turn: dict[Connection, bool] = {}
+        """Whose next request has to wait for that, and who of them had something of this turn: the others come first in the next."""
+
+    def take(
+        self,
+        connection: Connection,
+        requests: list[list[bytes]],
+        sizes: list[int],
+        position: int,
+        deadline_ms: int,
+        now_ms: int,
+        refusal: Failure | None,
+    ) -> int:
+        """Take up requests from `position` on until one has to wait; its position is returned.
+
+        With `refusal`, nothing is taken up but what concerns the connection or the node.
+        """
+        begin, end = position, len(requests)
+        connection.settle()
+        transaction = connection.transaction
+        while position < end and not connection.closing and connection.waiter is None:
+            if self.slow_commands >= _SLOW_PER_TURN:
+                self.next_turn.setdefault(connection, position > begin)
+                break
+            if transaction.items is not None:
+                if not self.transactions.take_inside(connection, requests[position], sizes[position], deadline_ms, refusal):
+                    break
+                position += 1
+                continue
+            if connection.subscribed and connection.protocol == 2:
+                failure = refusal if requests[position] is REFUSED else refusal_in_context(requests[position])
+                if failure is not None:
+                    connection.reply(failure)
+                    position += 1
+                    continue
+            try:
+                command = parse_request(requests[position], self._draw)
+            except CommandError as error:
+                connection.reply(self.transactions.refused(connection, requests[position], error))
+                position += 1
+                continue
+            if command.kind is _CONNECTION:
+                if not self._attend(connection, command, deadline_ms, now_ms, refusal):
+                    break
+                position += 1
+            elif refusal is not None:
+                connection.reply(refusal)
+                position += 1
+            elif command.kind is _WRITE:
+                if not connection.may_write:
+                    break
+                blocking = blocking_in(command)
+                if blocking is not None:
+                    self._issuing.block(connection, command, blocking, sizes[position], deadline_ms, now_ms)
+                    position += 1
+                    break
+                commands = self._run_of(connection, requests, position, command)
+                after = position + len(commands)
+                self._issuing.write(connection, commands, sizes[position:after], deadline_ms)
+                position = after
+            else:
+                if not connection.may_read:
+                    break
+                commands = [command] if command.slow else self._run_of(connection, requests, position, command)
+                after = position + len(commands)
+                self._issuing.read(connection, commands, deadline_ms)
+                position = after
+        return position
+
+    def _run_of(self, connection: Connection, requests: list[list[bytes]], position: int, command: Command) -> list[Command]:
+        rewritten_bytes = connection.rewritten_bytes if connection.writes_out else 0
+        run, connection.rewritten_bytes = run_of(requests, position, command, self._draw, self._size_of, rewritten_bytes)
+        return run
+
+    def _attend(self, connection: Connection, command: Command, deadline_ms: int, now_ms: int, refusal: Failure | None) -> bool:
+        """Execute a command that concerns the connection or the node, once everything before it has been answered. What changes how replies
+        are written also waits until those before it have left; WAIT until what it waits for is there."""
+        if not isinstance(command, ConnectionCommand):
+            raise TypeError(f"{type(command).__name__} is not a command of a connection")
+        if command.name in TRANSACTION_NAMES:
+            return self.transactions.take(connection, command, deadline_ms, refusal)
+        if not connection.idle:
+            return False
+        if not connection.delivered and changes_replies(command):
+            connection.held_back = True
+            return False
+        try:
+            if not self._postponed.may_answer(connection, command, now_ms):
+                connection.gave_up = False  # it waits because it was asked to: what is behind it has its time after that
+                if connection.ended:
+                    self.end_waiting(connection)
+                return False
+            connection.reply(self._attend_now(connection, command))
+        except CommandError as error:
+            connection.reply(error.failure)
+        return True
+
+    @staticmethod
+    def end_waiting(connection: Connection) -> None:
+        """The client will ask nothing more, and waits for what may never come: he is taken for gone, as by Redis."""
+        connection.closing = True
+        connection.touch()
+
+    def _attend_now(self, connection: Connection, command: ConnectionCommand) -> Reply:
+        if not (command.name in _QUICK or is_greeting(command)):
+            self.slow_commands += 1 + len(command.args) // _ARGUMENTS_OF_ONE
+        if command.name in self._channels.names:
+            self.slow_commands += self._channels.patterns // _PATTERNS_OF_ONE
+            return self._channels.attend(connection, command)
+        return self._desk.attend(connection, command)
