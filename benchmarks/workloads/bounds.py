@@ -49,8 +49,8 @@ NEIGHBOURS: Final[Mapping[str, Callable[[int], Neighbour]]] = {
         port, encode(b"GET", b"large") * 1_000, replies=1_000, connections=50, reads=False
     ),
     "one who writes 8 MiB": lambda port: Neighbour(port, encode(b"SET", b"largest", LARGEST), replies=1, connections=1),
-    "one who writes 900 KiB, too little for a pause": lambda port: Neighbour(
-        port, encode(b"SET", b"long", LARGE[: 900 << 10]), replies=1, connections=1
+    "one who writes 500 KiB, too little for a pause": lambda port: Neighbour(
+        port, encode(b"SET", b"long", LARGE[: 500 << 10]), replies=1, connections=1
     ),
     "one who reads 8 MiB": lambda port: Neighbour(port, encode(b"GET", b"largest"), replies=1, connections=1),
     "2,000 who write 50 values at a time": lambda port: Neighbour(

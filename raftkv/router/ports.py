@@ -274,7 +274,7 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     """Writes of a connection that come together are bulk (bulk.py) if they weigh more: their bytes, and some for each command."""
     bulk_window: int = 2 << 20
     """The weight of bulk writes under way at which further ones wait. A short write waits for about so much."""
-    huge_bytes: int = 1 << 20
+    huge_bytes: int = 512 << 10
     """A command of so many bytes is huge (bulk.py)."""
     crowd: int = 16
     """So many connections whose bulk writes wait may be a sign of overload (gate.py)."""
