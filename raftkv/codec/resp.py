@@ -4,7 +4,7 @@
 replies into RESP2 or RESP3. What always holds:
 
 - Every count and length is compared with the limits before anything is kept for it. What a parser holds is at most what it was fed.
-- The requests found do not depend on how the bytes were cut into pieces.
+- The requests found do not depend on how the bytes were cut into pieces, but that one which is unwanted may be found all the same.
 - The work is linear in the bytes fed, also when a large value arrives in small pieces.
 - No reply, whatever it holds, can end a line early: a status or an error never contains CR or LF on the wire.
 
@@ -17,9 +17,10 @@ There are no sockets here, and nothing is known of commands.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
 from itertools import chain
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from msgspec import Struct
 
@@ -29,6 +30,9 @@ from raftkv.kv.scores import spell
 
 ARGUMENT_OVERHEAD_BYTES = 48
 """What an argument is counted as beyond its own bytes, when the size of a request is bounded."""
+
+SKIPPED: Final = [b""]
+"""This very list stands in the place of a request whose arguments were passed over. It is no command."""
 
 _SHORT = 4096 + 1
 _FEW = 10
@@ -40,6 +44,7 @@ _BLOCK = 128  # so many arguments of a request are tried at once
 _BULK_LINES = [b"$%d" % length for length in range(_SHORT)]
 _LENGTHS = {b"$%d\r" % length: length for length in range(_SHORT)}
 _COUNT_LINES = {b"*%d" % count: count for count in range(1, _FEW + 1)}
+_FEW_BEGIN = tuple(line + b"\r" for line in _COUNT_LINES)
 _PIECES = {line: 2 * count + 2 for line, count in _COUNT_LINES.items()}  # of one request that is cut at every CR LF
 
 # What a browser that was tricked into sending a request here begins a line with; Redis closes such connections too.
@@ -93,12 +98,18 @@ class RequestParser:
     `most`, so that more requests may be found without more bytes. `problem` is the error to answer when the bytes
     stopped being the protocol; from then on nothing more is parsed and the connection has to be closed (after the replies to the
     requests before it).
+
+    `unwanted` may be asked, once, about a request that turns out to be long: it is given the first argument, and about how many bytes all
+    will have. If it says so, the rest is passed over, which takes a fraction of the time and no memory, and the request is `SKIPPED`.
+    `skips` is what it has said of the request that is being read.
     """
 
-    def __init__(self, limits: RequestLimits) -> None:
+    def __init__(self, limits: RequestLimits, unwanted: Callable[[bytes, int], bool] = lambda name, size: False) -> None:
         self.limits = limits
+        self._unwanted = unwanted
         self.problem: Failure | None = None
         self.backlog = False
+        self.skips: bool | None = None
         self._pending = bytearray()
         self._need = 0  # bytes of `_pending` below which no progress is possible
         self._scanned = -1  # when a line is awaited: bytes of `_pending` known to hold no line feed; else -1
@@ -114,13 +125,15 @@ class RequestParser:
         """About how many bytes are kept of what was fed and not yet returned as requests; 0 only between two requests."""
         if not self._pending and not self._missing:
             return 0
+        if self.skips:
+            return max(len(self._pending), 1)
         awaited = self._length + ARGUMENT_OVERHEAD_BYTES if self._length >= 0 else 0
         return max(len(self._pending) + self._size - awaited, 1)
 
     @property
     def missing_bytes(self) -> int:
-        """How many bytes have yet to come of an argument whose length is known."""
-        return max(self._need - len(self._pending), 0) if self._length >= 0 else 0
+        """How many bytes have yet to come of an argument whose length is known, and which is kept."""
+        return max(self._need - len(self._pending), 0) if self._length >= 0 and not self.skips else 0
 
     def feed(self, data: bytes, most: int = 1 << 30) -> list[list[bytes]]:
         """The requests that `data`, after everything fed before, completes: at most `most`.
@@ -216,17 +229,39 @@ class RequestParser:
                 continue
             position = self._parse_many(data, position) if self._missing > _FEW else self._parse_arguments(data, position, _FEW)
             if self._missing:
-                return position
-            requests.append(self._arguments)
+                return self._pass_over(data, position)
+            requests.append(SKIPPED if self.skips else self._arguments)
             self._arguments = []
             self._size = 0
+            self.skips = None
         return position
+
+    def _ask(self, size: int) -> None:
+        """Find out whether the request is wanted, if that is not known. It will have about `size` bytes."""
+        if self.skips is None and self._arguments:
+            self.skips = self._unwanted(self._arguments[0], size)
+
+    def _pass_over(self, data: bytes, position: int) -> int:
+        """`data` ends in a request, and is parsed up to `position`: keep nothing of one that is unwanted. How far that comes."""
+        if self._length >= _SHORT:
+            self._ask(self._size - ARGUMENT_OVERHEAD_BYTES * (len(self._arguments) + 1))
+        if not self.skips:
+            return position
+        self._arguments.clear()
+        passed = max(min(self._length, len(data) - position), 0)  # what is left of an argument is read as if it were all of it
+        self._length -= passed
+        self._need -= passed
+        return position + passed
 
     def _parse_many(self, data: bytes, position: int) -> int:
         """Take as many of the missing arguments as `data` holds from `position` on; how far it came. Blocks of short ones are taken at
         once, as by `_parse_short`; each time that this fails, more are taken one by one before it is tried again."""
         stride = _BLOCK
         while self._missing:
+            if self.skips and self._missing >= _BLOCK and self._length < 0 and (passed := _tiny_block().match(data, position)):
+                self._missing -= _BLOCK
+                position = passed.end()
+                continue
             block, size = _short_arguments(data, position, min(self._missing, _BLOCK)) if self._length < 0 else ([], 0)
             held = self._size + sum(map(len, block)) + ARGUMENT_OVERHEAD_BYTES * len(block)
             if block and held <= self.limits.max_request_bytes:
@@ -241,6 +276,9 @@ class RequestParser:
                 stride *= 4
                 if self._missing > left:
                     break
+            if self._missing > _BLOCK and self.skips is None:
+                count = len(self._arguments)
+                self._ask((self._size - ARGUMENT_OVERHEAD_BYTES * count) * (count + self._missing) // count)
         return position
 
     def _parse_arguments(self, data: bytes, position: int, most: int) -> int:
@@ -341,7 +379,7 @@ def _parse_short(data: bytes, position: int, most: int, requests: list[list[byte
     whole = True
     size = min(_WINDOW, _WINDOW_OF_ONE * most)
     most += len(requests)
-    while whole and len(requests) < most and data.startswith(b"*", position):
+    while whole and len(requests) < most and data.startswith(_FEW_BEGIN, position):
         window = data[position : position + size] if position or len(data) > size else data
         pieces = window.split(b"\r\n")
         begin, whole = _match(pieces, most, requests)
@@ -360,6 +398,19 @@ def _short_arguments(data: bytes, position: int, count: int) -> tuple[list[bytes
     if len(arguments) < count or max(map(len, arguments)) >= _SHORT or [_BULK_LINES[len(one)] for one in arguments] != pieces[::2]:
         return [], 0
     return arguments, len(window) - len(rest)
+
+
+@cache
+def _tiny_block() -> re.Pattern[bytes]:
+    """Matches `_BLOCK` arguments of less than `_WINDOW_OF_ONE` bytes each, and makes no object of any. The lengths are a tree of their
+    digits: as a list of alternatives they take three times as long."""
+
+    def after(digits: bytes) -> bytes:
+        longer = [b"%d" % digit for digit in range(10) if digits != b"0" and int(digits + b"%d" % digit) < _WINDOW_OF_ONE]
+        ways = [rb"\r\n.{%b}" % digits] if digits else []
+        return b"(?:%b)" % b"|".join(ways + [digit + after(digits + digit) for digit in longer])
+
+    return re.compile(rb"(?:\$%b\r\n){%d}" % (after(b""), _BLOCK), re.DOTALL)
 
 
 def _match(pieces: list[bytes], most: int, requests: list[list[bytes]]) -> tuple[int, bool]:

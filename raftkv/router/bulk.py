@@ -18,7 +18,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from raftkv.kv.replies import Failure
-from raftkv.router.gate import Bulk, Gate
+from raftkv.router.gate import COMMAND_WEIGHT, Bulk, Gate
 from raftkv.router.ports import RouterSettings
 
 if TYPE_CHECKING:
@@ -53,6 +53,14 @@ class BulkWrites:
     def soon(self) -> tuple[int, int]:
         """How many commands of how many bytes wait that more bulk would have to wait for: huge ones let it pass."""
         return self._all.commands, self._all.size
+
+    def turns_away(self, sender: int, size: int, deadline_ms: int) -> bool:
+        """Whether one command of `size` bytes is to be refused as it comes; see `Gate`."""
+        weight = size + COMMAND_WEIGHT
+        if not self.commands or weight <= self._settings.bulk_weight:
+            return False
+        gate = self._huge if size >= self._settings.huge_bytes or self._huge.holds(sender) else self._all
+        return gate.turns_away(sender, weight, deadline_ms)
 
     def holds_back(self, bulk: Bulk) -> bool:
         """Whether `bulk` is kept until `let_in` gives it, or has been refused. Otherwise it is let in now."""

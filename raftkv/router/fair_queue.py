@@ -39,10 +39,11 @@ class FairQueue(Generic[_Item]):
         self._by_arrival[self._arrivals] = finish, sender, weight, item
         heappush(self._by_finish, (finish, self._arrivals))
 
-    def ahead_of(self, sender: int, weight: int) -> int:
-        """About the weight that would leave before an item that is pushed now: all that is here, or less for a light one."""
+    def ahead_of(self, sender: int, weight: int, more_senders: int = 0, more_weight: int = 0) -> int:
+        """About the weight that would leave before an item that is pushed now: all that is here, or less for a light one. It is reckoned
+        as if `more_senders` had pushed `more_weight` before."""
         own = max(self.senders.get(sender, 0) - self._served, 0) + weight
-        return min(self._weight, 2 * own * len(self.senders))
+        return min(self._weight + more_weight, 2 * own * (len(self.senders) + more_senders))
 
     def pop(self) -> _Item:
         """Take out the next item.

@@ -5,11 +5,13 @@
 - A burst may wait. But when a `crowd` is in the queue, and half of one has been for twice `patience_ms`, who would have to wait longer
   than `patience_ms` is refused as he comes: a queue that stands serves nobody sooner (Nichols and Jacobson, "Controlling Queue Delay",
   2012). A few clients are never refused so, for each sends little more before he is answered.
+- Who was refused within `patience_ms` counts as if he stood in the queue, once. So the greater an overload, the shorter the queue, down to
+  what keeps the cluster busy; and clients who could all wait in it are not refused again for asking again.
 """
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
@@ -27,6 +29,9 @@ COMMAND_WEIGHT: Final = 512
 """What a command weighs beyond its bytes: so many of those take the cluster as long."""
 
 TOO_LATE: Final = Failure("OVERLOADED", "more is written than the cluster can take; the request did not happen")
+
+_SHORT_PART: Final = 8
+"""Nobody is refused as he comes who would wait for less than one in so many parts of `patience_ms`."""
 
 _UNBOUNDED: Final = 1 << 62
 
@@ -53,6 +58,7 @@ class Gate:
         self._under_way: deque[tuple[Run, int]] = deque()
         self._weight_under_way = 0
         self._flow = _Flow(settings.patience_ms)
+        self._refused = _Refused()
         self._latest_ms = 0  # the latest deadline of all that have waited
         self._excused_ms = 0  # what that was when the leader changed last: who has no later one may have waited for the election
         self._moved_ms: int | None = None  # when something was let in last that had waited
@@ -76,13 +82,25 @@ class Gate:
         self._enters(bulk)
         return True
 
+    def turns_away(self, sender: int, weight: int, deadline_ms: int) -> bool:
+        """Whether writes of so much `weight`, which come now and have time until `deadline_ms`, are to be refused. If so, they count as
+        refused."""
+        queue, refused, flow = self._queue, self._refused, self._flow.weight
+        refused.forget(sender, before_ms=deadline_ms - self._patience_ms)
+        if self.senders < self._settings.crowd or queue.ahead_of(sender, weight) <= max(flow // _SHORT_PART, self._settings.bulk_window):
+            return False
+        if queue.ahead_of(sender, weight, refused.senders, refused.weight) <= flow:
+            return False
+        refused.add(sender, weight, deadline_ms)
+        return True
+
     def keep(self, bulk: Bulk) -> None:
         """Have `bulk` wait until `let_in` gives it, or refuse it now."""
-        if 2 * self.senders < self._settings.crowd:
-            self._flow.forget()
-        elif self.senders >= self._settings.crowd and self._queue.ahead_of(bulk.sender, bulk.weight) > self._flow.weight:
+        if self.turns_away(bulk.sender, bulk.weight, bulk.run.deadline_ms):
             bulk.run.give_up(TOO_LATE)
             return
+        if 2 * self.senders < self._settings.crowd and not self._refused.senders:
+            self._flow.forget()
         self._queue.push(bulk.sender, bulk.weight, bulk)
         self.commands += len(bulk.commands)
         self.size += bulk.size
@@ -144,6 +162,32 @@ class Gate:
     def _waits_no_more(self, bulk: Bulk) -> None:
         self.commands -= len(bulk.commands)
         self.size -= bulk.size
+
+
+class _Refused:
+    """Who was refused lately: how many `senders`, and the `weight` of what each asked for last."""
+
+    def __init__(self) -> None:
+        self._last: OrderedDict[int, tuple[int, int]] = OrderedDict()  # weight and deadline by sender, the oldest first
+        self.weight = 0
+
+    @property
+    def senders(self) -> int:
+        """How many."""
+        return len(self._last)
+
+    def add(self, sender: int, weight: int, deadline_ms: int) -> None:
+        """One more, who is not here."""
+        self._last[sender] = weight, deadline_ms
+        self.weight += weight
+
+    def forget(self, sender: int, *, before_ms: int) -> None:
+        """`sender` is not here any more, nor is anybody whose deadline was before `before_ms`."""
+        last = self._last
+        if sender in last:
+            self.weight -= last.pop(sender)[0]
+        while last and next(iter(last.values()))[1] < before_ms:
+            self.weight -= last.popitem(last=False)[1][0]
 
 
 class _Flow:

@@ -27,6 +27,7 @@ from random import Random
 
 from raftkv.codec.peer import ForwardWrites, Publish, ReadPointFound, ReadPointWant, ReadsRefused, WritesRefused
 from raftkv.kv.batch import Group
+from raftkv.kv.command import Kind
 from raftkv.kv.machine import GroupReplies
 from raftkv.kv.replies import Failure, Reply
 from raftkv.raft.ready import Role, RoleChange
@@ -58,6 +59,7 @@ from raftkv.router.ports import (
 from raftkv.router.postponed import Postponed
 from raftkv.router.proposals import Proposals
 from raftkv.router.reads import Reads
+from raftkv.router.runs import PLAIN
 from raftkv.router.surroundings import Surroundings
 from raftkv.router.waiting import Line, Watched
 from raftkv.router.writes import OwnWrites
@@ -211,6 +213,13 @@ class Router:
         self._monitors.forget(connection)
         self._line.forget(connection)
         connection.close()
+
+    def refuses(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
+        """A client has begun to send the command `name`, of about `size` bytes: whether it is a write that would be refused for overload.
+        Then it need not be parsed: `SKIPPED` may be submitted in its place, and is answered so."""
+        spec = PLAIN.get(name)
+        writes = spec is not None and spec.kind is Kind.WRITE
+        return writes and self._bulk.turns_away(connection_id, size, now_ms + self._settings.timeout_ms)
 
     def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:
         """A client asks for `requests`, each a list of at least one argument, in this order."""

@@ -18,12 +18,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, cast
 
+from raftkv.codec.resp import SKIPPED
 from raftkv.kv.command import Command, ConnectionCommand, Kind, Read, Spec, Write
 from raftkv.kv.commands import encode_commands, parse_as, spec_of
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, Simple
 from raftkv.kv.transactions import Revisions, Transaction
 from raftkv.router.acknowledgement import UNDER_REPLICATED
 from raftkv.router.channels import PUBLISHING
+from raftkv.router.gate import TOO_LATE
 from raftkv.router.ports import ARGUMENT_BYTES, RouterSettings
 from raftkv.router.proposals import OVERHEAD_BYTES
 from raftkv.router.shares import is_fair
@@ -246,7 +248,10 @@ class Transactions:
 
     @staticmethod
     def refused(client: Connection, args: Sequence[bytes], error: CommandError) -> Failure:
-        """The reply to a request that is no command, or has wrong arguments. Such an EXEC is the end of everything, as in Redis."""
+        """The reply to a request that is no command, or has wrong arguments, or was skipped. Such an EXEC is the end of everything, as in
+        Redis."""
+        if args is SKIPPED:
+            return TOO_LATE
         if args[0].lower() == b"exec":
             client.transaction.abandon()
             return Failure("EXECABORT", f"Transaction discarded because of: {error.failure.message}")

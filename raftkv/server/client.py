@@ -13,7 +13,7 @@ from raftkv.codec.pieces import NESTED, Pieces
 from raftkv.codec.resp import BEFORE_AUTHENTICATION, RequestLimits, RequestParser, encode_replies, encode_reply, whole_requests
 from raftkv.kv.replies import Reply
 from raftkv.router.ports import SocketFacts
-from raftkv.server.intake import MUCH_BYTES
+from raftkv.server.intake import MUCH_BYTES, PASSED_AS_ONE
 from raftkv.server.sockets import as_text, has_hung_up
 
 if TYPE_CHECKING:
@@ -69,6 +69,7 @@ class Client(asyncio.Protocol):
         self.in_line = False
         self.throttled = False
         self._granted_bytes = 0  # what he may still send in his turn
+        self._passes_over = False  # whether what was read last is of a request that is refused
         self.output: list[bytes] = []
         self.output_bytes = 0
         self.encoding: deque[tuple[Pieces, int]] = deque()  # replies that are not all in `output` yet, and how many requests they answer
@@ -78,7 +79,7 @@ class Client(asyncio.Protocol):
         self.heard_ms = 0
         self.transport: asyncio.Transport = cast(asyncio.Transport, None)  # set by connection_made, before any other call
         self._server = server
-        self._parser = RequestParser(server.request_limits if self.authenticated else BEFORE_AUTHENTICATION)
+        self._parser = RequestParser(server.request_limits if self.authenticated else BEFORE_AUTHENTICATION, self._is_refused)
         self._most = server.max_in_flight if self.authenticated else 1  # requests in flight
         self._chunks: deque[list[int]] = deque()  # [requests not answered, bytes] of each submission
         self._reading = True
@@ -107,6 +108,7 @@ class Client(asyncio.Protocol):
         if not (self.in_flight or self.arriving_bytes or self._full) and self._ask(data):
             return
         self.alone = False
+        self._passes_over = bool(self._parser.skips)
         if self._full or self._kept:
             self._keep(data)
             self._server.arriving(self, self.arriving_bytes + len(data))
@@ -133,7 +135,8 @@ class Client(asyncio.Protocol):
         if self._granted_bytes >= 0 or size <= MUCH_BYTES or self._ending:
             return
         self._granted_bytes = self._parser.missing_bytes
-        if not self._server.intake.admits(size + self._granted_bytes, self._unthrottle):
+        cost = size // PASSED_AS_ONE if self._passes_over else size
+        if not self._server.intake.admits(cost + self._granted_bytes, self._unthrottle):
             self.throttled = True
             self._read(on=False)
 
@@ -215,6 +218,11 @@ class Client(asyncio.Protocol):
         elif (parser.backlog or self._kept) and self._room > 0:
             server.mark(self)
         self._regulate()
+
+    def _is_refused(self, name: bytes, size: int) -> bool:
+        refused = self._server.sink.refuses(self.id, name, size, self._server.now_ms())
+        self._passes_over |= refused
+        return refused
 
     def go_on(self) -> None:
         """It is this client's turn."""

@@ -66,6 +66,9 @@ class RequestSink(Protocol):
     def open(self, connection_id: int, address: str) -> None:
         """A client has connected."""
 
+    def refuses(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
+        """Whether the long request that a client has begun would be refused; then `SKIPPED` is submitted in its place."""
+
     def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:
         """A client asks for `requests`."""
 

@@ -19,6 +19,10 @@ MUCH_BYTES: Final = 8 << 10
 BYTES_PER_ITERATION: Final = 1 << 20
 """About a millisecond of reading and parsing."""
 
+PASSED_AS_ONE: Final = 8
+"""So many bytes of refused requests, which are only passed over, count as one. They have to be read quickly, for others wait behind
+them."""
+
 
 class Intake:
     """The turns of all clients of a node. For the thread of its event loop."""

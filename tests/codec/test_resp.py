@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from raftkv.codec.resp import (
     BEFORE_AUTHENTICATION,
+    SKIPPED,
     RequestLimits,
     RequestParser,
     encode_replies,
@@ -25,6 +26,7 @@ from raftkv.kv.scores import spell
 from tests.codec.cutting import cut, every_byte
 
 Outcome = tuple[list[list[bytes]], Failure | None]
+UNWANTED = b"a command that nobody wants"
 
 arguments = st.one_of(st.binary(max_size=12), st.sampled_from([b"\r\n", b"$3\r\n", b"x" * 4096, b"x" * 4097]))
 requests = st.lists(st.lists(arguments, min_size=1, max_size=14), max_size=8)
@@ -36,7 +38,7 @@ def encode(request: Iterable[bytes]) -> bytes:
 
 
 def parse(pieces: Iterable[bytes], limits: RequestLimits | None = None, most: int = 1 << 30) -> Outcome:
-    parser = RequestParser(limits or RequestLimits())
+    parser = RequestParser(limits or RequestLimits(), lambda name, size: name == UNWANTED)
     found: list[list[bytes]] = []
     for piece in pieces:
         found += parser.feed(piece, most)
@@ -552,3 +554,60 @@ def test_a_wrong_end_of_an_argument_is_noticed_in_any_pieces() -> None:
     for place in range(len(data)):
         for other in range(place, len(data)):
             assert parse(cut(data, [place, other])) == whole
+
+
+LOOKS_LIKE_A_REQUEST = encode([b"FLUSHALL"])
+passed_arguments = arguments | st.sampled_from([LOOKS_LIKE_A_REQUEST, *(b"x" * size for size in (99, 100, 255, 256))])
+
+
+@settings(max_examples=200, deadline=None)
+@given(
+    st.lists(st.tuples(passed_arguments, st.integers(1, 300)), min_size=1, max_size=4),
+    st.lists(st.integers(0, 1 << 20), max_size=6),
+    st.sampled_from([1, 1 << 30]),
+)
+@example([(LOOKS_LIKE_A_REQUEST, 300)], [], 1)
+@example([(LOOKS_LIKE_A_REQUEST * 500, 1)], [100, 200], 1)
+def test_what_is_passed_over_ends_where_it_would_have(parts: list[tuple[bytes, int]], places: list[int], most: int) -> None:
+    """An unwanted request is found whole or not at all, and nothing in it is taken for another."""
+    unwanted = [UNWANTED, *(argument for argument, times in parts for _ in range(times))]
+    wanted = [b"MSET", *unwanted[1:]]
+    found, problem = parse(cut(encode(unwanted) + encode(wanted) + encode([b"PING"]), places), most=most)
+    assert (found[1:], problem) == ([wanted, [b"PING"]], None)
+    assert found[0] is SKIPPED or found[0] == unwanted
+    assert found[0] is SKIPPED or len(unwanted) < 300 or places
+
+
+def test_nothing_is_kept_of_a_long_value_that_is_unwanted() -> None:
+    """Wherever its bytes are cut."""
+    parser = RequestParser(RequestLimits(), lambda name, size: True)
+    found = []
+    for byte in every_byte(encode([b"SET", b"key", bytes(5_000), b"NX"])):
+        found += parser.feed(byte)
+        assert parser.pending_bytes < 200
+        assert parser.missing_bytes < 10
+    assert len(found) == 1
+    assert found[0] is SKIPPED
+    assert parser.pending_bytes == 0
+
+
+@pytest.mark.parametrize("request_", [[b"SET", b"key", bytes(100_000)], [b"MSET", *[bytes(20), bytes(180)] * 500]], ids=["long", "many"])
+def test_it_is_asked_once_whether_a_long_request_is_wanted(request_: list[bytes]) -> None:
+    """With its name and about its size; of a short one nothing is asked."""
+    asked: list[tuple[bytes, int]] = []
+    parser = RequestParser(RequestLimits(), lambda name, size: bool(asked.append((name, size))))
+    pieces = [*every_byte(encode([b"GET", b"key"])), *cut(encode(request_), [20_000, 40_000, 60_000])]
+    assert [found for piece in pieces for found in parser.feed(piece)] == [[b"GET", b"key"], request_]
+    assert asked == [(request_[0], pytest.approx(100_000, rel=0.05))]
+
+
+@pytest.mark.parametrize("wrong", [b"$3\r\nabcd\r\n", b"$03\r\nabc\r\n", b"$3\nabc\r\n", b"$\r\n\r\n", b":1\r\n", b"$5000\r\n"])
+def test_what_is_passed_over_has_to_be_the_protocol(wrong: bytes) -> None:
+    """The error is that of a request which is wanted."""
+    tiny = b"$1\r\nx\r\n" * 300
+
+    def outcome(name: bytes) -> Outcome:
+        return parse(cut(b"*902\r\n$%d\r\n%b\r\n" % (len(name), name) + tiny + wrong + 3 * tiny, [3_000]))
+
+    assert outcome(UNWANTED) == outcome(b"MSET")
+    assert outcome(UNWANTED)[1] is not None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.mutants import cluster, core, directories, guarantees, members, objects, order, parts, transactions
+from tests.mutants import cluster, core, directories, guarantees, members, objects, order, overload, parts, transactions
 from tests.mutants.mutant import Mutant
 from tests.mutants.rules import RULES
 
@@ -17,6 +17,7 @@ MUTANTS: list[Mutant] = sorted(
         *members.SHELF.mutants,
         *objects.SHELF.mutants,
         *order.SHELF.mutants,
+        *overload.SHELF.mutants,
         *parts.MUTANTS,
         *transactions.SHELF.mutants,
     ],

@@ -136,6 +136,9 @@ RULES: dict[str, str] = {
     # Costs
     "costs 1": "one entry reads a bounded number of bytes that its commands did not bring along",
     "costs 2": "the replies that sessions keep take a bounded number of bytes",
+    "costs 3": "under overload who would wait long is refused as he comes, and nobody else",
+    "costs 4": "who writes huge values leaves time to others",
+    "costs 5": "nothing in a request that is passed over is taken for a command",
     # What leaders do by themselves
     "autopilot 1": "no voter is removed of the last that have to stay",
     "autopilot 2": "the leadership moves only when there has been a reason for a while",

@@ -6,6 +6,7 @@ import itertools
 
 import pytest
 
+from raftkv.codec.resp import SKIPPED
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.string_commands import Get
 from raftkv.router.gate import TOO_LATE
@@ -26,7 +27,7 @@ class Crowd:
         self.told: list[tuple[int, Reply, int]] = []
         """Who was told what, and after how many milliseconds."""
 
-    def come(self, *requests: str) -> int:
+    def come(self, *requests: str | list[bytes]) -> int:
         """One more client; his number."""
         number = next(self._numbers)
         self.stand.router.open(number, "")
@@ -60,17 +61,68 @@ def overloaded(**settings: int) -> Crowd:
 
 @pytest.mark.parametrize("settings", [{}, {"huge_bytes": len(LONG)}], ids=["bulk", "huge"])
 def test_who_would_wait_long_is_refused_at_once(settings: dict[str, int]) -> None:
-    """As many are served as can be, each within about a fifth of the time of a request; what is refused has not happened."""
+    """As many are served as can be, each behind no more than a crowd; what is refused has not happened."""
     crowd = overloaded(**settings)
     crowd.go_on(2_000, 3)
     assert len(crowd.waited_ms(OK)) == 2_000 // STEP_MS
-    assert max(crowd.waited_ms(OK)) <= 1_100
+    assert max(crowd.waited_ms(OK)) <= (crowd.stand.settings.crowd + 2) * STEP_MS
     assert set(crowd.waited_ms(TOO_LATE)) == {0}
     crowd.go_on(2_000, 3)
     told = list(crowd.told)
     crowd.go_on(2_000, 0)
     for number, reply, _ in told:
         assert (crowd.stand.replica.machine.read(Get(b"key%d" % number)) is not None) == (reply == OK)
+
+
+def test_a_slight_overload_is_let_wait_longer() -> None:
+    """But for no more than about a fifth of the time of a request."""
+    crowd = overloaded()
+    waited = []
+    for _ in range(50):
+        crowd.come()
+        crowd.go_on(10 * STEP_MS, 1)
+        waited += crowd.waited_ms(OK)
+    assert 700 < max(waited) <= 1_100
+
+
+def test_who_could_all_wait_are_not_refused_for_asking_again() -> None:
+    """Thirty clients who ask again as soon as they are told anything stay when an overload has ended."""
+    crowd = overloaded()
+    stand, told = crowd.stand, []
+    numbers = [crowd.come() for _ in range(30)]
+    for _ in range(3_000 // STEP_MS):
+        for number in numbers:
+            if stand.answers(number):
+                told.append((stand.now_ms, stand.replies.pop(number)))
+                stand.do(f"SET again {LONG}", connection=number)
+        stand.pass_time(STEP_MS)
+        stand.commit()
+    assert told[0][1] == [TOO_LATE]
+    assert {replies[0] for ms, replies in told if ms > stand.now_ms - 1_500} == {OK}
+
+
+@pytest.mark.parametrize("settings", [{}, {"huge_bytes": len(LONG)}], ids=["bulk", "huge"])
+def test_a_write_that_would_be_refused_need_not_be_parsed(settings: dict[str, int]) -> None:
+    """That is told of long writes only, and only while there is an overload."""
+    crowd = overloaded(**settings)
+    stand = crowd.stand
+    while not stand.answers(crowd.come()):
+        pass
+    asked = [(b"SET", len(LONG)), (b"mset", len(LONG)), (b"SET", 100), (b"MGET", len(LONG)), (b"PUBLISH", len(LONG)), (b"X", len(LONG))]
+    assert [stand.router.refuses(1, name, size, stand.now_ms) for name, size in asked] == [True, True, False, False, False, False]
+    crowd.go_on(1_000, 0)
+    assert not stand.router.refuses(1, b"SET", len(LONG), stand.now_ms)
+
+
+def test_what_was_skipped_is_refused_in_its_place() -> None:
+    """Inside a transaction that is the end of all of it. A client cannot send what stands for it."""
+    crowd = Crowd()
+    number = crowd.come("SET before 1", SKIPPED, list(SKIPPED), "MULTI", "SET inside 1", SKIPPED, "EXEC", "GET inside")
+    crowd.go_on(100, 0)
+    crowd.stand.confirm()
+    before, skipped, sent, _, _, inside, executed, read = crowd.stand.answers(number)
+    assert (before, skipped, inside, read) == (OK, TOO_LATE, TOO_LATE, None)
+    assert [reply.code for reply in (sent, executed) if isinstance(reply, Failure)] == ["ERR", "EXECABORT"]
 
 
 def test_a_burst_waits() -> None:

@@ -47,6 +47,9 @@ class Sink:
         self.journal.add(("open", connection_id))
         assert address.startswith(("127.0.0.1:", "unknown"))
 
+    def refuses(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
+        return name == b"UNWANTED"
+
     def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:
         assert now_ms == 42
         self.journal.add(("submit", connection_id, len(requests)))

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import socket
 
+from raftkv.codec.resp import SKIPPED
 from raftkv.server.client import FEWEST_AT_ONCE
 from raftkv.server.clients import REQUESTS_PER_TURN
-from raftkv.server.intake import BYTES_PER_ITERATION
+from raftkv.server.intake import BYTES_PER_ITERATION, PASSED_AS_ONE
 from tests.server.conftest import Run
 from tests.server.test_clients import Sink, attach, make, request, start
 
@@ -187,5 +188,23 @@ def test_a_crowd_that_waits_does_not_displace_whose_turn_it_is() -> None:
         first.data_received(LONG[-PIECE:])
         assert sink.asked == 1
         assert any(client.stopped for client in crowd)
+
+    asyncio.run(main())
+
+
+def test_what_is_refused_is_read_sooner_than_what_is_kept() -> None:
+    """For what is taken waits behind it. That too is bounded in each iteration, and nothing of it is held."""
+
+    async def main() -> None:
+        sink = Sink(None)
+        server = make(sink)
+        clients = [attach(server)[0] for _ in range(2 * PASSED_AS_ONE)]
+        unwanted = request(b"UNWANTED", bytes(BYTES_PER_ITERATION))
+        for client in clients:
+            client.data_received(unwanted[:BYTES_PER_ITERATION])
+        assert [client.throttled for client in clients] == [False] * PASSED_AS_ONE + [True] * PASSED_AS_ONE
+        assert max(client.arriving_bytes for client in clients) == 1
+        clients[0].data_received(unwanted[BYTES_PER_ITERATION:] + request(b"GET", b"one"))
+        assert sink.waiting[1] == [SKIPPED, [b"GET", b"one"]]
 
     asyncio.run(main())

@@ -1,0 +1,56 @@
+"""Faults planted in what a node does when it is asked for too much."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from raftkv.codec.resp import RequestParser
+from raftkv.router import bulk, gate
+from raftkv.router.transactions import ClientTransaction
+from tests.codec import test_resp
+from tests.mutants.mutant import Checks, Shelf
+from tests.router import test_huge, test_overload
+
+SHELF = Shelf()
+plant = SHELF.plant
+
+
+@plant("costs 3", by=Checks((partial(test_overload.test_who_would_wait_long_is_refused_at_once, {}),)))
+def all_wait_until_it_is_too_late(patch: pytest.MonkeyPatch) -> None:
+    """Nobody is refused as he comes."""
+    patch.setattr(gate.Gate, "turns_away", lambda *arguments: False)
+
+
+@plant("costs 3", by=Checks((test_overload.test_who_could_all_wait_are_not_refused_for_asking_again,)))
+def who_asks_again_counts_again(patch: pytest.MonkeyPatch) -> None:
+    """Each refusal counts as another client, so that a few keep up an overload."""
+    add = gate._Refused.add
+    patch.setattr(gate._Refused, "add", lambda refused, sender, weight, ms: add(refused, -hash((sender, ms)), weight, ms))
+
+
+@plant("costs 4", by=Checks((partial(test_huge.test_each_who_waited_has_as_much_time_as_the_huge_write_took, 3, 3),)))
+def huge_writes_follow_each_other(patch: pytest.MonkeyPatch) -> None:
+    """Nobody counts who has waited for one."""
+    patch.setattr(bulk, "OTHERS_COUNTED", 0)
+
+
+@plant("costs 5", by=Checks((test_resp.test_what_is_passed_over_ends_where_it_would_have,)))
+def the_rest_of_a_refused_value_is_parsed(patch: pytest.MonkeyPatch) -> None:
+    """What has not come yet of an unwanted request is taken for the next."""
+    pass_over = RequestParser._pass_over
+
+    def forget(parser: RequestParser, data: bytes, position: int) -> int:
+        position = pass_over(parser, data, position)
+        if parser.skips:
+            parser._missing, parser._need, parser.skips = 0, 0, None
+        return position
+
+    patch.setattr(RequestParser, "_pass_over", forget)
+
+
+@plant("transaction 2", by=Checks((test_overload.test_what_was_skipped_is_refused_in_its_place,)))
+def a_transaction_goes_on_without_what_was_skipped(patch: pytest.MonkeyPatch) -> None:
+    """What was refused unread does not spoil it."""
+    patch.setattr(ClientTransaction, "spoil", lambda transaction: None)
