@@ -190,7 +190,7 @@ def test_where_nothing_may_wait_the_count_is_told() -> None:
     """Executed by itself, as in a transaction, WAIT answers at once."""
     stand = after_a_write()
     connection = stand.router._connections[1]
-    assert stand.router._desk.attend(connection, ConnectionCommand("wait", (b"4", b"0"))) == 2
+    assert stand.router._order._desk.attend(connection, ConnectionCommand("wait", (b"4", b"0"))) == 2
 
 
 @pytest.mark.parametrize(("request_", "ms"), [("DEBUG SLEEP 0.5", 500), ("debug sleep 2", 2000)])
