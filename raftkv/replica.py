@@ -29,10 +29,11 @@ import structlog
 from raftkv.applying import Applier, apply_entry, forget_applied
 from raftkv.catching_up import CatchingUp
 from raftkv.codec.peer import EntriesFound, Fence, Health, SnapshotChunk, SnapshotDone, SnapshotOffer, SnapshotWant
+from raftkv.compaction import Compaction
 from raftkv.copies import Copies
 from raftkv.divergence import DivergenceWatch
 from raftkv.errors import Busy, DiskFull, InvalidRequest, InvariantBroken, Unavailable
-from raftkv.fence import PAUSE_TICKS, FenceMark
+from raftkv.fence import FenceMark
 from raftkv.kv.command import Command
 from raftkv.kv.digest import Pair
 from raftkv.kv.keyspace import STEPS_PER_TURN
@@ -117,9 +118,6 @@ class Replica:
         self.applies_last = False
         """Whether committed entries wait for `apply_last`, because this turn has others for the log, for which a leader waits."""
         self._staged: Staging | None = None
-        self._compacting = False
-        self._flush_not_before = 0
-        self._flushed_size = 0
         self._reopening = False
         self._closed = False  # the store of `machine`, to be opened again, which may fail as long as there is no space
         self._install_waits: Callable[[], None] | None = None
@@ -130,12 +128,13 @@ class Replica:
         self.events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=self.node)
         self._divergence = DivergenceWatch(self.node)
         self._applier = Applier(shell, self.events)
-        self.slow_reads = SlowReads(shell, lambda machine: self.ready_to_serve and self._is_live(machine))
+        self.slow_reads = SlowReads(shell, lambda machine: self.ready_to_serve and self.is_live(machine))
         self._fence_mark = FenceMark(state, shell, self.events)
         self.known_copies = Copies(raft)
         self._sender = SnapshotSender(state, shell.background, shell.send, self._snapshot_sent, settings.snapshot_bytes_per_second)
         self._space = DiskSpace(state, shell, settings.reserve_bytes, self.events)
         self._catching_up = CatchingUp(raft, self._sender, self._space)
+        self._compaction = Compaction(self, log, state, shell, settings, self._catching_up, self._space)
         self._receiver = SnapshotReceiver(state, shell.background, shell.send, self._snapshot_received, self._space.make_room)
 
     def attach(self, listener: Listener) -> None:
@@ -278,7 +277,7 @@ class Replica:
         """Execute a long read on a consistent view, off the event loop. Of a state that is fenced or replaced by then nothing is told."""
         self.slow_reads.run(self.machine, command, done)
 
-    def _is_live(self, machine: KvMachine) -> bool:
+    def is_live(self, machine: KvMachine) -> bool:
         """Whether `machine` is the state machine, and is not being replaced: otherwise its store may be closed under it."""
         return self.machine is machine and self._installing is None and not self._closed
 
@@ -293,7 +292,7 @@ class Replica:
         self._receiver.tick(count * self._settings.tick_ms)
         if self._ticks % self._settings.heartbeat_ticks < count:
             self._exchange_health()
-            self._compact_if_due()
+            self._compaction.if_due(self._ticks)
             self._watch_space()
             self._fence_mark.tick(self._ticks)
         while self.machine.faults:
@@ -611,51 +610,9 @@ class Replica:
             self._tell.snapshot_installed(now_ms)  # before later entries are: by those it would take earlier answers for lost
         self._execute(ready, now_ms)
 
-    # Compaction.
-
-    def _compact_if_due(self) -> None:
-        """Flush the state when the log has grown by a quarter of its bound, so that a restart replays no more than that; cut the log
-        when it has reached the bound, forgetting most of what is durable in the state."""
-        entries = self.machine.applied_index - self.raft.log.begin.index
-        size = self._log.size_bytes
-        compact = (size > self._settings.compact_bytes or entries > self._settings.compact_entries) and self._catching_up.lets_cut(size)
-        flush = abs(size - self._flushed_size) > self._settings.compact_bytes // 4
-        if (compact or flush) and self._ticks >= self._flush_not_before:
-            self._flush(size, compact)
-
     def compact(self) -> None:
         """Flush the state and cut the log now, whatever its size, if there is anything to cut."""
-        self._flush(self._log.size_bytes, True)
-
-    def _flush(self, size: int, compact: bool) -> None:
-        """Flush the state when the log has `size` bytes and, if it is to `compact`, cut the log behind it."""
-        machine, begin = self.machine, self.raft.log.begin.index
-        durable = machine.applied_index
-        if durable - begin < 2 or self._compacting or not self.ready_to_serve or self._space.store_failed:
-            return
-        self._compacting = True
-
-        def flushed(result: object) -> None:
-            self._compacting = False
-            if not self._is_live(machine):
-                return
-            if isinstance(result, DiskFull | Busy):
-                self._flush_not_before = self._ticks + PAUSE_TICKS
-                self.events.warning("flush_failed", reason=str(result))
-                return
-            if isinstance(result, BaseException):
-                raise result
-            self._flushed_size = size
-            if not self.ready_to_serve or not compact:
-                return
-            index = durable - (durable - begin) // 4  # what followers lag behind by is often in the rest
-            index = min(index, self._catching_up.floor(durable, size), self.raft.applied_index)
-            if index > self.raft.log.begin.index:
-                meta = self.raft.compacted(index)
-                self._log.compact(meta)
-                self.events.info("log_compacted", begin=meta.index, durable=durable)
-
-        self._shell.background(self._state.flush, flushed)
+        self._compaction.now()
 
     # Health and divergence.
 

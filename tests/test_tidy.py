@@ -23,8 +23,8 @@ MAX_FILE_LINES = 700
 
 VALUES = {"errors", "raft", "kv", "storage", "codec"}
 REPLICA = {
-    "admission", "applying", "autopilot", "catching_up", "copies", "divergence", "fence", "ports", "recover", "repair", "replica",
-    "slow_reads", "space", "startup", "transfer",
+    "admission", "applying", "autopilot", "catching_up", "compaction", "copies", "divergence", "fence", "ports", "recover", "repair",
+    "replica", "slow_reads", "space", "startup", "transfer",
 }  # fmt: skip
 """The replica and its pieces."""
 OURS: dict[str, set[str]] = {
