@@ -595,10 +595,15 @@ def test_nothing_is_kept_of_a_long_value_that_is_unwanted() -> None:
 def test_it_is_asked_once_whether_a_long_request_is_wanted(request_: list[bytes]) -> None:
     """With its name and about its size; of a short one nothing is asked."""
     asked: list[tuple[bytes, int]] = []
-    parser = RequestParser(RequestLimits(), lambda name, size: bool(asked.append((name, size))))
+
+    def unwanted(name: bytes, size: int) -> bool:
+        asked.append((name, size))
+        return False
+
+    parser = RequestParser(RequestLimits(), unwanted)
     pieces = [*every_byte(encode([b"GET", b"key"])), *cut(encode(request_), [20_000, 40_000, 60_000])]
     assert [found for piece in pieces for found in parser.feed(piece)] == [[b"GET", b"key"], request_]
-    assert asked == [(request_[0], pytest.approx(100_000, rel=0.05))]
+    assert [(name, round(size, -4)) for name, size in asked] == [(request_[0], 100_000)]
 
 
 @pytest.mark.parametrize("wrong", [b"$3\r\nabcd\r\n", b"$03\r\nabc\r\n", b"$3\nabc\r\n", b"$\r\n\r\n", b":1\r\n", b"$5000\r\n"])

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import socket
 import struct
-from collections.abc import Callable, Sequence
 from typing import cast
 
 import pytest
@@ -14,73 +13,14 @@ from hypothesis import strategies as st
 
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.replies import OK, Pushes, Reply
-from raftkv.router.ports import Alone
 from raftkv.server import clients
 from raftkv.server.client import AUTHENTICATION_SECONDS, INFLIGHT_BYTES, STALLED_SECONDS, Client
 from raftkv.server.clients import ClientServer
 from raftkv.server.settings import Address, Limits
 from tests.server.conftest import Run
-from tests.server.journal import Journal
+from tests.server.sink import Sink
 
 ANYWHERE = Address("127.0.0.1", 0)
-
-
-class Sink:
-    """Stands for the router: notes what is asked, and answers at once, later, or never.
-
-    `answer` makes the reply to a request; None says that it is answered only when the test calls `release`.
-    """
-
-    def __init__(self, answer: Callable[[list[bytes]], Reply] | None = lambda request: request[-1]) -> None:
-        self.server: ClientServer
-        self.journal = Journal()
-        self.waiting: dict[int, list[list[bytes]]] = {}
-        self.full_ones: set[int] = set()
-        self.much_to_do = False
-        self._answer = answer
-
-    def busy(self) -> bool:
-        return self.much_to_do
-
-    def open(self, connection_id: int, address: str) -> None:
-        self.waiting[connection_id] = []
-        self.journal.add(("open", connection_id))
-        assert address.startswith(("127.0.0.1:", "unknown"))
-
-    def refuses(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
-        return name == b"UNWANTED"
-
-    def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:
-        assert now_ms == 42
-        self.journal.add(("submit", connection_id, len(requests)))
-        self.waiting[connection_id] += requests
-        if self._answer is not None:
-            self.release(connection_id, len(requests), self._answer)
-
-    def submit_each(self, asked: Sequence[Alone], now_ms: int) -> None:
-        for connection_id, request in asked:
-            self.submit(connection_id, [request], now_ms)
-
-    def ended(self, connection_id: int) -> None:
-        self.journal.add(("ended", connection_id))
-
-    def full(self, connection_id: int) -> None:
-        self.full_ones.add(connection_id)
-
-    def drained(self, connection_id: int) -> None:
-        self.full_ones.remove(connection_id)
-
-    def closed(self, connection_id: int) -> None:
-        self.journal.add(("closed", connection_id))
-
-    def release(self, connection_id: int, count: int, answer: Callable[[list[bytes]], Reply], close: bool = False) -> None:
-        waiting = self.waiting[connection_id]
-        taken, waiting[:count] = waiting[:count], []
-        self.server.reply(connection_id, [answer(request) for request in taken], 2, close)
-
-    @property
-    def asked(self) -> int:
-        return sum(event[2] for event in self.journal.events if event[0] == "submit")
 
 
 def make(sink: Sink, **limits: int) -> ClientServer:

@@ -16,8 +16,9 @@ from tests.fuzz.engine import changed, corpus
 from tests.fuzz.targets import TARGETS
 from tests.server.conftest import Run
 from tests.server.parties import Node, Stranger, chunk, close, cluster, facts
+from tests.server.sink import Sink
 from tests.server.test_admin import ANYWHERE, ask, get, pages
-from tests.server.test_clients import Sink, bulk, connect, request, start
+from tests.server.test_clients import bulk, connect, request, start
 
 CHANGES = 3
 """How many changed inputs there are for each that is sent as it is."""

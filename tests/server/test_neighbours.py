@@ -10,7 +10,8 @@ from raftkv.server.client import FEWEST_AT_ONCE
 from raftkv.server.clients import REQUESTS_PER_TURN
 from raftkv.server.intake import BYTES_PER_ITERATION, PASSED_AS_ONE
 from tests.server.conftest import Run
-from tests.server.test_clients import Sink, attach, make, request, start
+from tests.server.sink import Sink
+from tests.server.test_clients import attach, make, request, start
 
 PIPELINE = request(b"ECHO", b"x") * 1_000
 LONG = request(b"SET", b"key", bytes(BYTES_PER_ITERATION))

@@ -9,7 +9,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from raftkv.codec.resp import encode_reply
-from tests.server.test_clients import Sink, attach, bulk, echo, make, request
+from tests.server.sink import Sink
+from tests.server.test_clients import attach, bulk, echo, make, request
 from tests.server.test_long_replies import LONG
 
 steps = st.lists(

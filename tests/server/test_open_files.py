@@ -10,7 +10,8 @@ import pytest
 
 from raftkv.server.open_files import REFUSED_AT_ONCE, raise_limit, room_for_connections, room_for_tables
 from raftkv.server.process import new_event_loop
-from tests.server.test_clients import Sink, start
+from tests.server.sink import Sink
+from tests.server.test_clients import start
 
 resource = pytest.importorskip("resource", reason="the system has no such limits")
 

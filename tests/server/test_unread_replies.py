@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from raftkv.server.client import OUTPUT_BYTES, STALLED_SECONDS
-from tests.server.test_clients import Sink, attach, bulk, echo, make, request
+from tests.server.sink import Sink
+from tests.server.test_clients import attach, bulk, echo, make, request
 
 
 def test_a_client_may_send_everything_before_he_reads() -> None:
