@@ -63,6 +63,8 @@ APPLY_OVERHEAD_BYTES = 4 << 10
 """What an entry costs beyond its payload, in the bytes that cost as much."""
 APPLY_STEP_BYTES = APPLY_BYTES // STEPS_PER_TURN
 """What a step of its commands (`kv.budget`) costs, if that comes to more than its payload."""
+LULL_MS = 500
+"""To look at its disk and its health at each heartbeat is a tenth of what an idle node costs."""
 DIGESTS_TOLD = 16
 REPLAY_BYTES = 1 << 20
 INSTALL_AGAIN_MS = 1_000
@@ -125,6 +127,8 @@ class Replica:
         self._was_suspect = raft.suspect is not None
         self._alarm: tuple[Index, tuple[NodeId, ...]] | None = None
         self._ticks = 0
+        self._looked_ticks = 0
+        self._seen: object = None  # how the node stood at its last look, if all was well
         self.events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=self.node)
         self._divergence = DivergenceWatch(self.node)
         self._applier = Applier(shell, self.events)
@@ -291,14 +295,24 @@ class Replica:
         self._sender.tick(count * self._settings.tick_ms)
         self._receiver.tick(count * self._settings.tick_ms)
         if self._ticks % self._settings.heartbeat_ticks < count:
-            self._exchange_health()
+            if self._begins_look():
+                self._watch_space()
+                self._exchange_health()
             self._compaction.if_due(self._ticks)
-            self._watch_space()
             self._fence_mark.tick(self._ticks)
         while self.machine.faults:
             self.events.error("command_failed", index=self.applied_index, reason=repr(self.machine.faults.popleft()))
         if self._to_apply or self.raft.has_ready():
             self._shell.wake()
+
+    def _begins_look(self) -> bool:
+        """Whether to look at disk and health at this heartbeat. That is done at each, but while nothing happens only every `LULL_MS`."""
+        well = self.calm and self.ready_to_serve and self.out_of_space is None
+        seen = (self.raft.log.last, self.applied_index, self.raft.term, self.raft.leader) if well else None
+        if well and seen == self._seen and (self._ticks - self._looked_ticks) * self._settings.tick_ms < LULL_MS:
+            return False
+        self._seen, self._looked_ticks = seen, self._ticks
+        return True
 
     def receive(self, sender: NodeId, value: object) -> None:
         """A peer sent `value`: a message of the core, or a frame of the replica's own."""
@@ -310,6 +324,8 @@ class Replica:
             case Health():
                 self._divergence.heard(sender, value.digests, value.fenced is not None)
                 self._space.heard(sender, value)
+                if value.refusing_writes:  # this node may be on the same disk
+                    self._seen = None
                 self.known_copies.heard(sender, value.applied, value.last)
                 self._heard(sender, value)
             case Fence() if sender == self.raft.leader and value.index >= self._state_from:

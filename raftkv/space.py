@@ -20,8 +20,8 @@ from raftkv.startup import make_room
 from raftkv.storage.checkpoint import StateDirectory
 
 PATIENCE_LOOKS = 3
-"""How often a node looks at its disk again before it gives way. A peer that is as short of space finds out within one look, tells with
-the next, and is heard before the third."""
+"""How often a node looks at its disk again before it gives way. A peer that is as short of space finds out with its next look when
+it has been told, tells at once, and is heard before the third."""
 
 
 class DiskSpace:
