@@ -28,6 +28,7 @@ def run(settings: NodeSettings) -> int:
         The exit code: 0 after it was asked to stop (SIGTERM, SIGINT or, if the settings say so, the end of standard input), 1 when the
         node could not start or had to stop.
     """
+    gc.freeze()  # to go through all that was loaded would be a twentieth of a restart
     gc.enable()  # who has started this process may have loaded it without
     configure_logging(settings)
     raise_limit()
