@@ -173,14 +173,17 @@ def _wide(recipe: Recipe) -> int:
     return recipe.number(8) if first >= 0xF0 else first
 
 
+def _followed(number: int) -> int:
+    """`number`, unless it is among the last that there are: nothing could follow it, and no log that counts from 1 comes there."""
+    return number - 100 if LARGEST - 100 < number <= LARGEST else number
+
+
 def forged_segment(recipe: Recipe) -> tuple[SegmentHeader, bytes]:
     """A segment with groups of any records, each of which follows the one before."""
     shape = recipe.number()
-    first_number = _wide(recipe) if shape & 1 else 1
-    if LARGEST - 100 < first_number <= LARGEST:
-        first_number -= 100  # nothing can follow the last number that there is
+    first_number = _followed(_wide(recipe)) if shape & 1 else 1
     last = EntryId(_wide(recipe), _wide(recipe)) if shape & 2 else EntryId(0, 0)
-    id_ = _wide(recipe) if shape & 4 else 1
+    id_ = _followed(_wide(recipe)) if shape & 4 else 1
     header = SegmentHeader(0, id_, SMALL.segment_bytes, first_number, 0, last, bool(shape & 8))
     data = bytearray(encode_segment_header(header).ljust(DATA_OFFSET, b"\0"))
     number, previous = first_number, 0
