@@ -112,6 +112,11 @@ class BulkWrites:
         self._huge.leader_changed()
         self._all.leader_changed()
 
+    def forget(self, sender: int) -> None:
+        """See `Gate`."""
+        self._huge.forget(sender)
+        self._all.forget(sender)
+
     def client_gone(self) -> None:
         """See `Gate`."""
         self._huge.client_gone()

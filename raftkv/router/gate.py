@@ -5,8 +5,9 @@
 - A burst may wait. But when a `crowd` is in the queue, and half of one has been for twice `patience_ms`, who would have to wait longer
   than `patience_ms` is refused as he comes: a queue that stands serves nobody sooner (Nichols and Jacobson, "Controlling Queue Delay",
   2012). A few clients are never refused so, for each sends little more before he is answered.
-- Who was refused within `patience_ms` counts as if he stood in the queue, once. So the greater an overload, the shorter the queue, down to
-  what keeps the cluster busy; and clients who could all wait in it are not refused again for asking again.
+- Who was refused within `patience_ms`, and is still connected, counts as if he stood in the queue, once; while anybody does, the queue
+  stands, however short it is. So the greater an overload, the shorter the queue, down to what keeps the cluster busy; and clients who could
+  all wait in it are not refused again for asking again.
 """
 
 from __future__ import annotations
@@ -86,7 +87,8 @@ class Gate:
         """Whether writes of so much `weight`, which come now and have time until `deadline_ms`, are to be refused. If so, they count as
         refused."""
         queue, refused, flow = self._queue, self._refused, self._flow.weight
-        refused.forget(sender, before_ms=deadline_ms - self._patience_ms)
+        refused.forget(sender)
+        refused.expire(deadline_ms - self._patience_ms)
         if self.senders < self._settings.crowd or queue.ahead_of(sender, weight) <= max(flow // _SHORT_PART, self._settings.bulk_window):
             return False
         if queue.ahead_of(sender, weight, refused.senders, refused.weight) <= flow:
@@ -123,6 +125,10 @@ class Gate:
         """That those who wait now are late is no sign of overload: they may use all of their time."""
         self._excused_ms = self._latest_ms
         self._flow.forget()
+
+    def forget(self, sender: int) -> None:
+        """That connection has ended. Its client may ask again on another, and is not to count twice."""
+        self._refused.forget(sender)
 
     def client_gone(self) -> None:
         """A client disconnected: the next `expire` drops what he has here."""
@@ -181,11 +187,14 @@ class _Refused:
         self._last[sender] = weight, deadline_ms
         self.weight += weight
 
-    def forget(self, sender: int, *, before_ms: int) -> None:
-        """`sender` is not here any more, nor is anybody whose deadline was before `before_ms`."""
+    def forget(self, sender: int) -> None:
+        """`sender` is not here any more."""
+        if sender in self._last:
+            self.weight -= self._last.pop(sender)[0]
+
+    def expire(self, before_ms: int) -> None:
+        """Nor is anybody whose deadline was before `before_ms`."""
         last = self._last
-        if sender in last:
-            self.weight -= last.pop(sender)[0]
         while last and next(iter(last.values()))[1] < before_ms:
             self.weight -= last.popitem(last=False)[1][0]
 

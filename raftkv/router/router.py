@@ -208,6 +208,7 @@ class Router:
         self._room.leave(connection)
         if connection.writes_out:
             self._writes.client_gone()
+        self._bulk.forget(connection.id)
         self._postponed.forget(connection)
         self._channels.forget(connection)
         self._monitors.forget(connection)

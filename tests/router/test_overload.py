@@ -85,15 +85,21 @@ def test_a_slight_overload_is_let_wait_longer() -> None:
     assert 700 < max(waited) <= 1_100
 
 
-def test_who_could_all_wait_are_not_refused_for_asking_again() -> None:
-    """Thirty clients who ask again as soon as they are told anything stay when an overload has ended."""
+@pytest.mark.parametrize("reconnect", [False, True])
+def test_who_could_all_wait_are_not_refused_for_asking_again(reconnect: bool) -> None:
+    """Thirty clients who ask again as soon as they are told anything, on the same connection or a new one, stay when an overload ends."""
     crowd = overloaded()
     stand, told = crowd.stand, []
     numbers = [crowd.come() for _ in range(30)]
     for _ in range(3_000 // STEP_MS):
-        for number in numbers:
-            if stand.answers(number):
-                told.append((stand.now_ms, stand.replies.pop(number)))
+        for place, number in enumerate(numbers):
+            if not stand.answers(number):
+                continue
+            told.append((stand.now_ms, stand.replies.pop(number)))
+            if reconnect:
+                stand.router.closed(number)
+                numbers[place] = crowd.come()
+            else:
                 stand.do(f"SET again {LONG}", connection=number)
         stand.pass_time(STEP_MS)
         stand.commit()
@@ -126,7 +132,7 @@ def test_what_was_skipped_is_refused_in_its_place() -> None:
 
 
 def test_a_burst_waits() -> None:
-    """Also right after an overload, of which nothing is remembered when the queue has been empty."""
+    """Also after an overload, of which nothing is remembered when the queue is empty and nobody has been refused for a while."""
     crowd = overloaded()
     crowd.go_on(1_200, 0)
     for _ in range(150):
