@@ -99,9 +99,9 @@ class RequestParser:
     stopped being the protocol; from then on nothing more is parsed and the connection has to be closed (after the replies to the
     requests before it).
 
-    `unwanted` may be asked, once, about a request that turns out to be long: it is given the first argument, and about how many bytes all
-    will have. If it says so, the rest is passed over, which takes a fraction of the time and no memory, and the request is `SKIPPED`.
-    `skips` is what it has said of the request that is being read.
+    `unwanted` is asked about a long request while much of it is yet to be parsed or to come, and again whenever twice as much is known: it
+    is given the first argument, and a guess at the bytes of all. If it says so, the rest is passed over (`skips`), which takes a fraction
+    of the time and no memory, and the request is `SKIPPED`.
     """
 
     def __init__(self, limits: RequestLimits, unwanted: Callable[[bytes, int], bool] = lambda name, size: False) -> None:
@@ -109,7 +109,7 @@ class RequestParser:
         self._unwanted = unwanted
         self.problem: Failure | None = None
         self.backlog = False
-        self.skips: bool | None = None
+        self.skips = False
         self._pending = bytearray()
         self._need = 0  # bytes of `_pending` below which no progress is possible
         self._scanned = -1  # when a line is awaited: bytes of `_pending` known to hold no line feed; else -1
@@ -119,6 +119,7 @@ class RequestParser:
         self._missing = 0
         self._size = 0
         self._length = -1
+        self._ask_at = _SHORT  # the size at which `unwanted` is asked next
 
     @property
     def pending_bytes(self) -> int:
@@ -233,18 +234,22 @@ class RequestParser:
             requests.append(SKIPPED if self.skips else self._arguments)
             self._arguments = []
             self._size = 0
-            self.skips = None
+            self.skips, self._ask_at = False, _SHORT
         return position
 
-    def _ask(self, size: int) -> None:
-        """Find out whether the request is wanted, if that is not known. It will have about `size` bytes."""
-        if self.skips is None and self._arguments:
-            self.skips = self._unwanted(self._arguments[0], size)
+    def _ask(self) -> None:
+        """Find out whether the request is wanted, if it is time to. What is missing is taken to be like what is known, but the longest."""
+        if self.skips or self._size < self._ask_at or not self._arguments:
+            return
+        self._ask_at = 2 * self._size
+        awaited = [self._length] if self._length >= 0 else []
+        sizes = [*map(len, self._arguments), *awaited]
+        guessed = (self._missing - len(awaited)) * (sum(sizes) - max(sizes)) // max(len(sizes) - 1, 1)
+        self.skips = self._unwanted(self._arguments[0], sum(sizes) + guessed)
 
     def _pass_over(self, data: bytes, position: int) -> int:
         """`data` ends in a request, and is parsed up to `position`: keep nothing of one that is unwanted. How far that comes."""
-        if self._length >= _SHORT:
-            self._ask(self._size - ARGUMENT_OVERHEAD_BYTES * (len(self._arguments) + 1))
+        self._ask()
         if not self.skips:
             return position
         self._arguments.clear()
@@ -276,9 +281,8 @@ class RequestParser:
                 stride *= 4
                 if self._missing > left:
                     break
-            if self._missing > _BLOCK and self.skips is None:
-                count = len(self._arguments)
-                self._ask((self._size - ARGUMENT_OVERHEAD_BYTES * count) * (count + self._missing) // count)
+            if self._missing > _BLOCK:
+                self._ask()
         return position
 
     def _parse_arguments(self, data: bytes, position: int, most: int) -> int:

@@ -591,19 +591,33 @@ def test_nothing_is_kept_of_a_long_value_that_is_unwanted() -> None:
     assert parser.pending_bytes == 0
 
 
-@pytest.mark.parametrize("request_", [[b"SET", b"key", bytes(100_000)], [b"MSET", *[bytes(20), bytes(180)] * 500]], ids=["long", "many"])
-def test_it_is_asked_once_whether_a_long_request_is_wanted(request_: list[bytes]) -> None:
+LONG_REQUESTS = {
+    "one long value": [b"SET", b"key", bytes(100_000), b"NX"],
+    "many short ones": [b"MSET", *[bytes(20), bytes(180)] * 500],
+    "many of some KB": [b"RPUSH", b"key", *[bytes(4_000)] * 1_000],
+    "a few of some KB": [b"MSET", *[b"key", bytes(4_000)] * 30],
+    "many long ones": [b"MSET", *[b"key", bytes(20_000)] * 100],
+    "a long one and many short ones": [b"HSET", b"key", b"field", bytes(30_000), *[b"12345"] * 4_000],
+}
+
+
+@pytest.mark.parametrize("shape", LONG_REQUESTS)
+def test_it_is_asked_early_and_seldom_whether_a_long_request_is_wanted(shape: str) -> None:
     """With its name and about its size; of a short one nothing is asked."""
-    asked: list[tuple[bytes, int]] = []
+    request, asked = LONG_REQUESTS[shape], []
 
     def unwanted(name: bytes, size: int) -> bool:
         asked.append((name, size))
         return False
 
-    parser = RequestParser(RequestLimits(), unwanted)
-    pieces = [*every_byte(encode([b"GET", b"key"])), *cut(encode(request_), [20_000, 40_000, 60_000])]
-    assert [found for piece in pieces for found in parser.feed(piece)] == [[b"GET", b"key"], request_]
-    assert [(name, round(size, -4)) for name, size in asked] == [(request_[0], 100_000)]
+    parser, data = RequestParser(RequestLimits(), unwanted), encode(request)
+    assert [found for byte in every_byte(encode([b"GET", b"key"])) for found in parser.feed(byte)] == [[b"GET", b"key"]]
+    assert not parser.feed(data[:64_000])
+    name, size = asked[-1]
+    assert name == request[0]
+    assert 0.6 < size / sum(map(len, request)) < 1.1
+    assert [found for at in range(64_000, len(data), 1_000) for found in parser.feed(data[at : at + 1_000])] == [request]
+    assert len(asked) < 10
 
 
 @pytest.mark.parametrize("wrong", [b"$3\r\nabcd\r\n", b"$03\r\nabc\r\n", b"$3\nabc\r\n", b"$\r\n\r\n", b":1\r\n", b"$5000\r\n"])

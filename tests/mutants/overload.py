@@ -23,7 +23,7 @@ def all_wait_until_it_is_too_late(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(gate.Gate, "turns_away", lambda *arguments: False)
 
 
-@plant("costs 3", by=Checks((test_overload.test_who_could_all_wait_are_not_refused_for_asking_again,)))
+@plant("costs 3", by=Checks((partial(test_overload.test_who_could_all_wait_are_not_refused_for_asking_again, False),)))
 def who_asks_again_counts_again(patch: pytest.MonkeyPatch) -> None:
     """Each refusal counts as another client, so that a few keep up an overload."""
     add = gate._Refused.add
@@ -44,7 +44,7 @@ def the_rest_of_a_refused_value_is_parsed(patch: pytest.MonkeyPatch) -> None:
     def forget(parser: RequestParser, data: bytes, position: int) -> int:
         position = pass_over(parser, data, position)
         if parser.skips:
-            parser._missing, parser._need, parser.skips = 0, 0, None
+            parser._missing, parser._need, parser.skips = 0, 0, False
         return position
 
     patch.setattr(RequestParser, "_pass_over", forget)
