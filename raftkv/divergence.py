@@ -1,4 +1,4 @@
-"""Whether the replicas still agree: every node tells digests of its state with each heartbeat, and the leader compares.
+"""Whether the replicas still agree: every node tells digests of its state with its health, and the leader compares.
 
 The comparison itself is `kv.digest.verdict`; here is what a node remembers of the others' reports, and the rule about who is told
 what: a replica that differs from a majority is fenced and rebuilds its state from a snapshot; a leader that finds itself in the minority

@@ -84,7 +84,7 @@ class Replica:
         make_machine: makes another one, on the store of an installed snapshot.
         shell: the surroundings.
         settings: periods and bounds.
-        health: what to tell the others at each heartbeat, given this node's digests.
+        health: what to tell the others again and again, given this node's digests.
         heard: told what another node said of itself.
     """
 

@@ -61,7 +61,7 @@ class ReadsRefused(Struct, frozen=True, array_like=True, tag=36):
 
 
 class Health(Struct, frozen=True, array_like=True, tag=37):
-    """Facts about the sender, told at every heartbeat.
+    """Facts about the sender, told with a heartbeat when they have changed, and about once a second.
 
     `digests` are recent (applied index, digest) pairs of its state machine, oldest first. `wall_ms` is its wall clock. `fenced`
     says why its state is not to be trusted, if so. `client_address` is where clients reach it. `machine_version` is the newest
