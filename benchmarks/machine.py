@@ -22,6 +22,7 @@ FSYNC_SECONDS = 0.3
 PAUSE_SECONDS = 0.005
 NO_DISK_MS = 0.01
 """An fsync that takes less has reached no disk."""
+_STAT = Path("/proc/stat")
 
 
 def describe(directory: Path) -> Machine:
@@ -92,3 +93,31 @@ def _fsyncs_ms(directory: Path, again: Callable[[], bool], size_bytes: int = BLO
             path.unlink()
         raise BenchmarkFailed(f"the disk of {directory} does not take {size_bytes >> 10:,} KiB more: {error.strerror}") from error
     return taken
+
+
+@contextmanager
+def processors_at_work(period_s: float = 0.2) -> Iterator[list[float]]:
+    """A list that gets, for each `period_s` meanwhile, how many processors were not idle. It stays empty where /proc does not tell."""
+    found: list[float] = []
+    end = threading.Event()
+
+    def ticks() -> tuple[int, int, int]:
+        """Those at work and all since the start, and the processors; see proc_stat(5)."""
+        together, *each = [line.split()[1:9] for line in _STAT.read_text().splitlines() if line.startswith("cpu")]
+        spent = list(map(int, together))
+        return sum(spent) - spent[3] - spent[4], sum(spent), len(each)
+
+    def watch() -> None:
+        before = ticks() if _STAT.is_file() else None
+        while before is not None and not end.wait(period_s):
+            now = ticks()
+            found.append(now[2] * (now[0] - before[0]) / max(now[1] - before[1], 1))
+            before = now
+
+    thread = threading.Thread(target=watch)
+    thread.start()
+    try:
+        yield found
+    finally:
+        end.set()
+        thread.join()

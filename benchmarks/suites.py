@@ -15,6 +15,7 @@ from raftkv_bench.systems.raftkv import ImpatientRaftkv, Raftkv
 from raftkv_bench.systems.redis import Redis
 from raftkv_bench.systems.sketch import Sketch
 from raftkv_bench.systems.zookeeper import ZooKeeper
+from raftkv_bench.targets import BESIDE_REDIS
 from raftkv_bench.workloads import (
     bounds,
     checkpoint,
@@ -56,19 +57,21 @@ def quick() -> list[Chapter]:
 
 def full() -> list[Chapter]:
     """Under forty minutes. What has targets comes first: on a slow machine the end is left out."""
-    by_clients = partial(throughput.by_clients, clients=CLIENTS, seconds=1.5)
-    pipelined = partial(throughput.pipelined, clients=64, pipeline=32, seconds=2.0)
+    by_clients = partial(throughput.by_clients, clients=CLIENTS, seconds=1.2)
+    pipelined = partial(throughput.pipelined, clients=64, pipeline=32, seconds=1.2)
+    beside_redis = partial(throughput.as_redis_is_measured, pipeline=32, seconds=1.2)
     by_size = partial(throughput.by_size, sizes=SIZES, clients=8, seconds=1.0)
     return [
         Chapter("SET and GET", on(by_clients, Raftkv, Etcd, Redis, ZooKeeper, Sketch), rounds=3),
         Chapter("Pipelined", on(pipelined, Raftkv, Redis, Sketch), rounds=3),
+        Chapter(BESIDE_REDIS, on(beside_redis, Raftkv, Redis, Sketch), rounds=3),
         Chapter("A dict in the program", embedded.turns(), rounds=2),
         Chapter("Leader killed", {
-            **on(partial(failover.leader_killed, times=50), Raftkv),
-            **on(partial(failover.leader_killed, times=10), Etcd),
+            **on(partial(failover.leader_killed, times=50, after_s=0.75), Raftkv),
+            **on(partial(failover.leader_killed, times=50), Etcd),
         }),
         Chapter("Leader stopped", on(partial(failover.leader_stopped, times=10), Raftkv, Etcd)),
-        Chapter("Leader frozen", on(partial(failover.leader_frozen, times=5), Raftkv, Etcd, ImpatientRaftkv, ImpatientEtcd)),
+        Chapter("Leader frozen", on(partial(failover.leader_frozen, times=4), Raftkv, Etcd, ImpatientRaftkv, ImpatientEtcd)),
         Chapter("Checkpoints", {Raftkv.name: partial(checkpoint.checkpoints, keys=MILLION, seconds=10.0)}),
         Chapter(bounds.TITLE, {Raftkv.name: partial(bounds.neighbours, seconds=5.0)}),
         Chapter(overload.TITLE, on(partial(overload.beyond_capacity, seconds=3.0, settled_s=7.0), Raftkv)),
@@ -78,13 +81,14 @@ def full() -> list[Chapter]:
             **on(partial(idle.idle, seconds=10.0), Etcd, Redis, ZooKeeper),
         }),
         Chapter("Growth", {
-            **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION, 10 * MILLION), seconds=2.0, long_s=30.0), Raftkv),
-            **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION), seconds=2.0, long_s=2.0), Etcd),
+            **on(partial(growth.by_keys, sizes=(10_000, 100_000, MILLION, 10 * MILLION), seconds=2.0, long_s=20.0, restarts=3), Raftkv),
+            **on(partial(growth.by_keys, sizes=(10_000, MILLION), seconds=2.0, long_s=2.0), Etcd),
         }),
         Chapter("Latency at a fixed rate", {
             **on(partial(latency.at_rates, rates=RATES, seconds=3.0), Raftkv, Redis, Nothing),
             **on(partial(latency.of_etcd, rates=RATES, seconds=2.0), Etcd),
-        }, rounds=3),
+            **on(partial(latency.of_zookeeper, rate=RATES[0], seconds=4.0), ZooKeeper),
+        }, rounds=2),
         Chapter("Size of the values", on(by_size, Raftkv, Etcd, Redis), rounds=2),
         Chapter("Other commands, 64 clients", {
             **on(partial(commands.all_kinds, seconds=1.0), Raftkv, Redis, Nothing),

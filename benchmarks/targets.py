@@ -15,6 +15,7 @@ from raftkv_bench.tables import REFERENCE, Table, number
 from raftkv_bench.workloads import bounds, embedded
 
 SKETCH: Final = "sketch"
+BESIDE_REDIS: Final = "What consensus costs"
 _UNBATCHED: Final = "PySyncObj without batches"
 
 
@@ -41,7 +42,6 @@ class Target(NamedTuple):
         return value >= self.bound if self.side == "at least" else value <= self.bound
 
 
-_SET_64: Final = Row("SET and GET", "SET, 64 clients")
 _SET_1000: Final = Row("SET and GET", "SET, 1,000 clients")
 _PIPELINED: Final = Row("Pipelined", "SET, 64 clients x 32")
 _DICT: Final = "A dict in the program"
@@ -50,12 +50,12 @@ _OUTSTANDING: Final = Row(_DICT, "writes, 1,000 outstanding")
 TARGETS: Final = (
     Target("SET, 1 client", Row("SET and GET", "SET, 1 client"), "at least", 1.3, "etcd"),
     Target("SET, 1 client: p50", Row("SET and GET", "SET: p50, 1 client"), "at most", 1, "etcd"),
-    Target("SET, 64 clients", _SET_64, "at least", 2.5, "etcd"),
+    Target("SET, 64 clients", Row("SET and GET", "SET, 64 clients"), "at least", 2.5, "etcd"),
     Target("SET, 1,000 clients", _SET_1000, "at least", 3, "etcd"),
     Target("pipelined SET, beside 1,000 clients there", _PIPELINED, "at least", 8, "etcd", _SET_1000),
     Target("GET, 1,000 clients", Row("SET and GET", "GET, 1,000 clients"), "at least", 4, "etcd"),
-    Target("SET, 64 clients", _SET_64, "at least", 0.5, "Redis"),
-    Target("pipelined SET", _PIPELINED, "at least", 0.35, "Redis"),
+    Target("SET, 50 clients", Row(BESIDE_REDIS, "SET, 50 clients"), "at least", 0.5, "Redis"),
+    Target("pipelined SET", Row(BESIDE_REDIS, "SET, 50 clients x 32"), "at least", 0.35, "Redis"),
     *(Target("dict, 1,000 writes outstanding", _OUTSTANDING, "at least", 3, mode) for mode in embedded.MODES),
     Target("dict, one write: p50", Row(_DICT, "one write after the other, p50"), "at most", 1, _UNBATCHED),
     Target("dict, reads", Row(_DICT, "reads in one thread"), "at least", 300_000),

@@ -1,4 +1,5 @@
-"""Load for ZooKeeper by kazoo, in a process of its own: so many requests are always on their way, over one connection.
+"""Load for ZooKeeper by kazoo, in a process of its own: so many requests are always on their way, or they come at a fixed
+rate, over one connection.
 
 `python -m raftkv_bench.loads.kazoo_client` reads what to do from its input, and prints what it measured.
 """
@@ -9,6 +10,7 @@ import statistics
 import sys
 import threading
 import time
+from itertools import count
 
 import msgspec
 from msgspec import Struct
@@ -21,15 +23,17 @@ ZNODES = 100
 
 
 class Task(Struct, frozen=True):
-    """`load` for the server on `port`."""
+    """`load` for the server on `port`; see `kazoo_load`."""
 
     port: int
     load: Load
+    rate: int | None
 
 
-def kazoo_load(port: int, load: Load) -> Measured:
-    """What kazoo measures at the server on `port`."""
-    output = run_tool([sys.executable, "-m", "raftkv_bench.loads.kazoo_client"], said=msgspec.json.encode(Task(port, load)))
+def kazoo_load(port: int, load: Load, rate: int | None = None) -> Measured:
+    """What kazoo measures at the server on `port`. With a `rate`, so many requests are due in each second; the time of each counts from
+    then, also if it had to wait for one of the `load.clients` that may be under way."""
+    output = run_tool([sys.executable, "-m", "raftkv_bench.loads.kazoo_client"], said=msgspec.json.encode(Task(port, load, rate)))
     return msgspec.json.decode(output.text, type=Measured)
 
 
@@ -40,6 +44,7 @@ class _Loop:
         from kazoo.client import KazooClient
 
         self._load = task.load
+        self._rate = task.rate
         self._client = KazooClient(f"{HOST}:{task.port}")
         self._client.start(timeout=30)
         self._value = b"x" * task.load.value_bytes
@@ -54,9 +59,14 @@ class _Loop:
         """Measure for so long."""
         taken: list[float] = []
         cpu_began, began = time.process_time(), time.perf_counter()
-        while time.perf_counter() < began + seconds and not self._failed:
+        for number in count():
+            due = time.perf_counter() if self._rate is None else began + number / self._rate
+            if due >= began + seconds or self._failed:
+                break
+            if (early := due - time.perf_counter()) > 0:
+                time.sleep(early)
             self._room.acquire()
-            self._request(self._paths[len(taken) % ZNODES], taken)
+            self._request(self._paths[number % ZNODES], time.perf_counter() if self._rate is None else due, taken)
         for _ in range(self._load.clients):
             self._room.acquire()
         took = time.perf_counter() - began
@@ -66,9 +76,7 @@ class _Loop:
         cuts = statistics.quantiles(taken, n=100)
         return Measured(len(taken) / took, cuts[49] * 1000, cuts[98] * 1000, (time.process_time() - cpu_began) / took)
 
-    def _request(self, path: str, taken: list[float]) -> None:
-        began = time.perf_counter()
-
+    def _request(self, path: str, began: float, taken: list[float]) -> None:
         def done(result: object) -> None:
             taken.append(time.perf_counter() - began)
             if error := getattr(result, "exception", None):

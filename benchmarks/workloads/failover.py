@@ -25,7 +25,7 @@ TIMEOUT_S = 0.1
 """How long a client waits for an answer. What was asked of a leader that dies may be lost, so no time is told more exactly than this."""
 PAUSE_S = 0.01
 """Between a failure and the next try."""
-BEFORE_S = 0.5
+BEFORE_S = 0.25
 STEP_S = 0.05
 MORE_TRIES = 5
 MORE_WRITES = 100
@@ -73,9 +73,9 @@ def writing(servers: ReplicatedServers, nodes: list[Node]) -> Iterator[Written]:
             thread.join()
 
 
-def leader_killed(servers: ReplicatedServers, notebook: Notebook, *, times: int) -> None:
-    """SIGKILL."""
-    _leader_ends(servers, notebook, "killed", servers.kill, times, after_s=2.0)
+def leader_killed(servers: ReplicatedServers, notebook: Notebook, *, times: int, after_s: float = 2.0) -> None:
+    """SIGKILL. Writes are watched until they go on, and for `after_s` at least."""
+    _leader_ends(servers, notebook, "killed", servers.kill, times, after_s=after_s)
 
 
 def leader_stopped(servers: ReplicatedServers, notebook: Notebook, *, times: int) -> None:

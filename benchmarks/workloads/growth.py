@@ -17,10 +17,13 @@ from raftkv_bench.workloads.restart import after_a_crash
 PATIENCE_S = 300.0
 
 
-def by_keys(servers: ReplicatedServers, notebook: Notebook, *, sizes: Sequence[int], seconds: float, long_s: float) -> None:
+def by_keys(
+    servers: ReplicatedServers, notebook: Notebook, *, sizes: Sequence[int], seconds: float, long_s: float, restarts: int = 1
+) -> None:
     """The same with each number of keys of `sizes`, which grow, as long as it takes no more than `PATIENCE_S` to write them. Each load
     takes `seconds`; that of the first and of the last size, once the servers are at rest, `long_s`: enough for what they put off. Right
-    after keys were added it takes twice `seconds`, for it depends much on whether a compaction is under way."""
+    after keys were added it takes twice `seconds`, for it depends much on whether a compaction is under way. Each of the
+    `restarts` comes after a load, for it depends on how much of the log has to be applied again."""
     there, rate = 0, float("inf")
     for keys in sizes:
         if (keys - there) / rate > PATIENCE_S:
@@ -42,7 +45,10 @@ def by_keys(servers: ReplicatedServers, notebook: Notebook, *, sizes: Sequence[i
         notebook.figure("most memory of a server", max(map(servers.peak_bytes, servers.nodes)) / 1e6, "MB", *at)
         notebook.figure("memory in the end, without mapped files", max(map(servers.anonymous_bytes, servers.nodes)) / 1e6, "MB", *at)
         notebook.figure("disk of the largest server", max(_disk_bytes(node) for node in servers.nodes) / 1e6, "MB", *at)
-        after_a_crash(servers, notebook, keys=keys)
+        for number in range(restarts):
+            if number:
+                servers.closed_loop(load)
+            after_a_crash(servers, notebook, keys=keys)
 
 
 def _disk_bytes(node: Node) -> int:

@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raftkv_bench.histogram import percentiles_ms
-from raftkv_bench.loads.closed_loop import KEYS, Load
+from raftkv_bench.loads.closed_loop import KEYS, Load, Measured
 from raftkv_bench.loads.etcd_tools import paced
 from raftkv_bench.loads.generator import Plan, generate
+from raftkv_bench.loads.kazoo_client import kazoo_load
 from raftkv_bench.resp import encode, key
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.etcd import Etcd
 from raftkv_bench.systems.servers import Servers
+from raftkv_bench.systems.zookeeper import MOST_UNDER_WAY, ZooKeeper
 
 CONNECTIONS = 64
 SHOWN = {"p50": 50.0, "p99": 99.0, "p99.9": 99.9}
@@ -37,7 +39,18 @@ def of_etcd(servers: Etcd, notebook: Notebook, *, rates: Sequence[int], seconds:
     for rate in rates:
         name = f"SET, {rate:,} a second"
         notebook.say(name)
-        measured = paced(servers.endpoints, Load("SET", CONNECTIONS, seconds), rate)
-        notebook.figure(f"{name}: done", measured.per_second, "/s")
-        notebook.figure(f"{name}: p50", measured.p50_ms, "ms", client_cores=measured.client_cores)
-        notebook.figure(f"{name}: p99", measured.p99_ms, "ms", client_cores=measured.client_cores)
+        _note(notebook, name, paced(servers.endpoints, Load("SET", CONNECTIONS, seconds), rate))
+
+
+def of_zookeeper(servers: ZooKeeper, notebook: Notebook, *, rate: int, seconds: float) -> None:
+    """By kazoo, which has little more to give than a thousand a second. A load as long comes first, in which Java compiles."""
+    name = f"SET, {rate:,} a second"
+    notebook.say(name)
+    servers.closed_loop(Load("SET", CONNECTIONS, seconds))
+    _note(notebook, name, kazoo_load(servers.wait_for_leader().client_port, Load("SET", MOST_UNDER_WAY, seconds), rate))
+
+
+def _note(notebook: Notebook, name: str, measured: Measured) -> None:
+    notebook.figure(f"{name}: done", measured.per_second, "/s")
+    notebook.figure(f"{name}: p50", measured.p50_ms, "ms", client_cores=measured.client_cores)
+    notebook.figure(f"{name}: p99", measured.p99_ms, "ms", client_cores=measured.client_cores)

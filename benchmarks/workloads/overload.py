@@ -15,7 +15,7 @@ from raftkv_bench.systems.servers import Servers
 from raftkv_bench.workloads.bounds import LARGE, VALUE
 
 TITLE: Final = "Overload"
-TIMES: Final = (0.5, 3)
+TIMES: Final = (0.5, 3, 6)
 """The rates, as multiples of what the cluster takes."""
 CONNECTIONS: Final = 500
 """So many that a request seldom has to wait behind another on its connection."""

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import signal
+import statistics
 from collections import Counter
 from pathlib import Path
 from typing import Final
 
 from raftkv_bench.loads.closed_loop import Load
 from raftkv_bench.loads.sampled import OTHERS
+from raftkv_bench.machine import processors_at_work
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.systems.servers import Node
@@ -56,7 +58,8 @@ def of_the_leader(directory: Path, notebook: Notebook) -> None:
             servers.fill(load.keys)
             _take_samples(servers, leader)
             answered, waited_s, all_before = servers.answered(leader), servers.waited_s(leader), usages(servers)
-            measured = servers.closed_loop(load)
+            with processors_at_work() as at_work:
+                measured = servers.closed_loop(load)
             spans = dict(zip(servers.nodes, zip(all_before, usages(servers), strict=True), strict=True))
             before, after = spans.pop(leader)
             samples = _take_samples(servers, leader)
@@ -72,6 +75,8 @@ def of_the_leader(directory: Path, notebook: Notebook) -> None:
             notebook.figure(f"{asked}: the followers together", 1e6 * followers_s / requests, "us")
             notebook.figure(f"{asked}: the load generator", 1e6 * measured.client_cores / measured.per_second, "us")
             notebook.figure(f"{asked}: from one reply to the next", 1e6 / measured.per_second, "us")
+            if at_work:
+                notebook.figure(f"{asked}: at work on this machine", statistics.median(at_work), "processors")
 
 
 def _samples(node: Node) -> Path:

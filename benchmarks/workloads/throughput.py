@@ -12,6 +12,7 @@ from raftkv_bench.systems.etcd import Etcd
 from raftkv_bench.systems.servers import Servers
 from raftkv_bench.waiting import NotMeasured
 
+USUAL_CLIENTS = 50
 DATA_BYTES = 64 << 20
 """Large values are written over each other, so that the data stays as small as this."""
 
@@ -28,6 +29,12 @@ def pipelined(servers: Servers, notebook: Notebook, *, clients: int, pipeline: i
     for operation in ("SET", "GET"):
         name = f"{operation}, {clients} clients x {pipeline}"
         _note(servers, notebook, name, Load(operation, clients, seconds, pipeline))
+
+
+def as_redis_is_measured(servers: Servers, notebook: Notebook, *, pipeline: int, seconds: float) -> None:
+    """SET by as many clients as redis-benchmark has unless it is told, one at a time and `pipeline` at a time."""
+    for load in (Load("SET", USUAL_CLIENTS, seconds), Load("SET", USUAL_CLIENTS, seconds, pipeline)):
+        _note(servers, notebook, load.label, load)
 
 
 def by_size(servers: Servers, notebook: Notebook, *, sizes: Sequence[int], clients: int, seconds: float) -> None:

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from raftkv_bench import machine
 from raftkv_bench.chapters import Chapter, on, run
 from raftkv_bench.loads.closed_loop import Load
+from raftkv_bench.loads.kazoo_client import kazoo_load
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems import etcd
 from raftkv_bench.systems.etcd import Etcd
@@ -18,7 +21,7 @@ from raftkv_bench.systems.redis import Redis
 from raftkv_bench.systems.servers import Node, ReplicatedServers, Servers
 from raftkv_bench.systems.sketch import Sketch
 from raftkv_bench.systems.zookeeper import ZooKeeper
-from raftkv_bench.waiting import NotMeasured
+from raftkv_bench.waiting import NotMeasured, wait_for
 from raftkv_bench.workloads import commands, latency
 from tests.bench.test_generator import answering
 from tests.bench.test_run import Silent
@@ -76,6 +79,26 @@ def test_a_system_starts_and_takes_load(system: type[Servers], tmp_path: Path) -
             servers.writer(leader, 10.0)()
             servers.start(follower)
             servers.wait_until_caught_up(follower)
+
+
+@pytest.mark.long
+def test_zookeeper_is_asked_at_a_rate(tmp_path: Path) -> None:
+    """Never for more, however quick it is."""
+    if (missing := ZooKeeper.missing()) is not None:
+        pytest.skip(missing)
+    with ZooKeeper(tmp_path) as servers:
+        measured = kazoo_load(servers.wait_for_leader().client_port, Load("SET", 8, 1.0), rate=20)
+    assert 0 < measured.per_second <= 20 / 0.95  # the last is due after 0.95 s
+    assert 0 < measured.p50_ms <= measured.p99_ms
+
+
+def test_processors_at_work_are_counted_by_the_accounts_of_the_system(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One that waits for a disk is idle."""
+    told = iter(["0 0 0 0 0 0 0 0", *["40 0 20 10 10 0 0 0"] * 100_000])
+    monkeypatch.setattr(machine, "_STAT", Mock(read_text=lambda: f"cpu {next(told)} 9 9\ncpu0 1\ncpu1 1\nintr 5\n"))
+    with machine.processors_at_work(0.01) as at_work:
+        wait_for("a period", lambda: at_work)
+    assert at_work[0] == 1.5
 
 
 @pytest.mark.long
