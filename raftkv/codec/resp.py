@@ -245,7 +245,7 @@ class RequestParser:
         awaited = [self._length] if self._length >= 0 else []
         sizes = [*map(len, self._arguments), *awaited]
         guessed = (self._missing - len(awaited)) * (sum(sizes) - max(sizes)) // max(len(sizes) - 1, 1)
-        self.skips = self._unwanted(self._arguments[0], sum(sizes) + guessed)
+        self.skips = self._unwanted(self._arguments[0], min(sum(sizes) + guessed, self.limits.max_request_bytes))
 
     def _pass_over(self, data: bytes, position: int) -> int:
         """`data` ends in a request, and is parsed up to `position`: keep nothing of one that is unwanted. How far that comes."""

@@ -620,6 +620,14 @@ def test_it_is_asked_early_and_seldom_whether_a_long_request_is_wanted(shape: st
     assert len(asked) < 10
 
 
+def test_no_request_is_taken_for_larger_than_any_may_be() -> None:
+    """However its beginning misleads."""
+    limits = RequestLimits(max_request_bytes=1 << 20)
+    data = encode([b"MSET", *[b"key", bytes(40_000)] * 2, *[b"k", b"v"] * 1_000])
+    parser = RequestParser(limits, lambda name, size: size > limits.max_request_bytes)
+    assert [len(found) for piece in cut(data, [70_000]) for found in parser.feed(piece)] == [2_005]
+
+
 @pytest.mark.parametrize("wrong", [b"$3\r\nabcd\r\n", b"$03\r\nabc\r\n", b"$3\nabc\r\n", b"$\r\n\r\n", b":1\r\n", b"$5000\r\n"])
 def test_what_is_passed_over_has_to_be_the_protocol(wrong: bytes) -> None:
     """The error is that of a request which is wanted."""
