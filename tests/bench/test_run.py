@@ -302,6 +302,7 @@ def a_little_of_all(servers: Raftkv, notebook: Notebook) -> None:
     failover.leader_killed(servers, notebook, times=1)
 
 
+@pytest.mark.long
 def test_a_tiny_run_measures_raftkv(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """`raftkv bench quick` with few requests: real nodes, real load, a killed leader, and files that tell of it."""
     monkeypatch.setattr(suites, "quick", lambda: [Chapter("A little", on(a_little_of_all, Raftkv))])

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
+import pytest
 
 from raftkv_cli.demo_writers import Writers
 from raftkv_cli.processes import NodeSpec
@@ -74,6 +75,7 @@ def test_nodes_with_the_secret_form_a_cluster_and_others_do_not_join(make_cluste
     assert cluster.read_locally(outsider, "k") == b"secret"
 
 
+@pytest.mark.long
 def test_the_secret_is_changed_while_clients_write(make_cluster: MakeCluster, tmp_path: Path) -> None:
     """With a new secret in the file, each node is restarted as soon as the one before it is up, the leader second. No acknowledged write is
     lost, and clients that try again finish every one of theirs."""

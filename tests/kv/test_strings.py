@@ -534,6 +534,7 @@ def test_commands_of_one_entry_delete_everything_a_bounded_number_of_times(monke
     assert driver.read("exists k") == 0
 
 
+@pytest.mark.long
 def test_a_transaction_compares_a_bounded_number_of_strings() -> None:
     """One that has no time for an LCS is refused, and the next has time again."""
     driver = Driver()
