@@ -237,6 +237,7 @@ def test_one_log_is_rotten_at_a_time(stand: Stand) -> None:
     assert stand.nemesis.rotted[name][0] == Rotted(Flip("wal/1.log", 2, 7), 200)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("choice", range(6))
 def test_lost_states_and_rotten_logs_are_a_minority_together(stand: Stand, choice: int) -> None:
     """Of five nodes two may lack something: with one log rotten, one other node may lose its state; with two states lost only a node of

@@ -38,6 +38,7 @@ def test_a_machine_without_commands_has_not_passed() -> None:
     assert ":Unmarked has no command and no query" in result.output
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "what", "steps"),
     [

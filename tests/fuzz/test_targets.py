@@ -68,6 +68,7 @@ def test_any_bytes_break_nothing(target: Target) -> None:
     check()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: f"{fault.target}-{fault.name}")
 def test_a_planted_fault_is_found(fault: Fault, monkeypatch: pytest.MonkeyPatch) -> None:
     """A parser that lacks one check is caught by its target, from valid encodings alone and within the normal number of inputs."""

@@ -175,6 +175,7 @@ def test_the_fault_is_caught(planted: Fault) -> None:
                 check()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", STORMY)
 def test_the_fault_is_found_by_a_storm(name: str) -> None:
     """With the fault, one of the first storms ends in a violation."""

@@ -33,6 +33,7 @@ def explored(start: str, bounds: Bounds) -> Exploration:
     return explorer.run()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("start", STARTS)
 def test_no_rule_is_broken_within_the_small_bound(start: str) -> None:
     """Thousands of states around each start, with crashes and slow writes: every rule holds in all of them."""
@@ -89,6 +90,7 @@ FAULTS: dict[str, tuple[str, Bounds, str]] = {
 """For each fault where it is looked for, how far, and the rule that is found broken ("no error": the core itself notices)."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_planted_fault_is_found(name: str) -> None:
     """With the fault, the exploration ends in a violation, and tells the way there."""

@@ -23,6 +23,7 @@ CROWDED = replace(LIBRARIES, rates=Rates(kill=300, partition=500, reset=200), lo
 """Many libraries and little else, among more kills: what a fault takes comes about in few of these storms."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 16))
 def test_a_library_tells_the_truth_in_a_storm(seed: int) -> None:
     """Its counters end at what it was told, whatever died, and so does the number that all libraries count in transactions."""

@@ -105,6 +105,7 @@ class TextOfKey(Text):
         return super().step(state, (operation[0], *operation[2:]), result)
 
 
+@pytest.mark.long
 @needs_vectors
 @pytest.mark.parametrize(("name", "linearizable"), LABELS)
 def test_labelled_histories_are_judged_as_labelled(name: str, linearizable: bool) -> None:

@@ -72,6 +72,7 @@ def test_the_simulator_finds_the_fault(name: str) -> None:
     assert mutant.caught_by(found), found.what
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "surroundings",
     [nothing, storms.rotten_tails, storms.lease_reads, storms.broken_clients, storms.false_fences],

@@ -84,6 +84,7 @@ def test_every_hazard_has_a_probe() -> None:
     assert counted | {23, 50} == set(HAZARDS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("needs", list(Needs))
 def test_a_seed_that_aims_at_a_point_gets_there(needs: Needs) -> None:
     """For each circumstance some point is hit within a few seeds."""

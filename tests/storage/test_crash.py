@@ -125,6 +125,7 @@ def test_a_crash_at_any_operation_loses_nothing_acknowledged(name: str) -> None:
             continue_and_check(driver)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_a_crash_in_recovery_loses_nothing_either(name: str) -> None:
     """Recovery may itself be interrupted at any operation, and begins again from there."""
