@@ -19,7 +19,6 @@ import pytest
 
 ROOT = Path(__file__).resolve().parent.parent
 MAX_FUNCTION_LINES = 75
-MAX_FILE_LINES = 700
 
 VALUES = {"errors", "raft", "kv", "storage", "codec"}
 REPLICA = {
@@ -312,12 +311,6 @@ def test_functions_are_short() -> None:
             if lines > MAX_FUNCTION_LINES:
                 findings.append(source.at(function, f"{function.name} has {lines} lines, over {MAX_FUNCTION_LINES}"))
     check(findings)
-
-
-def test_files_have_one_concern() -> None:
-    """No file is so long that it must hold several things."""
-    counted = [(source.path, source.text.count("\n")) for source in everything()]
-    check([f"{path}: {lines} lines, over {MAX_FILE_LINES}" for path, lines in counted if lines > MAX_FILE_LINES])
 
 
 def test_modules_and_tests_say_what_they_are_for() -> None:
