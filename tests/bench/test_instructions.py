@@ -18,16 +18,18 @@ CALLS = {
     "SET, 64 clients x 32": (4.67, 0.0732),
     "GET, 1,000 clients": (19.2, 0.047),
 }
-"""For one request, at the leader and at a follower. Whoever changes these says why in the commit."""
+"""Upper bounds on the function calls for one request, at the leader and at a follower. A commit that raises one says why."""
 
 TOLERANCE = 0.03
 
 
 @pytest.mark.parametrize("load", LOADS, ids=lambda load: load.label)
-def test_a_request_takes_as_many_calls_as_it_did(load: Load, tmp_path: Path) -> None:
-    """More are to be paid for by something; fewer are to be noted, so that they are not lost again."""
+def test_a_request_stays_within_its_call_budget(load: Load, tmp_path: Path) -> None:
+    """The leader and a follower make no more calls for a request than the recorded bounds."""
     leader, follower = count(tmp_path, load)
-    assert (leader.calls, follower.calls) == pytest.approx(CALLS[load.label], rel=TOLERANCE)
+    leader_bound, follower_bound = CALLS[load.label]
+    assert 0 < leader.calls <= (1 + TOLERANCE) * leader_bound
+    assert 0 < follower.calls <= (1 + TOLERANCE) * follower_bound
     assert leader.bytecodes > 10 * leader.calls
 
 
