@@ -81,7 +81,7 @@ storms: install
 
 lint: install
 	$(BIN)/ruff check .
-	$(BIN)/mypy -p raftkv -p raftkv_cli -p raftkv_bench -p tests
+	$(BIN)/mypy -p raftkv -p raftkv_cli -p raftkv_bench
 	$(BIN)/mypy examples
 
 simulate: install

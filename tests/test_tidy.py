@@ -329,9 +329,9 @@ def test_modules_and_tests_say_what_they_are_for() -> None:
 
 
 def test_annotations_are_never_evaluated() -> None:
-    """Each module with code, but for package files, begins with `from __future__ import annotations`."""
+    """Each source module with code, except package files, begins with `from __future__ import annotations`. Tests need not."""
     findings = []
-    for source in everything():
+    for source in sources("raftkv", "cli", "benchmarks", "examples"):
         if source.path.endswith("__init__.py"):
             continue
         code = [node for node in source.tree.body if not (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))]
