@@ -11,7 +11,7 @@ import sys
 import msgspec
 
 from tests.mutants.rules import RULES, WAITING
-from tests.mutants.runner import Result, Run, chosen, detectors_of, results_of, run_detector, run_mutant
+from tests.mutants.runner import Result, Run, chosen, commit_count, detectors_of, results_of, run_detector, run_mutant
 
 
 def show(result: Result) -> str:
@@ -32,10 +32,14 @@ def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.mutants", description="Plant every fault, and say whether it is caught.")
     parser.add_argument("--row", choices=RULES, metavar="ROW", help="only the faults of this row, such as 9 or 'storage 3'")
     parser.add_argument("--jobs", type=int, default=2, help="processes (default 2)")
-    parser.add_argument("--sample", type=int, help="of those that take simulated clusters only so many, from all over the list")
+    parser.add_argument("--sample", type=int, help="run only this many of the mutants that need simulated clusters")
+    parser.add_argument("--rotation", type=int, help="which sample to take (default: the number of commits, so that each takes another)")
     parser.add_argument("--json", action="store_true", help="one object a line")
     options = parser.parse_args(arguments)
-    mutants = chosen(options.row, options.sample)
+    rotation = commit_count() if options.rotation is None else options.rotation
+    mutants = chosen(options.row, options.sample, rotation)
+    if options.sample is not None and not options.json:
+        sys.stdout.write(f"Repeat this sample with --sample {options.sample} --rotation {rotation}\n")
     work: list[tuple[Run, str]] = [(run_detector, name) for name in detectors_of(mutants)]
     work += [(run_mutant, mutant.name) for mutant in mutants]
     failures = caught = 0

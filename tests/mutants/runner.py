@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from multiprocessing import get_context
+from pathlib import Path
 
 import msgspec
 import structlog
@@ -62,13 +64,27 @@ def run_detector(name: str) -> Result:
     )
 
 
-def chosen(row: str | None, sample: int | None) -> list[Mutant]:
-    """The mutants of a row, or all. Of those that take simulated clusters, which is most of the time, only `sample`, from all over."""
+def commit_count() -> int:
+    """The number of commits that lead to HEAD, or 0 outside a git checkout."""
+    try:
+        done = subprocess.run(["git", "rev-list", "--count", "HEAD"], cwd=Path(__file__).parent, capture_output=True, check=True)
+    except (OSError, subprocess.CalledProcessError):
+        return 0
+    return int(done.stdout)
+
+
+def chosen(row: str | None, sample: int | None, rotation: int = 0) -> list[Mutant]:
+    """The mutants of a row, or all of them.
+
+    Mutants that need simulated clusters take most of the time, so only `sample` of those are kept, evenly spaced over the list. Each
+    step of `rotation` moves the sample by one place: consecutive rotations cover the whole list.
+    """
     mutants = [mutant for mutant in MUTANTS if row is None or row in mutant.rows]
     slow = [mutant for mutant in mutants if isinstance(mutant.detector, Storms)]
     if sample is None or sample >= len(slow):
         return mutants
-    left_out = {mutant.name for mutant in slow} - {slow[place * len(slow) // sample].name for place in range(sample)}
+    kept = {slow[(place * len(slow) // sample + rotation) % len(slow)].name for place in range(sample)}
+    left_out = {mutant.name for mutant in slow} - kept
     return [mutant for mutant in mutants if mutant.name not in left_out]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import math
 
 import pytest
 
@@ -52,6 +53,29 @@ def test_names_are_unique() -> None:
     """A name means one fault."""
     names = [mutant.name for mutant in MUTANTS]
     assert len(names) == len(set(names))
+
+
+def test_every_mutant_can_be_planted():
+    """Everything that a mutant or its detector patches still exists. No detector runs here; `make mutants` does that."""
+    broken = []
+    for mutant in MUTANTS:
+        with pytest.MonkeyPatch.context() as patch:
+            try:
+                mutant.plant(patch)
+                if isinstance(mutant.detector, Storms):
+                    mutant.detector.surroundings(patch)
+            except Exception as error:
+                broken.append(f"{mutant.name}: {error!r}")
+    assert not broken, "\n".join(broken)
+
+
+def test_the_sample_rotates_through_every_mutant():
+    """Each rotation takes another sample of the same size, and a few consecutive rotations cover the catalogue."""
+    slow = sum(isinstance(mutant.detector, Storms) for mutant in MUTANTS)
+    samples = [frozenset(mutant.name for mutant in chosen(None, 7, 1000 + step)) for step in range(math.ceil(slow / 7))]
+    assert len(set(samples)) == len(samples)
+    assert {len(sample) for sample in samples} == {len(MUTANTS) - slow + 7}
+    assert frozenset.union(*samples) == {mutant.name for mutant in MUTANTS}
 
 
 @pytest.mark.parametrize("name", SAMPLE)
