@@ -55,7 +55,7 @@ OURS: dict[str, set[str]] = {
 PURE: dict[str, set[str]] = {
     "raft": {"msgspec"},
     "kv": {"msgspec", "xxhash"},
-    "codec": {"msgspec", "xxhash", "google_crc32c", "hiredis"},
+    "codec": {"msgspec", "xxhash", "fastcrc", "hiredis"},
     "router": {"msgspec"},
 }
 """Parts that decide and never act, and the packages of others that they may import. What they do is a function of what they are

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import struct
 
-import google_crc32c
+from raftkv.codec.checksum import crc32c
 
 _HEADER = struct.Struct("<8sHHI")
 _CRC = struct.Struct("<I")
@@ -35,7 +35,7 @@ class UnknownVersion(Exception):
 def wrap(magic: bytes, version: int, payload: bytes) -> bytes:
     """`payload` in an envelope. `magic` has 8 bytes."""
     header = _HEADER.pack(magic, version, 0, len(payload))
-    return header + _CRC.pack(google_crc32c.extend(google_crc32c.value(header), payload)) + payload
+    return header + _CRC.pack(crc32c(payload, crc32c(header))) + payload
 
 
 def unwrap(magic: bytes, version: int, data: bytes) -> bytes:
@@ -54,7 +54,7 @@ def unwrap(magic: bytes, version: int, data: bytes) -> bytes:
         raise Damaged(f"it says that {length} bytes follow and {len(data) - ENVELOPE_BYTES} do")
     payload = data[ENVELOPE_BYTES : ENVELOPE_BYTES + length]
     (crc,) = _CRC.unpack_from(data, _HEADER.size)
-    if google_crc32c.extend(google_crc32c.value(data[: _HEADER.size]), payload) != crc:
+    if crc32c(payload, crc32c(data[: _HEADER.size])) != crc:
         raise Damaged("its checksum does not match")
     if found_version != version:
         raise UnknownVersion(f"it has format version {found_version}; this program knows version {version}")

@@ -29,9 +29,9 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 
-import google_crc32c
 from msgspec import Struct
 
+from raftkv.codec.checksum import crc32c
 from raftkv.errors import ProtocolError
 
 MAGIC_AND_VERSION = 0xA1
@@ -69,7 +69,7 @@ class Payload(Struct, frozen=True, gc=False):
 def encode_frame(kind: int, stream: int, group: int, part: bytes | memoryview, more: bool) -> bytes:
     """One frame around `part`, which holds at most MAX_PART_BYTES."""
     fields = _FIELDS.pack(MAGIC_AND_VERSION, kind, _MORE if more else 0, stream, group, len(part))
-    crc: int = google_crc32c.extend(google_crc32c.value(fields), bytes(part))  # bytes stay the same object
+    crc = crc32c(bytes(part), crc32c(fields))  # bytes stay the same object
     return b"".join((fields, _CRC.pack(crc), part))
 
 
@@ -171,7 +171,7 @@ class FrameDecoder:
                 self._need = stop - position
                 break
             part = data[position + HEADER_BYTES : stop]
-            if google_crc32c.extend(google_crc32c.value(data[position : position + _FIELDS.size]), part) != crc:
+            if crc32c(part, crc32c(data[position : position + _FIELDS.size])) != crc:
                 raise ProtocolError(f"a frame of {length} bytes has a wrong checksum: it was damaged on the way")
             if flags or self._begun[stream]:
                 self._collect(payloads, kind, stream, group, part, more=bool(flags))

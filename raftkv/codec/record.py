@@ -27,10 +27,10 @@ import struct
 from collections.abc import Sequence
 from typing import TypeVar
 
-import google_crc32c
 import msgspec
 from msgspec import Struct
 
+from raftkv.codec.checksum import crc32c
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, SnapshotMeta
 
 FORMAT_VERSION = 1
@@ -187,7 +187,7 @@ def encode_segment_header(header: SegmentHeader) -> bytes:
         header.last.term,
         header.checksum,
     )
-    return data + _CRC.pack(google_crc32c.value(data))
+    return data + _CRC.pack(crc32c(data))
 
 
 def decode_segment_header(data: bytes) -> SegmentHeader | None:
@@ -196,7 +196,7 @@ def decode_segment_header(data: bytes) -> SegmentHeader | None:
         return None
     magic, version, flags, group, id_, capacity, first_number, index, term, checksum = _SEGMENT.unpack_from(data)
     (crc,) = _CRC.unpack_from(data, _SEGMENT.size)
-    if magic != SEGMENT_MAGIC or google_crc32c.value(data[: _SEGMENT.size]) != crc or max(first_number, index, term) > _MAX_COUNTER:
+    if magic != SEGMENT_MAGIC or crc32c(data[: _SEGMENT.size]) != crc or max(first_number, index, term) > _MAX_COUNTER:
         return None
     return SegmentHeader(group, id_, capacity, first_number, checksum, EntryId(index, term), bool(flags & _COPY), version)
 
@@ -250,7 +250,7 @@ def encode_group(segment: int, offset: int, head: GroupHead, records: Sequence[R
     parts.append(bytes((offset - position - TRAILER_BYTES) % ALIGNMENT))
     body = b"".join(parts)
     first = _encode_head(segment, offset, head, len(body) + TRAILER_BYTES, len(records), _ZERO_SECTOR in body)
-    checksum = google_crc32c.extend(google_crc32c.value(first), body)
+    checksum = crc32c(body, crc32c(first))
     return EncodedGroup(b"".join((first, body, _TRAILER.pack(_TRAILER_MAGIC, checksum))), checksum, offsets)
 
 
@@ -263,9 +263,9 @@ def encode_record_header(segment: int, offset: int, record: Record) -> bytes:
     """The `RECORD_BYTES` before the payload of `record` at this place."""
     payload = record.payload
     salted = _SALTED.pack(
-        segment, offset, google_crc32c.value(payload), len(payload), record.type, record.kind, 0, record.index, record.term
+        segment, offset, crc32c(payload), len(payload), record.type, record.kind, 0, record.index, record.term
     )
-    return _CRC.pack(google_crc32c.value(salted)) + salted[_SALT.size :]
+    return _CRC.pack(crc32c(salted)) + salted[_SALT.size :]
 
 
 def decode_record_header(segment: int, offset: int, data: bytes) -> RecordHeader | None:
@@ -273,7 +273,7 @@ def decode_record_header(segment: int, offset: int, data: bytes) -> RecordHeader
     if len(data) < RECORD_BYTES:
         return None
     crc, payload_crc, length, type_, kind, _, index, term = _RECORD.unpack_from(data)
-    if type_ == 0 or google_crc32c.value(_SALT.pack(segment, offset) + data[4:RECORD_BYTES]) != crc:
+    if type_ == 0 or crc32c(_SALT.pack(segment, offset) + data[4:RECORD_BYTES]) != crc:
         return None
     return RecordHeader(payload_crc, length, type_, kind, index, term)
 
@@ -284,7 +284,7 @@ def decode_head(segment: int, offset: int, data: bytes) -> GroupHead | None:
     if header is None or header.type not in (RecordType.GROUP, RecordType.SEAL) or header.length != _GROUP.size:
         return None
     payload = data[RECORD_BYTES:GROUP_BYTES]
-    if len(payload) < _GROUP.size or google_crc32c.value(payload) != header.payload_crc:
+    if len(payload) < _GROUP.size or crc32c(payload) != header.payload_crc:
         return None
     number, commit, previous, body_bytes, count, flags = _GROUP.unpack(payload)
     return GroupHead(
@@ -320,14 +320,14 @@ def decode_group(segment: int, offset: int, head: GroupHead, data: bytes) -> tup
         if header.type not in (RecordType.ENTRY, RecordType.RESET) or header.length > end - begin:
             return located, 0, Damage(where, "a record is of an impossible type or length", entry, last)
         payload = data[begin : begin + header.length]
-        if google_crc32c.value(payload) != header.payload_crc:
+        if crc32c(payload) != header.payload_crc:
             return located, 0, Damage(where, "the payload of a record does not match its checksum", entry, last)
         located.append(Located(where, Record(header.type, header.kind, header.index, header.term, payload)))
         position = begin + _padded(header.length)
         last = entry
     if not 0 <= end - position < ALIGNMENT:
         return located, 0, Damage(offset + position, "the records do not fill the group", after=last)
-    checksum = google_crc32c.value(data[:end])
+    checksum = crc32c(data[:end])
     if (_TRAILER_MAGIC, checksum) != _TRAILER.unpack_from(data, end):
         return located, 0, Damage(offset + end, "the group does not match its checksum", after=last)
     return located, checksum, None
@@ -367,7 +367,7 @@ def survey_group(segment: int, offset: int, head: GroupHead, data: bytes) -> lis
             records.append(Surveyed(offset + begin + 8 * place, first + place, term))
         if after is not None:
             payload = data[position + RECORD_BYTES : position + RECORD_BYTES + after.length]
-            sound = google_crc32c.value(payload) == after.payload_crc
+            sound = crc32c(payload) == after.payload_crc
             record = Record(after.type, after.kind, after.index, after.term, payload) if sound else None
             records.append(Surveyed(offset + position, after.index, after.term, after, record))
     return records

@@ -19,8 +19,8 @@ from random import Random
 from typing import Final
 
 import msgspec
-from google_crc32c import value as crc32c
 
+from raftkv.codec.checksum import crc32c
 from raftkv.errors import Busy, StateDamaged, StorageError, Unreadable
 from raftkv.kv.store import Ranges, Writes
 from raftkv.storage.disk import Disk, read_file, replace_file

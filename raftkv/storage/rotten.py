@@ -19,9 +19,9 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping
 
-import google_crc32c
 from msgspec import Struct
 
+from raftkv.codec.checksum import crc32c
 from raftkv.codec.record import DATA_OFFSET, Record, SegmentHeader, Surveyed, encode_group, entry_record
 from raftkv.errors import InvariantBroken
 from raftkv.raft.types import Configuration, Entry, EntryId, Index, SnapshotMeta, Term
@@ -157,7 +157,7 @@ class RottenLog:
         if header is None:
             return True
         known = (header.kind, header.length, header.payload_crc)
-        return known == (entry.kind, len(entry.payload), google_crc32c.value(entry.payload))
+        return known == (entry.kind, len(entry.payload), crc32c(entry.payload))
 
     def mend(self, entries: Mapping[RottenEntry, Entry]) -> list[RottenEntry]:
         """Write every group again of which all rotten entries are in `entries`, durably.

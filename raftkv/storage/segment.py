@@ -13,10 +13,10 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-import google_crc32c
 from msgspec import Struct
 from msgspec.structs import replace
 
+from raftkv.codec.checksum import crc32c
 from raftkv.codec.record import (
     ALIGNMENT,
     DATA_OFFSET,
@@ -223,7 +223,7 @@ def read_entry(window: Window, segment: int, offset: int, index: Index, max_byte
     if header is None or header.index != index or header.length > max_bytes:
         return "the record does not match its checksum"
     payload = window.read(offset + RECORD_BYTES, header.length)
-    if len(payload) == header.length and google_crc32c.value(payload) == header.payload_crc:
+    if len(payload) == header.length and crc32c(payload) == header.payload_crc:
         return Entry(index, header.term, EntryKind(header.kind), payload)
     return "the payload does not match its checksum"
 

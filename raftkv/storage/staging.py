@@ -26,10 +26,10 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-import google_crc32c
 import msgspec
 from msgspec import Struct
 
+from raftkv.codec.checksum import crc32c
 from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
 from raftkv.codec.peer import FileInfo
 from raftkv.errors import Corrupt, DiskFull, ProtocolError, StorageError, Unavailable, Unreadable
@@ -107,7 +107,7 @@ class Staging:
             with condemning(self._disk, self.path):
                 with contextlib.closing(self._open_data(file)) as handle:
                     handle.write_at(offset, data)
-                self._note(file, offset, len(data), google_crc32c.value(data))
+                self._note(file, offset, len(data), crc32c(data))
 
     def finish(self) -> None:
         """Verify every file against its checksum and make all of it durable. Blocks. Nothing can be written afterwards, and only
@@ -298,7 +298,7 @@ def checksum(file: File, offset: int, size: int, moved: Callable[[], None] = nob
         data = file.read_at(offset, min(size, READ_BYTES))
         if not data:
             break
-        crc = google_crc32c.extend(crc, data)
+        crc = crc32c(data, crc)
         moved()
         offset += len(data)
         size -= len(data)

@@ -1,0 +1,11 @@
+"""CRC-32C (Castagnoli), the checksum of log records, small files, snapshot chunks and peer frames.
+
+`crc32c(data)` returns the checksum of `data`, and `crc32c(more, previous)` continues one. The implementation is always compiled code:
+a pure-Python one would block the event loop for long enough to cause elections.
+"""
+
+from __future__ import annotations
+
+from fastcrc.crc32 import iscsi as crc32c
+
+__all__ = ["crc32c"]
