@@ -27,6 +27,8 @@ class ReplicaSettings(Struct, frozen=True, kw_only=True):
     snapshot_bytes_per_second: int = 128 << 20
     reserve_bytes: int = 0
     """Free disk space below which writes are refused, so that what must be written still can be."""
+    max_machine_version: int | None = None
+    """The highest machine version to which this node lets the cluster be raised; None for the newest that it supports."""
 
 
 class Shell(Protocol):

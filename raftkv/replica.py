@@ -53,6 +53,7 @@ from raftkv.storage.checkpoint import StateDirectory
 from raftkv.storage.plan import LogWrite
 from raftkv.storage.staging import Staging
 from raftkv.transfer import SnapshotReceiver, SnapshotSender, raise_error
+from raftkv.upgrade import Versions
 
 READIES_PER_PUMP = 16
 """How many Readies one `pump` handles before it lets the event loop breathe."""
@@ -135,6 +136,7 @@ class Replica:
         self.slow_reads = SlowReads(shell, lambda machine: self.ready_to_serve and self.is_live(machine))
         self._fence_mark = FenceMark(state, shell, self.events)
         self.known_copies = Copies(raft)
+        self.versions = Versions(raft, lambda: self.machine, settings)
         self._sender = SnapshotSender(state, shell.background, shell.send, self._snapshot_sent, settings.snapshot_bytes_per_second)
         self._space = DiskSpace(state, shell, settings.reserve_bytes, self.events)
         self._catching_up = CatchingUp(raft, self._sender, self._space)
@@ -292,6 +294,7 @@ class Replica:
         self._ticks += count
         for _ in range(count):
             self.raft.tick()
+        self.versions.tick(count * self._settings.tick_ms)
         self._sender.tick(count * self._settings.tick_ms)
         self._receiver.tick(count * self._settings.tick_ms)
         if self._ticks % self._settings.heartbeat_ticks < count:
@@ -322,6 +325,7 @@ class Replica:
             case Health() if self.raft.view.member(sender) is None:
                 self.raft.dropped["health of no member"] += 1
             case Health():
+                self.versions.heard(sender, value)
                 self._divergence.heard(sender, value.digests, value.fenced is not None)
                 self._space.heard(sender, value)
                 if value.refusing_writes:  # this node may be on the same disk
@@ -362,6 +366,7 @@ class Replica:
         self._sender.peer_lost(peer)
         self._divergence.forget(peer)
         self._space.forget(peer)
+        self.versions.forget(peer)
         self.raft.peer_lost(peer)
         self._shell.wake()
 
@@ -635,7 +640,7 @@ class Replica:
     def _own_health(self) -> Health:
         # A state that is being replaced tells no digests, also when the core has taken the snapshot: they would have it fenced again.
         serves = self.ready_to_serve and self._staged is None
-        return self._health(tuple(self.machine.digest_ring.report(DIGESTS_TOLD)) if serves else ())
+        return self.versions.add_report(self._health(tuple(self.machine.digest_ring.report(DIGESTS_TOLD)) if serves else ()))
 
     def _exchange_health(self) -> None:
         health = self._own_health()

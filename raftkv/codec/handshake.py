@@ -57,7 +57,7 @@ _Mac = Annotated[bytes, Meta(max_length=64)]
 
 class Hello(Struct, frozen=True, array_like=True, tag=48):
     """Who I am. `boot` grows with each start of the node's process. `to` names the node that I believe to talk to. In an inquiry it is
-    empty, and so is `cluster_id`."""
+    empty, and so is `cluster_id`. `machine_version` is the newest that I can apply; release 0.1.0 does not send it."""
 
     protocol: _Natural
     cluster_id: Annotated[bytes, Meta(max_length=64)]
@@ -72,6 +72,7 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
     cluster_name: Annotated[str, Meta(max_length=63)] = ""
     epoch: _Natural = 0
     first_cluster_id: Annotated[bytes, Meta(max_length=64)] = b""
+    machine_version: _Natural = 1
 
     def is_other_epoch(self, other: Hello) -> bool:
         """Whether the two are of different epochs of one cluster."""

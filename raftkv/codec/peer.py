@@ -66,7 +66,8 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
     `digests` are recent (applied index, digest) pairs of its state machine, oldest first. `wall_ms` is its wall clock. `fenced`
     says why its state is not to be trusted, if so. `client_address` is where clients reach it. `machine_version` is the newest
     rules that it can apply. `fsync_us` is how long its disk usually takes for a write of the log, 0 if that is not known. Who has a higher
-    `leader_priority` leads rather than others.
+    `leader_priority` leads rather than others. `allowed_version` is the newest machine version to which it lets the cluster be raised,
+    and `applied_version` the one in force in its state. Release 0.1.0 sends nothing after `leader_priority`.
     """
 
     digests: Annotated[tuple[tuple[Index, Digest], ...], Meta(max_length=256)]
@@ -84,6 +85,10 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
     refusing_writes: Reason = ""
     fsync_us: Natural = 0
     leader_priority: Natural = 0
+    allowed_version: Natural = 1
+    applied_version: Natural = 1
+    incarnation: Natural = 0
+    release: Annotated[str, Meta(max_length=64)] = "0.1.0"
 
 
 class Fence(Struct, frozen=True, array_like=True, tag=38):
@@ -224,7 +229,8 @@ class CopiesFound(Struct, frozen=True, array_like=True, tag=69):
 
 class Announce(Struct, frozen=True, array_like=True, tag=66):
     """I am this incarnation of my name, and reached at `peer_address`. `joins`: make me a member, if I am none; as a `standby`: without a
-    vote. `member`: my log says that I was one. `succeeds`: who had my name before kept nothing, so if he is a member, I take his place."""
+    vote. `member`: my log says that I was one. `succeeds`: who had my name before kept nothing, so if he is a member, I take his place.
+    `machine_version` is the newest that I can apply."""
 
     incarnation: Natural
     peer_address: Annotated[str, Meta(max_length=300)]
@@ -232,6 +238,7 @@ class Announce(Struct, frozen=True, array_like=True, tag=66):
     standby: bool = False
     member: bool = False
     succeeds: bool = False
+    machine_version: Natural = 1
 
 
 class Verdict(enum.IntEnum):

@@ -41,12 +41,10 @@ from raftkv.kv.sessions import LIMITS, SESSION_BYTES, Limits, Problem, SessionCh
 from raftkv.kv.store import Ranges, Rows, Store, View, Writes
 from raftkv.kv.string_commands import Get, Set, set_all
 from raftkv.kv.transactions import Transaction
+from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
 
 MACHINE: Final = 0
 """The number of this machine in a group."""
-
-MACHINE_VERSION: Final = 1
-"""The newest version of the rules that this program can apply."""
 
 STATE_FORMAT: Final = 1
 
@@ -129,7 +127,7 @@ def read_position(rows: Rows) -> Position:
     """
     row = rows.get(STATE_ROW)
     if row is None:
-        return Position(0, 0, 0, 0, MACHINE_VERSION, digests.EMPTY, None)
+        return Position(0, 0, 0, 0, FIRST_VERSION, digests.EMPTY, None)
     if row[:2] != STATE_FORMAT.to_bytes(2, "big"):
         raise UnknownFormat(f"upgrade raftkv: the state is in format {int.from_bytes(row[:2], 'big')}, this raftkv knows {STATE_FORMAT}")
     if len(row) != _STATE.size:
@@ -161,7 +159,7 @@ class KvMachine:
     ) -> None:
         self._store = store
         self._steps_per_turn = steps_per_turn
-        self._supported_version = supported_version
+        self.supported_version = supported_version
         position = read_position(store)
         _check_version(position.version, supported_version, position.index)
         self._position = position
@@ -203,7 +201,7 @@ class KvMachine:
 
     @property
     def machine_version(self) -> int:
-        """The version of the rules in force: to be named in the next batch."""
+        """The version of the rules in force: the highest of any batch applied."""
         return self._position.version
 
     @property
@@ -366,7 +364,7 @@ class KvMachine:
             raise InvariantBroken(f"entry {index} is committed and is not a batch: {error}") from error
         if batch.format != FORMAT_VERSION:
             raise UnknownFormat(f"upgrade raftkv: entry {index} has format {batch.format}, this raftkv knows {FORMAT_VERSION}")
-        _check_version(batch.machine_version, self._supported_version, index)
+        _check_version(batch.machine_version, self.supported_version, index)
         return batch
 
     def _check_index(self, index: int) -> None:

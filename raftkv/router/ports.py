@@ -45,7 +45,7 @@ class MachinePort(Protocol):
 
     @property
     def machine_version(self) -> int:
-        """The version of the rules to name in a batch."""
+        """The version of the rules in force."""
 
     read_bytes: int
     """Bytes of the values that `read` has read since the start."""
@@ -58,6 +58,20 @@ class MachinePort(Protocol):
 
     def stored_replies(self, session: bytes, first: int, count: int) -> list[Reply] | None:
         """The replies that the session keeps of commands `first` … `first + count - 1`; None when one of them is not kept."""
+
+
+class VersionsPort(Protocol):
+    """The machine versions of the cluster; see `raftkv.upgrade`."""
+
+    @property
+    def raise_is_due(self) -> bool:
+        """Whether the next batch would raise the version."""
+
+    def batch_version(self) -> int | None:
+        """The version to stamp on a batch now; None if the batch has to wait."""
+
+    def proposed(self, version: int) -> None:
+        """Record that this leader has appended a batch of `version`."""
 
 
 class ReplicaPort(Protocol):
@@ -105,6 +119,10 @@ class ReplicaPort(Protocol):
     @property
     def machine(self) -> MachinePort:
         """The state machine; another object after a snapshot has been installed."""
+
+    @property
+    def versions(self) -> VersionsPort:
+        """The machine versions of the cluster."""
 
     def propose(self, payload: bytes) -> EntryId:
         """Append a batch to the log, in a turn. Raises NotLeader, Busy or Unavailable, and then the entry does not exist."""

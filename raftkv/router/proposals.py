@@ -202,12 +202,16 @@ class Proposals:
         return outcome
 
     def _hand_over(self, groups: list[Group], now_ms: int) -> Outcome:
-        machine, majority = self._replica.machine, self._replica.majority
+        versions, majority = self._replica.versions, self._replica.majority
         if not self._clock.settled(majority):
             self._blocked = True  # until the next heartbeat: the log's clock may be about to jump, over all that was to live for a while
             return Outcome.BUSY
+        version = versions.batch_version()
+        if version is None:
+            self._blocked = True
+            return Outcome.BUSY
         stamp_ms = self._clock.stamp(now_ms, majority)
-        payload = encode_batch(Batch(FORMAT_VERSION, machine.machine_version, stamp_ms, groups))
+        payload = encode_batch(Batch(FORMAT_VERSION, version, stamp_ms, groups))
         try:
             entry = self._replica.propose(payload)
         except NotLeader:
@@ -219,6 +223,7 @@ class Proposals:
             self._blocked = True
             self.unavailable = str(error)
             return Outcome.BUSY
+        versions.proposed(version)
         self._last_stamp_ms = stamp_ms
         self._last_index = entry.index
         return Outcome.DONE
@@ -255,6 +260,11 @@ class Proposals:
             count += group.count
             sources.append(source)
             yield taken
+
+    def raise_version(self, now_ms: int) -> None:
+        """Propose an empty batch if that raises the machine version, so that an idle cluster is upgraded too."""
+        if not self._blocked and self._replica.versions.raise_is_due:
+            self._hand_over([], now_ms)
 
     # The log's clock.
 

@@ -480,6 +480,7 @@ class Router:
         if self._leading:
             self._proposals.unblock()
             self._proposals.expiry_point(now_ms)  # an entry deletes some of what is due, and the next some more
+            self._proposals.raise_version(now_ms)
 
     def watch(self, watched: Watched) -> None:
         """Tell these, from now on, when elements may have come to their keys."""
@@ -525,6 +526,7 @@ class Router:
             self._reads.fail_all(REBUILDING)
         if self._leading:
             self._proposals.expiry_point(now_ms)
+            self._proposals.raise_version(now_ms)
         elif self._leader is not None:
             self._writes.check_stall(now_ms)
 

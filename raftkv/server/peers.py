@@ -40,6 +40,7 @@ from raftkv.codec.handshake import KIND_VALUE, MAX_HANDSHAKE_BYTES, NONCE_BYTES,
 from raftkv.codec.peer import Publish, SnapshotOffer, Value, decode_value, encode_value, stream_of
 from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.hosts import reach
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.messages import InstallSnapshot, MessageBase
 from raftkv.raft.types import Incarnation, NodeId
 from raftkv.server.settings import Address
@@ -498,6 +499,8 @@ class PeerNetwork:
         self.events: structlog.typing.FilteringBoundLogger = logger or structlog.get_logger("raftkv")
         self.on_superseded: Callable[[str], None] = _ignore
         """Told when the cluster was begun anew without this node."""
+        self.version_objection: Callable[[NodeId, int], str | None] = lambda node, version: None
+        """Returns why a node that supports only this machine version cannot take part, or None."""
         self.refusals = 0
         """Connections refused here or by others."""
         self.unsent = 0
@@ -616,11 +619,14 @@ class PeerNetwork:
             cluster_name=facts.cluster_name,
             epoch=facts.epoch,
             first_cluster_id=facts.first_cluster_id or facts.cluster_id,
+            machine_version=MACHINE_VERSION,
         )
         return Handshake(own, self._secret, dialed, self.objection)
 
     def objection(self, hello: Hello) -> str | None:
         """A reason not to talk to the process that said `hello`, or None."""
+        if (too_old := self.version_objection(hello.node, hello.machine_version)) is not None:
+            return too_old
         link = self._links.get(hello.node)
         if link is not None:
             return link.objection(hello)

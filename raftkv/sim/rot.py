@@ -18,8 +18,8 @@ from msgspec import Struct
 from raftkv.codec.record import RECORD_BYTES
 from raftkv.errors import Corrupt
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
-from raftkv.kv.machine import MACHINE_VERSION
 from raftkv.kv.replies import Reply
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.ports import ReplicaSettings
 from raftkv.raft.config import Config
 from raftkv.raft.membership import encode_configuration

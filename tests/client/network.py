@@ -25,6 +25,7 @@ from raftkv.kv.machine import KvMachine
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.session_commands import ENDED, Once
 from raftkv.kv.sessions import LIMITS, Limits
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.sim.library import answer_of
 from tests.router.rows import MemoryRows
 
@@ -96,7 +97,7 @@ class World:
 
     def _write(self, command: Command) -> Reply:
         group = Group(0, self.rng.randbytes(16), 1, 0, 1, encode_commands([command]))
-        batch = Batch(FORMAT_VERSION, 1, int(self.now_s * 1000), [group])
+        batch = Batch(FORMAT_VERSION, MACHINE_VERSION, int(self.now_s * 1000), [group])
         self.applied += 1
         [replies] = self.machine.apply(self.applied, 1, encode_batch(batch)).groups
         return replies.replies[0]

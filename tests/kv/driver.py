@@ -13,6 +13,7 @@ from raftkv.kv.machine import Applied, GroupReplies, KvMachine
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.sessions import LIMITS, Limits
 from raftkv.kv.store import Store
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.sim.disk import SimDisk
 from raftkv.sim.store import ModelStore
 
@@ -42,7 +43,7 @@ def group(session: bytes, first: int, requests: Iterable[Request], floor: int = 
     return Group(0, session, first, floor, len(commands), encode_commands(commands))
 
 
-def batch(groups: list[Group], stamp_ms: int, version: int = 1) -> bytes:
+def batch(groups: list[Group], stamp_ms: int, version: int = MACHINE_VERSION) -> bytes:
     """The payload of an entry."""
     return encode_batch(Batch(FORMAT_VERSION, version, stamp_ms, groups))
 
@@ -53,9 +54,12 @@ def rows_of(store: Store) -> list[tuple[bytes, bytes]]:
 
 
 class Driver:
-    """One machine and one session of one client. `now_ms` is the stamp of the next batch."""
+    """One machine and one session of one client. `now_ms` is the stamp of the next batch, and `version` its machine version."""
 
-    def __init__(self, store: Store | None = None, limits: Limits | None = None, session: bytes = SESSION) -> None:
+    def __init__(
+        self, store: Store | None = None, limits: Limits | None = None, session: bytes = SESSION, version: int = MACHINE_VERSION
+    ) -> None:
+        self.version = version
         self.store = empty_store() if store is None else store
         self.machine = KvMachine(self.store) if limits is None else KvMachine(self.store, limits=limits)
         self.session = session
@@ -84,7 +88,7 @@ class Driver:
 
     def groups(self, *groups: Group, stamp_ms: int | None = None) -> list[GroupReplies]:
         """Apply one batch of groups."""
-        return self.apply(batch(list(groups), self.now_ms if stamp_ms is None else stamp_ms)).groups
+        return self.apply(batch(list(groups), self.now_ms if stamp_ms is None else stamp_ms, self.version)).groups
 
     def write(self, *requests: Request) -> list[Reply]:
         """Apply writes in one batch; the replies to them."""

@@ -412,8 +412,8 @@ def test_an_entry_that_the_store_refuses_can_be_applied_again() -> None:
 def test_an_entry_of_a_newer_program_is_refused() -> None:
     """A batch in an unknown format, or for rules that this program lacks, stops the node and asks for an upgrade."""
     driver = Driver()
-    with pytest.raises(UnknownFormat, match=r"upgrade.*version 2.*up to 1"):
-        driver.machine.apply(1, 1, batch([], 0, version=2))
+    with pytest.raises(UnknownFormat, match=r"upgrade.*version 3.*up to 2"):
+        driver.machine.apply(1, 1, batch([], 0, version=3))
     with pytest.raises(UnknownFormat, match="upgrade"):
         driver.machine.apply(1, 1, encode_batch(Batch(2, 1, 0, [])))
     with pytest.raises(InvariantBroken, match="not a batch"):

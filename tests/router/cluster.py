@@ -18,12 +18,14 @@ from raftkv.kv.command import Command
 from raftkv.kv.commands import parse_request
 from raftkv.kv.machine import Applied, KvMachine
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.ready import Role, RoleChange
 from raftkv.raft.types import EntryId
 from raftkv.router import Router, RouterSettings
 from tests.router.history import Client, History
 from tests.router.roamer import Line, Roamer
 from tests.router.rows import MemoryRows
+from tests.router.versions import FixedVersions
 
 NODES = ("n1", "n2", "n3")
 CLIENTS_PER_NODE = 3
@@ -90,6 +92,7 @@ class Node:
         self.node = name
         self.majority = 2
         self.cluster = cluster
+        self.versions = cluster.versions
         self.rows = MemoryRows()
         self.machine = KvMachine(self.rows)
         self.role = Role.FOLLOWER
@@ -221,7 +224,8 @@ class Node:
 class Cluster:
     """The nodes, the log, the network and the clients."""
 
-    def __init__(self) -> None:
+    def __init__(self, version: int = MACHINE_VERSION) -> None:
+        self.versions = FixedVersions(version)
         self.now_ms = 1000
         self.log: list[tuple[int, bytes | None]] = []
         self.committed = 0

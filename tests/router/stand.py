@@ -13,10 +13,12 @@ from raftkv.kv.command import Command
 from raftkv.kv.machine import KvMachine
 from raftkv.kv.replies import Reply
 from raftkv.kv.space_commands import DescribeKeys
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.ready import Role, RoleChange
 from raftkv.raft.types import EntryId
 from raftkv.router import NodeFacts, Router, RouterSettings, SocketFacts
 from tests.router.rows import MemoryRows
+from tests.router.versions import FixedVersions
 
 WALL_MS = 1_700_000_000_000
 """What the wall clock of the stand shows when its monotonic clock shows 0."""
@@ -38,6 +40,7 @@ class FakeReplica:
         self.refusal: Exception | None = None
         self.rows = MemoryRows()
         self.machine = KvMachine(self.rows)
+        self.versions = FixedVersions()
         self.log: list[bytes] = []
         self.contexts: list[int] = []
         self.leases: list[bool] = []
@@ -87,8 +90,9 @@ class FakeReplica:
 class Stand:
     """A router and what surrounds it. Connection 1 is open from the start."""
 
-    def __init__(self, *, session: int = 1, **settings: int) -> None:
+    def __init__(self, *, session: int = 1, version: int = MACHINE_VERSION, **settings: int) -> None:
         self.replica = FakeReplica()
+        self.replica.versions.version = version
         self.now_ms = 1000
         self.sent: list[tuple[str, object]] = []
         self.reachable = {"n2", "n3"}
@@ -195,7 +199,7 @@ class Stand:
 
     def commit_groups(self, *groups: Group, stamp_ms: int = 0) -> None:
         """An entry of another leader, with `groups`, is applied."""
-        payload = encode_batch(Batch(FORMAT_VERSION, 1, stamp_ms or WALL_MS + self.now_ms, list(groups)))
+        payload = encode_batch(Batch(FORMAT_VERSION, self.replica.versions.version, stamp_ms or WALL_MS + self.now_ms, list(groups)))
         self.replica.log.append(payload)
         self.apply(payload)
         self.flush()

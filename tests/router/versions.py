@@ -1,0 +1,18 @@
+"""A stand-in for `raftkv.upgrade.Versions` in harnesses that have no Raft core."""
+
+from raftkv.kv.versions import MACHINE_VERSION
+
+
+class FixedVersions:
+    """A cluster whose leaders stamp every batch with `version`. A test may change it."""
+
+    raise_is_due = False
+
+    def __init__(self, version=MACHINE_VERSION):
+        self.version = version
+
+    def batch_version(self):
+        return self.version
+
+    def proposed(self, version):
+        pass
