@@ -11,6 +11,8 @@ from types import TracebackType
 
 import hiredis
 
+from raftkv.hosts import connect
+
 Argument = str | bytes | int
 Answer = None | int | bytes | str | list["Answer"]
 """What a node answers; an error reply is raised by `call` and returned by `pipeline`."""
@@ -45,7 +47,8 @@ class Connection:
         self.address = address
         host, _, port = address.rpartition(":")
         try:
-            self._socket = socket.create_connection((host.strip("[]"), int(port)), timeout=timeout_s)
+            self._socket = connect(host.strip("[]"), int(port), timeout_s)
+            self._socket.settimeout(timeout_s)
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except (OSError, ValueError, OverflowError) as error:
             raise Unreachable(f"{address}: {error}") from error

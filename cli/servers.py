@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import time
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
 
@@ -10,8 +11,10 @@ import click
 
 from raftkv import Unavailable, Uncertain, connect
 from raftkv.client import Client
-from raftkv.client.url import DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S, Settings, parse_url
+from raftkv.client.url import DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S, Address, Settings, parse_url
 from raftkv.errors import InvalidSettings
+from raftkv.hosts import is_numeric
+from raftkv.resolver import GRACE_SECONDS, RESOLVER
 from raftkv_cli.resp import Connection, Unreachable
 from raftkv_cli.setting import Setting
 from raftkv_cli.settings_file import config_option
@@ -21,6 +24,8 @@ WHERE_TO_ASK = "is a node running there? --server and RAFTKV_SERVER say where to
 WHO_IS_MISSING = "`raftkv status` shows which nodes are missing"
 PATIENCE_S = DEFAULT_TIMEOUT_S + 1
 """How long a call may take if nobody says: longer than a node tries, so that what it says of itself is heard."""
+LOOKUP_S = 30.0
+"""How long a command waits for slow name lookups. It runs once, so it has no last known addresses to use meanwhile."""
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -80,6 +85,21 @@ def client_settings(servers: str, timeout_s: float | None = None) -> Settings:
     return parse_url(url_of(servers), timeout_s=timeout_s)
 
 
+def as_resolved(addresses: Sequence[Address]) -> Iterator[Address]:
+    """`addresses` in their order, except that those whose names are slow to resolve come when their lookups end."""
+    lookups = {address.host: RESOLVER.look_up(address.host) for address in addresses if not is_numeric(address.host)}
+    waiting, started_s = list(addresses), time.monotonic()
+    while waiting and (elapsed_s := time.monotonic() - started_s) < LOOKUP_S:
+        candidates = waiting if elapsed_s >= GRACE_SECONDS else waiting[:1]
+        ready = next((one for one in candidates if one.host not in lookups or lookups[one.host].done.is_set()), None)
+        if ready is None:
+            lookups[waiting[0].host].done.wait(0.05)
+        else:
+            waiting.remove(ready)
+            yield ready
+    yield from waiting
+
+
 @contextmanager
 def with_advice(servers: str) -> Iterator[None]:
     """Lets an error that says that nothing happened also say where to look: whether a node is there at all, or which are missing."""
@@ -104,6 +124,8 @@ def client_of(servers: str, timeout_s: float | None) -> Iterator[Client[bytes]]:
         InvalidSettings: `servers` cannot be read.
         Uncertain: it was interrupted.
     """
+    if timeout_s is None and "timeout=" not in servers:  # the default timeout starts when one name has been resolved
+        next(as_resolved(client_settings(servers).addresses))
     with with_advice(servers), connect(url_of(servers), timeout=timeout_s) as client:
         try:
             yield client

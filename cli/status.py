@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.resp import Answer, Connection, ErrorReply, Unreachable
-from raftkv_cli.servers import WHERE_TO_ASK, client_settings, server_option
+from raftkv_cli.servers import WHERE_TO_ASK, as_resolved, client_settings, server_option
 
 
 class NodeStatus(Struct, frozen=True):
@@ -86,7 +86,7 @@ def answers(servers: str, *arguments: str, timeout_s: float = 10.0) -> Iterator[
     refusal: ErrorReply | None = None
     answered = False
     settings = client_settings(servers)
-    for address in settings.addresses:
+    for address in as_resolved(settings.addresses):
         try:
             with Connection(str(address), timeout_s=timeout_s) as connection:
                 if settings.password is not None:

@@ -6,8 +6,12 @@ import asyncio
 import contextlib
 import ipaddress
 import socket
-from collections.abc import Awaitable, Callable, Sequence
+import time
+from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
+
+from raftkv.resolver import RESOLVER
+from raftkv.resolver import in_numbers as in_numbers
 
 _KEEP_IDLE = getattr(socket, "TCP_KEEPIDLE", getattr(socket, "TCP_KEEPALIVE", None))
 
@@ -23,43 +27,90 @@ def is_name(host: str) -> bool:
     return True
 
 
-def in_numbers(place: Sequence[object]) -> str:
-    """The host of an address that a lookup has found. The zone of an IPv6 address stands apart in it, and without that nothing leads to a
-    link-local one."""
-    zone = place[3] if len(place) > 3 else 0
-    return f"{place[0]}%{zone}" if zone else str(place[0])
+def is_numeric(host: str) -> bool:
+    """Whether `host` is an IP address, which needs no lookup."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
 
 
 async def resolved(host: str) -> list[str]:
-    """The numeric addresses of `host`, which may be one.
-
-    Who waits for this may be cancelled. A lookup that fails after that concerns nobody: an event loop that looks up names by itself would
-    hand the error to its handler of exceptions, and that stops a node. So would `asyncio.shield` from Python 3.14 on.
+    """The numeric addresses of `host`, which may be one, however long the lookup takes. The caller may be cancelled.
 
     Raises:
         OSError: the name is not known.
     """
-    with contextlib.suppress(ValueError):
+    if is_numeric(host):
         return [str(ipaddress.ip_address(host))]
-    lookup = asyncio.ensure_future(asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM))
-    lookup.add_done_callback(lambda done: None if done.cancelled() else done.exception())
-    await asyncio.wait([lookup])
-    return list(dict.fromkeys(in_numbers(found[4]) for found in lookup.result()))
+    lookup = RESOLVER.look_up(host)
+    await lookup.wait()
+    return lookup.result()
+
+
+def _last_known(host: str, error: OSError) -> list[str]:
+    """The addresses to dial when the lookup of `host` failed with `error`, or is still running (a `TimeoutError`)."""
+    known = RESOLVER.last_known(host)
+    if known:
+        return known
+    if isinstance(error, TimeoutError):
+        raise TimeoutError(f"the lookup of the name {host} has not finished yet") from None
+    raise error
+
+
+def addresses_of(host: str, seconds: float) -> list[str]:
+    """The addresses at which to dial `host`: the current ones, or the last known ones if the lookup is slow. Blocks at most `seconds`.
+
+    Raises:
+        OSError: no address is known. A lookup that is still running goes on, and a later call gets its result.
+    """
+    if is_numeric(host) and "%" not in host:  # the system translates the name of a zone
+        return [host]
+    patience_s = RESOLVER.patience_s(host, seconds)
+    lookup = RESOLVER.look_up(host)
+    try:
+        return lookup.result() if lookup.done.wait(patience_s) else _last_known(host, TimeoutError())
+    except socket.gaierror as error:
+        return _last_known(host, error)
+
+
+def connect(host: str, port: int, seconds: float) -> socket.socket:
+    """A connection to the first address of `host` that accepts one: `reach` for threads.
+
+    Raises:
+        OSError: no address accepts a connection; this is the error of the last one.
+    """
+    end_s = time.monotonic() + seconds
+    addresses = addresses_of(host, seconds)
+    error: OSError = TimeoutError("timed out") if addresses else OSError(f"{host} has no address")
+    for number, address in enumerate(addresses):
+        left_s = end_s - time.monotonic()
+        if left_s <= 0:
+            break
+        try:
+            return socket.create_connection((address, port), timeout=left_s / (len(addresses) - number))
+        except OSError as failed:
+            error = failed
+    raise error
 
 
 async def reach(host: str, port: int, seconds: float, dial: Callable[[str, int], Awaitable[_Result]]) -> _Result:
-    """What `dial` makes of the first of the addresses behind `host` where somebody answers.
+    """The result of `dial` for the first address of `host` that accepts a connection.
 
-    They share the `seconds`, with the lookup. A name may well have one, of IPv6 for example, where nobody listens, or from which nothing
-    ever comes.
+    The lookup and the addresses share `seconds`, because a name may have an address, often of IPv6, that never answers. If the lookup is
+    slow, the last known addresses are dialed. If there are none, this attempt fails, and a later one gets the result of the lookup.
 
     Raises:
-        OSError: nobody answers; this is the error of the last address.
+        OSError: no address accepts a connection; this is the error of the last one.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + seconds
-    async with asyncio.timeout_at(end):
-        addresses = await resolved(host)
+    try:
+        async with asyncio.timeout(RESOLVER.patience_s(host, seconds)):
+            addresses = await resolved(host)
+    except (TimeoutError, socket.gaierror) as failed:
+        addresses = _last_known(host, failed)
     error = OSError(f"{host} has no address")
     for number, address in enumerate(addresses):
         try:

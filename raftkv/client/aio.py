@@ -79,7 +79,8 @@ async def _connect(address: Address, timeout_s: float, here: Connect | None) -> 
         OSError: there is none.
     """
     if here is not None:
-        return await _open(address, here)
+        async with asyncio.timeout(timeout_s):
+            return await _open(address, here)
     return await reach(address.host, address.port, timeout_s, lambda host, port: _open(Address(host, port), None))
 
 
@@ -113,8 +114,7 @@ class _Line:
             match effect:
                 case Open(address, timeout_s):
                     self.close()
-                    async with asyncio.timeout(timeout_s):
-                        self._streams = await _connect(address, timeout_s, self._here)
+                    self._streams = await _connect(address, timeout_s, self._here)
                     if self.lane.ended is not None:  # while it connected
                         self.close()
                         return Broken(self.lane.ended)

@@ -15,6 +15,7 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress
 from typing import TypeVar, cast
 
+from raftkv import hosts
 from raftkv.client.command import AnyCommand
 from raftkv.client.core import CLOSED, KEEP_ALIVE_S, Broken, Close, Core, Effect, Exchange, Lane, Listen, Open, Outcome, Pause, place_for
 from raftkv.client.replies import Answer, ReplyReader
@@ -22,7 +23,6 @@ from raftkv.client.url import Address
 from raftkv.client.verbatim import VerbatimReader
 from raftkv.client.view import PLAIN, View
 from raftkv.errors import Busy, ProtocolError, Unavailable
-from raftkv.hosts import in_numbers, notice_loss
 
 _RECEIVE_BYTES = 1 << 16
 _MOST_HEARD = 1024
@@ -38,29 +38,15 @@ Connect = Callable[[Address, float], socket.socket]
 
 
 def _connect(address: Address, timeout_s: float) -> socket.socket:
-    """A connection to the first of the host's addresses that takes one. The time is for all of them together, an equal share for each that
-    is left, so that one whose machine is gone does not use up that of the others. It begins when the system has resolved the name, which
-    cannot be interrupted.
+    """A connection to the first of the host's addresses that accepts one. `timeout_s` includes the lookup of the name.
 
     Raises:
         OSError: there is none.
     """
-    found = dict.fromkeys(in_numbers(where) for *_, where in socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM))
-    end_s = time.monotonic() + timeout_s
-    problem: OSError = TimeoutError("timed out")
-    for position, host in enumerate(found):
-        left_s = end_s - time.monotonic()
-        if left_s <= 0:
-            break
-        try:
-            connection = socket.create_connection((host, address.port), timeout=left_s / (len(found) - position))
-        except OSError as error:
-            problem = error
-        else:
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            notice_loss(connection, KEEP_ALIVE_S, 2 * KEEP_ALIVE_S)
-            return connection
-    raise problem
+    connection = hosts.connect(address.host, address.port, timeout_s)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    hosts.notice_loss(connection, KEEP_ALIVE_S, 2 * KEEP_ALIVE_S)
+    return connection
 
 
 class Line:

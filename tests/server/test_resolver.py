@@ -1,0 +1,120 @@
+"""Slow and failing name lookups hold up nothing else. The system's resolver is replaced: no query leaves."""
+
+import asyncio
+import socket
+import threading
+from collections import Counter
+
+import pytest
+
+from raftkv import hosts, resolver
+from raftkv.client import aio, pool
+from raftkv.client.url import Address
+from raftkv.resolver import RESOLVER
+from raftkv_cli import servers
+from raftkv_cli.resp import Connection, Unreachable
+
+
+class NameServer:
+    """Resolves every name to `address`, or raises `error`. Names that begin with "slow" wait for `released`."""
+
+    def __init__(self):
+        self.address = "127.0.0.1"
+        self.error = None
+        self.released = threading.Event()
+        self.asked = Counter()
+        self.threads = []
+
+    def getaddrinfo(self, host, port, *rest, **named):
+        if not hosts.is_numeric(host):
+            self.asked[host] += 1
+            self.threads.append(threading.current_thread())
+            if host.startswith("slow"):
+                assert self.released.wait(60)
+            if self.error is not None:
+                raise self.error
+            host = self.address
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (host, port or 0))]
+
+    def answer_once(self, host):
+        """Let the lookup of `host` finish, and make the next one slow again."""
+        lookup = RESOLVER.look_up(host)
+        self.released.set()
+        assert lookup.done.wait(60)
+        self.released.clear()
+
+
+@pytest.fixture
+def names(monkeypatch):
+    server = NameServer()
+    RESOLVER.reset()
+    monkeypatch.setattr(socket, "getaddrinfo", server.getaddrinfo)
+    yield server
+    server.released.set()
+    for thread in server.threads:
+        thread.join(60)
+    RESOLVER.reset()
+
+
+async def dial(host, port):
+    return host
+
+
+def test_slow_lookups_are_shared_and_starve_nothing(names):
+    async def main():
+        slow = [hosts.reach(f"slow{number % 40}.test", 1, 0.01, dial) for number in range(200)]
+        for error in await asyncio.gather(*slow, return_exceptions=True):
+            assert isinstance(error, TimeoutError)
+            assert "lookup of the name slow" in str(error)
+        assert await hosts.reach("live.test", 1, 30, dial) == "127.0.0.1"
+        assert await asyncio.to_thread(int) == 0
+
+    asyncio.run(main())  # returns although 40 lookups are still running
+    assert set(names.asked.values()) == {1}
+    assert all(thread.daemon for thread in names.threads)
+
+
+async def connect_async(address, timeout_s):
+    _, writer = await aio._connect(address, timeout_s, None)
+    writer.close()
+
+
+@pytest.mark.parametrize(
+    "connect",
+    [
+        lambda address, timeout_s: pool._connect(address, timeout_s).close(),
+        lambda address, timeout_s: asyncio.run(connect_async(address, timeout_s)),
+        lambda address, timeout_s: Connection(str(address), timeout_s=timeout_s).close(),
+    ],
+    ids=["blocking", "asyncio", "cli"],
+)
+def test_a_lookup_that_outlasts_one_attempt_serves_the_next(names, connect):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = Address("slow.test", server.getsockname()[1])
+        with pytest.raises((TimeoutError, Unreachable), match="lookup"):
+            connect(address, 0.01)
+        names.answer_once("slow.test")
+        connect(address, 30)
+
+
+@pytest.mark.parametrize(
+    "find", [lambda host: hosts.addresses_of(host, 30)[0], lambda host: asyncio.run(hosts.reach(host, 1, 30, dial))], ids=["sync", "async"]
+)
+def test_the_last_known_address_is_only_a_fallback(names, find, monkeypatch):
+    monkeypatch.setattr(resolver, "GRACE_SECONDS", 30)
+    assert find("node.test") == "127.0.0.1"
+    names.address = "127.0.0.2"
+    assert find("node.test") == "127.0.0.2"
+    names.error = socket.gaierror(socket.EAI_AGAIN, "the name server is down")
+    assert find("node.test") == "127.0.0.2"
+    names.error = socket.gaierror(socket.EAI_NONAME, "no such name")
+    with pytest.raises(socket.gaierror, match="no such name"):
+        find("node.test")
+
+
+def test_the_command_line_asks_resolved_servers_first_and_waits_for_the_rest(names):
+    slow, live = Address("slow.test", 1), Address("live.test", 1)
+    order = servers.as_resolved([slow, live])
+    assert next(order) == live
+    names.released.set()
+    assert list(order) == [slow]
