@@ -80,6 +80,8 @@ class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
         due_ms = ttl_ms + (0 if self.absolute or not ttl_ms else changes.clock_ms)
         if due_ms > INT64_MAX:
             fail(_WRONG_TTL)
+        if due_ms and self.absolute:
+            due_ms = changes.to_log_time(due_ms)
         if before is not None:
             changes.delete(self.key, before)
         if 0 < due_ms <= changes.clock_ms:
@@ -164,7 +166,8 @@ def _write_hash(changes: Changes, key: bytes, content: Content) -> None:
         SetFields(key, tuple(elements), counted=False).apply(changes)
         return
     changes.budget.step(STEPS_PER_FIELD * sum(map(bool, content.due_ms)))
-    made = [field for field in zip(elements[::2], elements[1::2], content.due_ms, strict=True) if not 0 < field[2] <= changes.clock_ms]
+    times = [wall_ms and changes.to_log_time(wall_ms) for wall_ms in content.due_ms]
+    made = [field for field in zip(elements[::2], elements[1::2], times, strict=True) if not 0 < field[2] <= changes.clock_ms]
     if not made:
         return
     SetFields(key, tuple(part for name, value, _ in made for part in (name, value)), counted=False).apply(changes)

@@ -43,7 +43,7 @@ class TimeToLive(Read, frozen=True, array_like=True, gc=False, tag=8):
     milliseconds: bool
 
     def read(self, keys: Keyspace) -> Reply:
-        return _told(keys, self.key, keys.now_ms, self.milliseconds)
+        return _told(keys, self.key, self.milliseconds, from_now=True)
 
 
 class ExpireAt(Write, frozen=True, array_like=True, gc=False, tag=34):
@@ -54,7 +54,7 @@ class ExpireAt(Write, frozen=True, array_like=True, gc=False, tag=34):
     condition: int
 
     def apply(self, changes: Changes) -> Reply:
-        return _let_expire(changes, self.key, self.due_ms, self.condition)
+        return _let_expire(changes, self.key, changes.to_log_time(self.due_ms), self.condition)
 
 
 class ExpiryTime(Read, frozen=True, array_like=True, gc=False, tag=35):
@@ -64,17 +64,17 @@ class ExpiryTime(Read, frozen=True, array_like=True, gc=False, tag=35):
     milliseconds: bool
 
     def read(self, keys: Keyspace) -> Reply:
-        return _told(keys, self.key, 0, self.milliseconds)
+        return _told(keys, self.key, self.milliseconds, from_now=False)
 
 
-def _told(keys: Keyspace, key: bytes, since_ms: int, milliseconds: bool) -> Reply:
-    """When `key` expires, counted from `since_ms`."""
+def _told(keys: Keyspace, key: bytes, milliseconds: bool, *, from_now: bool) -> Reply:
+    """When `key` expires, counted from now or from the epoch."""
     value = keys.value(key)
     if value is None:
         return -2
     if not value.expiry_ms:
         return -1
-    told_ms = max(value.expiry_ms - since_ms, 0)
+    told_ms = max(value.expiry_ms - keys.now_ms, 0) if from_now else keys.to_wall_time(value.expiry_ms)
     return told_ms if milliseconds else (told_ms + 500) // 1000
 
 

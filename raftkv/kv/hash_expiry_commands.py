@@ -43,8 +43,8 @@ class ExpireFields(Write, frozen=True, array_like=True, gc=False, tag=223):
     in_seconds: bool
 
     def apply(self, changes: Changes) -> Reply:
-        due = self.ms + changes.clock_ms if self.from_now else self.ms
-        if due > LATEST_MS:
+        due = self.ms + changes.clock_ms if self.from_now else changes.to_log_time(self.ms)
+        if changes.to_wall_time(due) > LATEST_MS:
             invalid_expiry(f"h{'' if self.in_seconds else 'p'}expire{'' if self.from_now else 'at'}")
         collection = changes.collection(self.key, HASH)
         if collection is None:
@@ -88,7 +88,7 @@ class FieldTimes(Read, frozen=True, array_like=True, gc=False, tag=224):
         for field in self.fields:
             due = due_ms(keys, collection, field) if field in there else 0
             if due:
-                told_ms = max(due - keys.now_ms, 0) if self.from_now else due
+                told_ms = max(due - keys.now_ms, 0) if self.from_now else keys.to_wall_time(due)
                 replies.append(told_ms if self.milliseconds else (told_ms + 999) // 1000)
             else:
                 replies.append(_NO_EXPIRY if field in there else _NO_FIELD)

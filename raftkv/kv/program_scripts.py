@@ -87,8 +87,8 @@ class _Calls:
 
     @property
     def clock_ms(self) -> int:
-        """What TIME tells a script: the log's clock, which is the same on every replica."""
-        return self._changes.clock_ms
+        """What TIME tells a script: the wall clock according to the log, which is the same on every replica."""
+        return self._changes.to_wall_time(self._changes.clock_ms)
 
     def make(self, elements: int) -> None:
         """The script is about to write so many elements that it was not given.

@@ -45,6 +45,8 @@ STATE_ROW = b"mstate"
 CONFIGURATION_ROW = b"mconfiguration"
 COLLECTIONS_ROW = b"mcollections"
 """How many collections there are; no row for none."""
+OFFSETS_ROW = b"moffsets"
+"""The offsets of the wall clocks to the log's clock (`kv.batch.WallOffsets`); no row while all are 0."""
 CLEARED_ROW = b"mcleared"
 """When all keys were deleted at once last; no row for never."""
 

@@ -125,15 +125,18 @@ class Claim(Write, frozen=True, array_like=True, gc=False, tag=218):
                 if before is not None and _is_busy(before, changes.clock_ms, self.least_idle_ms):
                     continue
                 consumer = consumer or seen_consumer(changes, group, self.consumer)
-                deliver(changes, group, consumer, place, before, self._now(changes.clock_ms, consumer, before))
+                deliver(changes, group, consumer, place, before, self._now(changes, consumer, before))
                 claimed.append(spell_id(place) if self.only_ids else entry)
         save_group(changes, group)
         changes.budget.answer(reply_bytes(claimed))
         return claimed
 
-    def _now(self, clock_ms: int, consumer: Consumer, before: Pending | None) -> Pending:
+    def _now(self, changes: Changes, consumer: Consumer, before: Pending | None) -> Pending:
         """What is known of an entry when it has been claimed."""
+        clock_ms = changes.clock_ms
         at_ms = self.delivered_ms if self.idle_ms is None else clock_ms - self.idle_ms
+        if self.idle_ms is None and at_ms is not None and at_ms >= 0:
+            at_ms = changes.to_log_time(at_ms)
         if at_ms is None or not 0 <= at_ms <= clock_ms:
             at_ms = clock_ms
         deliveries = 1 if before is None else before.deliveries

@@ -77,6 +77,19 @@ class Cut(Struct, frozen=True, array_like=True, gc=False):
         return cut_to_length(changes, stream, self.length, self.limit)
 
 
+_FAR_AHEAD_MS: Final = 60_000
+
+
+def _id_time_ms(changes: Changes, last_ms: int) -> int:
+    """The time for a generated ID in a stream whose last ID has the time `last_ms`: normally the wall clock.
+
+    IDs never decrease, so a stream that was written while the clocks ran far ahead would repeat one millisecond until the wall clock caught
+    up, and `Machine.now` would stand still with it. Such a stream keeps following the log's clock, which ran ahead too.
+    """
+    wall_ms = changes.to_wall_time(changes.clock_ms)
+    return changes.clock_ms if last_ms - wall_ms > max(_FAR_AHEAD_MS, changes.clock_ms - last_ms) and changes.offset_ms < 0 else wall_ms
+
+
 class Append(Write, frozen=True, array_like=True, gc=False, tag=200):
     """XADD. Of the ID, None is what the stream makes itself. Without `create` nothing is added to a stream that is not there."""
 
@@ -91,7 +104,7 @@ class Append(Write, frozen=True, array_like=True, gc=False, tag=200):
         stream = open_stream(changes, self.key)
         if not self.create and not stream.collection.count:
             return None
-        place = self._place(stream.last, changes.clock_ms)
+        place = self._place(stream.last, _id_time_ms(changes, stream.last[0]))
         append(changes, stream, place, self.fields)
         if self.cut is not None:
             self.cut.apply_to(changes, stream)

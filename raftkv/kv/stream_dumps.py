@@ -54,8 +54,8 @@ def _group(keys: Keyspace, group: Group) -> GroupContent:
     delivered: dict[Id, Delivered] = {}
     for place, each in pending(keys, group, LEAST_ID, GREATEST_ID):
         places.setdefault(each.consumer, []).append(place)
-        delivered[place] = Delivered(each.delivered_ms, each.deliveries)
-    members = [Member(each.name, each.seen_ms, places.get(each.number, [])) for each in all_consumers(keys, group)]
+        delivered[place] = Delivered(keys.to_wall_time(each.delivered_ms), each.deliveries)
+    members = [Member(each.name, keys.to_wall_time(each.seen_ms), places.get(each.number, [])) for each in all_consumers(keys, group)]
     return GroupContent(group.name, group.last, group.read, delivered, members)
 
 
@@ -82,8 +82,8 @@ def _write_group(changes: Changes, stream: Stream, content: GroupContent) -> Non
     group = create_group(changes, stream, content.name, content.last, read)
     for member in content.members:
         consumer = create_consumer(changes, group, member.name)
-        consumer.seen_ms = member.seen_ms
+        consumer.seen_ms = changes.to_log_time(member.seen_ms)
         for place in member.places:
             known = content.pending[place]
-            deliver(changes, group, consumer, place, None, Pending(consumer.number, known.ms, known.deliveries))
+            deliver(changes, group, consumer, place, None, Pending(consumer.number, changes.to_log_time(known.ms), known.deliveries))
     save_group(changes, group)

@@ -111,7 +111,7 @@ def _whole_group(keys: Keyspace, group: Group, most: int | None) -> Reply:
         b"lag": lag(group),
         b"pel-count": group.pending,
         b"pending": [
-            [spell_id(place), names[each.consumer], each.delivered_ms, each.deliveries]
+            [spell_id(place), names[each.consumer], keys.to_wall_time(each.delivered_ms), each.deliveries]
             for place, each in islice(pending(keys, group, LEAST_ID, GREATEST_ID), most)
         ],
         b"consumers": [_whole_consumer(keys, group, each, most) for each in consumers],
@@ -121,10 +121,10 @@ def _whole_group(keys: Keyspace, group: Group, most: int | None) -> Reply:
 def _whole_consumer(keys: Keyspace, group: Group, consumer: Consumer, most: int | None) -> Reply:
     return {
         b"name": consumer.name,
-        b"seen-time": consumer.seen_ms,
+        b"seen-time": keys.to_wall_time(consumer.seen_ms),
         b"pel-count": consumer.pending,
         b"pending": [
-            [spell_id(place), each.delivered_ms, each.deliveries]
+            [spell_id(place), keys.to_wall_time(each.delivered_ms), each.deliveries]
             for place, each in islice(owned(keys, group, consumer, LEAST_ID, GREATEST_ID), most)
         ],
     }

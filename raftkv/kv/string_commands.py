@@ -228,7 +228,7 @@ def _answered(changes: Changes, before: Value | None) -> bytes | None:
 def _due_ms(changes: Changes, ttl_ms: int, due_ms: int, command: str) -> int:
     """When what lives `ttl_ms` from now, or until `due_ms`, is due; 0 for neither."""
     if not ttl_ms:
-        return due_ms
+        return due_ms and changes.to_log_time(due_ms)
     if changes.clock_ms + ttl_ms > INT64_MAX:
         invalid_expiry(command)
     return changes.clock_ms + ttl_ms

@@ -12,7 +12,7 @@ from xxhash import xxh3_64_digest
 
 from raftkv.kv.collection import Collection, decode_collection
 from raftkv.kv.replies import fail
-from raftkv.kv.rows import CLEARED_ROW, HEADER, HEADER_BYTES, STRING, VALUES, Value, cut_off, decode_value, deletion_key, value_key
+from raftkv.kv.rows import CLEARED_ROW, HEADER, HEADER_BYTES, MAX_MS, STRING, VALUES, Value, cut_off, decode_value, deletion_key, value_key
 from raftkv.kv.store import Rows
 
 WRONG_TYPE: Final = "Operation against a key holding the wrong kind of value"
@@ -24,8 +24,18 @@ class Values:
     _rows: Rows
     clock_ms: int
     """The log's clock, which decides what has expired."""
+    offset_ms = 0
+    """The wall clock minus the log's clock. Stored times are on the log's clock; absolute times of clients are on the wall clock."""
     read_bytes = 0
     """Bytes of the values that were read. Each is read whole, however little of it is asked for."""
+
+    def to_log_time(self, wall_ms: int) -> int:
+        """The time on the log's clock for a client's absolute time. An offset never turns it into 0, which stands for "never"."""
+        return max(wall_ms - self.offset_ms, 1) if self.offset_ms else wall_ms
+
+    def to_wall_time(self, log_ms: int) -> int:
+        """The absolute time to show to a client for a time on the log's clock."""
+        return min(max(log_ms + self.offset_ms, 0), MAX_MS) if self.offset_ms else log_ms
 
     def row(self, name: bytes) -> bytes | None:
         """The value of a row."""
