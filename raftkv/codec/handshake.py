@@ -23,6 +23,9 @@ prove themselves to each other all the same, so that the one of the earlier can 
 A node that is to join a cluster does not know its id yet. It makes an *inquiry*: it dials with an empty id and names nobody, and learns
 from the other side's Hello, proved like any, which cluster that is and whom it has met. The connection serves for nothing else.
 
+A dialer of another cluster is refused at its Hello, unless the acceptor wants to know who is looking for it (`on_foreign`, see
+`raftkv.server.founding`). Then the acceptor answers with an empty id, which every dialer accepts, checks the proof, and refuses after that.
+
 Without a secret the key is empty and the proof proves nothing: such a node must talk on loopback only, which settings see to. After
 the handshake nothing encrypts or authenticates the frames; whoever can change packets on the way needs TLS against him.
 
@@ -122,9 +125,18 @@ class Handshake:
         secret: the cluster's secret; empty proves nothing.
         dialed: the node that was dialed, "" for whoever answers an inquiry, or None at the acceptor.
         admit: asked about the other side's Hello; a reason to refuse it, or None.
+        on_foreign: called when a node of another cluster has dialed this one by name and proved the secret; returns the reason that it
+            is refused with.
     """
 
-    def __init__(self, own: Hello, secret: bytes, dialed: NodeId | None, admit: Callable[[Hello], str | None]) -> None:
+    def __init__(
+        self,
+        own: Hello,
+        secret: bytes,
+        dialed: NodeId | None,
+        admit: Callable[[Hello], str | None],
+        on_foreign: Callable[[Hello], str] | None = None,
+    ) -> None:
         self.refusal: str | None = None
         """Why the connection has to be closed, once it has to be (after sending what `begin` or `receive` returned)."""
         self.peer: Hello | None = None
@@ -133,6 +145,8 @@ class Handshake:
         self._secret = secret
         self._dialed = dialed
         self._admit = admit
+        self._on_foreign = on_foreign
+        self._foreign: Hello | None = None
         self._awaits = _Awaits.HELLO
         self._candidate: Hello | None = None
         self._own_bytes = b""
@@ -167,8 +181,9 @@ class Handshake:
         return self._on_proof(step.mac)
 
     def _on_hello(self, hello: Hello, encoded: bytes) -> bytes:
-        reason = self._objection(hello)
-        if reason is not None:
+        if self._on_foreign is not None and self._dialed is None and hello.to == self.own.node != hello.node and self._is_foreign(hello):
+            self._foreign = hello
+        elif (reason := self._objection(hello)) is not None:
             return self.refuse(reason)
         self._candidate = hello
         if self._dialed is None:
@@ -184,16 +199,23 @@ class Handshake:
         acceptor = self._dialed is None
         if not hmac.compare_digest(mac, self._mac(b"dialer" if acceptor else b"acceptor")):
             return self.refuse("the proof is wrong: do both nodes have the same cluster secret?")
+        if self._on_foreign is not None and self._foreign is not None:
+            return self.refuse(self._on_foreign(self._foreign))
         self._awaits = _Awaits.NOTHING
         self.peer = self._candidate
         return self._frame(Welcome(self._mac(b"acceptor"))) if acceptor else b""
+
+    def _is_foreign(self, hello: Hello) -> bool:
+        """Whether `hello` comes from another cluster, as opposed to this one, another epoch of it, or an inquiry."""
+        own = self.own
+        return hello.cluster_id != own.cluster_id and not (hello.inquires or own.inquires or hello.is_other_epoch(own))
 
     def _objection(self, hello: Hello) -> str | None:
         """A reason not to talk to whoever said `hello`, or None."""
         own = self.own
         if hello.protocol != own.protocol:
             return f"node {hello.node} speaks version {hello.protocol} of the peer protocol; node {own.node} speaks {own.protocol}"
-        if hello.cluster_id != own.cluster_id and not (hello.inquires or own.inquires or hello.is_other_epoch(own)):
+        if self._is_foreign(hello):
             if hello.epoch and hello.first_cluster_id == own.first_cluster_id:
                 return f"node {hello.node} and node {own.node} have each begun the cluster anew: keep one of the two, and empty the other"
             return (
@@ -211,7 +233,8 @@ class Handshake:
         return self._admit(hello)
 
     def _say_hello(self, to: NodeId) -> bytes:
-        self._own_bytes = _encoder.encode(msgspec.structs.replace(self.own, to=to))
+        cluster_id = self.own.cluster_id if self._foreign is None else b""
+        self._own_bytes = _encoder.encode(msgspec.structs.replace(self.own, to=to, cluster_id=cluster_id))
         return encode_frame(KIND_HANDSHAKE, Stream.CONTROL, self.own.group, self._own_bytes, False)
 
     def _mac(self, role: bytes) -> bytes:

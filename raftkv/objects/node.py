@@ -61,11 +61,12 @@ class Node:
         admin: where it listens for health checks and metrics (HTTP), if anywhere.
         advertise_client, advertise_peer: where others reach it, if not where it listens.
         cluster: the initial members and their peer addresses, the same for every node: ``{"n1": "10.0.0.1:7101", …}``. Read until the
-            cluster has begun. Without it, and without `join`, the node is a cluster of its own, which others may join.
+            cluster has begun. Without it, and without `join`, the node is a cluster of its own, which others may join; if an existing
+            cluster dials it at its first start, it joins that one instead.
         cluster_name: the cluster's name, the same for every node.
         join: join a running cluster: the peer address of one of its nodes. A node with data asks there when it finds no leader.
         standby: join without a vote.
-        secret: what the nodes prove to each other that they know; at least 16 bytes.
+        secret: what the nodes prove to each other that they know; at least 16 bytes. It does not protect the client port.
         insecure: listen on addresses that other machines reach, without a secret.
         timeout: how many seconds the start may take. It waits until the cluster serves, for which a majority of its members has to run;
             when the cluster is new, all of them.
@@ -184,7 +185,8 @@ class Node:
 
         Raises:
             InvalidRequest: it runs already.
-            InvalidSettings: the data directory belongs to another node, an address is in use, or there are no real threads.
+            InvalidSettings: the data directory belongs to another node or holds a one-node cluster that `cluster` or `join`
+                contradicts, an address is in use, or there are no real threads.
             DirectoryInUse, Corrupt, StorageError: the data directory cannot be used.
             Unavailable: there was no majority in time.
         """
@@ -345,7 +347,8 @@ class _Run:
         if self._was_closed:
             return f"the node {self._name} does not run: it was closed"
         again = "; start the program again, and the node with it" if self.failed else ""
-        return f"the node {self._name} has stopped: {self._failure or 'it was removed from its cluster'}{again}"
+        failure = _in_python(self._failure) if isinstance(self._failure, InvalidSettings) else self._failure
+        return f"the node {self._name} has stopped: {failure or 'it was removed from its cluster'}{again}"
 
     def wait_until_it_listens(self, timeout_s: float) -> None:
         """Wait until others can reach the node. Raises what `Node.start` does."""

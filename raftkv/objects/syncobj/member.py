@@ -142,7 +142,7 @@ class Member:
         if secret is None and exposed:
             raise InvalidSettings(
                 f"{exposed[0]} is an address that other machines reach, and there is no password: whoever connected could run any code "
-                "in this program. Give all nodes the same SyncObjConf(password=…)"
+                "in this program. Give all nodes the same SyncObjConf(password=…). It does not authenticate clients at clientAddress"
             )
         self.node = self._node(None)
         if known is not None:
