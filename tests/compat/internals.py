@@ -1,0 +1,50 @@
+"""The only module of this package that names internals of today's raftkv. When they move, change this file and no other."""
+
+import random
+
+from raftkv.codec import frames, handshake, peer
+from raftkv.kv.machine import KvMachine
+from raftkv.kv.replies import encode_replies
+from raftkv.sim.disk import SimDisk
+from raftkv.sim.store import ModelStore
+
+
+class StateMachine:
+    """Today's state machine on an empty store in memory."""
+
+    def __init__(self):
+        self._store = ModelStore(SimDisk(random.Random(0)), "store")
+        self.restart()
+
+    def restart(self):
+        """Drop everything that is not in the store."""
+        self._machine = KvMachine(self._store)
+
+    def apply_batch(self, index, term, payload):
+        """For each session batch: its session, its first sequence number, why it was rejected, and the encoded replies."""
+        groups = self._machine.apply(index, term, payload).groups
+        return [(group.session, group.first, group.problem, [encode_replies([reply]) for reply in group.replies]) for group in groups]
+
+    def apply_other(self, index, term, configuration):
+        """Apply a configuration, or a no-op if it is None."""
+        self._machine.apply_empty(index, term, configuration)
+
+    @property
+    def digest(self):
+        """The running hash of everything applied."""
+        return self._machine.digest
+
+
+def decode_frame(frame):
+    """The peer message in a frame, and the stream that today's code would send it in."""
+    [payload] = frames.FrameDecoder().feed(frame)
+    if payload.kind == handshake.KIND_HANDSHAKE:
+        return handshake._decoder.decode(payload.data), frames.Stream.CONTROL
+    assert payload.kind == handshake.KIND_VALUE
+    message = peer.decode_value(payload.data)
+    return message, peer.stream_of(message)
+
+
+def encode_message(message):
+    """The payload of a peer message."""
+    return peer.encode_value(message)

@@ -1,0 +1,48 @@
+"""The source of release 0.1.0, taken from git, and the way to run a program on it."""
+
+import io
+import os
+import shutil
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+COMMIT = "98a01c4"
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parent.parent
+
+
+class HistoryMissing(Exception):
+    """The checkout does not contain the release: it is a shallow clone or a source archive."""
+
+
+class Release:
+    """The release, unpacked in `tree` with a copy of this package, so that `tests.compat.old` imports the release's modules."""
+
+    def __init__(self, tree):
+        try:
+            archive = subprocess.run(["git", "archive", COMMIT], cwd=ROOT, capture_output=True, check=True, timeout=60).stdout
+        except (OSError, subprocess.CalledProcessError) as error:
+            raise HistoryMissing(f"commit {COMMIT} is not in this checkout; run `git fetch --unshallow` in a clone") from error
+        self.tree = Path(tree)
+        unpack(archive, self.tree)
+        (self.tree / "cli").rename(self.tree / "raftkv_cli")
+        (self.tree / "benchmarks").rename(self.tree / "raftkv_bench")
+        shutil.copytree(HERE, self.tree / "tests" / "compat", ignore=shutil.ignore_patterns("data", "__pycache__"))
+
+    def options(self):
+        """The arguments of `subprocess.Popen` that make Python import the release instead of the installed raftkv."""
+        environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
+        return {"cwd": self.tree, "env": environment | {"PYTHONPATH": str(self.tree)}}
+
+    def run(self, module, *arguments, timeout_s=600):
+        """Run a module of `tests.compat.old` to its end."""
+        command = [sys.executable, "-m", f"tests.compat.old.{module}", *map(str, arguments)]
+        subprocess.run(command, check=True, timeout=timeout_s, **self.options())
+
+
+def unpack(archive, directory):
+    """Extract a tar archive, given as bytes."""
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        tar.extractall(directory, **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
