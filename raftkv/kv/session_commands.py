@@ -133,6 +133,8 @@ def specs(
     def parse_once(args: Sequence[bytes], draw: Callable[[], int] = lambda: 0) -> Command:
         session, sequence, floor = _session(args[1]), _number(args[2], 1), _number(args[3], 0)
         try:
+            if args[4].lower() == b"raftkv.once":  # before parsing it, which would recurse to any depth
+                fail("RAFTKV.ONCE is for commands that write")
             command = parse(args[4:], draw)
             if command.kind is not Kind.WRITE or isinstance(command, OfSession) or (isinstance(command, Blocking) and command.shares):
                 fail("RAFTKV.ONCE is for commands that write")

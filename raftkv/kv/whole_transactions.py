@@ -27,6 +27,9 @@ from raftkv.kv.transactions import Revisions, Transaction
 Draw = Callable[[], int]
 Parse = Callable[[Sequence[bytes], Draw], tuple[Spec, Command]]
 
+_WRAPPERS: Final = (b"RAFTKV.EXEC", b"RAFTKV.ONCE")
+"""The commands that contain other commands."""
+
 _CALLED: Final = "RAFTKV.EXEC is called with how many keys are watched, these with their revisions, and each command behind its length"
 
 
@@ -59,6 +62,8 @@ def specs(parse: Parse, encode: Callable[[Sequence[Command]], bytes]) -> tuple[S
     """
 
     def member(args: Sequence[bytes], draw: Draw) -> Command:
+        if (name := args[0].upper()) in _WRAPPERS:  # before parsing it, which would recurse to any depth
+            fail(f"{name.decode()} can be no part of RAFTKV.EXEC")
         spec, command = parse(args, draw)
         if spec.kind is Kind.CONNECTION or "no_multi" in spec.flags:
             fail(f"{spec.name.upper()} can be no part of RAFTKV.EXEC")
