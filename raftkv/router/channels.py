@@ -290,7 +290,8 @@ class Channels:
 
     def _too_costly(self, channel: bytes) -> bool:
         """Whether comparing `channel` with all patterns might hold up everything else for long."""
-        return self._pattern_bytes * (len(channel) + 1) > MATCHING_STEPS
+        # The quotas' reserve may exceed the budget, and that must not stop others from publishing.
+        return min(self._pattern_bytes, MOST_PATTERN_BYTES) * (len(channel) + 1) > MATCHING_STEPS
 
     def peer_connected(self, node: NodeId) -> None:
         """From now on `node` is told what is published here."""

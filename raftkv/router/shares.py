@@ -1,18 +1,28 @@
-"""How much one client may hold, for as long as he likes, of what a node can hold for all its clients together: transactions that wait for
-EXEC, places in line, subscriptions.
+"""Per-client quotas for what a client may hold indefinitely: queued transactions, watched and blocked keys, subscriptions.
 
-Nothing takes such things from a client who does nothing, so whoever had all of them would shut out the others. He is refused in time: each
-leaves as much as he has to those who come after him, and a small part is anybody's.
+The node never takes these back from an idle client, so a quota must leave enough for the clients that come later. A client may hold
+the largest of three amounts:
+
+- half of what the other clients have left of the budget;
+- 1/32 of what they have left of the budget plus a reserve of 50%. By the first rule alone, a dozen greedy clients would leave
+  1/4,096 of the budget. With the reserve they leave the next client more than 1%;
+- 1/10,000 of the budget, whatever the others hold.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-_CLIENTS: Final = 10_000
-"""So many clients may have a part of the whole for certain."""
+_GUARANTEED_PARTS: Final = 10_000
+_RESERVE_PARTS: Final = 32
 
 
-def is_fair(own: int, others: int, most: int) -> bool:
-    """Whether one client may hold `own` when the others hold `others` of something of which there is `most`."""
-    return own <= max(most - others - own, most // _CLIENTS)
+def guaranteed_share(budget: int) -> int:
+    """How much of `budget` every client may hold."""
+    return budget // _GUARANTEED_PARTS
+
+
+def is_fair(own: int, others: int, budget: int) -> bool:
+    """Whether one client may hold `own` of `budget` while the other clients hold `others`."""
+    free = budget - others
+    return 2 * own <= free or own <= max((free + budget // 2) // _RESERVE_PARTS, guaranteed_share(budget))

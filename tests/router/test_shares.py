@@ -29,11 +29,24 @@ def refused(replies: list[Reply]) -> bool:
 
 def test_everybody_has_a_small_part() -> None:
     """However much the others hold; and nobody more than he leaves."""
-    assert is_fair(1, 10_000, 10_000)
-    assert not is_fair(2, 10_000, 10_000)
+    assert is_fair(1, 20_000, 10_000)
+    assert not is_fair(2, 20_000, 10_000)
     assert is_fair(50, 0, 100)
     assert not is_fair(51, 0, 100)
     assert not is_fair(41, 20, 100)
+
+
+def test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one():
+    """Each of twelve connections queues as much as it may and goes idle. Another one still queues 1% of the budget."""
+    stand = Stand(max_commands=4000)
+    stand.lead()
+    held = 0
+    for number in range(2, 14):
+        stand.router.open(number, "")
+        most = max(count for count in range(4000) if is_fair(count, held, 4000))
+        assert stand.do("MULTI", *["INCR a"] * most, connection=number)[-1] == QUEUED
+        held += most
+    assert stand.do("MULTI", *["INCR b"] * 40)[-1] == QUEUED
 
 
 def test_a_long_transaction_leaves_room_for_others() -> None:
