@@ -18,6 +18,7 @@ from raftkv.kv.replies import MUTED, Failure, Pushes, Reply, Simple
 from raftkv.raft.types import Index, Term
 from raftkv.router.command_statistics import Asked
 from raftkv.router.guarantees import LINEARIZABLE, QUORUM, Level
+from raftkv.router.reply_window import ReplyWindow
 from raftkv.router.runs import REWRITTEN_BYTES
 
 if TYPE_CHECKING:
@@ -125,6 +126,7 @@ class Connection:
         "pushes",
         "read_bytes",
         "reads_out",
+        "reply_window",
         "rewritten_bytes",
         "safety",
         "subscribed",
@@ -141,6 +143,7 @@ class Connection:
         changed: list[Connection],
         answered: list[Connection],
         transaction: ClientTransaction,
+        reply_window: ReplyWindow,
     ) -> None:
         self.id = connection_id
         self.address = address
@@ -175,6 +178,7 @@ class Connection:
         self.lone: Lone | None = None
         self.plain = False
         self.transaction = transaction
+        self.reply_window = reply_window
         self._conversions: dict[int, Callable[[Reply], Reply]] = {}
         """By the number of its request, what makes the client's reply of the one that comes."""
         self._changed = changed
@@ -214,7 +218,7 @@ class Connection:
     @property
     def may_write(self) -> bool:
         """A write waits until the reads before it are answered, so that none of them sees it, and behind costly writes until these are."""
-        return not (self.reads_out or (self.writes_out and self.rewritten_bytes >= REWRITTEN_BYTES))
+        return not (self.reads_out or (self.writes_out and (self.rewritten_bytes >= REWRITTEN_BYTES or self.reply_window.full)))
 
     @property
     def may_read(self) -> bool:
@@ -353,6 +357,8 @@ class Connection:
             self.lone_answered(self.lone, replies[0])
             return
         self.writes_out -= len(replies)
+        if self.reply_window.in_flight:
+            self.reply_window.answered(replies, last=not self.writes_out)
         self._fill(ticket, replies)
 
     def reads_answered(self, ticket: int, replies: list[Reply]) -> None:

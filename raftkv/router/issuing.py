@@ -18,7 +18,7 @@ from raftkv.router.guarantees import Ack
 from raftkv.router.ports import RouterSettings
 from raftkv.router.postponed import Postponed
 from raftkv.router.reads import NOT_HERE, OwnReads, Reads
-from raftkv.router.shares import is_fair
+from raftkv.router.shares import guaranteed_share, is_fair
 from raftkv.router.waiting import WAITING_KEY_BYTES, Line, Waiter, lines_of
 from raftkv.router.writes import Asker, OwnWrites, Run
 
@@ -47,7 +47,7 @@ _FREE_BYTES: Final = 16
 _KEPT_PART: Final = 32
 """One in so many parts of the room is not for bulk."""
 
-_GREEDY: Final = Failure("OVERLOADED", "the request would hold more while it waits than it leaves to all others; wait for fewer keys")
+_GREEDY: Final = Failure("OVERLOADED", "the blocking command exceeds the per-client memory quota; block on fewer keys")
 
 
 def place_of(request: list[bytes]) -> list[bytes]:
@@ -103,10 +103,10 @@ class Room:
 
     def _relieve(self) -> None:
         """Keep little behind requests that may wait for ever."""
-        most = self._settings.max_bytes
+        share = guaranteed_share(self._settings.max_bytes)
         for connection in self._connections.values():
             held = self._postponed.holds(connection.id)  # then that request is still the first of those that wait for their turn
-            if connection.chunks and (held or connection.waiter is not None) and not is_fair(connection.waiting_bytes, most, most):
+            if connection.chunks and (held or connection.waiter is not None) and connection.waiting_bytes > share:
                 self.take(0, -_let_go(connection, int(held)))
 
     def take(self, commands: int, size: int) -> None:
@@ -187,6 +187,7 @@ class Issuing:
         """A transaction, whose size counts until it is answered."""
         connection.grow_next(size)
         self._room.take(0, size)
+        connection.reply_window.add()
         self.write(connection, [command], [size], deadline_ms)
 
     def block(self, connection: Connection, asked: Command, command: Blocking, size: int, deadline_ms: int, now_ms: int) -> None:
@@ -204,6 +205,7 @@ class Issuing:
             return
         connection.grow_next(waiting)
         self._room.take(0, waiting)
+        connection.reply_window.add()
         ticket = connection.expect_writes(1)
         self.attempt(self._line.begin(connection, ticket, asked, command, size, size + waiting, now_ms), deadline_ms)
 

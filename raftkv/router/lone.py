@@ -14,7 +14,7 @@ from typing import Final
 
 from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
 from raftkv.kv.commands import fits, parse_as
-from raftkv.kv.replies import CommandError, Reply
+from raftkv.kv.replies import Reply
 from raftkv.kv.session_commands import Once
 from raftkv.router.command_statistics import CommandStatistics
 from raftkv.router.connection import Connection, Lone
@@ -115,7 +115,7 @@ class LoneRequests:
             return None
         try:
             command = parse_as(spec, request, self._draw) if spec.random else spec.parse(request)
-        except CommandError:
+        except Exception:  # the general path parses the request again and reports the error
             return None
         return None if command.slow or (type(command) is Once and command.waits) else command
 

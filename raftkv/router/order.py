@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from raftkv.errors import RaftkvError
 from raftkv.kv.command import Command, ConnectionCommand, Kind
 from raftkv.kv.commands import SPECS, parse_request
 from raftkv.kv.replies import CommandError, Failure, Reply
@@ -25,6 +26,8 @@ from raftkv.router.transactions import Transactions
 from raftkv.router.waiting import blocking_in
 
 _CONNECTION, _WRITE = Kind.CONNECTION, Kind.WRITE  # members of an enum cost more to look up than names
+
+REQUEST_FAILED = Failure("ERR", "internal error while handling the request; the node has logged it and closes the connection")
 
 _QUICK = frozenset(spec.name for spec in SPECS.values() if spec.kind is _CONNECTION and "fast" in spec.flags)
 _SLOW_PER_TURN = 10
@@ -48,6 +51,7 @@ class Order:
         postponed: says when a request that was asked to wait may be answered.
         draw: draws a random number, for commands that need one.
         size_of: about how many bytes a read would answer at present.
+        report: logs an unexpected exception.
     """
 
     def __init__(
@@ -59,6 +63,7 @@ class Order:
         postponed: Postponed,
         draw: Callable[[], int],
         size_of: Callable[[Command], int],
+        report: Callable[[Exception], None],
     ) -> None:
         self._issuing = issuing
         self._desk = desk
@@ -66,7 +71,9 @@ class Order:
         self._postponed = postponed
         self._draw = draw
         self._size_of = size_of
-        self.transactions = Transactions(settings, desk.names | PUBLISHING, self._attend_now, issuing.write_queued, issuing.read, draw)
+        self._report = report
+        local = desk.names | PUBLISHING
+        self.transactions = Transactions(settings, local, self._attend_now, issuing.write_queued, issuing.read, draw, report)
         self.slow_commands = 0
         """How many have been executed in this turn; the router begins the next."""
         self.next_turn: dict[Connection, bool] = {}
@@ -110,6 +117,11 @@ class Order:
                 connection.reply(self.transactions.refused(connection, requests[position], error))
                 position += 1
                 continue
+            except Exception as error:
+                if connection.idle:  # otherwise the replies to earlier requests are delivered first
+                    connection.reply(self._close_after_bug(connection, error))
+                    position += 1
+                break
             if command.kind is _CONNECTION:
                 if not self._attend(connection, command, deadline_ms, now_ms, refusal):
                     break
@@ -140,7 +152,8 @@ class Order:
 
     def _run_of(self, connection: Connection, requests: list[list[bytes]], position: int, command: Command) -> list[Command]:
         rewritten_bytes = connection.rewritten_bytes if connection.writes_out else 0
-        run, connection.rewritten_bytes = run_of(requests, position, command, self._draw, self._size_of, rewritten_bytes)
+        window = connection.reply_window
+        run, connection.rewritten_bytes = run_of(requests, position, command, self._draw, self._size_of, window, rewritten_bytes)
         return run
 
     def _attend(self, connection: Connection, command: Command, deadline_ms: int, now_ms: int, refusal: Failure | None) -> bool:
@@ -175,7 +188,18 @@ class Order:
     def _attend_now(self, connection: Connection, command: ConnectionCommand) -> Reply:
         if not (command.name in _QUICK or is_greeting(command)):
             self.slow_commands += 1 + len(command.args) // _ARGUMENTS_OF_ONE
-        if command.name in self._channels.names:
-            self.slow_commands += self._channels.patterns // _PATTERNS_OF_ONE
-            return self._channels.attend(connection, command)
-        return self._desk.attend(connection, command)
+        try:
+            if command.name in self._channels.names:
+                self.slow_commands += self._channels.patterns // _PATTERNS_OF_ONE
+                return self._channels.attend(connection, command)
+            return self._desk.attend(connection, command)
+        except (CommandError, RaftkvError, MemoryError, OSError):  # a reply, or a failure of the node itself
+            raise
+        except Exception as error:
+            return self._close_after_bug(connection, error)
+
+    def _close_after_bug(self, connection: Connection, error: Exception) -> Failure:
+        """An unexpected exception in one request ends its connection, not the node. Returns the reply to that request."""
+        self._report(error)
+        connection.closing = True
+        return REQUEST_FAILED

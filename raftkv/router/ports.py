@@ -282,6 +282,8 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     """Requests of all clients of this node that are not answered yet."""
     max_bytes: int = 256 << 20
     """Bytes of those requests."""
+    reply_window_bytes: int = 32 << 20
+    """Expected size of the replies to one connection's writes in flight at which its next pops wait (reply_window.py)."""
     max_entry_bytes: int = 9 << 20
     """The largest command, and so about the largest entry: a value of 8 MiB has room in it with its key."""
     max_arguments: int = 65_536

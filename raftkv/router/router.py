@@ -59,6 +59,7 @@ from raftkv.router.ports import (
 from raftkv.router.postponed import Postponed
 from raftkv.router.proposals import Proposals
 from raftkv.router.reads import Reads
+from raftkv.router.reply_window import ReplyWindow, returns_values
 from raftkv.router.runs import PLAIN
 from raftkv.router.surroundings import Surroundings
 from raftkv.router.waiting import Line, Watched
@@ -149,13 +150,17 @@ class Router:
                 monitors=self._monitors,
             )
         )
-        self._order = Order(settings, self._issuing, desk, self._channels, self._postponed, self._draw, self._reads.size_of)
+        self._order = Order(settings, self._issuing, desk, self._channels, self._postponed, self._draw, self._reads.size_of, self._report)
         self.busy = self._writes.busy
         self._late_read = Failure("CLUSTERDOWN", f"the read was not answered within {settings.timeout_ms / 1000:g} s; a read has no effect")
         self.refused_frames = 0
         """Frames of other nodes that made no sense."""
         self.last_reply_error: Exception | None = None
         """What the last `reply` that failed raised. Its connection was given up."""
+
+    def _report(self, error: Exception) -> None:
+        """Have an unexpected exception in a request logged, as the state machine does with those in reads."""
+        self._replica.machine.faults.append(error)
 
     def _clock_ms(self, now_ms: int) -> int:
         """What the log's clock shows, as far as this node can tell; 0: not better than the state."""
@@ -166,7 +171,8 @@ class Router:
     def open(self, connection_id: int, address: str) -> None:
         """A client has connected."""
         transaction = self._order.transactions.open()
-        self._connections[connection_id] = Connection(connection_id, address, self._changed, self._lone.answered, transaction)
+        window = ReplyWindow(self._settings.reply_window_bytes)
+        self._connections[connection_id] = Connection(connection_id, address, self._changed, self._lone.answered, transaction, window)
 
     def closed(self, connection_id: int) -> None:
         """A client is gone. Its writes that never left are dropped; the others run on."""
@@ -196,6 +202,14 @@ class Router:
             connection.full = False
             connection.touch()
             self._wake()
+
+    def must_deliver(self, connection_id: int) -> bool:
+        """Whether unsent replies of this connection may be the only copy of popped values, so that it must not be disconnected."""
+        connection = self._connections.get(connection_id)
+        if connection is None:
+            return False
+        last = connection.command.lower()  # the fast path does not use the window
+        return connection.reply_window.used or last == b"raftkv.once" or returns_values([last])
 
     def _disconnect(self, connection: Connection) -> None:
         """End a connection that is not being served now. What it asked for and was not answered is as if its client had gone."""

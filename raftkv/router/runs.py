@@ -18,9 +18,9 @@ from typing import Final
 from raftkv.kv.budget import LONG_BYTES
 from raftkv.kv.command import Command, Kind, Spec
 from raftkv.kv.commands import SPECS, parse_as, parse_request
-from raftkv.kv.replies import CommandError
 from raftkv.kv.session_commands import Once
 from raftkv.kv.string_commands import Get
+from raftkv.router.reply_window import ReplyWindow, returns_values
 from raftkv.router.waiting import blocking_in
 
 QUICK: Final = frozenset(
@@ -56,6 +56,7 @@ def run_of(
     command: Command,
     draw: Callable[[], int],
     size_of: Callable[[Command], int],
+    window: ReplyWindow,
     rewritten_bytes: int = 0,
 ) -> tuple[list[Command], int]:
     """`command`, which is the request at `position`, and what is taken up with it of the requests that follow.
@@ -66,6 +67,7 @@ def run_of(
         command: the request there.
         draw: draws a random number, for commands that need one.
         size_of: about how many bytes a read would answer at present. What is on its way may change that; then its entry bounds it.
+        window: counts the writes of the run that reply with stored values; the run ends when it is full.
         rewritten_bytes: what the client's writes that are under way write anew of long strings.
 
     Returns:
@@ -74,6 +76,8 @@ def run_of(
         ends, and no write is to be taken up before it is answered.
     """
     commands = [command]
+    if counted := returns_values(requests[position]):
+        window.add()
     if position + 1 == len(requests) and requests[position][0].lower() not in EDITS:  # most clients ask for one thing at a time
         return commands, rewritten_bytes
     kind = command.kind
@@ -83,16 +87,18 @@ def run_of(
     name, count = requests[position][0], len(requests[position])
     spec = None if type(command) is Once else PLAIN.get(name)  # that may hold any other
     for request in requests[position + 1 :]:
-        if edits.total_bytes >= REWRITTEN_BYTES:
+        if edits.total_bytes >= REWRITTEN_BYTES or window.full:
             break
         alike = spec if request[0] == name and len(request) == count else None  # most are, and so have passed the table already
         try:
             command = parse_request(request, draw) if alike is None else parse_as(alike, request, draw)
-        except CommandError:
+        except Exception:  # the request is parsed again, and the error reported, when it comes first
             break
         if alike is not None and type(command) is type(commands[0]) and not command.slow:
             commands.append(command)
             end = len(commands)
+            if counted:
+                window.add()
             continue
         if command.slow or blocking_in(command) is not None:
             break
@@ -107,6 +113,8 @@ def run_of(
             commands.append(command)
             end = len(commands)
             edits.add(request)
+            if returns_values(request):
+                window.add()
     return commands[:end], edits.total_bytes
 
 

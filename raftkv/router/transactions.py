@@ -42,6 +42,7 @@ UNWATCHED: Final = Failure("EXECABORT", "Transaction discarded because a WATCH b
 NOT_INSIDE: Final = Failure("ERR", "Command not allowed inside a transaction")
 
 _NESTED: Final = Failure("ERR", "MULTI calls can not be nested")
+_PARSER_FAILED: Final = Failure("ERR", "internal error while parsing the request; the node has logged it")
 _WATCH_INSIDE: Final = Failure("ERR", "WATCH inside MULTI is not allowed")
 _AT_ONCE: Final = frozenset(("quit", "reset"))
 """Commands that are executed also between MULTI and EXEC."""
@@ -169,6 +170,7 @@ class Transactions:
         write: takes up a write of a connection, of so many bytes, with a deadline.
         read: takes up reads of a connection, with a deadline.
         draw: draws a random number of 63 bits, for a command that needs one.
+        report: logs an unexpected exception.
     """
 
     def __init__(
@@ -179,6 +181,7 @@ class Transactions:
         write: Callable[[Connection, Command, int, int], None],
         read: Callable[[Connection, list[Command], int], None],
         draw: Callable[[], int],
+        report: Callable[[Exception], None],
     ) -> None:
         self.account = Account()
         self._settings = settings
@@ -187,6 +190,7 @@ class Transactions:
         self._write = write
         self._read = read
         self._draw = draw
+        self._report = report
         limit = settings.max_entry_bytes
         self._too_large = Failure("ERR", f"the transaction has more than {limit} bytes, which is max_entry_bytes; nothing of it is done")
         most = f"{settings.transaction_sets} SETs or {settings.transaction_sets // _OTHER_SETS} other commands"
@@ -194,7 +198,7 @@ class Transactions:
         self._too_many_local = Failure(
             "ERR", f"the transaction has more than {_LOCAL_COMMANDS} commands like PING and INFO, which is the most; nothing of it is done"
         )
-        self._greedy = Failure("OVERLOADED", "the transaction would hold more than it leaves to all others; nothing of it is done")
+        self._greedy = Failure("OVERLOADED", "the transaction exceeds the per-client memory quota; it was not executed")
 
     def open(self) -> ClientTransaction:
         """For a new connection."""
@@ -307,7 +311,13 @@ class Transactions:
             transaction.spoil()
             return refusal
         if not transaction.spoilt:
-            transaction.queue(OK if spec.name == "unwatch" else self._item(spec, args), size, len(args), sets)
+            try:
+                item = OK if spec.name == "unwatch" else self._item(spec, args)
+            except Exception as error:  # a bug in a parser fails this transaction, not the node
+                self._report(error)
+                transaction.spoil()
+                return _PARSER_FAILED
+            transaction.queue(item, size, len(args), sets)
         return QUEUED
 
     def _is_fair(self, transaction: ClientTransaction, commands: int, held_bytes: int) -> bool:

@@ -34,6 +34,10 @@ INFLIGHT_BYTES = 1 << 20
 SUBSCRIBER_OUTPUT_BYTES = 32 << 20
 """Bytes that may wait for a client who is sent published messages: nothing else stops them from coming."""
 
+OUTPUT_HARD_FACTOR = 64
+"""A client is disconnected when its unsent replies exceed `max_output_bytes` this many times. Backpressure keeps ordinary use far below
+that: by default it takes two full reply windows of values of the maximum size."""
+
 OUTPUT_BYTES = 256 << 10
 """Bytes of unsent replies at which nothing more is executed for a client."""
 
@@ -45,7 +49,7 @@ KEPT_AT_ONCE_BYTES = 64 << 10
 again as it grows, while all others wait, and leave holes in the memory that are as large as itself."""
 
 STALLED_SECONDS = 60
-"""A client that has not read a byte of the replies waiting for him for so long is disconnected."""
+"""A client that has not read a byte of the replies waiting for him for so long is disconnected, unless it has popped values."""
 LINGER_SECONDS = 5
 """The same for a client that is being disconnected."""
 
@@ -92,6 +96,7 @@ class Client(asyncio.Protocol):
         self.alone = False
         self._closing = False
         self._written_bytes = 0
+        self._replies_end = 0  # offset in the output stream at which the newest reply to a request ends
         self._taken = (-1, 0.0)  # bytes that the client has taken of those, and since when it has been so many
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -192,7 +197,13 @@ class Client(asyncio.Protocol):
         server = self._server
         left = server.turn_left()
         most = server.share if left > server.share else max(left, FEWEST_AT_ONCE - (len(data) >> _LONG_SHIFT), 1)
-        requests = parser.feed(data, min(self._room, most))
+        try:
+            requests = parser.feed(data, min(self._room, most))
+        except Exception as error:  # a bug in the parser ends this connection, not the node
+            server.events.error("request_failed", client=server.address_of(self), reason=repr(error))
+            server.arriving(self, 0)
+            self.stop_reading()
+            return
         arriving = parser.pending_bytes + self._kept_bytes
         if requests:
             size = max(self.arriving_bytes + len(data) - arriving, 0)
@@ -289,12 +300,13 @@ class Client(asyncio.Protocol):
     def answer(self, replies: list[Reply], protocol: int, unasked: int) -> None:
         """Some more requests have been answered; the replies leave at the end of the turn. `unasked` of them answer no request.
 
-        A client for whom too much waits already is disconnected. One delivery may be of any size: whoever reads at once what he asked
-        for is not slow.
+        Replies are kept until the client reads them, because one may be the only copy of a popped element. The router limits them by
+        executing nothing more for the client. Published messages cannot be held back that way, so a subscriber that lags is disconnected.
         """
         self.alone = False
-        bound = min(SUBSCRIBER_OUTPUT_BYTES, self._server.max_output_bytes) if unasked else self._server.max_output_bytes
-        if self.output_bytes + self.transport.get_write_buffer_size() > bound:
+        unsent, limit = self.output_bytes + self.transport.get_write_buffer_size(), self._server.max_output_bytes
+        unsent_pushes = min(unsent, self._written_bytes + self.output_bytes - self._replies_end) if unasked else 0
+        if unsent_pushes > min(SUBSCRIBER_OUTPUT_BYTES, limit) or unsent > OUTPUT_HARD_FACTOR * limit:
             self._server.slow_clients += 1
             self.abort("client_too_slow")
             return
@@ -335,6 +347,8 @@ class Client(asyncio.Protocol):
         """`data` is to be written; with it, so many more requests are answered."""
         self.output.append(data)
         self.output_bytes += len(data)
+        if answered:
+            self._replies_end = self._written_bytes + self.output_bytes
         self.in_flight -= answered
         self._server.free_in_flight += answered
         while answered and self._chunks:
@@ -378,16 +392,22 @@ class Client(asyncio.Protocol):
             self.transport.write(encode_reply(self._parser.problem, 2))
         self.close()
 
-    def stop(self) -> None:
-        """Read, submit and answer nothing more, and close when what was collected has been written."""
-        self._ending = self.stopped = True
+    def stop_reading(self) -> None:
+        """Discard the input that was not submitted yet, and close when the submitted requests have been answered."""
+        self._ending = True
+        self.alone = False
         self._parser = RequestParser(self._server.request_limits)
         self._kept.clear()
         self._kept_bytes = 0
+        self._server.mark(self)
+
+    def stop(self) -> None:
+        """Read, submit and answer nothing more, and close when what was collected has been written."""
+        self.stop_reading()
+        self.stopped = True
         coming = sum(count for _, count in self.encoding)
         self._server.free_in_flight += self.in_flight - coming
         self.in_flight = coming
-        self._server.mark(self)
 
     def close(self) -> None:
         """Close when everything written has left."""
@@ -431,6 +451,6 @@ class Client(asyncio.Protocol):
         taken = self._written_bytes - unsent
         if not unsent or taken != self._taken[0]:
             self._taken = (taken, now)
-        elif now - self._taken[1] > (LINGER_SECONDS if self._closing else STALLED_SECONDS):
+        elif now - self._taken[1] > (LINGER_SECONDS if self._closing else STALLED_SECONDS) and not self._server.sink.must_deliver(self.id):
             self._server.slow_clients += 1
             self.abort("client_stalled")

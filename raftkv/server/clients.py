@@ -3,8 +3,8 @@
 Requests go to the router in the order in which they came, replies come back in the same order, one for each. What always holds:
 
 - What one client can make the node hold is bounded: requests in flight by number and bytes, a request that is still arriving by the
-  limits of the parser, and output by `max_output_bytes`. Requests that still arrive are bounded for all clients together too.
-  At a soft bound the node stops reading from the client; at a hard one it disconnects him.
+  limits of the parser, and output by backpressure (`router/reply_window.py`). Requests that still arrive are bounded for all clients
+  together too. At a soft bound the node stops reading from the client; at a hard one it disconnects him.
 - While a client leaves replies unread, nothing more is executed for him, and what he sends is only kept: many a client sends a whole
   pipeline before he reads, and would wait for the node for ever if it waited for him.
 - In one turn of the node a bounded number of requests is taken, and few while the router has much to do. Who has sent more stands in line
@@ -83,6 +83,9 @@ class RequestSink(Protocol):
 
     def drained(self, connection_id: int) -> None:
         """They no longer do."""
+
+    def must_deliver(self, connection_id: int) -> bool:
+        """Whether unsent replies of this client may be the only copy of popped values."""
 
     def closed(self, connection_id: int) -> None:
         """A client is gone; replies to him go nowhere."""
@@ -355,7 +358,10 @@ class ClientServer:
             largest.arriving_bytes = 0
             if not largest.in_flight:  # else it would be taken for the reply to a request that may well happen
                 largest.output.append(encode_reply(TOO_MUCH_ARRIVING, 2))
-            largest.stop()
+            if self.sink.must_deliver(largest.id):
+                largest.stop_reading()
+            else:
+                largest.stop()
             self.events.warning("too_much_arriving", client=self.address_of(largest))
 
     def _most_dispensable(self) -> Client:

@@ -7,11 +7,13 @@ from functools import partial
 import pytest
 
 from raftkv.codec.resp import RequestParser
-from raftkv.router import bulk, gate
+from raftkv.kv import whole_transactions
+from raftkv.router import bulk, gate, shares
+from raftkv.router.reply_window import ReplyWindow
 from raftkv.router.transactions import ClientTransaction
 from tests.codec import test_resp
 from tests.mutants.mutant import Checks, Shelf
-from tests.router import test_huge, test_overload
+from tests.router import test_huge, test_overload, test_reply_window, test_request_failures, test_shares
 
 SHELF = Shelf()
 plant = SHELF.plant
@@ -54,3 +56,21 @@ def the_rest_of_a_refused_value_is_parsed(patch: pytest.MonkeyPatch) -> None:
 def a_transaction_goes_on_without_what_was_skipped(patch: pytest.MonkeyPatch) -> None:
     """What was refused unread does not spoil it."""
     patch.setattr(ClientTransaction, "spoil", lambda transaction: None)
+
+
+@plant("reply window", by=Checks((partial(test_reply_window.test_pops_stop_while_the_client_does_not_read, "plain"),)))
+def pops_ignore_the_reply_window(patch: pytest.MonkeyPatch) -> None:
+    """A whole pipeline of pops is issued at once."""
+    patch.setattr(ReplyWindow, "add", lambda window: None)
+
+
+@plant("request nesting", by=Checks((partial(test_request_failures.test_nested_wrappers_are_refused_without_recursion, ["exec"]),)))
+def nested_exec_is_parsed_recursively(patch: pytest.MonkeyPatch) -> None:
+    """RAFTKV.EXEC parses an inner RAFTKV.EXEC before it refuses it."""
+    patch.setattr(whole_transactions, "_WRAPPERS", ())
+
+
+@plant("security 9", by=Checks((test_shares.test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one,)))
+def quotas_have_no_reserve(patch: pytest.MonkeyPatch) -> None:
+    """Each client may take half of what is left, and nothing is kept for later ones."""
+    patch.setattr(shares, "_RESERVE_PARTS", 1 << 30)

@@ -139,6 +139,8 @@ RULES: dict[str, str] = {
     "costs 3": "under overload who would wait long is refused as he comes, and nobody else",
     "costs 4": "who writes huge values leaves time to others",
     "costs 5": "nothing in a request that is passed over is taken for a command",
+    "reply window": "pops are issued only as fast as their replies are read",
+    "request nesting": "a nested request is refused before it is parsed",
     # What leaders do by themselves
     "autopilot 1": "no voter is removed of the last that have to stay",
     "autopilot 2": "the leadership moves only when there has been a reason for a while",

@@ -9,6 +9,7 @@ from raftkv.kv.command import Command, Kind
 from raftkv.kv.commands import SPECS, parse_request
 from raftkv.kv.replies import OK, Simple
 from raftkv.kv.string_commands import Get
+from raftkv.router.reply_window import ReplyWindow
 from raftkv.router.runs import MOST_BETWEEN, QUICK, REWRITTEN_BYTES, run_of
 from tests.router.stand import Stand
 
@@ -18,7 +19,7 @@ SESSION = "5e" * 16
 def length(*texts: str) -> int:
     """How many of the requests the first one's run has, when the value of `long` is long."""
     requests = [text.encode().split() for text in texts]
-    return len(run_of(requests, 0, parse_request(requests[0]), lambda: 0, size_of)[0])
+    return len(run_of(requests, 0, parse_request(requests[0]), lambda: 0, size_of, ReplyWindow(1 << 20))[0])
 
 
 def size_of(read: Command) -> int:

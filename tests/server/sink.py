@@ -22,6 +22,7 @@ class Sink:
         self.waiting: dict[int, list[list[bytes]]] = {}
         self.full_ones: set[int] = set()
         self.much_to_do = False
+        self.popping = False
         self._answer = answer
 
     def busy(self) -> bool:
@@ -54,6 +55,9 @@ class Sink:
 
     def drained(self, connection_id: int) -> None:
         self.full_ones.remove(connection_id)
+
+    def must_deliver(self, connection_id: int) -> bool:
+        return self.popping
 
     def closed(self, connection_id: int) -> None:
         self.journal.add(("closed", connection_id))

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.replies import OK, Pushes, Reply
 from raftkv.server import clients
-from raftkv.server.client import AUTHENTICATION_SECONDS, INFLIGHT_BYTES, STALLED_SECONDS, Client
+from raftkv.server.client import AUTHENTICATION_SECONDS, INFLIGHT_BYTES, OUTPUT_HARD_FACTOR, STALLED_SECONDS, Client
 from raftkv.server.clients import ClientServer
 from raftkv.server.settings import Address, Limits
 from tests.server.conftest import Run
@@ -262,7 +262,7 @@ def test_a_client_that_never_reads_is_disconnected(run: Run) -> None:
 
     async def main() -> None:
         sink = Sink(None)
-        server, address = await start(sink, max_output_bytes=4 << 20)
+        server, address = await start(sink, max_output_bytes=(4 << 20) // OUTPUT_HARD_FACTOR)
         _, writer = await connect(address)
         writer.write(request(b"ECHO", b"1") * 100)
         for _ in range(100):
@@ -468,7 +468,7 @@ def test_replies_of_one_iteration_are_bounded_too() -> None:
 
     async def main() -> None:
         sink = Sink(None)
-        server = make(sink, max_output_bytes=1 << 20)
+        server = make(sink, max_output_bytes=(1 << 20) // OUTPUT_HARD_FACTOR)
         (client, wire), (other, other_wire) = attach(server), attach(server)
         for one in (client, other):
             one.data_received(request(b"GET", b"k") * 10)
@@ -634,6 +634,9 @@ def test_a_subscriber_that_does_not_read_is_disconnected(monkeypatch: pytest.Mon
     async def main() -> None:
         server = make(Sink(None))
         (_, wire), (_, other) = attach(server), attach(server)
+        for number in (1, 2):
+            server.reply(number, [Pushes([[bytes(1 << 20)]])], 2, False, 1)
+        await asyncio.sleep(0)
         wire.unsent, other.unsent = 1 << 20, (1 << 20) + 1
         for number in (1, 2):
             server.reply(number, [Pushes([[b"message"]])], 2, False, 1)

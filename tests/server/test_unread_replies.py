@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from raftkv.codec.resp import RequestParser
 from raftkv.server.client import OUTPUT_BYTES, STALLED_SECONDS
 from tests.server.sink import Sink
 from tests.server.test_clients import attach, bulk, echo, make, request
@@ -128,5 +129,43 @@ def test_requests_in_flight_leave_room_for_others() -> None:
         for client, _ in pairs:
             client.connection_lost(None)
         assert server.free_in_flight == 1000
+
+    asyncio.run(main())
+
+
+def test_popped_values_are_kept_until_the_client_reads_them():
+    """Neither the output limit, a long stall nor a published message makes the node drop replies that carry popped values."""
+
+    async def main():
+        sink = Sink(None)
+        sink.popping = True
+        server = make(sink, max_output_bytes=1 << 20)
+        client, wire = attach(server)
+        client.data_received(request(b"LPOP", b"q") * 10)
+        for _ in range(10):
+            sink.release(1, 1, lambda _: bytes(1 << 20))
+        server.reply(1, [b"message"], 3, False, 1)
+        await asyncio.sleep(0)
+        wire.unsent = 10 << 20
+        for minutes in range(3):
+            client.sweep(minutes * (STALLED_SECONDS + 1))
+        assert not wire.closing
+        assert sum(map(len, wire.writes)) >> 20 == 10
+
+    asyncio.run(main())
+
+
+def test_a_bug_in_the_protocol_parser_ends_only_its_connection(monkeypatch):
+    """Requests that were submitted before it are still answered."""
+
+    async def main():
+        sink = Sink(None)
+        client, wire = attach(make(sink))
+        client.data_received(request(b"ECHO", b"x") * 2)
+        monkeypatch.setattr(RequestParser, "feed", lambda *args: 1 // 0)
+        client.data_received(request(b"ECHO", b"y"))
+        sink.release(1, 2, echo)
+        await asyncio.sleep(0)
+        assert (b"".join(wire.writes), wire.closing) == (bulk(b"x") * 2, True)
 
     asyncio.run(main())

@@ -1,0 +1,88 @@
+"""No request ends the node: not a deeply nested one, and not one that meets a bug in a parser."""
+
+import pytest
+
+from raftkv.kv.commands import SPECS
+from raftkv.kv.replies import OK, Failure
+from raftkv.router import lone, order, runs, transactions
+from raftkv.router.desk import Desk
+from raftkv.router.order import REQUEST_FAILED
+from tests.router.stand import Stand
+
+ONCE = [b"RAFTKV.ONCE", b"0" * 32, b"1", b"0"]
+
+
+def in_exec(request):
+    return [b"raftkv.exec", b"0", b"%d" % len(request), *request]
+
+
+def in_once(request):
+    return [*ONCE, *request]
+
+
+@pytest.fixture
+def stand():
+    stand = Stand()
+    stand.router.open(2, "")
+    stand.lead()
+    return stand
+
+
+@pytest.mark.parametrize("wrappers", [["exec"], ["once"], ["exec", "once"], ["once", "exec"]])
+def test_nested_wrappers_are_refused_without_recursion(wrappers):
+    """RAFTKV.EXEC and RAFTKV.ONCE nested in each other get an ordinary error, at any depth."""
+    request = [b"SET", b"k", b"v"]
+    for wrapper in wrappers * 1000:
+        request = in_exec(request) if wrapper == "exec" else in_once(request)
+    stand = Stand()
+    stand.lead()
+    stand.do([b"RAFTKV.SESSION", ONCE[1]], request)
+    stand.commit()
+    reply = stand.answers()[-1]
+    assert isinstance(reply, Failure)
+    assert reply.code == "ERR"
+    assert not stand.replica.machine.faults
+
+
+def test_only_the_two_wrappers_contain_other_commands():
+    """A new command that parses other commands must be refused inside the wrappers too."""
+    assert {name for name, spec in SPECS.items() if spec.compose is not None} == {"raftkv.exec", "raftkv.once"}
+
+
+@pytest.fixture
+def broken_parser(monkeypatch):
+    """Parsing SPOP raises an unexpected exception, on every path."""
+    for module, name in ((order, "parse_request"), (runs, "parse_request"), (lone, "parse_as"), (transactions, "parse_as")):
+        original = getattr(module, name)
+
+        def parse(*args, original=original):
+            if args[-2][0] == b"SPOP":
+                raise KeyError("a bug")
+            return original(*args)
+
+        monkeypatch.setattr(module, name, parse)
+
+
+@pytest.mark.usefixtures("broken_parser")
+@pytest.mark.parametrize("before", [[], ["SET a 1"]])
+def test_a_parser_bug_ends_only_its_connection(stand, before):
+    """Earlier requests are answered, the exception is reported, and other clients are served."""
+    stand.do(*before, "SPOP s")
+    stand.commit()
+    assert stand.answers() == [OK] * len(before) + [REQUEST_FAILED]
+    assert stand.deliveries[-1][3]
+    assert [type(fault) for fault in stand.replica.machine.faults] == [KeyError]
+    assert stand.do("ECHO x", connection=2) == [b"x"]
+
+
+@pytest.mark.usefixtures("broken_parser")
+def test_a_parser_bug_aborts_its_transaction(stand):
+    """Nothing of the transaction is executed."""
+    assert stand.do("MULTI", "SET a 1", "SPOP s", "EXEC")[-1] == transactions.ABORTED
+
+
+def test_a_bug_in_a_local_command_ends_only_its_connection(stand, monkeypatch):
+    """Commands that the node answers itself parse their arguments as they run."""
+    monkeypatch.setattr(Desk, "attend", lambda *args: 1 // 0)
+    assert stand.do("PING", "PING") == [REQUEST_FAILED]
+    assert stand.deliveries[-1][3]
