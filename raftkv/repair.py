@@ -45,8 +45,9 @@ ASK_AGAIN_MS = 1_000
 """A member that has given all it has is asked again after so long."""
 
 LOST_MS = 500
-"""A question that was not answered for so long is asked again, and what the member said before that is no longer believed. The first is
-often lost: a member can be asked as soon as it is reached, and answers only when it reaches the asker."""
+"""After this long without an answer, what the member said before is no longer believed, and it gets a probe: a request for no entries.
+Answers keep their order, so if the probe's comes first, the request was lost and is repeated; a large answer on a slow link is not. The
+first request is often lost: a member can be asked as soon as it is reached, and answers only when it reaches the asker."""
 
 PATIENCE_MS = 5_000
 """For so long nothing must have arrived before a node gives up entries that the leader does not give, when not all members answer."""
@@ -132,6 +133,8 @@ class _Member:
         self.asked: list[RottenEntry] = []
         """What the question under way names."""
         self.id = 0
+        self.probe_id: int | None = None
+        """The id of the probes that follow that question, if any were sent."""
         self.lacks: set[RottenEntry] = set()
         """What it was asked for and did not give, since it was asked for everything last."""
         self.wait_ms = 0
@@ -267,7 +270,14 @@ class Repair:
             elif member.asked and member.silent_ms >= LOST_MS:
                 member.said = None
                 member.lacks.clear()
-                self._put(peer, member, member.asked)
+                self._probe(peer, member)
+
+    def _probe(self, peer: NodeId, member: _Member) -> None:
+        if member.probe_id is None:
+            self._questions += 1
+            member.probe_id = self._questions
+        if self._send(peer, EntriesWant(member.probe_id, member.asked[0].anchor, ())):
+            member.silent_ms = 0
 
     def _ask(self, peer: NodeId, member: _Member) -> None:
         """Ask for the next entries that are missing and that it may have, all of one group."""
@@ -285,11 +295,15 @@ class Repair:
         """Put a question. When it is put again it has the same number, so that a late answer to the first is one."""
         names = tuple([EntryId(rotten.index, rotten.term or 0) for rotten in asked])
         if self._send(peer, EntriesWant(member.id, asked[0].anchor, names)):
-            member.asked, member.silent_ms = asked, 0
+            member.asked, member.silent_ms, member.probe_id = asked, 0, None
 
     def _take(self, sender: NodeId, found: EntriesFound) -> None:
         member = self._members.get(sender)
-        if member is None or member.id != found.id or not member.asked:
+        if member is None or not member.asked:
+            return
+        if found.id == member.probe_id:
+            self._put(sender, member, member.asked)
+        if found.id != member.id:
             return
         asked, member.asked = member.asked, []
         member.said = found

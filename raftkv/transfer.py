@@ -36,7 +36,8 @@ CHUNKS_ASKED = 8
 """How many chunks a receiver has asked for and not got."""
 
 ASK_AGAIN_MS = 1_000
-"""A receiver that hears nothing for so long asks again."""
+"""A receiver that hears nothing for this long sends a probe: it asks for one byte of the oldest missing chunk. Replies keep their order, so
+if the byte arrives before the chunk, the chunks were lost and are requested again. On a link that is merely slow, none is sent twice."""
 
 GIVE_UP_MS = 15_000
 """A transfer in which nothing moved for so long has failed; the leader starts another when it is still needed."""
@@ -282,6 +283,7 @@ class _Incoming:
         self.staging: Staging | None = None
         self.missing: deque[tuple[int, int, int]] = deque()  # stretches (file, offset, size), of any size: not one for each chunk
         self.asked: dict[tuple[int, int], int] = {}
+        self.probing = False
         self.writing = 0
         self.finishing = False
         self.moved = False
@@ -355,12 +357,16 @@ class SnapshotReceiver:
         self._background(lambda: self._state.stage(offer.id, meta, offer.files, incoming.has_moved), staged)
 
     def chunk(self, sender: NodeId, chunk: SnapshotChunk) -> None:
-        """A chunk has arrived. One that was not asked for, or has the wrong size, is ignored."""
+        """A chunk, or the reply to a probe, has arrived. Anything that was not requested is ignored."""
         incoming = self._incoming
         if incoming is None or incoming.staging is None or incoming.sender != sender or incoming.offer.id != chunk.id:
             return
         place = (chunk.file, chunk.offset)
         if incoming.asked.get(place) != len(chunk.data):
+            if incoming.probing and place in incoming.asked and len(chunk.data) == 1:
+                incoming.probing = False
+                for (file, offset), size in incoming.asked.items():
+                    self._send(sender, SnapshotWant(chunk.id, file, offset, size))
             return
         del incoming.asked[place]
         incoming.quiet_ms = 0
@@ -397,8 +403,10 @@ class SnapshotReceiver:
             if incoming.moved:
                 incoming.moved = False
                 self._send(incoming.sender, SnapshotWant(incoming.offer.id, 0, 0, 0))
-            for (file, offset), size in sorted(incoming.asked.items()):
-                self._send(incoming.sender, SnapshotWant(incoming.offer.id, file, offset, size))
+            if incoming.asked:
+                incoming.probing = True
+                file, offset = next(iter(incoming.asked))
+                self._send(incoming.sender, SnapshotWant(incoming.offer.id, file, offset, 1))
 
     def _advance(self, incoming: _Incoming) -> None:
         while incoming.missing and len(incoming.asked) < CHUNKS_ASKED:

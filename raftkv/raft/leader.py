@@ -505,7 +505,7 @@ class Leader:
                 self._snapshot(peer, progress)
                 return
             entries: tuple[Entry, ...] | None = ()
-            if progress.next <= log.last:
+            if progress.next <= log.last and not progress.probes_without_entries:
                 entries = log.entries(progress.next, log.last, config.max_append_bytes)
             if entries is None:
                 raft.fetch(peer, progress.next, log.window_first - 1, config.max_append_bytes)
@@ -562,7 +562,7 @@ class Leader:
         config = self._raft.config
         if self._raft.log.term_at(entries[-1].index) != entries[-1].term or progress.next <= self._raft.log.begin.index:
             return
-        if progress.may_send(config.max_inflight_messages, config.max_inflight_bytes):
+        if progress.may_send(config.max_inflight_messages, config.max_inflight_bytes) and not progress.probes_without_entries:
             self._append(peer, progress, entries)
 
     def check_invariants(self) -> None:

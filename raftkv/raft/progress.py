@@ -1,8 +1,8 @@
 """What a leader knows of one peer, and how much it may send to it.
 
 A peer is in one of three states. PROBE: where the logs meet is not known; one append at a time, and the next only after an answer or a
-heartbeat's answer. REPLICATE: they met; appends are pipelined within a bound of messages and bytes. SNAPSHOT: what the peer needs is no
-longer in the log; nothing is appended until the snapshot has been dealt with.
+heartbeat's answer; a large one is repeated without its entries. REPLICATE: they met; appends are pipelined within a bound of messages
+and bytes. SNAPSHOT: what the peer needs is no longer in the log; nothing is appended until the snapshot has been dealt with.
 
 `match` never goes back and `next` is always above it, with one exception, which has its own verb: a peer that has lost something, or
 says that it may have (`forgot`).
@@ -21,6 +21,10 @@ REPLICATE: Final = PeerState.REPLICATE
 SNAPSHOT: Final = PeerState.SNAPSHOT
 """The states by themselves: looking a member up on its enum costs several times what comparing it does."""
 
+REPEATED_PROBE_BYTES: Final = 1024
+"""The largest probe that is repeated with its entries. Heartbeats overtake appends, so an answered heartbeat does not show that the probe
+was lost: on a slow link it may still be on its way. An empty append follows it in order, and finds out the same."""
+
 
 class Progress:
     """One peer, seen by the leader of one term. It was told that `commit_sent` is committed, and waits to hear it of `awaited`."""
@@ -28,6 +32,7 @@ class Progress:
     __slots__ = (
         "_inflight",
         "_inflight_bytes",
+        "_large_probe",
         "awaited",
         "commit_sent",
         "counts",
@@ -53,6 +58,12 @@ class Progress:
         self.awaited: Index = 0
         self._inflight: deque[tuple[Index, int]] = deque()
         self._inflight_bytes = 0
+        self._large_probe: Index = 0  # the first entry of the last large probe
+
+    @property
+    def probes_without_entries(self) -> bool:
+        """Whether the next append must be empty, because a large probe with the same entries may be on its way."""
+        return self._large_probe == self.next
 
     def may_send(self, max_messages: int, max_bytes: int) -> bool:
         """Whether flow control lets another append leave."""
@@ -70,6 +81,8 @@ class Progress:
                 self._inflight_bytes += size
         else:
             self.probe_sent = True
+            if size > REPEATED_PROBE_BYTES:
+                self._large_probe = self.next
 
     def is_owed_news(self, committed: Index) -> bool:
         """Whether the peer is to hear by a message of its own what is committed: somebody there waits for an entry that it has."""
@@ -137,6 +150,7 @@ class Progress:
         self.probe(last + 1)
 
     def _clear(self) -> None:
+        self._large_probe = 0
         self._inflight.clear()
         self._inflight_bytes = 0
 

@@ -44,6 +44,9 @@ _BUSY_COMMANDS: Final = 8192
 
 _BUSY_BYTES: Final = 32 << 20
 
+_SLOW_BYTES_PER_MS: Final = 64
+"""The slowest replication, about 0.5 Mbit/s, that is not taken for a stall."""
+
 
 class Asker(Protocol):
     """Who is answered: a connection, or what stands for one."""
@@ -171,6 +174,7 @@ class OwnWrites:
         self.session = session
         self._next_sequence = 1
         self._used_ms = 0
+        self._answered_ms = 0
         self._bulk = bulk
         self._commands: list[Command] = []
         self._sizes: list[int] = []
@@ -444,8 +448,15 @@ class OwnWrites:
         self._early = self.waiting
 
     def check_stall(self, now_ms: int) -> None:
-        """Send everything again when the lowest group on its way has been silent for too long."""
-        if self._next and now_ms - self._window[0].sent_ms >= self._settings.stall_ms:
+        """Send everything again when nothing has been answered for `stall_ms` plus the time that it would take on a slow link.
+
+        A live connection loses nothing, and a broken connection or a new leader causes a resend at once. So this only covers a refusal
+        that the leader could not send, and can afford to wait.
+        """
+        if not self._next:
+            return
+        overdue_ms = now_ms - max(self._window[0].sent_ms, self._answered_ms) - self._settings.stall_ms
+        if overdue_ms >= 0 and overdue_ms >= sum(len(one.group.commands) for one in islice(self._window, self._next)) // _SLOW_BYTES_PER_MS:
             self._next = 0
 
     def expire(self, now_ms: int, unsent: Failure) -> None:
@@ -476,7 +487,7 @@ class OwnWrites:
         if given != expected:
             raise InvariantBroken(f"the machine answered {given} of the {expected} commands from number {replies.first} on")
         self._pop().answer(replies.replies, index)
-        self._used_ms = now_ms
+        self._used_ms = self._answered_ms = now_ms
         self._pause_ms = self._settings.retry_ms
 
     def _rejected(self, replies: GroupReplies, now_ms: int) -> None:

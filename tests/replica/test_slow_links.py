@@ -1,0 +1,68 @@
+"""A large payload that is slow to arrive is not sent again. One that was lost is."""
+
+from raftkv.codec.peer import EntriesFound, SnapshotChunk
+from raftkv.raft.messages import AppendResponse
+from raftkv.repair import LOST_MS, Ending
+from raftkv.transfer import ASK_AGAIN_MS
+from tests.raft.bare import hears, leading, settle
+from tests.raft.test_replication import answered_heartbeat, appends
+from tests.replica.test_repair import FOUR, TICK_MS, Party
+from tests.replica.test_transfer import Pair
+from tests.router.stand import Stand
+
+
+def test_a_large_forwarded_write_is_sent_once():
+    stand = Stand()
+    stand.follow()
+    stand.do([b"SET", b"k", bytes(2 << 20)])
+    (group,) = stand.forwarded()
+    for _ in range(30):
+        stand.pass_time(1000)
+    assert stand.forwarded() == []
+    stand.pass_time(10_000)
+    assert stand.forwarded() == [group]
+
+
+def test_a_large_probe_is_repeated_without_its_entries():
+    raft = leading()
+    before = raft.last_index
+    raft.propose(bytes(100_000))
+    settle(raft)
+    raft.peer_lost("n2")
+    (probe,) = appends(settle(raft), "n2")
+    assert len(probe.entries[-1].payload) == 100_000
+    for _ in range(2):
+        (repeated,) = appends(answered_heartbeat(raft, "n2"), "n2")
+        assert (repeated.prev_index, repeated.entries) == (probe.prev_index, ())
+    (again,) = appends(hears(raft, AppendResponse("n2", "n1", raft.term, 102, before)), "n2")  # the first probe was lost
+    assert len(again.entries[-1].payload) == 100_000
+
+
+def test_slow_snapshot_chunks_are_sent_once():
+    pair = Pair()
+    pair.start()
+    pair.deliver(1)
+    for _ in range(200):  # one frame arrives each second
+        pair.receiver.tick(ASK_AGAIN_MS)
+        requests = [frame for frame in pair.frames if frame[0] == "n1"]
+        for request in requests:
+            pair.frames.remove(request)
+        pair.frames.extendleft(reversed(requests))
+        pair.deliver(len(requests) + 1)
+    assert pair.finished == [("n2", True)]
+    places = [(frame.file, frame.offset) for frame in pair.sent if isinstance(frame, SnapshotChunk) and len(frame.data) > 1]
+    assert len(places) == len(set(places))
+
+
+def test_slow_entries_for_a_repair_are_requested_once():
+    party = Party()
+    party.add("n1", FOUR, [2])
+    party.add("n2", FOUR)
+    party.begin()
+    for _ in range(5 * LOST_MS // TICK_MS):
+        party.repairs["n1"].tick(TICK_MS)
+    answers = []
+    party.spoil = lambda found: answers.append(found) or found
+    party.deliver()
+    assert party.endings == {"n1": Ending.MENDED}
+    assert sum(isinstance(found, EntriesFound) and bool(found.entries) for found in answers) == 1
