@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import gc
 import shutil
+from collections import defaultdict
 from collections.abc import Generator, Iterator
 
 import pytest
@@ -19,8 +20,27 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Declare the marker of what `make test` leaves to `.ci/run`."""
-    config.addinivalue_line("markers", "long: a storm, in the simulator or among real processes; `make storms` runs these")
+    """Declare the markers that sort tests into `make test`, `make test-slow` and `make torture`."""
+    config.addinivalue_line("markers", "long: takes more than about two seconds; runs in `make test-slow`, not in `make test`")
+    config.addinivalue_line("markers", "exhaustive: runs in `make torture` only")
+    config.addinivalue_line("markers", "sample(count): only `count` evenly spaced cases run as usual; the others are exhaustive")
+
+
+@pytest.hookimpl(tryfirst=True)  # before -m selects by marker
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Mark the cases outside a test's sample as exhaustive, and every exhaustive test as long."""
+    sampled = defaultdict(list)
+    for item in items:
+        if marker := item.get_closest_marker("sample"):
+            sampled[item.parent, item.originalname, marker.args[0]].append(item)
+    for (_, _, count), cases in sampled.items():
+        kept = {place * len(cases) // count for place in range(count)}
+        for place, case in enumerate(cases):
+            if place not in kept:
+                case.add_marker(pytest.mark.exhaustive)
+    for item in items:
+        if item.get_closest_marker("exhaustive"):
+            item.add_marker(pytest.mark.long)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -95,6 +95,7 @@ def test_a_comparison_names_what_failed(tmp_path: Path) -> None:
     assert "  FAILED: Leader killed, raftkv: no leader\n" in done.stdout
 
 
+@pytest.mark.long
 def test_a_report_shows_its_plots_and_what_is_missing(tmp_path: Path) -> None:
     """Every plot is a file that the page shows under its chapter; what was skipped and what failed is named."""
     found = results(100.0, 120.0)

@@ -205,6 +205,7 @@ def test_a_split_leaves_a_majority_and_a_bridge_joins_the_halves(stand: Stand, c
     assert sorted(reach.values()) == [2, 2, 2, 2, 4]
 
 
+@pytest.mark.long
 def test_no_more_than_a_minority_is_without_its_state(stand: Stand) -> None:
     """Of five nodes a third one loses its state only after one of the two before it serves again."""
     for choice in range(50):
@@ -237,6 +238,7 @@ def test_one_log_is_rotten_at_a_time(stand: Stand) -> None:
     assert stand.nemesis.rotted[name][0] == Rotted(Flip("wal/1.log", 2, 7), 200)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.long
 @pytest.mark.parametrize("choice", range(6))
 def test_lost_states_and_rotten_logs_are_a_minority_together(stand: Stand, choice: int) -> None:

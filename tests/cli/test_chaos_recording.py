@@ -144,12 +144,14 @@ def verdict(server: Honest) -> Verdict:
     return overall(findings)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("make", [Honest, Uncertain, HangsUp, Refuses])
 def test_a_server_that_does_what_it_says_is_linearizable(make: Callable[[], Honest]) -> None:
     """Refusals that are true, outcomes that are not known and connections that break accuse nobody."""
     assert verdict(make()) is Verdict.LINEARIZABLE
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("make", [RefusesWhatHappened, Stale, Forgets, Repeats])
 def test_a_server_that_does_not_is_found(make: Callable[[], Honest]) -> None:
     """A stale read, a lost write, a write that happened twice or although it was refused: the history shows it."""

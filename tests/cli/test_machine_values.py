@@ -17,6 +17,7 @@ from msgspec import Meta, Struct
 
 from raftkv.errors import InvalidSettings
 from raftkv_cli.machine_values import Values
+from tests.scale import scaled
 
 
 class Colour(enum.Enum):
@@ -71,7 +72,7 @@ KINDS: list[Any] = [
 def test_a_value_of_each_type_is_one(kind: Any) -> None:
     """What is drawn comes back from a record as a value of the type, which keeps all its rules."""
 
-    @settings(max_examples=30, database=None, deadline=None, suppress_health_check=list(HealthCheck))
+    @settings(max_examples=scaled(30), database=None, deadline=None, suppress_health_check=list(HealthCheck))
     @given(Values().of(msgspec.inspect.type_info(kind)))
     def check(value: object) -> None:
         msgspec.msgpack.decode(msgspec.msgpack.encode(value), type=kind)

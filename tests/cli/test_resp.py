@@ -47,6 +47,7 @@ def test_a_pipeline_keeps_order_and_returns_errors_as_values() -> None:
     assert isinstance(answers[1], ErrorReply)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reply", [None, b"no RESP at all\r\n", b"%1\r\n*0\r\n:1\r\n", b":1x\r\n", b"*1\r\n" * 99])
 def test_no_answer_is_an_error_that_names_the_node(reply: bytes | None) -> None:
     """A node that hangs up or does not speak RESP is unreachable, and named."""

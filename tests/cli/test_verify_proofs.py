@@ -17,6 +17,7 @@ from tests.raft.planted_faults import named
 NOTHING_ROTS = "1 cases: 1 recovered, 0 refused, 0 stuck, 0 lost"
 
 
+@pytest.mark.long
 def test_explore_tells_what_it_explored() -> None:
     """From every start, with the counts of each, and exit code 0."""
     ended = CliRunner().invoke(explore, ["--states", "200"])
@@ -38,6 +39,7 @@ def test_explore_shows_the_way_to_a_violation() -> None:
     assert "one vote a term: n1 votes for n1 in term 1" in ended.output
 
 
+@pytest.mark.long
 def test_sweep_tells_what_it_swept() -> None:
     """By workload and by kind of operation and file, and exit code 0."""
     ended = CliRunner().invoke(sweep, ["--workload", "suspicion", "--every", "9"])

@@ -151,6 +151,7 @@ sys.exit(1 if asyncio.run(main()) else 0)
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "program",
     [_TRANSACTION, _LEFT, _CLOSED, _IN_USE, _LOOPS, _CLOSED_LOOP],

@@ -19,6 +19,7 @@ from raftkv.errors import RaftkvError, Refused, Uncertain
 from raftkv.kv.session_commands import Once
 from raftkv.kv.sessions import Limits
 from tests.client.network import Flow, Line, World
+from tests.scale import scaled
 
 LANES = 2
 CALLS = 25
@@ -160,14 +161,14 @@ def run(seed: int, trouble: float | None = None, sessions: bool = True) -> tuple
 
 
 @given(seed=st.integers(0, 2**32))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 def test_a_client_tells_the_truth(seed: int) -> None:
     """A write that was answered happened once, one that was refused did not and never will, and what a program sees is in order."""
     assert run(seed)[0] == []
 
 
 @given(seed=st.integers(0, 2**32))
-@settings(max_examples=50, deadline=None)
+@settings(max_examples=scaled(50), deadline=None)
 def test_a_client_of_nodes_without_sessions_tells_the_truth(seed: int) -> None:
     """Without sessions less is known, and what is said is as true. (Order is not promised after a failure: the runs have none.)"""
     wrong, programs = run(seed, sessions=False)
@@ -175,6 +176,7 @@ def test_a_client_of_nodes_without_sessions_tells_the_truth(seed: int) -> None:
     assert all(not program.lane.session.opened for program in programs)
 
 
+@pytest.mark.long
 def test_the_runs_reach_what_they_are_for() -> None:
     """In trouble there is each kind of outcome, and with less of it most calls succeed."""
     told = [outcome for seed in range(20) for program in run(seed, 0.6)[1] for _, _, outcome in program.told]

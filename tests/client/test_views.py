@@ -23,6 +23,7 @@ from raftkv.codec.resp import RequestLimits, RequestParser
 from raftkv.errors import ReplyError, Unavailable, Uncertain, UnderReplicated
 from tests.client.conftest import Redis
 from tests.client.network import NODES, slots_of
+from tests.scale import scaled
 
 VIEWS = (
     PLAIN,
@@ -216,7 +217,7 @@ def run(seed: int, trouble: float) -> list[str]:
 @given(seed=st.integers(0, 2**32), trouble=st.sampled_from([0.0, 0.3, 1.0]))
 @example(seed=1386, trouble=1.0)  # a node refused a read, and told an index from before it
 @example(seed=463, trouble=1.0)  # a read was answered, and the connection broke before its index was
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 def test_each_call_has_what_its_view_asks_for(seed: int, trouble: float) -> None:
     """No call is done as another one wanted it, and a session never goes back behind what its client has written or read."""
     assert run(seed, trouble) == []

@@ -22,6 +22,7 @@ from raftkv.codec.frames import (
 )
 from raftkv.errors import ProtocolError
 from tests.codec.cutting import cut, every_byte
+from tests.scale import scaled
 
 CONTROL, BULK = Stream.CONTROL, Stream.BULK
 
@@ -133,7 +134,7 @@ def test_every_flipped_byte_is_refused() -> None:
             decode([bytes(damaged)])
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 @given(st.binary(max_size=100), st.lists(st.integers(0, 200), max_size=3))
 def test_noise_is_refused(data: bytes, places: list[int]) -> None:
     """Bytes that are not frames are an error or an unfinished frame, and never a payload or a crash."""

@@ -57,6 +57,7 @@ from raftkv.raft.messages import (
     VoteResponse,
 )
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, Member, SnapshotMeta
+from tests.scale import scaled
 
 ENVELOPE = ("n1", "n2", 3, 77)
 META = SnapshotMeta(9, 2, Configuration((Member("n1", 77, "h:1"), Member("n2", 78, "h:2")), ("n1", "n2")))
@@ -179,7 +180,7 @@ def test_noise_is_refused(data: bytes) -> None:
         decode_value(data)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(st.sampled_from(VALUES), st.data())
 def test_damage_is_a_value_or_refused(case: tuple[int, Stream, Value], data: st.DataObject) -> None:
     """A value with changed bytes is another value or a ProtocolError."""

@@ -11,6 +11,7 @@ from raftkv.codec.pieces import PIECE_VALUES, Pieces
 from raftkv.codec.resp import encode_replies
 from raftkv.kv.replies import Named, Pairs, Reply, SetReply
 from tests.codec.test_resp import replies
+from tests.scale import scaled
 
 
 def taken(wanted: list[Reply], protocol: int) -> list[bytes]:
@@ -21,7 +22,7 @@ def taken(wanted: list[Reply], protocol: int) -> list[bytes]:
     return made
 
 
-@settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=scaled(100), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.lists(replies, max_size=8), st.sampled_from([2, 3]), st.integers(1, 12))
 def test_the_pieces_are_the_replies(monkeypatch: pytest.MonkeyPatch, wanted: list[Reply], protocol: int, size: int) -> None:
     """However replies are cut into pieces, these are together what they are when encoded at once."""

@@ -39,6 +39,7 @@ from raftkv.codec.record import (
     survey_group,
 )
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, Member, SnapshotMeta
+from tests.scale import scaled
 
 SEGMENT = 3
 HEAD = GroupHead(number=5, commit=8, previous=0xDEADBEEF, last=EntryId(12, 4))
@@ -66,7 +67,7 @@ def _group(written: list[Record], offset: int = DATA_OFFSET) -> tuple[bytes, Gro
     return data, head
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 @given(records, offsets)
 def test_a_group_is_read_back_as_it_was_written(written: list[Record], offset: int) -> None:
     """Records, their places and the checksum survive, whatever the payloads."""
@@ -180,7 +181,7 @@ def test_arbitrary_bytes_are_nothing_and_harm_nothing(data: bytes) -> None:
     assert find_head(SEGMENT, DATA_OFFSET, data, 0) is None
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(records, st.integers(0, 1 << 33), st.integers(0, 1 << 33))
 def test_a_head_that_lies_about_its_body_is_noticed(written: list[Record], body_bytes: int, count: int) -> None:
     """Lengths and counts are compared with what is there, however large they are."""
@@ -220,7 +221,7 @@ def test_a_segment_header_of_another_version_is_legible() -> None:
     assert decode_segment_header(encode_segment_header(newer)) == newer
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 @given(st.integers(1, 12), st.integers(1, 9), st.data())
 def test_what_is_known_of_a_damaged_group_is_right(count: int, first: int, data: st.DataObject) -> None:
     """In a group with a row of entries, whatever stretches are overwritten: each record is told with its index; what is said to be sound
@@ -250,7 +251,7 @@ def test_what_is_known_of_a_damaged_group_is_right(count: int, first: int, data:
         assert (known.record is not None) == (intact == group.data[offset - DATA_OFFSET :][: len(intact)])
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(records, st.data())
 def test_a_damaged_group_of_any_records_is_surveyed_without_an_error(written: list[Record], data: st.DataObject) -> None:
     """Entries that jump, as where a group overwrites its own, may leave it open what was lost; a record that is told as sound is one
@@ -266,7 +267,7 @@ def test_a_damaged_group_of_any_records_is_surveyed_without_an_error(written: li
     assert survey_group(SEGMENT, DATA_OFFSET, head, bytes(changed[:-8])) is None
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 @given(records, offsets, st.integers(0, 5000))
 def test_the_records_behind_a_lost_group_record_tell_their_indexes(written: list[Record], offset: int, behind: int) -> None:
     """Also the last one, whose payload may be zeroes, as is all that follows in a segment."""

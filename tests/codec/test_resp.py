@@ -24,6 +24,7 @@ from raftkv.errors import InvalidSettings
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Named, Pairs, Pushes, Reply, SetReply, Simple
 from raftkv.kv.scores import spell
 from tests.codec.cutting import cut, every_byte
+from tests.scale import scaled
 
 Outcome = tuple[list[list[bytes]], Failure | None]
 UNWANTED = b"a command that nobody wants"
@@ -47,7 +48,7 @@ def parse(pieces: Iterable[bytes], limits: RequestLimits | None = None, most: in
     return found, parser.problem
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 @given(requests, st.lists(st.integers(0, 1 << 20), max_size=6), st.sampled_from([1, 3, 11, 1 << 30]))
 def test_requests_are_found_however_they_are_cut(wanted: list[list[bytes]], places: list[int], most: int) -> None:
     """The requests do not depend on the pieces in which their bytes arrive, nor on how many are asked for at a time."""
@@ -55,7 +56,7 @@ def test_requests_are_found_however_they_are_cut(wanted: list[list[bytes]], plac
     assert parse(cut(data, places), most=most) == (wanted, None)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(
     st.lists(st.tuples(arguments | st.just(b"a\r\n$1\r\na"), st.integers(1, 140)), min_size=1, max_size=4),
     st.integers(0, 3_000),
@@ -92,7 +93,7 @@ def test_one_byte_at_a_time(wanted: list[list[bytes]]) -> None:
         assert parser.pending_bytes == 0
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 @given(
     st.lists(
         st.sampled_from(
@@ -128,7 +129,7 @@ def test_anything_is_parsed_alike_whole_and_in_pieces(data: bytes, places: list[
     assert parse(every_byte(data)) == whole
 
 
-@settings(max_examples=500, deadline=None)
+@settings(max_examples=scaled(500), deadline=None)
 @given(
     st.lists(st.sampled_from([b"", b"a", b"\r", b"\r\n", b"$1", b"a\r\n$1\r\na", b"x" * 950]), min_size=1, max_size=11),
     st.integers(0, 1100),
@@ -199,7 +200,7 @@ def test_a_rest_that_is_no_request_ends_the_backlog() -> None:
     assert parser.feed(b"\r\n$4\r\nPING\r\n", 1) == [[b"PING"]]
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(requests, st.sampled_from([1, 2, 11]))
 def test_no_cut_and_no_bound_keeps_a_parser_busy(wanted: list[list[bytes]], most: int) -> None:
     """As long as there is a backlog, each `feed` finds a request or ends it: otherwise a client would not be read from again."""
@@ -226,7 +227,7 @@ def test_empty_requests_are_work_too() -> None:
     assert parser.feed(b"", 100) == [[b"PING"]]
 
 
-@settings(max_examples=20, deadline=None)
+@settings(max_examples=scaled(20), deadline=None)
 @given(st.integers(0, 80), st.integers(0, 2000))
 def test_long_pipelines_are_found_however_they_lie(size: int, offset: int) -> None:
     """Requests that lie across the windows of the fast path are found like any other."""
@@ -487,7 +488,7 @@ def seen(reply: object) -> object:
     return reply
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 @given(st.lists(replies, max_size=5))
 def test_a_client_reads_what_was_replied(wanted: list[Reply]) -> None:
     """What an independent parser of the protocol reads is what was encoded, one reply for each."""

@@ -1,7 +1,7 @@
 """The fixtures of the end-to-end tests. A test that fails shows the end of every node's log.
 
-A test that is marked `harmless` leaves every node running as it was, whatever it does to the keys, and shares its cluster with the others
-of its module: to start one takes longer than most of them.
+A test that is marked `harmless` leaves every node running as it was, whatever it does to the keys, and shares one cluster with the other
+harmless tests: starting a cluster takes longer than most of them.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ def make_cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Mak
         yield make
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="package")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """The cluster of a module's harmless tests. Its files take much space, and are gone before the next module begins."""
+    """The cluster of the harmless tests. Its files take much space, so they are removed after the last end-to-end test."""
     directory = tmp_path_factory.mktemp("shared")
     with Cluster(directory) as cluster:
         yield cluster

@@ -39,6 +39,7 @@ def backend(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[str]:
         yield name
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 def test_djangos_caches_do_what_they_promise(backend: str, cluster: Cluster) -> None:
     """What is set is got, added once, counted, touched, deleted and expires; many at once; and sessions are kept there."""
@@ -165,6 +166,7 @@ def caches_at(cluster: Cluster, node: str) -> list[tuple[Setter, Getter]]:
     return found
 
 
+@pytest.mark.long
 def test_a_cache_at_another_node_sees_no_error_when_the_leader_is_killed(cluster: Cluster) -> None:
     """Programs at a node that stays write and read on, and find everything that they wrote before."""
     leader = cluster.wait_for_leader()
@@ -180,6 +182,7 @@ def test_a_cache_at_another_node_sees_no_error_when_the_leader_is_killed(cluster
         assert [get(f"after-{each}") for each in range(10)] == list(range(10))
 
 
+@pytest.mark.long
 def test_a_cache_whose_node_is_killed_works_again_when_it_is_back(cluster: Cluster) -> None:
     """Programs at the leader see redis-py's errors while that is gone. When it runs again, the same caches go on with what they had."""
     leader = cluster.wait_for_leader()

@@ -47,6 +47,7 @@ def task(program: Celery, name: str, *args: object) -> Signature:
     return program.signature(f"tests.e2e.celery_tasks.{name}", args)
 
 
+@pytest.mark.long
 def test_tasks_groups_and_chords(cluster: Cluster, tmp_path: Path) -> None:
     """Tasks answer, also those of a group, those tried again and those put off; and what follows a group gets its results."""
     path = str(tmp_path / "noted")

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from raftkv.client.commands import Commands
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
@@ -14,6 +16,7 @@ GUIDE = Path(__file__).resolve().parents[2] / "docs" / "client.md"
 NODES = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
 
 
+@pytest.mark.harmless
 def test_the_examples_of_the_guide_run(cluster: Cluster, tmp_path: Path) -> None:
     """Every Python block is run as it stands, but for the addresses of the nodes, and what it asserts holds."""
     blocks = re.findall(r"^```python\n(.*?)^```$", GUIDE.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)

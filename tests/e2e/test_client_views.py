@@ -61,6 +61,7 @@ def test_a_session_reads_its_writes_at_any_node_through_kills(cluster: Cluster) 
     cluster.wait_until_equal()
 
 
+@pytest.mark.long
 def test_reads_are_spread_and_come_back_to_a_node_that_does(cluster: Cluster) -> None:
     """In turn each node serves the same; one that is dead nothing, and no call fails for it; when it is back it has its share again. Writes
     go to the leader meanwhile."""
@@ -123,6 +124,7 @@ def test_every_level_is_served_by_every_node(cluster: Cluster, level: str) -> No
     asyncio.run(through_loop())
 
 
+@pytest.mark.long
 def test_a_write_that_not_all_have_is_told_in_the_time_of_the_call(cluster: Cluster) -> None:
     """It has happened, and who lacks it is named; other calls on the same connections wait for a majority only."""
     with connect(url(cluster), timeout=2) as client:

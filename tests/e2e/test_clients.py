@@ -78,6 +78,7 @@ def test_a_large_value_goes_through_every_node(cluster: Cluster) -> None:
         assert cluster.redis(name).get("large") == value
 
 
+@pytest.mark.long
 def test_a_large_reply_comes_from_every_node(cluster: Cluster) -> None:
     """Each node answers from its own state, so a reply may be larger than anything that nodes say to each other."""
     values = [f"{number}" * (4 << 20) for number in range(6)]

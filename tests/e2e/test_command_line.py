@@ -88,6 +88,7 @@ def development(tmp_path: Path) -> Iterator[DevelopmentCluster]:
     cluster.stop()
 
 
+@pytest.mark.long
 def test_a_development_cluster_starts_stops_and_goes_on(development: DevelopmentCluster) -> None:
     """`raftkv cluster start` runs three nodes that `ps` and `status` see, ends with exit code 0 on Ctrl-C, and has its data next time."""
     development.start()
@@ -108,6 +109,7 @@ def test_a_development_cluster_starts_stops_and_goes_on(development: Development
     assert "n2 | " in development.output.read_text()
 
 
+@pytest.mark.long
 def test_a_node_that_dies_is_reported_and_the_others_go_on(development: DevelopmentCluster) -> None:
     """`raftkv cluster start` says which node ended, how, and how to start it again, and the cluster serves on."""
     development.start()
@@ -240,6 +242,7 @@ def test_a_rolling_restart_is_nothing_to_clients(development: DevelopmentCluster
     assert development.stop() == 0
 
 
+@pytest.mark.long
 def test_nodes_do_not_outlive_the_command_that_started_them(development: DevelopmentCluster) -> None:
     """When `raftkv cluster start` is killed with SIGKILL its nodes end by themselves, and started again the cluster has its data."""
     development.start()
@@ -256,6 +259,7 @@ def test_nodes_do_not_outlive_the_command_that_started_them(development: Develop
     assert development.stop() == 0
 
 
+@pytest.mark.long
 def test_nodes_of_a_demonstration_that_was_killed_stop_in_order(tmp_path: Path) -> None:
     """When `raftkv demo` is killed with SIGKILL its nodes log that they stopped, as their last words."""
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
@@ -305,6 +309,7 @@ def killed_on_failure(pids: list[int]) -> Iterator[None]:
         raise
 
 
+@pytest.mark.long
 def test_status_is_the_same_wherever_it_is_asked(cluster: Cluster) -> None:
     """Each node names the same leader and members, and a node that was killed is unreachable."""
     cluster.wait_until_equal()
@@ -323,6 +328,7 @@ def test_status_is_the_same_wherever_it_is_asked(cluster: Cluster) -> None:
     cluster.wait(f"{follower} to be unreachable", unreachable)
 
 
+@pytest.mark.long
 def test_leader_transfer_changes_the_leader(cluster: Cluster) -> None:
     """`raftkv leader transfer --to` makes the named node lead; a name that is no member's is refused."""
     target = cluster.followers()[0]
@@ -334,6 +340,7 @@ def test_leader_transfer_changes_the_leader(cluster: Cluster) -> None:
     assert "nobody" in refused.stderr
 
 
+@pytest.mark.long
 def test_the_log_of_a_stopped_node_can_be_inspected(cluster: Cluster) -> None:
     """`raftkv wal inspect` finds no problem in the log of a node that was stopped, and counts its entries."""
     for number in range(20):

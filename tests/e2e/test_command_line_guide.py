@@ -15,6 +15,7 @@ from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 GUIDE = Path(__file__).resolve().parents[2] / "docs" / "command_line.md"
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="the examples are for a POSIX shell")
 def test_the_examples_of_the_guide_run(cluster: Cluster) -> None:
     """Every line behind a dollar sign is run as it stands, and prints what stands below it."""

@@ -40,6 +40,7 @@ def mixed_cluster(directory: Path) -> Iterator[tuple[Cluster, Node]]:
         yield cluster, stack.enter_context(node)
 
 
+@pytest.mark.long
 def test_a_program_goes_on_when_another_node_dies(tmp_path: Path, own_logging: None) -> None:
     """While the leader is killed, threads write and read on at the node of their program: no write fails, each is seen by the next read of
     the program, and all are at the other node. What the program has read it can read when it is alone."""
@@ -73,6 +74,7 @@ def test_a_program_goes_on_when_another_node_dies(tmp_path: Path, own_logging: N
         assert state.copy() == written
 
 
+@pytest.mark.long
 def test_the_example_counts_on_when_a_server_is_killed(tmp_path: Path) -> None:
     """Three processes of examples/visits.py keep one count, which goes on after the death of one of them."""
     base = next(base for base in iter(lambda: random.SystemRandom().randrange(11_000, 31_000), 0) if not Ports.from_base(base, 3).taken())
@@ -122,6 +124,7 @@ def test_the_examples_of_the_guide_run(tmp_path: Path, name: str) -> None:
     assert len(ended.stdout.splitlines()) == len(shown) == 1
 
 
+@pytest.mark.long
 def test_the_order_book_trades_on_when_a_process_is_killed(tmp_path: Path) -> None:
     """Three processes of examples/order_book.py keep one book: each trades with what was ordered at the others, also after a death."""
     base = next(base for base in iter(lambda: random.SystemRandom().randrange(11_000, 31_000), 0) if not Ports.from_base(base, 3).taken())

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import IO
 
 import flask
+import pytest
 
 import raftkv
 from raftkv.loopback import HOST, Ports
@@ -47,6 +48,7 @@ def three(example: str, directory: Path, *more: str) -> Iterator[tuple[int, list
             process.communicate()
 
 
+@pytest.mark.long
 def test_a_session_goes_on_at_any_worker(tmp_path: Path) -> None:
     """Who logs in at one worker is known at the others, also when that one is dead; a feature is switched on for all; and a session that
     nobody has begun is given another key than the visitor asks for."""
@@ -95,6 +97,7 @@ def test_a_session_holds_whatever_flask_puts_there(own_logging: None) -> None:
         assert [visitor.get(page).text for page in ("/flash", "/flashed", "/flashed")] == ["done", "['saved']", "[]"]
 
 
+@pytest.mark.long
 def test_a_job_runs_once_in_each_period(tmp_path: Path) -> None:
     """Three processes agree on who runs it, second for second. When the one is killed whose node leads, the others go on."""
     said: queue.SimpleQueue[int] = queue.SimpleQueue()
@@ -130,6 +133,7 @@ def test_the_guide_shows_what_the_examples_have() -> None:
     assert all(any(re.sub(r"(?m)^ +", "", part) in text for text in texts) for part in parts)
 
 
+@pytest.mark.long
 def test_the_notebook_prints_what_it_says(tmp_path: Path) -> None:
     """Each `print` has its output beside it."""
     notebook = EXAMPLES / "notebook.py"

@@ -56,6 +56,7 @@ def test_a_killed_leader_loses_nothing_acknowledged(cluster: Cluster) -> None:
     check_all(cluster, writers.acknowledged())
 
 
+@pytest.mark.long
 def test_a_failover_counts_nothing_twice(cluster: Cluster) -> None:
     """Increments sent through a follower while the leader is killed are applied once each, though the follower sent them again."""
     leader = cluster.wait_for_leader()
@@ -75,6 +76,7 @@ def test_a_failover_counts_nothing_twice(cluster: Cluster) -> None:
     assert answers == list(range(1, 301))
 
 
+@pytest.mark.long
 @needs_signals
 def test_a_leader_asked_to_stop_hands_over_and_ends_well(cluster: Cluster) -> None:
     """SIGTERM of the leader under load: another leads in a new term, the process ends with exit code 0, nothing is lost."""
@@ -88,6 +90,7 @@ def test_a_leader_asked_to_stop_hands_over_and_ends_well(cluster: Cluster) -> No
     check_all(cluster, writers.acknowledged())
 
 
+@pytest.mark.long
 @needs_signals
 def test_a_leader_asked_to_stop_hands_over_although_a_client_waits(make_cluster: MakeCluster) -> None:
     """Somebody may always wait for something, and others ask again as soon as they are refused: the leadership does not wait for them."""
@@ -103,12 +106,14 @@ def test_a_leader_asked_to_stop_hands_over_although_a_client_waits(make_cluster:
     assert "leadership_transfer" in cluster.log(leader)
 
 
+@pytest.mark.long
 @needs_signals
 def test_a_whole_cluster_asked_to_stop_ends_well(cluster: Cluster) -> None:
     """SIGTERM to all nodes at once: each ends by itself with exit code 0, also the last, which has nobody to hand over to."""
     assert cluster.nodes.stop() == dict.fromkeys(cluster.names, 0)
 
 
+@pytest.mark.long
 @needs_signals
 def test_a_node_asked_to_stop_while_it_starts_ends_well(make_cluster: MakeCluster) -> None:
     """SIGTERM to a process that has only just been started: it ends in order as soon as it can, with exit code 0 and the log line of
@@ -125,6 +130,7 @@ def test_a_node_asked_to_stop_while_it_starts_ends_well(make_cluster: MakeCluste
         assert cluster.log("n1").count("node_stopped") == before + 1
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells which signals a process holds back")
 def test_a_node_holds_signals_back_until_it_can_take_them(tmp_path: Path) -> None:
     """Also a node that nobody has held them back for is not ended by SIGTERM while it loads its code: it stops in order."""
@@ -146,6 +152,7 @@ def holds_back(pid: int, number: int) -> bool:
     return bool(int(mask.split()[1], 16) >> (number - 1) & 1)
 
 
+@pytest.mark.long
 def test_without_a_quorum_requests_are_refused_in_time(cluster: Cluster) -> None:
     """One node of three left: writes and reads are refused within their deadline, and served again when a second node is back."""
     leader = cluster.wait_for_leader()
@@ -167,6 +174,7 @@ def test_without_a_quorum_requests_are_refused_in_time(cluster: Cluster) -> None
     assert cluster.redis(leader).get("k") in ("before", "after")
 
 
+@pytest.mark.long
 @needs_signals
 def test_a_follower_that_hung_catches_up(cluster: Cluster) -> None:
     """A follower stopped with SIGSTOP does not hold up writes, and holds them all after SIGCONT."""
@@ -204,6 +212,7 @@ def try_set(cluster: Cluster, name: str, key: str, value: str) -> bool:
         return False
 
 
+@pytest.mark.long
 def test_a_transfer_moves_the_leadership_where_it_was_asked(cluster: Cluster) -> None:
     """RAFTKV.TRANSFER names the next leader, through any node, and the cluster goes on under it."""
     target = cluster.followers()[-1]
@@ -214,6 +223,7 @@ def test_a_transfer_moves_the_leadership_where_it_was_asked(cluster: Cluster) ->
     assert cluster.redis(asked).set("k", "v") is True
 
 
+@pytest.mark.long
 def test_a_cluster_of_five_survives_two(make_cluster: MakeCluster) -> None:
     """Five nodes: with two killed at once, one of them the leader, every acknowledged write is there and writes go on."""
     five = make_cluster(5)
@@ -226,6 +236,7 @@ def test_a_cluster_of_five_survives_two(make_cluster: MakeCluster) -> None:
     check_all(five, writers.acknowledged())
 
 
+@pytest.mark.long
 def test_a_node_alone_is_a_cluster(make_cluster: MakeCluster) -> None:
     """One node serves alone, and has everything acknowledged after a SIGKILL."""
     alone = make_cluster(1)
@@ -237,6 +248,7 @@ def test_a_node_alone_is_a_cluster(make_cluster: MakeCluster) -> None:
     check_all(alone, writers.acknowledged())
 
 
+@pytest.mark.long
 def test_a_bad_address_does_not_hang_a_client(cluster: Cluster) -> None:
     """A connection to a node that was killed fails at once, and does not wait."""
     [follower, *_] = cluster.followers()

@@ -14,6 +14,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import MakeCluster
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGSTOP")
 def test_a_lease_does_not_outlive_a_pause(cluster: Cluster) -> None:
     """The leader hangs while it holds a lease; others elect another, and write. When it goes on, who reads by its lease reads what was
@@ -44,6 +45,7 @@ def test_a_lease_does_not_outlive_a_pause(cluster: Cluster) -> None:
         assert reader.call("GET", "k") == b"new"
 
 
+@pytest.mark.long
 def test_who_waits_for_copies_waits_for_no_heartbeat(cluster: Cluster) -> None:
     """Not at a node that does not lead, either: nodes tell at heartbeats what they have, and most writes are everywhere long before."""
     with cluster.connect(cluster.followers()[0]) as connection:
@@ -59,6 +61,7 @@ def test_who_waits_for_copies_waits_for_no_heartbeat(cluster: Cluster) -> None:
             assert statistics.median(taken_s) < 0.05
 
 
+@pytest.mark.long
 def test_a_write_that_a_dead_node_lacks_is_told_apart(make_cluster: MakeCluster) -> None:
     """With `all`, the answer says that the write has happened and who does not have it; it is there, and the next one is answered when the
     node is back."""
@@ -77,6 +80,8 @@ def test_a_write_that_a_dead_node_lacks_is_told_apart(make_cluster: MakeCluster)
         assert connection.call("SET", "k", "x") == b"OK"
 
 
+@pytest.mark.long
+@pytest.mark.harmless
 def test_own_writes_are_read_anywhere(cluster: Cluster) -> None:
     """The number of the entry is all that has to be carried from one connection to the next."""
     names = [cluster.wait_for_leader(), *cluster.followers()]

@@ -45,6 +45,7 @@ def numbers(replies: list[Wire]) -> list[int]:
     return [int(reply.data) for reply in replies if reply.kind == b":"]
 
 
+@pytest.mark.long
 def test_what_is_queued_outlives_the_leader(cluster: Cluster) -> None:
     """Killed between MULTI and EXEC: a client of another node executes what it has queued; if what it watches has changed under the next
     leader, nothing of it happens. Of what was queued at the killed node nothing happens either."""
@@ -64,6 +65,7 @@ def test_what_is_queued_outlives_the_leader(cluster: Cluster) -> None:
         assert [reply.raw for reply in one.ask([b"exists", b"a"])] == [b":0\r\n"]
 
 
+@pytest.mark.long
 def test_a_transaction_sent_to_the_leader_that_dies_is_done_or_not(cluster: Cluster) -> None:
     """Killed while it executes the transactions of clients of its own: each was done as a whole or not at all, and those that were
     acknowledged were done, in the order in which they were sent."""
@@ -127,6 +129,7 @@ def test_elements_go_to_one_client_each_while_the_leader_dies(cluster: Cluster) 
     assert producer.llen("queue") == 0
 
 
+@pytest.mark.long
 def test_subscribers_of_other_nodes_hear_on(cluster: Cluster) -> None:
     """A subscriber of a node that lives gets every message that is published at another one that lives, in its order, before and after
     the kill; one of the killed node is disconnected."""
@@ -153,6 +156,7 @@ def test_subscribers_of_other_nodes_hear_on(cluster: Cluster) -> None:
     assert len(told) <= 100
 
 
+@pytest.mark.long
 def test_a_long_pipeline_through_a_node_that_lives_keeps_its_order(cluster: Cluster) -> None:
     """Ten thousand writes in one piece to a follower, and the leader is killed when the first is answered: every reply is the right one, or
     a clear error, and in its place; what was acknowledged is there."""
@@ -172,6 +176,7 @@ def test_a_long_pipeline_through_a_node_that_lives_keeps_its_order(cluster: Clus
     assert len(acknowledged) >= 1
 
 
+@pytest.mark.long
 def test_a_long_pipeline_of_the_leader_that_dies_is_there_as_far_as_it_was_answered(cluster: Cluster) -> None:
     """Ten thousand writes in one piece to the leader, which is killed when the first is answered: what came before the connection ended is
     right, and all of it is there, in its order."""
@@ -193,6 +198,7 @@ def _send(connection: WireConnection, requests: list[list[bytes]]) -> None:
         connection.send(requests)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("transaction", [False, True])
 def test_a_long_pipeline_of_redis_py_through_a_kill(cluster: Cluster, transaction: bool) -> None:
     """A pipeline of redis-py with ten thousand commands, as a transaction and not, is answered as if nobody had been killed, or says

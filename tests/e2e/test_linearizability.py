@@ -80,6 +80,7 @@ def test_a_node_whose_fsync_fails_stops_and_comes_back(tmp_path: Path) -> None:
     assert report.recoveries == {"stopped after a failed fsync": 3}
 
 
+@pytest.mark.long
 def test_an_interrupted_run_waits_for_no_node_that_hangs(tmp_path: Path) -> None:
     """Ctrl-C while two of three nodes are paused: nobody acknowledges what the writers still wait for."""
     interrupted_at = 0.0
@@ -96,6 +97,7 @@ def test_an_interrupted_run_waits_for_no_node_that_hangs(tmp_path: Path) -> None
     assert time.monotonic() < interrupted_at + PATIENCE_SECONDS / 2
 
 
+@pytest.mark.long
 def test_a_run_that_does_too_little_fails(tmp_path: Path) -> None:
     """A rate that no cluster reaches: the run fails, and keeps the history."""
     report = Run(Settings(seed=1, seconds=1.0, min_rate=1e9, clients=2), tmp_path, []).run()

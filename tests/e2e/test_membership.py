@@ -190,6 +190,7 @@ def test_a_node_without_its_data_is_replaced_by_itself(begin: Begin) -> None:
         client.set("k", "v")  # with the vote of the new one
 
 
+@pytest.mark.long
 def test_a_member_moves(begin: Begin) -> None:
     """A node that is started at another address is found there, and the membership says so."""
     cluster = begin(3, 4)
@@ -209,6 +210,7 @@ def test_a_member_moves(begin: Begin) -> None:
     cluster.wait_for_leader(but_not=others[0])
 
 
+@pytest.mark.long
 def test_a_standby_has_no_vote_until_it_is_promoted(begin: Begin) -> None:
     """It has the data, and takes the place of a dead node in one step."""
     cluster = begin(3, 4)
@@ -224,6 +226,7 @@ def test_a_standby_has_no_vote_until_it_is_promoted(begin: Begin) -> None:
     assert make_plan(status, [("demote", standby)]).phases[0].may_fail == 1
 
 
+@pytest.mark.long
 def test_a_change_that_would_stop_the_cluster_is_refused(begin: Begin) -> None:
     """Of five nodes two are dead: a living one cannot be removed, the dead ones can."""
     cluster = begin(5, 5)
@@ -320,6 +323,7 @@ def raftkv(*arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.long
 def test_all_members_move_at_once(begin: Begin) -> None:
     """Nobody knows where anybody is; each is told where one other is, and they find each other."""
     cluster = begin(3, 6)
@@ -337,6 +341,7 @@ def test_all_members_move_at_once(begin: Begin) -> None:
     cluster.wait_until_equal()
 
 
+@pytest.mark.long
 def test_a_founder_that_lost_its_data_begins_no_second_cluster_of_the_same_id(begin: Begin) -> None:
     """n1 began the cluster alone, and others joined. Its disk is lost, and it is started as at first while nobody else is up: what it
     begins then is another cluster, whose writes never meet those of the first."""

@@ -28,6 +28,7 @@ def get(spec: NodeSpec, page: str) -> tuple[int, str]:
             return error.code, error.read().decode()
 
 
+@pytest.mark.harmless
 def test_the_pages_for_operators_tell_the_truth(cluster: Cluster) -> None:
     """/livez and /readyz say 200 on a healthy node, /metrics names one leader among all, and /status is what RAFTKV.STATUS answers."""
     leader = cluster.wait_for_leader()
@@ -39,6 +40,7 @@ def test_the_pages_for_operators_tell_the_truth(cluster: Cluster) -> None:
     assert json.loads(get(specs[0], "/status")[1])["leader"] == leader
 
 
+@pytest.mark.long
 def test_a_node_without_a_leader_is_alive_and_not_ready(cluster: Cluster) -> None:
     """A node that is left alone stays alive and says 503 to /readyz, so that clients are sent elsewhere."""
     [alone, *others] = cluster.names

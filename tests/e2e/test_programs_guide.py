@@ -25,6 +25,7 @@ def patterns(cluster: Cluster, node: str) -> tuple[str, str]:
     return blocks[0].replace(PLACE, f'host="{host}", port={port}'), "\n".join(blocks[1:])
 
 
+@pytest.mark.long
 def test_the_patterns_run_at_every_node(cluster: Cluster, tmp_path: Path) -> None:
     """Every Python block is run as it stands, but for the address of the node, and what it asserts holds."""
     for node in cluster.names:

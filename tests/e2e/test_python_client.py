@@ -201,6 +201,7 @@ def test_a_queue_is_worked_off_through_kills_of_every_node(cluster: Cluster) -> 
     assert sorted(count.answers) == list(range(pushed))
 
 
+@pytest.mark.long
 def test_a_subscription_outlives_the_leader(cluster: Cluster) -> None:
     """The leader dies, to which the client is connected: messages may be missing, that is told, and those after it are heard."""
     leader = cluster.wait_for_leader()
@@ -214,6 +215,7 @@ def test_a_subscription_outlives_the_leader(cluster: Cluster) -> None:
         cluster.start(leader)
 
 
+@pytest.mark.harmless
 def test_a_request_that_no_node_takes_is_told(cluster: Cluster) -> None:
     """Too many arguments, or too many bytes: the error says that it did not happen, and the client goes on, in a session too."""
     with connect(url(cluster), timeout=20) as client:
@@ -234,6 +236,7 @@ def test_a_request_that_no_node_takes_is_told(cluster: Cluster) -> None:
         assert client.get("many") is None
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGSTOP")
 def test_a_node_that_hangs_is_passed_over(cluster: Cluster) -> None:
     """The leader is stopped in the middle, not ended: its connections stay open and nothing comes. Calls go on elsewhere in their time."""
@@ -251,6 +254,7 @@ def test_a_node_that_hangs_is_passed_over(cluster: Cluster) -> None:
         assert client.incr("n") == 4
 
 
+@pytest.mark.long
 def test_without_a_quorum_the_client_tells_the_truth_in_time(cluster: Cluster) -> None:
     """Two nodes of three are gone: writes and reads end within their deadline with what is true, and go on when one is back."""
     with connect(url(cluster), timeout=1.5) as client:
@@ -267,6 +271,7 @@ def test_without_a_quorum_the_client_tells_the_truth_in_time(cluster: Cluster) -
         assert client.within(30).get("k") in (b"before", b"after")
 
 
+@pytest.mark.long
 def test_a_client_outlives_every_node(cluster: Cluster) -> None:
     """All nodes are killed and started again: the same client goes on, and its session is as it was."""
     with connect(url(cluster), timeout=40) as client:
@@ -277,6 +282,7 @@ def test_a_client_outlives_every_node(cluster: Cluster) -> None:
         assert client.incr("n") == 2
 
 
+@pytest.mark.harmless
 def test_a_client_goes_to_the_leader(cluster: Cluster) -> None:
     """Wherever it begins, its connection ends up at the node that leads, which then has one hop less to make."""
     leader = cluster.wait_for_leader()

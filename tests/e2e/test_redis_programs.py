@@ -37,6 +37,7 @@ def wait_until_connected(cluster: Cluster) -> None:
     cluster.wait("all nodes to know each other's addresses", connected)
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 def test_a_cluster_client_finds_all_nodes_from_any(cluster: Cluster) -> None:
     """redis-py's RedisCluster starts at any node, takes the leader for the master of all slots, and works; also with several keys at once
@@ -54,6 +55,7 @@ def test_a_cluster_client_finds_all_nodes_from_any(cluster: Cluster) -> None:
             assert client.cluster_info(target_nodes=RedisCluster.PRIMARIES)["cluster_state"] == "ok"
 
 
+@pytest.mark.long
 def test_a_cluster_client_lives_through_the_loss_of_the_leader(cluster: Cluster) -> None:
     """After the leader was killed the same client goes on, with what was acknowledged before."""
     wait_until_connected(cluster)
@@ -73,6 +75,7 @@ def test_a_cluster_client_lives_through_the_loss_of_the_leader(cluster: Cluster)
         assert [node.name for node in client.get_primaries()] != [cluster.address(leader)]
 
 
+@pytest.mark.long
 def test_wait_counts_the_nodes_that_hold_a_write(cluster: Cluster) -> None:
     """WAIT through any node: a majority has the write at once, all nodes soon, and a node that is stopped does not count."""
     for name in cluster.names:
@@ -169,6 +172,7 @@ def test_redis_cli_takes_the_nodes_for_a_cluster(cluster: Cluster) -> None:
         assert "SETNAME <name>" in run("client", "help")
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 @pytest.mark.skipif(shutil.which("redis-benchmark") is None, reason="redis-benchmark is not installed")
 def test_redis_benchmark_measures_a_node(cluster: Cluster) -> None:

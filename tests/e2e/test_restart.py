@@ -43,6 +43,7 @@ def test_a_follower_that_was_killed_catches_up(cluster: Cluster) -> None:
     check_all(cluster, written)
 
 
+@pytest.mark.long
 def test_a_cluster_that_lost_power_has_everything(cluster: Cluster) -> None:
     """SIGKILL of all nodes at once under load, three times: after each restart every acknowledged write is there."""
     written: dict[str, str] = {}
@@ -61,6 +62,7 @@ def test_a_cluster_that_lost_power_has_everything(cluster: Cluster) -> None:
         written = {f"round {round_} {key}": value for key, value in writers.acknowledged().items()}
 
 
+@pytest.mark.long
 def test_a_data_directory_has_one_owner(cluster: Cluster) -> None:
     """A second process on a data directory that is in use ends with exit code 1 and says why; the first does not notice."""
     owner = cluster.process("n1")
@@ -72,6 +74,7 @@ def test_a_data_directory_has_one_owner(cluster: Cluster) -> None:
     assert cluster.redis("n1").set("k", "v") is True
 
 
+@pytest.mark.long
 def test_a_wiped_node_does_not_count(cluster: Cluster) -> None:
     """A node that comes back under its name with an empty directory gets the data, and its acknowledgement makes no quorum."""
     leader = cluster.wait_for_leader()
@@ -117,6 +120,7 @@ def wait_for_compaction(cluster: Cluster, name: str) -> None:
     cluster.wait(f"the log of {name} to be cut", cut)
 
 
+@pytest.mark.long
 def test_a_lost_state_store_is_restored_from_a_snapshot(make_cluster: MakeCluster) -> None:
     """A node whose state directory was deleted, and whose log no longer begins at the beginning, gets a snapshot and is whole again."""
     cluster = make_cluster(extra=COMPACT_OFTEN)
@@ -181,6 +185,7 @@ def wait_for_repair(cluster: Cluster, name: str) -> None:
     cluster.wait(f"{name} to be in repair", asks)
 
 
+@pytest.mark.long
 def test_rot_in_the_log_is_repaired_with_the_other_nodes(cluster: Cluster) -> None:
     """A bit that flipped in the middle of a node's log: the node gets the entry from the others, and its log is what it was."""
     [follower, *_] = cluster.followers()
@@ -217,6 +222,7 @@ def test_rot_that_the_state_holds_needs_no_other_node(make_cluster: MakeCluster)
     check_all(cluster, written)
 
 
+@pytest.mark.long
 def test_a_cluster_is_begun_anew_although_rot_is_in_what_the_state_holds(make_cluster: MakeCluster) -> None:
     """A start would pass over this rot, and so does `raftkv recover`: whoever needs it has no other node that could help."""
     cluster = make_cluster(count=1)
@@ -257,6 +263,7 @@ def test_rot_in_all_copies_is_waited_out(cluster: Cluster) -> None:
     check_all(cluster, written)
 
 
+@pytest.mark.long
 def test_a_majority_in_repair_waits_for_the_node_that_has_the_entry(cluster: Cluster) -> None:
     """Two nodes miss an entry that only the third has, which stands still: they wait for it, and serve again with it."""
     leader = cluster.wait_for_leader()
@@ -278,6 +285,7 @@ def test_a_majority_in_repair_waits_for_the_node_that_has_the_entry(cluster: Clu
     check_all(cluster, written)
 
 
+@pytest.mark.long
 def test_a_node_in_repair_ends_when_the_cluster_was_begun_anew_without_it(cluster: Cluster) -> None:
     """A node that was thought to be lost comes back with rot in its log. Nobody is left who would give it the entry."""
     written = fill(cluster, 50)
@@ -293,6 +301,7 @@ def test_a_node_in_repair_ends_when_the_cluster_was_begun_anew_without_it(cluste
     assert "was begun anew without it, in epoch 1" in cluster.log("n2")
 
 
+@pytest.mark.long
 def test_rot_in_what_holds_the_log_together_stops_the_node(cluster: Cluster) -> None:
     """Where not even what is lost can be told, the node refuses to start and names the file; the others serve on."""
     [follower, *_] = cluster.followers()
@@ -315,6 +324,7 @@ def flip_a_bit(path: Path, offset: int) -> None:
         file.write(bytes([byte ^ 1]))
 
 
+@pytest.mark.long
 def test_a_directory_of_another_node_is_refused(cluster: Cluster) -> None:
     """A node started on the data directory of another ends with exit code 1 and does not take its place."""
     mine, other = cluster.followers()

@@ -85,6 +85,7 @@ def acquired(scheduler: RQScheduler) -> set[str]:
     return names
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 def test_jobs_are_done_and_remembered(cluster: Cluster, tmp_path: Path) -> None:
     """Jobs run in their order and are known by what became of them: results, failures, what depends on them, and what is to be retried."""
@@ -107,6 +108,7 @@ def test_jobs_are_done_and_remembered(cluster: Cluster, tmp_path: Path) -> None:
     assert Result.count(first) == 1
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 def test_what_rq_does_with_scripts(cluster: Cluster, tmp_path: Path) -> None:
     """A job with a name of its own is made once, a limit keeps jobs back, one scheduler has the lock, and a queue is emptied."""
@@ -135,6 +137,7 @@ def test_what_rq_does_with_scripts(cluster: Cluster, tmp_path: Path) -> None:
     assert (queue.count, connection.exists("rq:job:vain-3")) == (0, 0)
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 def test_a_worker_is_told_what_to_do(cluster: Cluster, tmp_path: Path) -> None:
     """Another process waits for the result of a job, and stops one that runs, by what is published at another node than the worker's."""

@@ -56,6 +56,7 @@ def stop(process: subprocess.Popen[bytes]) -> int:
     return process.wait(STOP_SECONDS + 20)
 
 
+@pytest.mark.long
 def test_a_node_starts_from_a_file_alone(tmp_path: Path) -> None:
     """With the file by option and then by variable, the node holds what the file says and keeps its data beside the file."""
     ports = Ports.free(1)
@@ -99,6 +100,7 @@ n1 = "{peer}"
     assert warned == [("RAFTKV_MAX_CONECTIONS", "RAFTKV_MAX_CONNECTIONS")]
 
 
+@pytest.mark.long
 def test_a_node_with_a_bad_file_does_not_start(tmp_path: Path) -> None:
     """It ends with exit code 2, says what is wrong and makes nothing."""
     path = tmp_path / "node.toml"

@@ -105,6 +105,7 @@ def open_shell(tmp_path: Path) -> Iterator[Open]:
         terminal.close()
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 @pytest.mark.skipif(not editing, reason="this Python has no readline")
 def test_lines_are_edited_completed_and_remembered(cluster: Cluster, open_shell: Open, tmp_path: Path) -> None:
@@ -178,6 +179,7 @@ def _info(cluster: Cluster) -> bytes:
     return told
 
 
+@pytest.mark.long
 def test_the_shell_follows_the_leader(cluster: Cluster, open_shell: Open) -> None:
     """When the node that it talks to dies, a transaction that was begun is told to be lost, then a write happens once and a line says where
     it went; and messages come again."""
@@ -246,6 +248,7 @@ nosuch "x y"
 """
 
 
+@pytest.mark.long
 @pytest.mark.skipif(shutil.which("redis-cli") is None, reason="redis-cli is not installed")
 def test_replies_look_as_those_of_redis_cli(make_cluster: Callable[..., Cluster]) -> None:
     """The same commands print the same at both, byte for byte."""
@@ -262,6 +265,7 @@ def test_replies_look_as_those_of_redis_cli(make_cluster: Callable[..., Cluster]
     assert shown.splitlines() == [line for line in printed.stdout.splitlines() if line]
 
 
+@pytest.mark.long
 def test_a_write_is_unknown_when_its_node_hangs(make_cluster: Callable[..., Cluster]) -> None:
     """The only node is halted after it was reached: a write ends with exit code 3, and a read with 1."""
     cluster = make_cluster(1)
@@ -287,6 +291,7 @@ def test_a_write_is_unknown_when_its_node_hangs(make_cluster: Callable[..., Clus
     assert done.stdout in (b"1", b"2")
 
 
+@pytest.mark.long
 @pytest.mark.skipif(shutil.which("bash") is None, reason="bash is not installed")
 def test_bash_completes_commands_and_options() -> None:
     """With the script of `raftkv completion bash`, bash finds the commands and options of the program."""

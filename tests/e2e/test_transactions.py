@@ -131,6 +131,7 @@ def check_sum(cluster: Cluster) -> None:
     assert sum(map(int, pipe.execute())) == BEGINNING * len(ACCOUNTS)
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 def test_a_pipeline_of_ten_thousand_is_one_transaction(cluster: Cluster) -> None:
     """redis-py makes a transaction of a pipeline unless told otherwise; through a follower, all of it is done, and seen at once."""
@@ -141,6 +142,7 @@ def test_a_pipeline_of_ten_thousand_is_one_transaction(cluster: Cluster) -> None
     assert pipe.execute() == [*range(1, 10_001)]
 
 
+@pytest.mark.long
 def test_a_transaction_on_its_way_through_a_leader_kill_happens_once(cluster: Cluster) -> None:
     """A node that forwards a transaction sends it again to the next leader, and its client is answered as if nothing had been."""
     leader = cluster.wait_for_leader()
@@ -167,6 +169,7 @@ def test_a_transaction_on_its_way_through_a_leader_kill_happens_once(cluster: Cl
 # Locks.
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 def test_a_lock_of_redis_py_is_acquired_extended_and_released(cluster: Cluster) -> None:
     """Through different nodes, by its owner only, and it can be acquired again."""
@@ -252,6 +255,7 @@ def test_a_lock_excludes_through_a_leader_kill(cluster: Cluster) -> None:
     assert cluster.redis(names[0]).get("n") == str(len(entered))
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 def test_other_scripts_are_refused_in_words(cluster: Cluster) -> None:
     """A script that nobody knows says what is possible instead, and one that is only named is not known, as in Redis."""

@@ -82,6 +82,7 @@ def test_waiters_survive_a_killed_leader_and_pop_each_item_once(cluster: Cluster
     assert producer.llen("queue") == producer.llen("urgent") == 0
 
 
+@pytest.mark.long
 def test_a_waiter_is_served_while_the_leader_dies(cluster: Cluster) -> None:
     """The leader is killed at once after a push that it has acknowledged; the waiter at a follower gets the element, once."""
     leader = cluster.wait_for_leader()
@@ -97,6 +98,7 @@ def test_a_waiter_is_served_while_the_leader_dies(cluster: Cluster) -> None:
     assert (consumer.popped, consumer.failure) == (["only"], None)
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 def test_a_client_that_goes_away_waits_no_longer(cluster: Cluster) -> None:
     """A client that waits for ever and disconnects is noticed at once, and the next element is for another."""
@@ -111,6 +113,7 @@ def test_a_client_that_goes_away_waits_no_longer(cluster: Cluster) -> None:
     assert client.blpop("queue", timeout=5) == ("queue", "x")
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 def test_long_pipelines_behind_waits_shut_nobody_out(cluster: Cluster) -> None:
     """However many clients wait for ever, each with as many small requests behind that as he may have, others are served."""
@@ -126,6 +129,7 @@ def test_long_pipelines_behind_waits_shut_nobody_out(cluster: Cluster) -> None:
             assert client.set("k", number)
 
 
+@pytest.mark.long
 @pytest.mark.harmless
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_what_one_node_publishes_another_delivers_in_order(cluster: Cluster, protocol: int) -> None:

@@ -14,8 +14,9 @@ from tests.fuzz import engine
 from tests.fuzz.planted import FAULTS, Fault
 from tests.fuzz.target import Target
 from tests.fuzz.targets import TARGETS
+from tests.scale import scaled
 
-BRIEF = settings(max_examples=50, deadline=None, suppress_health_check=list(HealthCheck), database=None)
+BRIEF = settings(max_examples=scaled(50), deadline=None, suppress_health_check=list(HealthCheck), database=None)
 BUDGET = 20_000
 """How many inputs a fault may need; found much sooner, nearly always."""
 

@@ -15,6 +15,7 @@ from raftkv.kv.commands import SPECS, Kind
 from raftkv.kv.replies import Reply
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
+from tests.scale import scaled
 
 KEYS = [b"a", b"b", b"c", b"", b"\xff\x00", b"w"]
 EXTREMES = [b"9223372036854775807", b"-9223372036854775808"]
@@ -266,7 +267,7 @@ def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
     far as Redis has digits."""
     rng = random.Random(seed)
     driver = with_a_list(server)
-    for number in range(3000):
+    for number in range(scaled(3000)):
         if number % 50 == 0:
             driver.now_ms = time_of(server)
         args = request(rng)
@@ -379,7 +380,7 @@ def test_sums_are_those_of_redis(server: RedisServer, below: int, places: int, e
     its 64 binary digits cannot hold, and ours is the sum."""
     rng = random.Random(below)
     driver = Driver()
-    for _ in range(2000):
+    for _ in range(scaled(2000)):
         number, amount = decimal(rng, below, places), decimal(rng, below, places)
         replies = []
         for side in (server.ask, driver.run):

@@ -17,6 +17,7 @@ from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply
 from raftkv.kv.session_commands import ENDED, GAP, NO_SESSION, REPLY_LOST, Once, OpenSession
 from raftkv.kv.sessions import LIMITS, Limits, SessionChanges
 from tests.kv.driver import SESSION, Driver, group, rows_of
+from tests.scale import scaled
 
 ID = "00112233445566778899aabbccddeeff"
 NOT_A_WRITE = "RAFTKV.ONCE is for commands that write"
@@ -208,7 +209,7 @@ def retry(driver: Driver, rng: random.Random, length: int) -> tuple[list[Reply],
     return first, later
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=scaled(40), deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_any_retrying_applies_each_command_once(seed: int) -> None:
     """Whatever a client sends again, early or late, across restarts: numbers are applied in order and once each."""

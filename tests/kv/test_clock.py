@@ -6,6 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.kv.clock import LogClock
+from tests.scale import scaled
 
 HOUR = 3_600_000
 YEAR = 365 * 24 * HOUR
@@ -92,7 +93,7 @@ def test_a_single_node_is_its_own_majority() -> None:
     assert log.stamp(1, 1) == NOW + HOUR + 1
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(
     walls=st.lists(st.integers(NOW - YEAR, NOW + YEAR), min_size=5, max_size=5),
     bad=st.lists(st.integers(0, 2**62), min_size=2, max_size=2),

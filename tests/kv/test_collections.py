@@ -17,6 +17,7 @@ from raftkv.kv.replies import CommandError, Failure
 from raftkv.kv.rows import COLLECTIONS_ROW, DELETIONS, ELEMENTS, HASH, SET, STRING, deletion_key
 from raftkv.sim.store import ModelView
 from tests.kv.driver import Driver, empty_store
+from tests.scale import scaled
 
 Model = dict[bytes, bytes | dict[bytes, bytes]]
 
@@ -126,7 +127,7 @@ def step(changes: Changes, model: Model, what: str, key: bytes, argument: object
             model.clear()
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 @given(batches=st.lists(st.lists(st.tuples(STEPS, st.booleans()), max_size=3), max_size=4))
 def test_batches_do_what_dictionaries_do(batches: list[list[tuple[list[tuple[str, bytes, object]], bool]]]) -> None:
     """Whatever commands do and undo, in one batch and in several, the keys and elements are those of the model; and in the store there is

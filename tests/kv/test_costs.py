@@ -146,6 +146,7 @@ def test_one_command_that_deletes_many_long_values_is_bounded(monkeypatch: pytes
     assert driver.run(f"exists {keys}") == 20
 
 
+@pytest.mark.long
 def test_who_reads_many_long_values_does_so_beside_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     """As who visits many elements."""
     driver = Driver()

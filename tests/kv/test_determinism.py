@@ -19,6 +19,7 @@ from raftkv.sim.store import ModelStore
 from raftkv.storage.store import RocksStore
 from tests.kv.driver import Driver, empty_store, rows_of
 from tests.kv.replay import LIMITS, history
+from tests.scale import scaled
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -61,7 +62,7 @@ def test_model_and_rocksdb_hold_the_same_rows(tmp_path: Path, seed: int) -> None
         store.close()
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=scaled(30), deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_replaying_after_a_crash_gives_the_same_state(seed: int) -> None:
     """A crash loses a suffix of the applied entries; applying the log again from where the store stands gives the same rows and digest

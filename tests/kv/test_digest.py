@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from raftkv.kv.digest import EMPTY, DigestRing, Verdict, advance, verdict
 from raftkv.kv.store import Writes
 from tests.kv.driver import START_MS, Driver, batch, group
+from tests.scale import scaled
 
 A, B, C = b"a" * 16, b"b" * 16, b"c" * 16
 
@@ -26,7 +27,7 @@ EFFECTS = st.tuples(
 )
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 @given(one=EFFECTS, two=EFFECTS)
 def test_different_effects_have_different_digests(
     one: tuple[list[tuple[bytes, bytes]], list[tuple[bytes, bytes | None]]],

@@ -13,6 +13,7 @@ from raftkv.kv.hash_expiry_commands import LATEST_MS, MOST_FIELDS
 from raftkv.kv.replies import OK, CommandError, Failure, Reply
 from raftkv.kv.rows import ELEMENTS, FIELD_EXPIRIES
 from tests.kv.driver import START_MS, Driver, arguments, rows_of
+from tests.scale import scaled
 
 
 def traces(driver: Driver) -> list[bytes]:
@@ -308,7 +309,7 @@ def do(model: Expected, write: tuple[object, ...]) -> tuple[str, Reply]:
             return "", None
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 @given(entries=st.lists(st.tuples(MS, st.lists(WRITES, max_size=6)), max_size=12))
 def test_a_hash_is_a_dictionary_whose_fields_have_clocks(entries: list[tuple[int, list[tuple[object, ...]]]]) -> None:
     """After any writes under any stamps every field and its time are those of the model, and when all time has passed nothing is left that

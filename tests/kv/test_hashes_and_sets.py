@@ -240,6 +240,7 @@ def test_every_element_of_a_small_collection_is_equally_likely(count: int) -> No
         assert 50 <= min(found.values()) <= max(found.values()) <= 150
 
 
+@pytest.mark.long
 def test_elements_of_a_large_collection_are_about_equally_likely() -> None:
     """No element comes much more often than any other, and every one comes."""
     keys, collection = set_of(1000)

@@ -20,6 +20,7 @@ from raftkv.kv.rows import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END, STRING, VALU
 from tests.kv.driver import Driver, Request, arguments
 from tests.kv.redis_server import RedisServer
 from tests.kv.test_against_redis import FLOATS, near
+from tests.scale import scaled
 
 KEYS = [b"h", b"i", b"s", b"t", b"u", b"", b"w", b"\xff\x00"]
 NAMES = [b"a", b"b", b"c", b"", b"\r\n", b"1", b"22", b"\xfe", b"long " * 20]
@@ -240,7 +241,7 @@ def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
     server.ask([b"flushall"])
     together: list[Request] = []
     most = 1
-    for number in range(3000):
+    for number in range(scaled(3000)):
         args = request(rng)
         while len(together) < most and joins_a_batch(args):
             together.append(args)

@@ -239,6 +239,7 @@ def stored(driver: Driver) -> list[list[bytes]]:
     return found
 
 
+@pytest.mark.long
 @settings(max_examples=200, deadline=None)
 @given(batches=st.lists(st.lists(STEPS, max_size=5), max_size=5))
 def test_the_store_holds_the_elements_and_nothing_else(batches: list[list[tuple[object, ...]]]) -> None:
@@ -292,6 +293,7 @@ def test_many_pushes_in_one_batch_are_in_their_order() -> None:
 # What is too much.
 
 
+@pytest.mark.long
 def test_a_search_goes_so_far_and_no_further() -> None:
     """A write that searches visits a bounded number of elements, fewer when they are long; more is an error, and nothing has changed."""
     driver = Driver()

@@ -14,6 +14,7 @@ from raftkv.kv.commands import CommandError, Kind, parse_request
 from raftkv.kv.rows import ELEMENTS, ELEMENTS_END
 from tests.kv.driver import Driver, arguments
 from tests.kv.redis_server import RedisServer
+from tests.scale import scaled
 
 KEYS = [b"a", b"b", b"", b"\xff\x00"]
 ELEMENTS_OF_LISTS = [b"x", b"y", b"z", b"", b"\r\n\x00", b"1"]
@@ -145,7 +146,7 @@ def test_lists_are_those_of_redis(server: RedisServer, seed: int) -> None:
     rng = random.Random(seed)
     driver = Driver()
     server.ask([b"flushall"])
-    for step in range(4000):
+    for step in range(scaled(4000)):
         args = request(rng)
         expected, got = server.ask(args), driver.run(args)
         assert got == expected, (step, args)

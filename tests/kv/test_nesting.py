@@ -16,6 +16,7 @@ from raftkv.kv.nesting import nested_deeper
 from raftkv.kv.replies import OK
 from raftkv.kv.transactions import Transaction
 from tests.kv.driver import SESSION, Driver
+from tests.scale import scaled
 
 ATOMS = (
     st.none()
@@ -40,7 +41,7 @@ def levels(value: object) -> int:
     return 0
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(value=VALUES, cut=st.integers(0, 400))
 def test_the_levels_are_counted(value: object, cut: int) -> None:
     """Whatever the values between, an array or map inside of so many others is found, and no other; bytes that end early have no more

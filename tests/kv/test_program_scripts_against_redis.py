@@ -22,6 +22,7 @@ from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.script_commands import POSSIBLE, is_known, sha1_of
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
+from tests.scale import scaled
 
 JOBS = [b"j1", b"j2", b"j3", b"j4"]
 KEYS = [
@@ -254,7 +255,7 @@ def test_scripts_do_what_redis_makes_of_their_text(server: RedisServer, seed: in
     rng = random.Random(seed)
     driver = Driver()
     server.ask([b"flushall"])
-    for number in range(600):
+    for number in range(scaled(600)):
         request = [b"eval", *call(rng)] if rng.random() < 0.6 else preparation(rng)
         expected, got = server.ask(request), driver.run(request)
         assert near(expected, got), (number, request)

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from raftkv.kv.replies import OK, Failure, Reply
 from tests.kv.driver import START_MS, Driver, rows_of
+from tests.scale import scaled
 
 KEYS = st.sampled_from(["a", "b", "c", "d"])
 SMALL = st.integers(-3, 6)
@@ -109,7 +110,7 @@ def expected_reply(model: Expected, write: tuple[object, ...]) -> Reply:
             return OK
 
 
-@settings(max_examples=120, deadline=None)
+@settings(max_examples=scaled(120), deadline=None)
 @given(entries=st.lists(st.tuples(st.sampled_from([0, 0, 1, 2, 3, 60]), st.lists(WRITES, max_size=5)), max_size=12))
 def test_the_machine_is_a_dictionary_with_a_clock(entries: list[tuple[int, list[tuple[object, ...]]]]) -> None:
     """After any writes under any stamps every reply, value, time to live, count and scan is that of the model; when all time has

@@ -60,6 +60,7 @@ from raftkv.kv.string_commands import (
 )
 from tests.documents.commands_table import OF_REDIS
 from tests.kv.driver import arguments, empty_store
+from tests.scale import scaled
 
 
 def error_of(request: str | list[bytes]) -> str:
@@ -302,7 +303,7 @@ def test_every_command_on_strings_and_keys_has_its_bytes_above() -> None:
     assert {command for family in families for command in family.COMMANDS} == shown | written_first
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(data=st.binary(max_size=40))
 def test_bytes_that_are_no_commands_are_a_protocol_error(data: bytes) -> None:
     """Decoding whatever a peer sends either gives commands or raises ProtocolError."""
@@ -333,7 +334,7 @@ def test_mutated_commands_are_a_protocol_error_or_commands() -> None:
     assert refused
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 @given(
     name=st.sampled_from(sorted(SPECS)).map(str.encode),
     args=st.lists(st.sampled_from([b"0", b"1", b"-1", b"NX", b"get", b"EX", b"match", b"*", b"count", b"\xff", b""]), max_size=7),
@@ -435,7 +436,7 @@ REPLIES = st.recursive(
 )  # fmt: skip
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(replies=st.lists(REPLIES, max_size=4))
 def test_replies_survive_their_codec(replies: list[Reply]) -> None:
     """Every reply is decoded as what it was, statuses, errors, arrays, maps, sets and pairs told apart at any depth."""
@@ -443,7 +444,7 @@ def test_replies_survive_their_codec(replies: list[Reply]) -> None:
     assert [type(reply) for reply in decode_replies(encode_replies(replies))] == [type(reply) for reply in replies]
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 @given(data=st.binary(max_size=30) | st.recursive(st.integers(0, 5) | st.text(max_size=2), st.lists).map(msgspec.msgpack.encode))
 def test_bytes_that_are_no_replies_are_a_protocol_error(data: bytes) -> None:
     """Decoding whatever a peer sends either gives replies or raises ProtocolError."""

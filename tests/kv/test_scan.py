@@ -20,6 +20,7 @@ from raftkv.kv.space_commands import Scan
 from raftkv.kv.store import Store, Writes
 from raftkv.storage.store import RocksStore
 from tests.kv.driver import Driver, empty_store
+from tests.scale import scaled
 
 
 def page(machine: KvMachine, cursor: bytes, *options: bytes) -> tuple[bytes, list[bytes]]:
@@ -76,7 +77,7 @@ def test_cursors_fit_where_numbers_are_floats() -> None:
         assert page(driver.machine, b"%d" % beyond) == (b"0", [])
 
 
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=scaled(25), deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_what_is_there_throughout_is_returned_once(tmp_path_factory: pytest.TempPathFactory, seed: int) -> None:
     """While other keys come and go between calls, and the scan moves from node to node, a key that is there throughout is returned
@@ -199,7 +200,7 @@ def test_patterns_match_as_in_redis(pattern: bytes, key: bytes, expected: bool) 
     assert Pattern(pattern).matches(key) is expected
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 @given(
     pattern=st.lists(st.sampled_from([b"a", b"b", b"*", b"?"]), max_size=8).map(b"".join), key=st.text("ab", max_size=10).map(str.encode)
 )
@@ -209,7 +210,7 @@ def test_patterns_match_what_a_regular_expression_matches(pattern: bytes, key: b
     assert Pattern(pattern).matches(key) == (re.fullmatch(expression, key) is not None)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 @given(pattern=st.binary(max_size=12), key=st.binary(max_size=6))
 def test_any_bytes_are_a_pattern(pattern: bytes, key: bytes) -> None:
     """Whatever a client sends is a pattern, and it matches or does not."""

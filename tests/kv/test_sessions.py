@@ -14,6 +14,7 @@ from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.rows import replies_key, session_key
 from raftkv.kv.sessions import FORGOTTEN, LIMITS, Limits
 from tests.kv.driver import SESSION, START_MS, Driver, batch, empty_store, group, rows_of
+from tests.scale import scaled
 
 OTHER = b"another session!"
 
@@ -269,7 +270,7 @@ def test_damaged_rows_of_sessions_are_noticed() -> None:
         KvMachine(driver.store)
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_any_resending_applies_each_command_once(seed: int) -> None:
     """Groups cut, sent again, reordered and lost in any way: every command is applied at most once and in order, each reply is the

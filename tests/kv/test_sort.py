@@ -14,6 +14,7 @@ from raftkv.kv.rows import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END
 from raftkv.kv.sort_commands import Order, Sort, SortedElements
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
+from tests.scale import scaled
 
 ELEMENTS_OF = {
     b"l": [b"3", b"1", b"10", b"2", b"-1.5", b"2", b"0x10", b"inf", b"", b" 7"],
@@ -76,7 +77,7 @@ def test_what_is_sorted_is_what_redis_sorts(server: RedisServer, seed: int) -> N
     server.ask([b"flushall"])
     for args in filled():
         assert driver.run(args) == server.ask(args)
-    for _ in range(1500):
+    for _ in range(scaled(1500)):
         args = request(rng)
         if not in_an_order(args):
             continue

@@ -81,6 +81,7 @@ def test_no_row_is_left_behind() -> None:
             check_rows(driver)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("few_steps", [False, True])
 def test_a_replica_that_remembers_no_edges_answers_the_same(monkeypatch: pytest.MonkeyPatch, few_steps: bool) -> None:
     """A machine that is loaded anew before every entry comes to the same replies and the same digest as one that goes on. With `few_steps`

@@ -18,6 +18,7 @@ from raftkv.kv.commands import SPECS
 from raftkv.router.catalogue import describe
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
+from tests.scale import scaled
 
 KEYS = [b"a", b"b", b"c", b"set", b"text", b"none"]
 WEIGHTS_OF_KEYS = [30, 20, 20, 3, 1, 3]
@@ -222,7 +223,7 @@ def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
     protocol = 2 + seed % 2
     server.wire([b"hello", b"%d" % protocol])
     driver = with_a_set(server)
-    for _ in range(3000):
+    for _ in range(scaled(3000)):
         args = request(rng)
         expected, got = server.wire(args), encode_reply(driver.run(args), protocol)
         assert comparable(args, got) == comparable(args, expected), args
@@ -238,6 +239,7 @@ def doubles(rng: random.Random) -> Iterator[bytes]:
         yield rng.choice([b"0x1p%d", b"1e%d", b"-.5e%d", b"0x.8P%d"]) % rng.randint(-1200, 1200)
 
 
+@pytest.mark.long
 def test_scores_are_read_and_shown_as_by_redis(server: RedisServer) -> None:
     """Thousands of numbers, and everything that could be one, are the same score, in the same digits."""
     rng = random.Random(1)
@@ -251,6 +253,7 @@ def test_scores_are_read_and_shown_as_by_redis(server: RedisServer) -> None:
             assert encode_reply(driver.run(args), 2) == server.wire(args), args
 
 
+@pytest.mark.long
 def test_the_order_of_many_members_is_that_of_redis(server: RedisServer) -> None:
     """Also in a set that is large for Redis, where scores are the same, and after sums of three."""
     rng = random.Random(2)

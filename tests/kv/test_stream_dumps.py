@@ -168,6 +168,7 @@ def test_anything_is_a_stream_or_refused(at: int, other: bytes, form: bytes) -> 
     assert restored_stream(dumped_stream(known), 10_000, 100) == known
 
 
+@pytest.mark.long
 def test_a_stream_has_bounds() -> None:
     """It has as many entries as a write may visit, if that does not take too long, and what is too much changes nothing."""
     driver = Driver()

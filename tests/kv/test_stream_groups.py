@@ -67,6 +67,7 @@ def check_rows() -> None:
         assert driver.store.count(ELEMENTS, ELEMENTS_END) == 0
 
 
+@pytest.mark.long
 def test_many_commands_of_one_entry_see_one_another() -> None:
     """What one of them delivers, acknowledges, destroys, copies and renames, the next one sees; as in entries of their own."""
     check_rows()
@@ -208,6 +209,7 @@ def test_much_is_given_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     assert given("XREADGROUP GROUP g c STREAMS t >") == {b"t": [3, 4]}
 
 
+@pytest.mark.long
 def test_many_commands_of_one_entry_do_not_sort_all_rows_anew(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each looks for its rows among those of the commands before it. What that costs does not grow with the square of their number."""
     driver = Driver()

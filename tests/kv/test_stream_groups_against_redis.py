@@ -16,6 +16,7 @@ from raftkv.router.catalogue import describe
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
 from tests.kv.test_streams_against_redis import BOUNDS, IDS, NUMBERS, WRONG_BOUNDS, WRONG_IDS, WRONG_NUMBERS, parsed, some
+from tests.scale import scaled
 
 Words = list[bytes]
 
@@ -176,7 +177,7 @@ def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
     server.wire([b"hello", b"%d" % protocol])
     driver = prepared(server)
     done: list[Words] = []
-    for _ in range(3000):
+    for _ in range(scaled(3000)):
         args = request(rng)
         done.append(args)
         if args[:2] in ([b"xgroup", b"help"], [b"xinfo", b"help"]):

@@ -50,6 +50,7 @@ def test_the_length_is_exact_also_where_some_more_may_stay() -> None:
     assert driver.run("EXISTS s") == 1
 
 
+@pytest.mark.long
 def test_many_commands_of_one_entry_see_one_another() -> None:
     """What one of them adds, deletes and cuts off, in ranges and one by one, the next one sees; as in entries of their own."""
     rng = random.Random(3)

@@ -15,6 +15,7 @@ from raftkv.kv.commands import SPECS
 from raftkv.router.catalogue import describe
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
+from tests.scale import scaled
 
 KEYS = [b"a", b"b", b"far", b"text", b"none"]
 WEIGHTS_OF_KEYS = [30, 20, 15, 1, 2]
@@ -123,7 +124,7 @@ def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
     protocol = 2 + seed % 2
     server.wire([b"hello", b"%d" % protocol])
     driver = prepared(server)
-    for number in range(3000):
+    for number in range(scaled(3000)):
         args = request(rng)
         assert encode_reply(driver.run(args), protocol) == server.wire(args), (number, args)
 
@@ -134,7 +135,7 @@ def test_long_streams_are_cut_as_by_redis(server: RedisServer) -> None:
     rng = random.Random(1)
     driver = prepared(server)
     last = 0
-    for _ in range(60):
+    for _ in range(scaled(60)):
         requests: list[list[bytes]] = []
         for _ in range(rng.choice([1, 30, 150, 300])):
             last += rng.randint(1, 3)

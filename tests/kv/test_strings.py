@@ -268,6 +268,7 @@ def test_values_asked_for_together_are_bounded() -> None:
         assert driver.run("bitop or to" + names) == Failure("ERR", f"BITOP would combine more than {MAX_COMBINED_BYTES} bytes")
 
 
+@pytest.mark.long
 def test_a_common_subsequence_is_bounded() -> None:
     """LCS of strings whose lengths multiply to the bound is found, and refused with one byte more, naming the bound."""
     driver = Driver()
@@ -383,6 +384,7 @@ def test_times_are_those_of_the_log() -> None:
 NUMBERS = st.tuples(st.integers(-(10**30), 10**30), st.integers(-17, 0)).map(lambda pair: decimal.Decimal(pair[0]).scaleb(pair[1]))
 
 
+@pytest.mark.long
 @settings(max_examples=200, deadline=None)
 @given(number=NUMBERS, amount=NUMBERS, precision=st.integers(1, 40), rounding=st.sampled_from(["ROUND_UP", "ROUND_FLOOR", "ROUND_HALF_UP"]))
 def test_a_sum_does_not_depend_on_the_context_of_the_thread(

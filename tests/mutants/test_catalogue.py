@@ -78,6 +78,7 @@ def test_the_sample_rotates_through_every_mutant():
     assert frozenset.union(*samples) == {mutant.name for mutant in MUTANTS}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", SAMPLE)
 def test_the_fault_is_caught(name: str) -> None:
     """A sample of the faults is found, for the right reason."""
@@ -87,6 +88,7 @@ def test_the_fault_is_caught(name: str) -> None:
     assert mutant.caught_by(found), found.what
 
 
+@pytest.mark.long
 def test_what_is_not_planted_is_not_caught() -> None:
     """A detector finds the fault and not the product."""
     for name in ("a_scan_goes_on_after_the_next_key", "half_of_a_failed_command_stays", "router: answer_the_wrong_group"):
@@ -107,6 +109,7 @@ def test_the_wrong_reason_is_not_caught() -> None:
     assert not wrong.caught_by(wrong.search(1))
 
 
+@pytest.mark.long
 def test_the_program_says_what_is_caught(capsys: pytest.CaptureFixture[str]) -> None:
     """One row: its detectors find nothing in the product, its faults are caught, and the exit code says so."""
     assert main(["--row", "85", "--jobs", "1"]) == 0

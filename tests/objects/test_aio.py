@@ -221,6 +221,7 @@ def test_who_waits_is_told_that_the_node_has_ended(make_node: MakeNode) -> None:
     asyncio.run(asyncio.wait_for(work(), 60))
 
 
+@pytest.mark.long
 def test_a_write_that_is_cancelled_happens_whole_or_not_at_all(node: Node) -> None:
     """Wherever it is cancelled; and whoever asks next has his own answer."""
 

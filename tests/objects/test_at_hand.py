@@ -43,6 +43,7 @@ def test_a_read_at_hand_is_answered_as_by_the_node(node: Node) -> None:
     assert found == 2 * (len(REQUESTS) - 3), "only what depends on time or chance, and what visits all keys, is for the node"
 
 
+@pytest.mark.long
 def test_a_thread_never_sees_a_part_of_a_write(node: Node) -> None:
     """Two fields that are always changed together are the same in every read, also while the hash is deleted and made anew, and no read
     goes back."""

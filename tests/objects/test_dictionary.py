@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 import raftkv
 from raftkv import Node, ReplicatedDict
 from raftkv_cli.waiting import wait_until
+from tests.scale import scaled
 
 Step = Callable[[Any], object]
 
@@ -64,7 +65,7 @@ def outcome(target: Any, name: str, arguments: tuple[Any, ...]) -> object:
     return "itself" if returned is target else returned
 
 
-@settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(max_examples=scaled(40), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(st.lists(steps, max_size=12))
 def test_it_does_what_a_dict_does(node: Node, calls: list[tuple[str, tuple[Any, ...]]]) -> None:
     """Whatever is called in whatever order returns and raises the same, and leaves the same behind."""
@@ -258,6 +259,7 @@ def test_a_batch_happens_together_or_not_at_all(node: Node) -> None:
     assert replicated == {"a": 1}
 
 
+@pytest.mark.long
 def test_what_is_too_large_for_one_entry_is_refused_whole(node: Node) -> None:
     """The error names the limit, nothing is written, and `load` takes it a part at a time."""
     replicated = ReplicatedDict(node, "large")
@@ -275,6 +277,7 @@ def test_what_is_too_large_for_one_entry_is_refused_whole(node: Node) -> None:
     assert repr(replicated) == "ReplicatedDict('large', <40000 keys>)"
 
 
+@pytest.mark.long
 def test_compare_and_set_loses_nothing(node: Node) -> None:
     """Threads that add by compare_and_set lose no addition, and a value that is not expected stays."""
     replicated = ReplicatedDict(node, "compared")
@@ -290,6 +293,7 @@ def test_compare_and_set_loses_nothing(node: Node) -> None:
     assert replicated["sum"] == 40
 
 
+@pytest.mark.long
 def test_each_item_is_taken_by_one(node: Node) -> None:
     """Of many threads that pop the same keys, each key is given to one."""
     replicated = ReplicatedDict(node, "taken")

@@ -76,6 +76,7 @@ def test_all_states_become_the_same(node: Node) -> None:
         assert [word for word in first.words if word.startswith(b"a")] == [b"a%d" % number for number in range(50)]
 
 
+@pytest.mark.long
 def test_a_checkpoint_takes_the_place_of_records(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """The journal stays short, whoever comes later has all of it, and who was behind is told what cannot be known any more."""
     monkeypatch.setattr(host_module, "_LEAST_JOURNAL_BYTES", 2000)

@@ -39,6 +39,7 @@ def start(nodes: Nodes) -> None:
         assert [*pool.map(Node.start, nodes)] == nodes
 
 
+@pytest.mark.long
 def test_they_can_be_restarted_in_turn(nodes: Nodes) -> None:
     """Each comes back with nothing, is given all by the others, and votes again when it has started: so the next one may go, twice round,
     and nothing that was acknowledged is lost. No operator has anything to do."""
@@ -53,6 +54,7 @@ def test_they_can_be_restarted_in_turn(nodes: Nodes) -> None:
         assert [one.membership for one in status.nodes] == ["voter"] * 3
 
 
+@pytest.mark.long
 def test_a_lost_majority_takes_the_state_with_it(nodes: Nodes) -> None:
     """Two nodes that come back empty do not pass themselves off as the majority that they were, and begin no cluster of their own while the
     third is there. Its program still reads what it has. When all have ended, they form a new cluster, which takes that back."""
@@ -78,6 +80,7 @@ def test_a_lost_majority_takes_the_state_with_it(nodes: Nodes) -> None:
     assert ReplicatedDict(nodes[0], "state").copy(consistent=True) == kept
 
 
+@pytest.mark.long
 def test_the_first_nodes_of_a_cluster_that_has_grown_find_it_again(own_logging: None) -> None:
     """Two began it, three have joined, and the two come back with nothing at the same time: by their settings they could elect one of
     themselves. They find the others first, and begin no other cluster."""

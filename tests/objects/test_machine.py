@@ -176,6 +176,7 @@ def test_so_has_one_that_agreed_to_them_for_a_command(node: Node, monkeypatch: p
         assert newest.deposit("alice", 1) == 6
 
 
+@pytest.mark.long
 def test_programs_are_replaced_one_after_the_other(make_node: MakeNode) -> None:
     """In a cluster of three, each ends and comes back with the new class: no call fails meanwhile, and the last brings the new version."""
     ports = Ports.free(3)
@@ -509,6 +510,7 @@ Silent.replicated(raftkv.connect(f"raftkv://127.0.0.1:{listener.getsockname()[1]
 """
 
 
+@pytest.mark.long
 def test_a_program_may_be_interrupted_while_a_machine_begins() -> None:
     """It ends at once, and not when the time is over that the machine had to come to the newest state."""
     ended = subprocess.run([sys.executable, "-c", INTERRUPTED], capture_output=True, text=True, timeout=30, check=False)
@@ -537,6 +539,7 @@ def test_what_a_command_raises_is_no_end_whatever_it_is(node: Node) -> None:
             assert later.add(False) == 2
 
 
+@pytest.mark.long
 def test_a_machine_waits_for_no_node_that_is_gone(make_node: MakeNode) -> None:
     """Whatever its client wants of writes: a command that is on too few nodes has still come to something, which its caller must hear; and
     the journal must not grow until the last node is back."""

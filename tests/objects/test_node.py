@@ -36,6 +36,7 @@ from tests.objects.conftest import MakeNode
 DEADLINE_SECONDS = 10
 
 
+@pytest.mark.long
 def test_the_state_outlives_the_node(make_node: MakeNode) -> None:
     """What was written is there when the node runs again, in the same object or another, and objects find it by themselves."""
     node = make_node()
@@ -74,6 +75,7 @@ def test_what_does_not_run_says_so(make_node: MakeNode) -> None:
     node.close()
 
 
+@pytest.mark.long
 def test_a_client_does_not_follow_an_address_into_another_cluster(make_node: MakeNode) -> None:
     """Another cluster has a node where its own was: the client reads and writes nothing there, and goes on when its own is back."""
     node = make_node()
@@ -153,6 +155,7 @@ def test_a_node_may_take_nobody_from_outside(make_node: MakeNode) -> None:
         assert ReplicatedDict(node, "settings") == {"colour": "blue"}
 
 
+@pytest.mark.long
 def test_nodes_may_be_started_one_after_the_other(make_node: MakeNode) -> None:
     """Whoever does not wait for a majority can start a whole cluster in one thread; it serves when all are there."""
     members = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(Ports.free(3).peer, 1)}
@@ -239,6 +242,7 @@ def test_a_cluster_to_join_that_is_not_there_is_named(make_node: MakeNode) -> No
         make_node(join=nobody, timeout=0.5).start()
 
 
+@pytest.mark.long
 def test_a_node_joins_and_may_be_removed(make_node: MakeNode) -> None:
     """A node that joins has the state when it has started; one that is removed says so to its program."""
     port = Ports.free(1).peer[0]
@@ -279,6 +283,7 @@ def test_settings_are_checked_at_once(settings: dict[str, Any], named: str, tmp_
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.long
 def test_asyncio_goes_on_meanwhile(make_node: MakeNode) -> None:
     """A node starts and ends without holding up the event loop, and serves its tasks by a client of theirs."""
 
@@ -363,6 +368,7 @@ def run_program(text: str, directory: Path) -> tuple[int, str, str]:
     return ended.returncode, ended.stdout, ended.stderr
 
 
+@pytest.mark.long
 def test_a_program_that_closes_nothing_ends_in_order(tmp_path: Path) -> None:
     """The interpreter ends the node before it ends itself: it comes to its end, with its state on disk and its log sealed."""
     for run in ("1", "2"):
@@ -494,12 +500,14 @@ sys.stdout.write(str(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])))
 """
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="only there a forked process can leave RocksDB as it is")
 def test_a_forked_process_ends_as_it_wants(tmp_path: Path) -> None:
     """It neither waits for the threads of its parent's database nor crashes, and its exit code is its own."""
     assert run_program(LEAVES, tmp_path) == (0, "7", "")
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork")
 def test_a_forked_process_does_not_outlive_the_node(make_node: MakeNode, tmp_path: Path) -> None:
     """A child that goes on when the program has been killed keeps neither its directory, nor its port, nor its connections."""
@@ -546,6 +554,7 @@ def test_a_node_that_ends_in_order_was_not_removed(make_node: MakeNode) -> None:
         _ = node.client
 
 
+@pytest.mark.long
 def test_the_client_of_a_node_says_why_it_asks_no_more(make_node: MakeNode) -> None:
     """A program may keep it, and has not closed it itself."""
     with make_node() as node:
@@ -626,6 +635,7 @@ def test_a_disk_that_hangs_keeps_the_directory_and_nobody_who_closes_the_node(
         pass
 
 
+@pytest.mark.long
 def test_a_long_read_does_not_keep_the_directory(make_node: MakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """A read may take a minute in its thread. Whoever closes the node gives it up, and can open the directory at once."""
     monkeypatch.setattr("raftkv.server.node.DRAIN_SECONDS", 0.1)

@@ -43,6 +43,7 @@ def _rot(directory: Path) -> None:
     log.write_bytes(data)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rotten", [False, True])
 def test_the_only_copy_of_a_state_stays_where_it_is(tmp_path: Path, rotten: bool) -> None:
     """Whether the log is sound or not: nobody could give the node its state again, so it does not begin another."""

@@ -138,6 +138,7 @@ def change_of(roles: dict[str, str], before: Configuration) -> Change:
     return Change(voters=those("voters"), joining=joining, standbys=those("standbys"), removed=removed)
 
 
+@pytest.mark.long
 @given(roles=ROLES, granted=st.sets(st.sampled_from(NAMES)))
 def test_no_two_quorums_decide_without_each_other(roles: dict[str, str], granted: set[str]) -> None:
     """Whoever wins an election under one configuration of a change leaves too few for another one to be won under the next (thesis,
@@ -158,6 +159,7 @@ def test_no_two_quorums_decide_without_each_other(roles: dict[str, str], granted
             assert View(next_one).tally(others) is not Tally.WON
 
 
+@pytest.mark.long
 @given(roles=ROLES)
 def test_a_change_says_what_comes_of_it(roles: dict[str, str]) -> None:
     """When it is over, everybody is what the change says, whoever was not named is what it was, and the entry can be read back."""

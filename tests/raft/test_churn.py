@@ -16,6 +16,7 @@ from tests.raft.churn import CHURN_SEEDS, churn
 MORE = int(os.environ.get("RAFTKV_STORMS", "1"))
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("seed", range(len(CHURN_SEEDS) * MORE))
 def test_removal_partition_and_kill_together_lose_nothing(seed: int) -> None:
     """Members are added, removed, replaced and demoted while nodes are killed and wiped and links are cut: every safety property holds,
@@ -23,6 +24,7 @@ def test_removal_partition_and_kill_together_lose_nothing(seed: int) -> None:
     churn(seed)
 
 
+@pytest.mark.long
 def test_the_storms_change_something() -> None:
     """Together the storms begin many changes, with joint phases, leaders that lose their vote, and nodes that are replaced."""
     runs = [churn(seed) for seed in range(15)]

@@ -175,6 +175,7 @@ def test_the_fault_is_caught(planted: Fault) -> None:
                 check()
 
 
+@pytest.mark.sample(4)
 @pytest.mark.long
 @pytest.mark.parametrize("name", STORMY)
 def test_the_fault_is_found_by_a_storm(name: str) -> None:
@@ -185,6 +186,7 @@ def test_the_fault_is_found_by_a_storm(name: str) -> None:
             storms()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", CHURNED)
 def test_the_fault_is_found_while_the_membership_changes(name: str) -> None:
     """With the fault, one of the first storms with changes ends in a violation."""

@@ -16,10 +16,11 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.raft.schedule import BREEZE, GALE, STORM_SEEDS, WEIGHTS, seeded, storm
+from tests.scale import scaled
 
 MORE = int(os.environ.get("RAFTKV_STORMS", "1"))
 STEPS = st.lists(st.integers(0, 2**24 - 1), max_size=120)
-BOUNDED = settings(max_examples=120 * MORE, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
+BOUNDED = settings(max_examples=scaled(120) * MORE, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 
 
 @BOUNDED

@@ -236,6 +236,7 @@ def test_a_node_that_sends_something_else_is_not_believed() -> None:
     assert same_log(made.log("n1"), made.drivers["n1"].acked)
 
 
+@pytest.mark.long
 def test_many_entries_and_large_ones_come_in_many_answers() -> None:
     """A question names a bounded number of entries, and an answer holds a bounded number of bytes, but at least one entry."""
     settings = WalSettings(segment_bytes=1 << 22)

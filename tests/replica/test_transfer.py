@@ -508,6 +508,7 @@ def test_an_error_of_the_disk_while_a_snapshot_arrives_stops_the_node() -> None:
     assert len(outcomes) > 10
 
 
+@pytest.mark.long
 def test_a_full_disk_while_a_snapshot_arrives_fails_only_the_transfer() -> None:
     """The node goes on when there is no space, and the next transfer succeeds. Only a rename that may have happened is no such case."""
     outcomes = _errors_while_receiving(DiskFull("no space left"))

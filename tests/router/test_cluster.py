@@ -9,18 +9,20 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.router.cluster import WEIGHTS, Cluster, Schedule, random_schedule
+from tests.scale import scaled
 
 EVENTS = st.tuples(st.sampled_from(sorted(WEIGHTS)), st.integers(0, (1 << 16) - 1))
 
 
 @given(st.lists(EVENTS, max_size=120))
-@settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
+@settings(max_examples=scaled(40), deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 def test_clients_are_told_the_truth(schedule: Schedule) -> None:
     """Every acknowledged write is applied exactly once, definite failures never happen, order and linearizability hold, nothing is
     left waiting."""
     assert Cluster().run(schedule) == []
 
 
+@pytest.mark.sample(25)
 @pytest.mark.parametrize("seed", range(100))
 def test_clients_are_told_the_truth_in_long_runs(seed: int) -> None:
     """The same, for longer schedules with the usual mix of events."""

@@ -118,6 +118,7 @@ class Run:
         return [*seen, stand.router.counts(), stand.replies, stand.unasked, stand.replica.log]
 
 
+@pytest.mark.long
 def test_both_ways_look_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients are answered the same, in the same order and at the same time, and the same is counted, held and written to the log, if every
     request goes the long way."""

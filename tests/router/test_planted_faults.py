@@ -251,6 +251,7 @@ PLANTS: tuple[Plant, ...] = (
 )
 
 
+@pytest.mark.sample(4)
 @pytest.mark.long
 @pytest.mark.parametrize("plant", PLANTS, ids=lambda plant: plant.__name__)
 def test_the_runs_catch_a_broken_rule(monkeypatch: pytest.MonkeyPatch, plant: Plant) -> None:

@@ -81,6 +81,7 @@ def request(rng: random.Random) -> list[bytes]:
     return made
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("seed", range(4))
 def test_replies_are_those_of_redis(server: RedisServer, seed: int, protocol: int) -> None:

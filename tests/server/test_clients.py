@@ -17,6 +17,7 @@ from raftkv.server import clients
 from raftkv.server.client import AUTHENTICATION_SECONDS, INFLIGHT_BYTES, OUTPUT_HARD_FACTOR, STALLED_SECONDS, Client
 from raftkv.server.clients import ClientServer
 from raftkv.server.settings import Address, Limits
+from tests.scale import scaled
 from tests.server.conftest import Run
 from tests.server.sink import Sink
 
@@ -373,7 +374,7 @@ actions = st.lists(
 )
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 @given(st.lists(st.binary(max_size=8), max_size=25), actions, st.integers(1, 6), st.booleans())
 def test_any_schedule_answers_everything_in_order(words: list[bytes], schedule: list[tuple[str, int]], most: int, half_close: bool) -> None:
     """However bytes, replies and back-pressure interleave: never more in flight than allowed, and in the end all replies in order."""

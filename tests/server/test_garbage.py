@@ -8,6 +8,8 @@ from __future__ import annotations
 import asyncio
 from random import Random
 
+import pytest
+
 from raftkv.codec.frames import Stream, encode_frame
 from raftkv.codec.handshake import KIND_HANDSHAKE, KIND_VALUE
 from raftkv.server.admin import AdminServer
@@ -80,6 +82,7 @@ def test_garbage_on_the_peer_port(run: Run) -> None:
     run(main())
 
 
+@pytest.mark.long
 def test_garbage_of_a_node_that_has_proved_itself(run: Run) -> None:
     """A node that belongs to the cluster and sends what is no value loses that connection, and nothing else happens."""
 

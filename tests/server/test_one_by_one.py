@@ -9,6 +9,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from raftkv.codec.resp import encode_reply
+from tests.scale import scaled
 from tests.server.sink import Sink
 from tests.server.test_clients import attach, bulk, echo, make, request
 from tests.server.test_long_replies import LONG
@@ -28,7 +29,7 @@ steps = st.lists(
 )
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 @given(steps, st.integers(1, 5), st.integers(1, 12), st.booleans(), st.booleans())
 @example([("ask", 1), ("ask", 1), ("reply", 1)], 3, 12, False, False)
 @example([("ask", 1), ("sweep", 0), ("reply", 1)], 1, 12, False, False)

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from raftkv.codec.resp import RequestParser
 from raftkv.server.client import OUTPUT_BYTES, STALLED_SECONDS
 from tests.server.sink import Sink
 from tests.server.test_clients import attach, bulk, echo, make, request
 
 
+@pytest.mark.long
 def test_a_client_may_send_everything_before_he_reads() -> None:
     """A pipeline of any length is taken from him while his replies wait, and executed when he reads: else he and the node would wait for
     each other."""

@@ -34,6 +34,8 @@ def _who(cluster: Cluster, what: str) -> list[str]:
     return [line.split()[2] for line in cluster.trace.lines() if what in line]
 
 
+@pytest.mark.long
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", range(1, 4))
 def test_a_node_that_miscalculates_is_found_and_rebuilt(seed: int) -> None:
     """Where nothing else happens, each miscalculation is said by a leader, has its node fenced, whether or not that leads, and ends with a
@@ -47,6 +49,7 @@ def test_a_node_that_miscalculates_is_found_and_rebuilt(seed: int) -> None:
     assert cluster.watch.probes.hits[50] == cluster.trace.counts["replicas_differ"]
 
 
+@pytest.mark.long
 def test_leaders_miscalculate_too() -> None:
     """Some of those that are found lead, and find it out themselves."""
     lines = _cluster(1, OFTEN).trace.lines()

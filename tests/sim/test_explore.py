@@ -33,6 +33,7 @@ def explored(start: str, bounds: Bounds) -> Exploration:
     return explorer.run()
 
 
+@pytest.mark.sample(2)
 @pytest.mark.long
 @pytest.mark.parametrize("start", STARTS)
 def test_no_rule_is_broken_within_the_small_bound(start: str) -> None:
@@ -44,6 +45,7 @@ def test_no_rule_is_broken_within_the_small_bound(start: str) -> None:
     assert outcome.committed > 10 or start == "figure 8", "in figure 8 it takes long until something can be committed"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("start", ["leader", "old leader"])
 def test_no_rule_is_broken_while_votes_are_taken_and_given_back(start: str) -> None:
     """Changes of who votes, with crashes and elections in the middle of them, break no rule either."""
@@ -55,6 +57,7 @@ def test_no_rule_is_broken_while_votes_are_taken_and_given_back(start: str) -> N
     assert max(kinds.count(EntryKind.CONFIGURATION) for kinds in logs) >= 1
 
 
+@pytest.mark.long
 def test_a_bound_that_is_small_enough_is_explored_completely() -> None:
     """With one election and one proposal there is an end to what can happen, and all of it is explored."""
     outcome = explored("start", Bounds(timeouts=1, crashes=0, heartbeats=0, slow_writes=0))
@@ -63,6 +66,7 @@ def test_a_bound_that_is_small_enough_is_explored_completely() -> None:
     assert outcome.committed > 100
 
 
+@pytest.mark.long
 def test_one_exploration_is_like_another() -> None:
     """Nothing but the bounds decides what is explored, and in which order."""
     one, other = (explored("leader", Bounds(states=800)) for _ in range(2))

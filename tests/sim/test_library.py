@@ -23,6 +23,7 @@ CROWDED = replace(LIBRARIES, rates=Rates(kill=300, partition=500, reset=200), lo
 """Many libraries and little else, among more kills: what a fault takes comes about in few of these storms."""
 
 
+@pytest.mark.sample(4)
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 16))
 def test_a_library_tells_the_truth_in_a_storm(seed: int) -> None:
@@ -34,6 +35,7 @@ def test_a_library_tells_the_truth_in_a_storm(seed: int) -> None:
     assert sum(library.counted for library in cluster.workload.libraries) > 0
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("seed", range(1, 6))
 def test_a_queue_is_worked_off_in_a_storm(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """No element is told twice or lost, where libraries do nothing but push and pop."""
@@ -73,6 +75,7 @@ def test_the_storms_catch_a_session_that_reads_what_there_is(monkeypatch: pytest
     assert violation.rule == "counters"
 
 
+@pytest.mark.long
 def test_one_seed_is_one_run_of_a_library() -> None:
     """What the library does is a function of the seed."""
     first, again = (run_seed(3, Run(swarm=LIBRARIES)) for _ in range(2))

@@ -15,6 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.sim.linearizability import UNKNOWN, Call, StringKey, Verdict, check, check_by_key, overall
+from tests.scale import scaled
 
 VECTORS = Path(os.environ.get("RAFTKV_VECTORS") or Path(__file__).parents[3] / "shared" / "vectors") / "porcupine"
 
@@ -157,7 +158,7 @@ def histories(draw: st.DrawFn) -> list[Call]:
 
 
 @given(histories())
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=scaled(400), deadline=None)
 def test_small_histories_are_judged_as_by_trying_every_order(history: list[Call]) -> None:
     """The search finds an order exactly if there is one, and what it finds is one."""
     finding = check(history, StringKey())

@@ -61,6 +61,7 @@ FOUND_SOON = [
 ]
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("name", FOUND_SOON)
 @pytest.mark.long
 def test_the_simulator_finds_the_fault(name: str) -> None:

@@ -42,6 +42,7 @@ def test_operations_have_names(operation: tuple[str, str, int], name: str) -> No
     assert name in POINTS
 
 
+@pytest.mark.long
 def test_every_operation_of_storms_is_in_the_table() -> None:
     """Whatever a node does to its disk in a few long runs has its point."""
     seen: set[str] = set()
@@ -59,6 +60,7 @@ def test_every_operation_of_storms_is_in_the_table() -> None:
     assert seen <= set(POINTS)
 
 
+@pytest.mark.long
 def test_storms_have_entries_whose_write_is_made_ready(monkeypatch: pytest.MonkeyPatch) -> None:
     """What takes another way in the machine because it is large has to be met by faults, too."""
     prepare = ModelStore.prepare

@@ -30,12 +30,15 @@ def check(report: GridReport, cases: int) -> None:
     assert report.recovered + report.refused == cases
 
 
+@pytest.mark.long
 def test_a_sample_of_four_entries_on_three_nodes() -> None:
     """A hundred of the 4,096 cases."""
     sample = random.Random(7).sample(range(1 << 12), 100)
     check(run_grid((4, 4, 4), sample), 100)
 
 
+@pytest.mark.long
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("header", [False, True])
 def test_every_case_of_two_entries_on_three_nodes(header: bool) -> None:
     """Of each entry all copies but one may rot, payloads or headers: seven of eight combinations recover, of each of two entries."""
@@ -44,6 +47,7 @@ def test_every_case_of_two_entries_on_three_nodes(header: bool) -> None:
     assert report.recovered == 7 * 7
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("lagging", [0, 1, 2])
 def test_a_lagging_node_has_no_copy_of_what_it_lacks(lagging: int) -> None:
     """Two entries are committed by the first two nodes; the third has some of them, and its log is no reason to forget the others."""
@@ -53,6 +57,7 @@ def test_a_lagging_node_has_no_copy_of_what_it_lacks(lagging: int) -> None:
     assert report.recovered == (7 if lagging > 0 else 3) * (7 if lagging > 1 else 3)
 
 
+@pytest.mark.long
 def test_an_uncommitted_entry_may_be_given_up() -> None:
     """The first node has an entry that nobody else has. When that is rotten the node waits until the others have a leader, who has not
     got it; when it is intact it may stay or go. What is committed decides."""
@@ -92,6 +97,7 @@ ALL_ROT = Rates(
 )
 
 
+@pytest.mark.long
 def test_blocks_that_cannot_be_read_are_survived() -> None:
     """Wherever they are, in clusters where a minority of the nodes loses something: the other copy is used, or what was there fetched."""
     faults: Counter[str] = Counter()
@@ -136,6 +142,7 @@ def test_rotten_metadata_is_repaired_or_stops_the_node(kind: str, nodes: tuple[i
     assert verdict == ("stuck" if len(nodes) == 1 else "refused"), detail
 
 
+@pytest.mark.long
 def test_rotten_metadata_on_one_node_and_entries_on_the_others() -> None:
     """A node that cannot start has no copies to give, and the others do not forget what only it has."""
     grid = Grid((2, 2, 2))
@@ -177,6 +184,7 @@ class Refusing(GridNode):
         raise Corrupt("rot")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("node_class", "verdict"), [(Truncating, "lost"), (Voting, "refused"), (Refusing, "refused")])
 def test_a_planted_fault_is_found(node_class: type[GridNode], verdict: str) -> None:
     """Nodes that forget lose what was committed; nodes that do not ask never recover."""

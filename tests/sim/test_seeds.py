@@ -22,6 +22,7 @@ STEADY = {seed: draw_steady_swarm(seed, stream(seed, "swarm")) for seed in PAST}
 SHORT = Run(cut=Cut(storm_ms=600))
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("seed", range(1, 41))
 def test_a_cluster_survives_the_storm_of_a_seed(seed: int) -> None:
     """Nothing that was promised is broken in a short storm, and the cluster recovers from it."""
@@ -29,6 +30,7 @@ def test_a_cluster_survives_the_storm_of_a_seed(seed: int) -> None:
     assert outcome.acknowledged > 0
 
 
+@pytest.mark.sample(12)
 @pytest.mark.parametrize("seed", PAST)
 @pytest.mark.long
 def test_a_cluster_survives_the_seeds_that_found_bugs(seed: int) -> None:
@@ -36,6 +38,7 @@ def test_a_cluster_survives_the_seeds_that_found_bugs(seed: int) -> None:
     assert run_seed(seed).entries > 0
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("seed", [seed for seed in PAST if draw_swarm(seed, stream(seed, "swarm")) != STEADY[seed]])
 @pytest.mark.long
 def test_a_cluster_survives_them_with_the_members_that_it_had(seed: int) -> None:

@@ -12,6 +12,7 @@ from raftkv.sim.suite import Broken, run_seeds
 SHORT = Cut(storm_ms=200)
 
 
+@pytest.mark.long
 def test_the_number_of_processes_changes_nothing() -> None:
     """Two processes come to what one comes to, in the same order."""
     alone = list(run_seeds(range(200, 206), 1, SHORT))

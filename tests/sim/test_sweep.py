@@ -23,6 +23,7 @@ def swept(workload: str, every: int = 1, only: str = "") -> Sweep:
     return Sweeper(every, only).run([one for one in WORKLOADS if one.name == workload], double=None)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("workload", WORKLOADS, ids=lambda workload: workload.name)
 def test_a_sample_of_every_workload_recovers(workload: object) -> None:
     """A crash of every kind, and an error, in a sample of the operations of every workload: nothing acknowledged is lost."""
@@ -31,6 +32,7 @@ def test_a_sample_of_every_workload_recovers(workload: object) -> None:
     assert outcome.recovered == outcome.runs >= 3
 
 
+@pytest.mark.long
 def test_the_report_adds_up() -> None:
     """Runs are counted by workload and by kind of operation and file, and both come to the same."""
     outcome = swept("first start", every=9)
@@ -143,6 +145,7 @@ FAULTS: dict[str, tuple[Callable[[pytest.MonkeyPatch], None], str, str]] = {
 """For each fault the workload that finds it, and the operations to look at, so that it does not take long."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_planted_fault_is_found(name: str) -> None:
     """With the fault, some crash or error of the workload that it concerns ends badly."""
@@ -154,6 +157,7 @@ def test_a_planted_fault_is_found(name: str) -> None:
     assert outcome.failed[0].rule != "the sweep"
 
 
+@pytest.mark.long
 def test_all_fates_are_swept() -> None:
     """Each operation that is asked for is crashed under every survival that the disk knows, and gets an error."""
     outcome = swept("suspicion", only="manifest")

@@ -192,6 +192,7 @@ def prepared(seed: int) -> SimDisk:
     return disk
 
 
+@pytest.mark.long
 def test_a_crash_at_any_step_of_an_installation_leaves_the_old_state_or_the_new() -> None:
     """Whatever the disk keeps of what was not synced, the state is whole and is the old one or the new; the new one for certain once
     `install` has returned; and receiving it again then works."""

@@ -46,12 +46,14 @@ def check_rot_is_offered_to_nobody(state: StateDirectory) -> None:
             state.checkpoint()
 
 
+@pytest.mark.long
 def test_a_table_that_rots_after_a_checkpoint_is_found_by_the_next(tmp_path: Path) -> None:
     """Wherever it rots: its files would differ from what is offered, for every peer and for ever, so the state is given up instead."""
     for _, state in rotting(tmp_path, before=lambda state: state.checkpoint().discard()):
         check_rot_is_offered_to_nobody(state)
 
 
+@pytest.mark.long
 def test_rows_that_have_rotted_are_found_by_the_first_checkpoint(tmp_path: Path) -> None:
     """Nobody is sent rows that cannot be read: the checksums of a file that has rotted already would vouch for the rot."""
     for place, state in rotting(tmp_path, before=lambda state: None):
@@ -79,6 +81,7 @@ def test_a_state_that_was_given_up_by_a_checkpoint_is_begun_anew(tmp_path: Path)
     again.close()
 
 
+@pytest.mark.long
 def test_planted_checksums_that_are_remembered_hide_rot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Who takes the checksum of a table from an earlier checkpoint offers what no peer will ever get, as far as reading the rows does not
     show it."""

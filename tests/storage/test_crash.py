@@ -110,6 +110,8 @@ WORKLOADS: dict[str, list[Step]] = {
 FATES = [(Survival.CLEAN, 0), (Survival.LOST, 0), (Survival.TORN, 1), (Survival.TORN, 2), (Survival.REORDERED, 1), (Survival.REORDERED, 2)]
 
 
+@pytest.mark.long
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_a_crash_at_any_operation_loses_nothing_acknowledged(name: str) -> None:
     """Whatever the operation and the fate of unsynced writes, the log recovers to what was acknowledged or to that and the write
@@ -125,6 +127,7 @@ def test_a_crash_at_any_operation_loses_nothing_acknowledged(name: str) -> None:
             continue_and_check(driver)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.long
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_a_crash_in_recovery_loses_nothing_either(name: str) -> None:
@@ -148,6 +151,7 @@ def test_a_crash_in_recovery_loses_nothing_either(name: str) -> None:
             driver.check()
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("name", WORKLOADS)
 @pytest.mark.parametrize("survival", [Survival.LOST, Survival.REORDERED])
 def test_a_failed_sync_is_never_papered_over(survival: Survival, name: str) -> None:

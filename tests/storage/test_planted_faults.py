@@ -60,6 +60,7 @@ def works_without_a_crash(steps: Sequence[Step], wal_type: type[Wal] = Wal, view
 caught = pytest.raises((AssertionError, Corrupt, StorageError))
 
 
+@pytest.mark.long
 def test_the_sweep_passes_what_has_no_fault() -> None:
     """The check that catches the doubles does not catch the product; `test_crash` says so of all workloads."""
     sweep(WORKLOADS["hard states"])
@@ -105,6 +106,7 @@ class UnsyncedFile:
         pass
 
 
+@pytest.mark.long
 def test_hazard_1_term_and_vote_written_one_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
     """A term that is durable before its vote lets a node vote twice in it: the sweep finds a state that nobody asked for."""
 
@@ -221,6 +223,7 @@ class FirstWins(LogIndex):
             super().append(index, term, offset)
 
 
+@pytest.mark.long
 def test_hazard_15_an_overwritten_entry_that_comes_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """Same index, two terms, one group: the later record counts, or the entry that was acknowledged is not the one in the log."""
     monkeypatch.setattr(replay, "LogIndex", FirstWins)
@@ -239,6 +242,7 @@ class TrimsFirst(Wal):
         super().compact(meta)
 
 
+@pytest.mark.long
 def test_hazard_32_a_crash_between_snapshot_and_trim() -> None:
     """Segments that are gone while the manifest still lists them keep the node from starting."""
     works_without_a_crash(WORKLOADS["compaction"], TrimsFirst)
@@ -253,6 +257,7 @@ class ForgetsBegin(Wal):
         super()._store(Manifest(manifest.group, SnapshotMeta(), manifest.segments, manifest.suspect))
 
 
+@pytest.mark.long
 def test_hazard_32_a_beginning_that_is_not_recorded() -> None:
     """A log whose first entries are gone and which claims to begin at 0 cannot be opened."""
     with caught:

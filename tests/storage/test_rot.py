@@ -98,6 +98,7 @@ def _mask(offset: int) -> int:
     return 1 << (offset * 5 % 8)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sealed", [False, True])
 def test_a_flipped_byte_anywhere_in_the_log_is_never_a_silent_loss(sealed: bool) -> None:
     """Every byte that was written, and some that were not. Before the last group it is rot, and entries are repaired; in the last group
@@ -206,6 +207,7 @@ def test_a_rotten_newest_slot_does_not_bring_back_an_older_vote() -> None:
         assert wal.hard_state == HardState(2, "n2")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("payload_bytes", [40, 700])
 def test_a_last_group_cut_at_any_byte_loses_nothing_acknowledged(payload_bytes: int) -> None:
     """A group under way of which only the first bytes reached the disk: the groups before it are there, and the node is suspect

@@ -25,6 +25,7 @@ from raftkv.sim.disk import SimDisk
 from raftkv.sim.store import ROWS_FILE, ModelStore
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.store import RocksStore, StoreSettings, storage_error
+from tests.scale import scaled
 from tests.storage.store_writer import NUMBER, row
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -151,6 +152,7 @@ def test_a_scan_shows_the_moment_of_the_call(store: Store) -> None:
     assert rows(store) == [(b"later", b"")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("backwards", [False, True])
 def test_scans_of_a_view_take_turns(store: Store, backwards: bool) -> None:
     """Scans of one view, also with a limit and with rows that are long, find the same in turns as one after another."""
@@ -268,7 +270,7 @@ BATCHES = st.lists(
 )
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=scaled(40), deadline=None)
 @given(batches=BATCHES, data=st.data())
 def test_both_kinds_hold_the_same_rows(
     tmp_path_factory: pytest.TempPathFactory, batches: list[tuple[Writes, list[tuple[bytes, bytes]]]], data: st.DataObject

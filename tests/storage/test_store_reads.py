@@ -63,6 +63,7 @@ def bytes_read() -> int:
     return next(int(line.split()[1]) for line in _COUNTERS.read_text().splitlines() if line.startswith("rchar"))
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not _COUNTERS.exists(), reason="the system does not count what a process reads")
 def test_what_says_where_rows_are_stays_in_memory(tmp_path: Path) -> None:
     """Reads of rows, and of rows that are not there, do not fetch the whole filter or index of a large file again each time."""

@@ -22,6 +22,7 @@ pytestmark = pytest.mark.usefixtures("own_logging")
 PATIENCE_SECONDS = 60.0
 
 
+@pytest.mark.long
 def test_a_leader_that_is_cut_off_is_replaced(raftkv_cluster: Cluster) -> None:
     """Behind the cut nothing can be written nor surely read, and clients say so; on the other side all goes on, and is here after that."""
     old = raftkv_cluster.leader
@@ -54,6 +55,7 @@ def test_a_killed_leader_hands_nothing_over_and_keeps_its_disk(raftkv_cluster: C
     assert client.incr("sum") == 3
 
 
+@pytest.mark.long
 def test_a_paused_node_answers_when_it_goes_on(raftkv_cluster: Cluster) -> None:
     """Its connections stay, and who has asked it waits; the others elect another leader."""
     node = raftkv_cluster.leader
@@ -82,6 +84,7 @@ def test_a_paused_node_may_be_closed(raftkv_cluster: Cluster) -> None:
     raftkv_cluster.pause(node)
 
 
+@pytest.mark.long
 def test_a_running_node_restarts_in_order(raftkv_cluster: Cluster) -> None:
     """A paused one too: what it was held up in does not keep it."""
     for node in raftkv_cluster.nodes:
@@ -91,6 +94,7 @@ def test_a_running_node_restarts_in_order(raftkv_cluster: Cluster) -> None:
     assert raftkv_cluster.client.get("restarts") == b"3"
 
 
+@pytest.mark.long
 def test_a_full_disk_moves_the_leadership_or_stops_writes(raftkv_cluster: Cluster) -> None:
     """While another node has space it leads, and writes go on. When none has, they are refused, and reads go on."""
     client = raftkv_cluster.client
@@ -113,6 +117,7 @@ def test_a_full_disk_moves_the_leadership_or_stops_writes(raftkv_cluster: Cluste
     assert client.within(PATIENCE_SECONDS).set("colour", "red")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("wrong", "expired"), [(1, False), (3, True)])
 def test_time_is_what_a_majority_of_the_clocks_says(raftkv_cluster: Cluster, wrong: int, expired: bool) -> None:
     """One clock that is a day ahead expires nothing, whoever leads next; all do. What two do goes by whose clock the leader hears first."""
@@ -149,6 +154,7 @@ cluster.pause(cluster.nodes[0])
 """
 
 
+@pytest.mark.long
 def test_nothing_is_left_of_a_cluster_that_nobody_closes(tmp_path: Path) -> None:
     """A notebook ends where somebody stops, and the files are in memory."""
     command = [sys.executable, "-c", LEFT, str(tmp_path)]
@@ -172,6 +178,7 @@ with Cluster(1) as cluster:
 """
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="only there a forked process can leave RocksDB as it is")
 def test_a_forked_process_leaves_the_cluster_to_its_parent() -> None:
     """It may come to the end of the block, too."""
@@ -203,6 +210,7 @@ def test_a_cluster_that_runs_is_not_started_again(raftkv_cluster: Cluster) -> No
     assert raftkv_cluster.client.incr("sum") == 1
 
 
+@pytest.mark.long
 def test_a_node_of_another_cluster_is_refused(raftkv_cluster: Cluster) -> None:
     """What cannot be killed here is not said to have been."""
     with pytest.raises(raftkv.InvalidRequest, match="no node of this cluster"):

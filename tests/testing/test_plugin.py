@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parents[2]
 DEADLINE_SECONDS = 150.0
 
@@ -29,11 +31,13 @@ def run_tests(text: str, directory: Path) -> str:
     return ended.stdout + ended.stderr
 
 
+@pytest.mark.long
 def test_a_project_that_does_not_use_it_loads_nothing(tmp_path: Path) -> None:
     """pytest reads the plugin wherever raftkv is installed: no client, no server and no database comes with it."""
     assert "1 passed" in run_tests(UNUSED, tmp_path)
 
 
+@pytest.mark.long
 def test_the_examples_of_the_guide_pass(tmp_path: Path) -> None:
     """Every Python block of docs/testing.md is run as it stands."""
     guide = (ROOT / "docs/testing.md").read_text(encoding="utf-8")

@@ -48,6 +48,7 @@ class Versions(SyncObj):
         return 1
 
 
+@pytest.mark.long
 def test_the_status_is_that_of_pysyncobj(make: MakeObject) -> None:
     """One line for each key, with nodes named by their addresses."""
     node = make()
@@ -57,6 +58,7 @@ def test_the_status_is_that_of_pysyncobj(make: MakeObject) -> None:
     assert (lines["self"], lines["leader"], lines["state"]) == (str(node.selfNode),) * 2 + ("2",)
 
 
+@pytest.mark.long
 def test_members_come_and_go_by_the_command(make: MakeObject) -> None:
     """As in PySyncObj: a node does not remove itself, nor one that there is not, and nothing is changed where the configuration does not
     let it."""
@@ -79,6 +81,7 @@ def test_members_come_and_go_by_the_command(make: MakeObject) -> None:
     assert admin(fixed, "-add", places[1]) == "dynamicMembershipChange is disabled"
 
 
+@pytest.mark.long
 def test_the_version_is_set_by_the_command(make: MakeObject) -> None:
     """Where the program has it."""
     node = make(Versions)
@@ -88,6 +91,7 @@ def test_the_version_is_set_by_the_command(make: MakeObject) -> None:
     assert "version 2 is not to be had" in admin(node, "-set_version", "2")
 
 
+@pytest.mark.long
 @needs_cryptography
 def test_a_cluster_with_a_password_answers_who_knows_it(make: MakeObject) -> None:
     """And nobody else, whatever he asks for."""
@@ -133,6 +137,7 @@ def framed(data: bytes) -> bytes:
     return struct.pack("=i", len(packed)) + packed
 
 
+@pytest.mark.long
 def test_nothing_that_a_stranger_sends_is_unpickled(make: MakeObject) -> None:
     """Neither the pickle of an object, nor what unpacks to a gigabyte, nor half of a request, does anything but end its connection."""
     node = make()
@@ -206,6 +211,7 @@ class Slow(Counter):
         return {"asked": self.asked}
 
 
+@pytest.mark.long
 def test_who_asks_and_goes_away_leaves_room_for_the_node(make: MakeObject) -> None:
     """What he has asked for is under way all the same, and no more of it than there may be. When it is over, others may ask."""
     node = make(Slow)

@@ -51,6 +51,7 @@ def after_restart(engine: ModuleType, file: Path) -> object:
         one.destroy_synchronous()
 
 
+@pytest.mark.long
 def test_a_journal_alone_keeps_everything(tmp_path: Path) -> None:
     """PySyncObj cuts from the journal what its dump holds, also where it has no file for the dump. Then it cannot begin anew."""
     with pytest.raises(pysyncobj.SyncObjException, match="Timeout"):
@@ -69,6 +70,7 @@ def after_an_error(engine: ModuleType) -> object:
         one.destroy_synchronous()
 
 
+@pytest.mark.long
 def test_a_method_that_raises_stops_nobody() -> None:
     """PySyncObj begins with it again and again, and comes to nothing else."""
     with pytest.raises(pysyncobj.SyncObjException, match="Timeout"):

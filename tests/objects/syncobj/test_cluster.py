@@ -69,6 +69,7 @@ def test_the_leadership_is_handed_over(make: MakeObject) -> None:
     wait_until("it is told", lambda: (2, 0) in changes, SECONDS)
 
 
+@pytest.mark.long
 def test_all_may_be_restarted_without_files(make: MakeObject) -> None:
     """One after the other, each with nothing left of what it had: who is ready again counts, so the next may go. What was known stays."""
     places = addresses(3)
@@ -81,6 +82,7 @@ def test_all_may_be_restarted_without_files(make: MakeObject) -> None:
     assert objects[0].add(sync=True, timeout=SECONDS) == 2
 
 
+@pytest.mark.long
 def test_who_has_lost_his_directory_is_taken_back(make: MakeObject, tmp_path: Path) -> None:
     """Without an operator, whom such nodes do not know."""
     places = addresses(3)
@@ -98,6 +100,7 @@ def test_who_has_lost_his_directory_is_taken_back(make: MakeObject, tmp_path: Pa
     wait_until("the new one votes", counts_again, SECONDS)
 
 
+@pytest.mark.long
 def test_nodes_come_and_go(make: MakeObject, tmp_path: Path) -> None:
     """A node that names the others joins them if they run already, one that only follows has no vote, and one that is removed is gone."""
     places = addresses(3)

@@ -89,6 +89,7 @@ def test_the_state_comes_from_the_files(make: MakeObject, tmp_path: Path) -> Non
     assert (journal.read_bytes(), dump.read_bytes()) == before
 
 
+@pytest.mark.long
 def test_the_version_comes_from_the_dump(make: MakeObject, tmp_path: Path) -> None:
     """It stays in use; a program that lacks it is refused before anybody follows it there."""
     journal, dump = tmp_path / "journal", tmp_path / "dump"
@@ -114,6 +115,7 @@ def test_what_is_no_file_of_pysyncobj_is_refused(tmp_path: Path) -> None:
             read_files(None, file, [], 0, 0)
 
 
+@pytest.mark.long
 def test_who_cannot_take_over_is_told_why(make: MakeObject, tmp_path: Path) -> None:
     """Where nodes are missing that a new cluster waits for; and at once where the node itself cannot run."""
     places = addresses(2)
@@ -124,6 +126,7 @@ def test_who_cannot_take_over_is_told_why(make: MakeObject, tmp_path: Path) -> N
         make(own=places[0], maxBindRetries=1).takeOver(tmp_path / "journal", timeout=5)
 
 
+@pytest.mark.long
 def test_no_consumer_is_left_behind(make: MakeObject, tmp_path: Path) -> None:
     """A program that has another number of them than the old one is refused, instead of losing what one held."""
     dump = tmp_path / "dump"
@@ -133,6 +136,7 @@ def test_no_consumer_is_left_behind(make: MakeObject, tmp_path: Path) -> None:
             make(totals_of(syncobj), consumers=consumers).takeOver(fullDumpFile=dump)
 
 
+@pytest.mark.long
 def test_all_programs_may_take_over_when_they_begin(make: MakeObject, tmp_path: Path) -> None:
     """They are the same program. One of them does it, and the others are told."""
     journal = tmp_path / "journal"
@@ -155,6 +159,7 @@ def test_all_programs_may_take_over_when_they_begin(make: MakeObject, tmp_path: 
     assert nodes[0].add(1, sync=True) == 4
 
 
+@pytest.mark.long
 def test_an_object_that_does_not_tick_by_itself_takes_over_too(make: MakeObject, tmp_path: Path) -> None:
     """Nobody else ticks while the program waits for it."""
     journal, dump = tmp_path / "journal", tmp_path / "dump"
@@ -165,6 +170,7 @@ def test_an_object_that_does_not_tick_by_itself_takes_over_too(make: MakeObject,
     assert names.rawData() == {"colour": "blue", "size": 3}
 
 
+@pytest.mark.long
 def test_the_command_line_takes_over_for_a_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The program finds the state when it begins."""
     monkeypatch.chdir(tmp_path)

@@ -48,6 +48,7 @@ def lines_of(process: subprocess.Popen[str], most: int) -> Iterator[str]:
         yield line.rstrip()
 
 
+@pytest.mark.long
 def test_a_call_happens_once_though_the_leader_is_killed() -> None:
     """The programs that are left see neither an error nor a call that was lost or made twice."""
     calls = 100
@@ -72,6 +73,7 @@ def test_a_call_happens_once_though_the_leader_is_killed() -> None:
     assert max(results) - len(results) in (0, 1), "the last call of the one that died may have happened"
 
 
+@pytest.mark.long
 def test_the_example_of_the_guide_runs(tmp_path: Path) -> None:
     """What docs/from-pysyncobj.md begins with is run as it stands, but for the port."""
     guide = (ROOT / "docs/from-pysyncobj.md").read_text(encoding="utf-8")
@@ -83,6 +85,7 @@ def test_the_example_of_the_guide_runs(tmp_path: Path) -> None:
     assert (tmp_path / "visits.journal.raftkv").is_dir()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "line"),
     [("votes.py", "[('alice', 6), ('bob', 3)]"), ("jobs.py", "3 ['job of it', 'job of it', 'job of it']")],
@@ -117,6 +120,7 @@ print(counter.inc(sync=True), child.exitcode)
 """
 
 
+@pytest.mark.long
 def test_a_program_may_end_without_destroy() -> None:
     """Neither it nor a process that was forked from it reports a failure, or stays. That one has nothing to destroy, and may do so."""
     command = [sys.executable, "-c", FORGETFUL, *addresses(3)]

@@ -74,6 +74,7 @@ def test_calls_return_and_raise_what_the_method_does(make: MakeObject) -> None:
     assert isinstance(told[1][1], ZeroDivisionError)
 
 
+@pytest.mark.long
 def test_all_become_the_same_and_go_on_after_an_error(three: list[Any]) -> None:
     """Calls from everywhere, one of which raises in the middle of a change: it did the same everywhere."""
     for one in three:
@@ -107,6 +108,7 @@ def test_a_journal_may_be_named_later(make: MakeObject, tmp_path: Path) -> None:
         counter.destroy_synchronous()
 
 
+@pytest.mark.long
 def test_who_ticks_no_more_leads_no_more(make: MakeObject) -> None:
     """Programs ask who leads to know who is to act; one that stands would keep all others from it. When nobody ticks, somebody leads."""
     places = addresses(3)
@@ -134,6 +136,7 @@ def _sees(node: Any, others: list[str]) -> bool:
     return {str(other) for other in node.otherNodes} == {*others}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [1, 2, 3])
 def test_files_may_move_to_other_addresses(make: MakeObject, tmp_path: Path, count: int) -> None:
     """All nodes of a cluster at once, and back again: nobody finds another where the log says, but where the program says."""
@@ -157,6 +160,7 @@ def test_files_of_no_cluster_do_not_move(make: MakeObject, tmp_path: Path) -> No
         make(own=elsewhere, others=[other], journalFile=str(tmp_path / "one"))
 
 
+@pytest.mark.long
 def test_a_checkpoint_holds_object_and_consumers(make: MakeObject, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """When the journal was cut, a new process has everything from the checkpoint, the version of the code too, and members that the older
     code did not have."""
@@ -302,6 +306,7 @@ def test_what_cannot_be_pickled_is_named(make: MakeObject) -> None:
     assert locked.add(sync=True) == 2
 
 
+@pytest.mark.long
 def test_a_timeout_says_whether_it_may_have_happened(make: MakeObject) -> None:
     """Without a majority a call ends when its time is over, and what was not sent by then never happens."""
     places = addresses(3)
@@ -410,6 +415,7 @@ def test_a_callback_that_waits_for_itself_is_told(make: MakeObject) -> None:
     assert "callback" in str(told)
 
 
+@pytest.mark.long
 def test_a_callback_may_try_again_at_once(make: MakeObject) -> None:
     """What is refused without a leader is tried again in each tick, until there is one. When the object ends, that ends too."""
     places, refused = addresses(3), []
@@ -430,6 +436,7 @@ def test_a_callback_may_try_again_at_once(make: MakeObject) -> None:
     counter.add(callback=again)
 
 
+@pytest.mark.long
 def test_who_does_not_wait_for_a_leader_is_told(make: MakeObject, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also who calls in the moments before it is known that there is none any more."""
     monkeypatch.setattr(host_module, "_SEND_SECONDS", 0.5)
@@ -503,6 +510,7 @@ def test_an_address_in_use_is_tried_again(make: MakeObject) -> None:
     assert later.add(sync=True) == 1
 
 
+@pytest.mark.long
 def test_another_may_follow_at_once(make: MakeObject, tmp_path: Path) -> None:
     """`destroy` does not wait, so the next object with the same address and file may come while the one before still ends."""
     place, file = addresses(1)[0], str(tmp_path / "journal")
@@ -512,6 +520,7 @@ def test_another_may_follow_at_once(make: MakeObject, tmp_path: Path) -> None:
         counter.destroy()
 
 
+@pytest.mark.long
 def test_who_is_destroyed_while_it_starts_leaves_no_node(make: MakeObject, monkeypatch: pytest.MonkeyPatch) -> None:
     """It would keep its address and its directory for as long as the process lives."""
     leader, begins, destroyed, start = make(), threading.Event(), threading.Event(), raftkv.Node.start
@@ -548,6 +557,7 @@ class Trap:
         return self.sprung.append, (True,)
 
 
+@pytest.mark.long
 def test_nothing_is_unpickled_that_no_member_wrote(make: MakeObject) -> None:
     """Whoever could write to the journal, but does not know the password, runs no code in the program: the record is passed over."""
     port = addresses(1)[0]
