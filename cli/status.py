@@ -28,6 +28,9 @@ class NodeStatus(Struct, frozen=True):
     digest: str | None
     lag: int | None
     membership: str = ""
+    release: str | None = None
+    version: int | None = None
+    max_version: int | None = None
 
 
 class Step(Struct, frozen=True):
@@ -67,6 +70,8 @@ class ClusterStatus(Struct, frozen=True):
     configuration: int = 0
     changing: bool = False
     autopilot: Autopilot | None = None
+    machine_version: int | None = 1
+    """Release 0.1.0 does not report it, and runs only at version 1. A node that is repairing its log does not know it."""
 
     def node(self, name: str) -> NodeStatus:
         """The node called `name`."""
@@ -149,7 +154,7 @@ def _status_in(answer: Answer) -> ClusterStatus:
 @server_option
 @json_option
 def status(server: str, as_json: bool) -> None:
-    """Show the cluster: who leads, and how far each node is.
+    """Show the cluster: its leader and machine version, and each node's progress and release.
 
     A node that the one asked does not hear from has the role unreachable.
     """
@@ -157,5 +162,6 @@ def status(server: str, as_json: bool) -> None:
     if as_json:
         print_json(known)
         return
-    click.echo(f"cluster {known.cluster}  leader {known.leader or 'none'}  term {known.term}")
+    version = known.machine_version or "unknown"
+    click.echo(f"cluster {known.cluster}  leader {known.leader or 'none'}  term {known.term}  version {version}")
     print_table(NodeStatus.__struct_fields__, [msgspec.structs.astuple(node) for node in known.nodes])

@@ -44,7 +44,7 @@ else:
     from raftkv.on_demand import __dir__ as __dir__
     from raftkv.on_demand import __getattr__ as __getattr__
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 
 __all__ = [
     "Busy",

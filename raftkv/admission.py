@@ -192,7 +192,8 @@ class Admission:
         known = raft.membership.last_naming(raft.node, place.incarnation, raft.committed) > 0
         member = self._last_naming > 0
         joins, standby = place.joins and not known, place.standby and not known
-        return Announce(place.incarnation, place.peer_address, joins, standby, member, place.keeps_nothing)
+        version = self._replica.versions.supported
+        return Announce(place.incarnation, place.peer_address, joins, standby, member, place.keeps_nothing, version)
 
     @property
     def _last_naming(self) -> Index:
@@ -247,6 +248,8 @@ class Admission:
                 Verdict.REFUSED,
                 f"{node} is a member with another data directory. If that is lost for good, say: raftkv member replace {node}",
             )
+        if (too_old := self._check_version(node, announce)) is not None:
+            return too_old
         member = Member(node, announce.incarnation, announce.peer_address)
         if known == member:
             return Standing(Verdict.MEMBER)
@@ -256,3 +259,12 @@ class Admission:
         except (Busy, InvalidRequest, Refused) as error:
             return Standing(Verdict.REFUSED if isinstance(error, InvalidRequest) else Verdict.WAIT, str(error))
         return Standing(Verdict.MEMBER)
+
+    def _check_version(self, node: NodeId, announce: Announce) -> Standing | None:
+        """The answer to a node that may be unable to apply this leader's log; None if it can."""
+        versions = self._replica.versions
+        if (objection := versions.objection(node, announce.machine_version)) is not None:
+            return Standing(Verdict.REFUSED, objection)
+        if announce.machine_version < versions.supported and not versions.log_is_known:
+            return Standing(Verdict.WAIT, "the new leader does not know the cluster's machine version yet")
+        return None

@@ -136,7 +136,7 @@ class Replica:
         self.slow_reads = SlowReads(shell, lambda machine: self.ready_to_serve and self.is_live(machine))
         self._fence_mark = FenceMark(state, shell, self.events)
         self.known_copies = Copies(raft)
-        self.versions = Versions(raft, lambda: self.machine, settings)
+        self.versions = Versions(raft, lambda: self.machine, settings, self.events)
         self._sender = SnapshotSender(state, shell.background, shell.send, self._snapshot_sent, settings.snapshot_bytes_per_second)
         self._space = DiskSpace(state, shell, settings.reserve_bytes, self.events)
         self._catching_up = CatchingUp(raft, self._sender, self._space)

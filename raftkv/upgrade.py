@@ -17,11 +17,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+import structlog
 from msgspec import structs
 
 from raftkv import __version__
 from raftkv.codec.peer import Health
 from raftkv.kv.machine import KvMachine
+from raftkv.kv.versions import FIRST_VERSION
 from raftkv.ports import ReplicaSettings
 from raftkv.raft import Raft, Role
 from raftkv.raft.types import NodeId, Term
@@ -29,8 +31,8 @@ from raftkv.raft.types import NodeId, Term
 REPORT_LIFETIME_MS: Final = 3_000
 """How long a report counts, besides two heartbeat intervals. A live node repeats it about once a second."""
 
-FIRST_BATCH_WAIT_MS: Final = 2_000
-"""How long the leader of a new cluster delays its first batch for reports that are missing."""
+REPORT_WAIT_MS: Final = 2_000
+"""How long after an election missing reports are waited for: by the first batch of a new cluster, and by a command that needs them."""
 
 
 class Versions:
@@ -40,9 +42,13 @@ class Versions:
         raft: the node's core.
         machine: returns the current state machine, which a snapshot replaces.
         settings: the tick length and the operator's limit.
+        events: the node's log.
     """
 
-    def __init__(self, raft: Raft, machine: Callable[[], KvMachine], settings: ReplicaSettings) -> None:
+    def __init__(
+        self, raft: Raft, machine: Callable[[], KvMachine], settings: ReplicaSettings, events: structlog.typing.FilteringBoundLogger
+    ) -> None:
+        self._events = events
         self._raft = raft
         self._machine = machine
         self.supported = machine().supported_version
@@ -51,7 +57,9 @@ class Versions:
         """The newest version to which this node lets the cluster be raised."""
         self._lifetime_ms = REPORT_LIFETIME_MS + 2 * settings.heartbeat_ticks * settings.tick_ms
         self._now_ms = 0
-        self._leader_known_ms = 0
+        self._leaderless_ms = 0
+        """When this node last knew no leader."""
+        self._logged_version = FIRST_VERSION
         self._reports: dict[NodeId, tuple[Health, int]] = {}
         self._proposed: tuple[Term, int] = (0, 0)
 
@@ -77,10 +85,21 @@ class Versions:
         self._reports.pop(node, None)
 
     def tick(self, elapsed_ms: int) -> None:
-        """Advance the time by which reports expire."""
+        """Advance the time by which reports expire, and log a new version."""
         self._now_ms += elapsed_ms
         if self._raft.leader is None:
-            self._leader_known_ms = self._now_ms
+            self._leaderless_ms = self._now_ms
+        if self.applied > self._logged_version:
+            self._logged_version = self.applied
+            self._events.info("machine_version", version=self.applied)
+            if self.applied > self.allowed:
+                reason = "the cluster is already past max_machine_version, and a version is never lowered; remove the setting"
+                self._events.warning("version_limit_ignored", version=self.applied, limit=self.allowed, reason=reason)
+
+    @property
+    def _awaits_reports(self) -> bool:
+        """Whether a missing report may just be late, because the cluster has no leader or elected one a moment ago."""
+        return self._now_ms - self._leaderless_ms < REPORT_WAIT_MS
 
     def _member_reports(self) -> dict[NodeId, Health | None]:
         """The report that counts for each other member, or None."""
@@ -119,6 +138,34 @@ class Versions:
         """The newest version that every member is known to allow; 0 while a report is missing."""
         return min([self.allowed, *(0 if report is None else report.allowed_version for report in self._member_reports().values())])
 
+    def objection(self, node: NodeId, supported: int) -> str | None:
+        """Why `node`, which supports versions up to `supported`, cannot take part in the cluster; None if it can."""
+        if supported >= self.required:
+            return None
+        return (
+            f"the cluster is at machine version {self.required} and node {node} supports only version {supported}: "
+            f"upgrade raftkv on {node} to release {__version__} or newer"
+        )
+
+    def obstacles(self, version: int) -> str | None:
+        """What an operator must do before the cluster can reach `version`; None if it has, is about to, or it is too early to say."""
+        reports = self._member_reports()
+        known = {node: report for node, report in reports.items() if report is not None}
+        if any(report.applied_version >= version for report in known.values()):
+            return None
+        outdated = [node for node, report in known.items() if report.machine_version < version]
+        holding = [node for node, report in known.items() if report.allowed_version < version <= report.machine_version]
+        if self.allowed < version:
+            holding.append(self._raft.node)
+        if not outdated and not holding and self._awaits_reports:
+            return None
+        steps = (
+            ("upgrade raftkv on", outdated),
+            ("raise or remove max_machine_version on", holding),
+            ("start or remove the unreachable", reports.keys() - known.keys()),
+        )
+        return "; ".join(f"{action} {', '.join(sorted(nodes))}" for action, nodes in steps if nodes) or None
+
     # The leader.
 
     def batch_version(self) -> int | None:
@@ -132,7 +179,7 @@ class Versions:
         if not self.log_is_known:
             return None
         is_first_batch = self._machine().clock_ms == 0 and self._proposed[1] == 0
-        if is_first_batch and agreed == 0 and self._now_ms - self._leader_known_ms < FIRST_BATCH_WAIT_MS:
+        if is_first_batch and agreed == 0 and self._awaits_reports:
             return None
         return version
 

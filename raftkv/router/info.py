@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from msgspec import Struct
 
 from raftkv.kv.replies import Reply
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.ready import Role
 from raftkv.router.command_statistics import CommandStatistics
 from raftkv.router.ports import NodeFacts, PeerFacts, ReplicaPort
@@ -255,6 +256,7 @@ def _raft(replica: ReplicaPort, facts: NodeFacts, counts: Counts) -> Fields:
     yield "raft_applied_index", replica.applied_index
     yield "raft_log_clock_ms", machine.clock_ms
     yield "raft_machine_version", machine.machine_version
+    yield "raft_supported_machine_version", MACHINE_VERSION
     yield "raft_log_bytes", facts.log_bytes
     yield "raft_fenced", facts.fenced or ""
     yield "raft_peers_connected", len(connected_peers(facts))

@@ -18,6 +18,7 @@ from raftkv.codec.frames import FrameDecoder
 from raftkv.codec.handshake import MAX_HANDSHAKE_BYTES, NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
 from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.hosts import reach
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.types import HardState, Member, NodeId
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.storage.disk import Disk, OsDisk
@@ -72,6 +73,7 @@ async def inquire(settings: NodeSettings, contact: Address) -> Hello:
     """
     peer, client = str(settings.peer_address), str(settings.client_address)
     own = Hello(PROTOCOL_VERSION, b"", settings.name, 0, 0, 0, client, peer, secrets.token_bytes(NONCE_BYTES))
+    own = replace(own, machine_version=MACHINE_VERSION)
     handshake = Handshake(own, settings.secret or b"", "", lambda hello: None)
     decoder = FrameDecoder(MAX_HANDSHAKE_BYTES)
     reader, writer = await reach(contact.host, contact.port, CONNECT_SECONDS, asyncio.open_connection)

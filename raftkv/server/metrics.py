@@ -8,6 +8,8 @@ from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
+from raftkv import __version__
+
 CONTENT_TYPE = CONTENT_TYPE_LATEST
 
 Gauges = Mapping[str, tuple[str, float]]
@@ -21,8 +23,11 @@ class _Collector(Collector):
     def collect(self) -> Iterator[GaugeMetricFamily]:
         for name, (text, value) in self._gauges.items():
             yield GaugeMetricFamily(name, text, value)
+        build = GaugeMetricFamily("raftkv_build_info", "Always 1; the label names the release", labels=["release"])
+        build.add_metric([__version__], 1)
+        yield build
 
 
 def as_text(gauges: Gauges) -> bytes:
-    """`gauges` in the text format of Prometheus. Nothing else is in it: the library's global registry belongs to whoever embeds a node."""
+    """`gauges` and the release, in Prometheus's text format. The library's global registry is left to the program that embeds a node."""
     return generate_latest(_Collector(gauges))

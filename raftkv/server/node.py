@@ -339,6 +339,7 @@ class Node:
                 compact_entries=tuning.compact_entries,
                 snapshot_bytes_per_second=tuning.snapshot_bytes_per_second,
                 reserve_bytes=RESERVE_BYTES,
+                max_machine_version=tuning.max_machine_version,
             ),
             health=self._reporter.health,
             heard=self._heard,
@@ -368,6 +369,7 @@ class Node:
             greet=self._greet,
         )
         self._network.on_superseded = self._superseded
+        self._network.version_objection = self._replica.versions.objection
         self._router = Router(
             self._replica,
             _router_settings(limits),
@@ -586,6 +588,7 @@ class Node:
     def _heard(self, node: NodeId, health: Health) -> None:
         self._clock.observe(node, health.wall_ms, monotonic_ms())
         self._reporter.heard(node, health)
+        self._network.disconnect_if_too_old(node)
         self._router.peer_refuses_writes(node, health.refusing_writes)
 
     def _peer_connected(self, node: NodeId, hello: Hello) -> None:

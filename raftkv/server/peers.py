@@ -580,6 +580,14 @@ class PeerNetwork:
         link = self._links.get(node)
         return link.hello if link is not None and link.connected else None
 
+    def disconnect_if_too_old(self, node: NodeId) -> None:
+        """End the connections of a node that the cluster's machine version has left behind. Its next handshake tells it why."""
+        link = self._links.get(node)
+        if link is not None and link.hello is not None and (reason := self.version_objection(node, link.hello.machine_version)):
+            for connection in (link.outgoing, link.incoming):
+                if connection is not None:
+                    connection.end(reason)
+
     def queued_bytes(self, node: NodeId) -> int:
         """Bytes that wait to be sent to `node`."""
         link = self._links.get(node)

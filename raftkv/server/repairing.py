@@ -16,8 +16,10 @@ from typing import TypeVar
 
 import structlog
 
+from raftkv import __version__
 from raftkv.codec.handshake import Hello
 from raftkv.codec.peer import Health, Value
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.types import NodeId
 from raftkv.repair import Ending, Repair
 from raftkv.server.admin import AdminPages, AdminServer, Check
@@ -172,6 +174,9 @@ class RepairPhase:
             applied=0,
             fenced="the log is being repaired",
             client_address=str(settings.client_address),
+            machine_version=MACHINE_VERSION,
+            release=__version__,
+            allowed_version=settings.tuning.max_machine_version,
             peer_address=str(settings.peer_address),
             process_id=os.getpid(),
             role=REPAIRING,

@@ -19,6 +19,7 @@ from typing import Annotated, Final, Literal, get_args, get_origin, get_type_hin
 
 from raftkv.errors import InvalidSettings
 from raftkv.hosts import is_name
+from raftkv.kv.versions import MACHINE_VERSION
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 _HOST = re.compile(r"[^\s\[\],=/]{1,253}")
@@ -231,6 +232,9 @@ class Tuning:
         int, UserSetting("Silence of a member after which the leader removes it from the cluster.", 5_000, 31_536_000_000)
     ] = 86_400_000
     min_voters: Annotated[int, UserSetting("With so many voters, or fewer, the leader removes none by itself.", 1, 1_000)] = 3
+    max_machine_version: Annotated[
+        int, UserSetting("The cluster is not raised above this machine version, so that an upgrade can be rolled back.", 1, MACHINE_VERSION)
+    ] = MACHINE_VERSION
 
     def __post_init__(self) -> None:
         _check_positive(self)

@@ -39,7 +39,8 @@ TELL_AGAIN_MS = 1_000
 
 class NodeStatus(Struct, frozen=True):
     """One node of the cluster, as the node that was asked sees it. `lag` is how many committed entries it has not applied; `membership` is
-    voter, learner (it votes as soon as it has caught up), standby, or leaving."""
+    voter, learner (it votes as soon as it has caught up), standby, or leaving. `version` is the newest machine version that its `release`
+    supports, and `max_version` the newest to which it lets the cluster be raised."""
 
     name: NodeId
     role: str
@@ -52,6 +53,9 @@ class NodeStatus(Struct, frozen=True):
     digest: str | None = None
     lag: int | None = None
     membership: str = ""
+    release: str | None = None
+    version: int | None = None
+    max_version: int | None = None
 
 
 class AutopilotStatus(Struct, frozen=True):
@@ -63,7 +67,8 @@ class AutopilotStatus(Struct, frozen=True):
 
 
 class ClusterStatus(Struct, frozen=True):
-    """The whole cluster. `configuration` is the index of the entry that brought the membership; `changing`: a change is not over."""
+    """The whole cluster. `configuration` is the index of the entry that brought the membership; `changing`: a change is not over.
+    `machine_version` is the one in force."""
 
     cluster: str
     leader: NodeId | None
@@ -72,6 +77,7 @@ class ClusterStatus(Struct, frozen=True):
     configuration: Index = 0
     changing: bool = False
     autopilot: AutopilotStatus | None = None
+    machine_version: int | None = None
 
 
 def memberships(configuration: Configuration) -> dict[NodeId, str]:
@@ -152,7 +158,6 @@ class Reporter:
             applied=replica.applied_index,
             fenced=raft.fenced,
             client_address=self._client_address,
-            machine_version=replica.machine.machine_version,
             peer_address=self._peer_address,
             process_id=os.getpid(),
             role=str(raft.role),
@@ -170,7 +175,8 @@ class Reporter:
         nodes = []
         for member in raft.configuration.members:
             if member.id == self._identity.node:
-                nodes.append(self._status_of(member.id, self.health(((replica.applied_index, replica.machine.digest),))))
+                own = self.health(((replica.applied_index, replica.machine.digest),))
+                nodes.append(self._status_of(member.id, replica.versions.add_report(own)))
             else:
                 health = self.health_of(member.id)
                 nodes.append(
@@ -180,7 +186,8 @@ class Reporter:
         nodes = [structs.replace(node, role=self._role_of(node), membership=roles[node.name]) for node in nodes]
         changing = bool(raft.configuration.outgoing) or raft.membership.index > raft.committed
         autopilot = AutopilotStatus(raft.configuration.autopilot_paused, self._autopilot.steps, self._autopilot.last)
-        return ClusterStatus(self._identity.cluster_name, raft.leader, raft.term, nodes, raft.membership.index, changing, autopilot)
+        name, version = self._identity.cluster_name, replica.versions.applied
+        return ClusterStatus(name, raft.leader, raft.term, nodes, raft.membership.index, changing, autopilot, version)
 
     def _role_of(self, node: NodeStatus) -> str:
         """Its role, unless it has only the name of a member, and another data directory: then it counts for nothing, however well it is."""
@@ -204,6 +211,9 @@ class Reporter:
             applied=applied,
             digest=newest[1].hex() if newest is not None else None,
             lag=max(0, committed - applied),
+            release=health.release,
+            version=health.machine_version,
+            max_version=health.allowed_version,
         )
 
     def status_json(self) -> bytes:
@@ -274,6 +284,9 @@ class Reporter:
         return as_text(
             {
                 "raftkv_term": ("The term of the node", raft.term),
+                "raftkv_machine_version": ("The machine version in force", replica.versions.applied),
+                "raftkv_supported_machine_version": ("The newest machine version that this release supports", replica.versions.supported),
+                "raftkv_max_machine_version": ("The newest machine version that this node allows", replica.versions.allowed),
                 "raftkv_is_leader": ("1 on the leader", raft.role is Role.LEADER),
                 "raftkv_has_leader": ("1 while the node knows a leader", raft.leader is not None),
                 "raftkv_last_index": ("The newest entry of the log", raft.last_index),

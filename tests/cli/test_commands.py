@@ -40,6 +40,9 @@ STATUS = {
             "digest": None,
             "lag": None,
             "membership": "voter",
+            "release": None,
+            "version": None,
+            "max_version": None,
         },
         {
             "name": "n2",
@@ -53,10 +56,14 @@ STATUS = {
             "digest": "00ff",
             "lag": 0,
             "membership": "voter",
+            "release": "0.2.0",
+            "version": 2,
+            "max_version": 1,
         },
     ],
     "configuration": 1,
     "changing": False,
+    "machine_version": 1,
     "autopilot": {"paused": False, "steps": [{"action": "remove", "node": "n1", "reason": "silent", "in_ms": 90_061_999}], "last": None},
 }
 

@@ -185,6 +185,7 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
             leader_moves_after_ms=2_000,
             remove_member_after_ms=6_000,
             min_voters=5,
+            max_machine_version=1,
         ),
     )
     least = started_with(written(tmp_path, toml(PLAIN)))

@@ -15,6 +15,7 @@ from raftkv.raft.config import Config
 from raftkv.raft.messages import Heartbeat
 from raftkv.raft.node import Raft
 from raftkv.raft.types import Configuration, EntryId, HardState, Member, SnapshotMeta, Stored
+from tests.router.versions import FixedVersions
 
 OTHERS = tuple(Member(f"n{number}", number, f"host:{number}") for number in (1, 2, 3))
 JOINED = Configuration((*OTHERS, Member("n4", 4, "host:4")), ("n1", "n2", "n3", "n4"))
@@ -71,7 +72,7 @@ def test_who_doubts_its_log_stops_where_nobody_can_end_that(
         return True
 
     admission = Admission(
-        SimpleNamespace(node="n1", raft=raft),  # type: ignore[arg-type]  # all of a replica that is needed
+        SimpleNamespace(node="n1", raft=raft, versions=FixedVersions()),
         Place(incarnation=1, peer_address="host:1"),
         send,
         Surroundings(),  # type: ignore[arg-type]  # nobody to seek

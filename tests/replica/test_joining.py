@@ -14,6 +14,7 @@ from raftkv.raft.types import Member
 from raftkv.startup import first_configuration
 from raftkv.storage.identity import Identity
 from tests.raft.network import NOTHING, Network, formed
+from tests.router.versions import FixedVersions
 
 
 class Town:
@@ -43,7 +44,7 @@ class Town:
             self._said.append((name, to, value))
             return True
 
-        replica: Any = SimpleNamespace(node=name, raft=self.network[name].raft, propose_change=lambda change: self.change(change))
+        replica: Any = SimpleNamespace(node=name, raft=self.network[name].raft, propose_change=self.change, versions=FixedVersions())
         neighbours: Any = SimpleNamespace(
             members_changed=lambda view: None, seek=lambda node, address: None, dismissed=self.dismissed.append
         )

@@ -7,6 +7,8 @@ class FixedVersions:
     """A cluster whose leaders stamp every batch with `version`. A test may change it."""
 
     raise_is_due = False
+    log_is_known = True
+    supported = MACHINE_VERSION
 
     def __init__(self, version=MACHINE_VERSION):
         self.version = version
@@ -16,3 +18,9 @@ class FixedVersions:
 
     def proposed(self, version):
         pass
+
+    def objection(self, node, supported):
+        return None
+
+    def obstacles(self, version):
+        return None if version <= self.version else "upgrade raftkv on n2, n3"

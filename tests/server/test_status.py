@@ -92,7 +92,7 @@ def test_a_restarted_node_is_not_taken_for_the_process_before_it(run: Run, tmp_p
             first = await pair.start_other(1)
             assert structs.replace(pair.known(), peer=None) == NOTHING
             await pair.heard(first, 111)
-            assert pair.known() == NodeStatus("n2", "follower", 111, "c:2", "", 9, 8, 7, None, 1, "voter")
+            assert pair.known() == NodeStatus("n2", "follower", 111, "c:2", "", 9, 8, 7, None, 1, "voter", "0.1.0", 1, 1)
             await parties.close(first)
             await until(lambda: pair.known().role == "unreachable")
             second = await pair.start_other(2)
