@@ -18,6 +18,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from raftkv.codec.frames import Stream
+from raftkv.codec.history import HistoryReport
 from raftkv.errors import ProtocolError
 from raftkv.kv.batch import Group
 from raftkv.kv.command import MAX_KEY_BYTES
@@ -89,6 +90,7 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
     applied_version: Natural = 1
     incarnation: Natural = 0
     release: Annotated[str, Meta(max_length=64)] = "0.1.0"
+    history: HistoryReport | None = None
 
 
 class Fence(Struct, frozen=True, array_like=True, tag=38):

@@ -127,20 +127,24 @@ class Follower:
             return
         if message.commit > self.announced_commit:
             self.announced_commit = message.commit
+        if raft.restored is not None:
+            raft.restored.saw_append(message)
         prev_index, prev_term, entries = message.prev_index, message.prev_term, message.entries
         verified = prev_index + len(entries)
         if prev_index < log.begin.index:
             # What lies before the log's begin was committed, so it is the same here; look only at what comes after.
-            entries = entries[log.begin.index - prev_index :]
+            skipped = entries[: log.begin.index - prev_index]
+            if (skipped[-1].term if skipped else prev_term) > log.begin.term:
+                raise _lost_commit(raft, prev_index + len(skipped))
+            entries = entries[len(skipped) :]
             prev_index, prev_term = log.begin.index, log.begin.term
         if log.term_at(prev_index) != prev_term:
             self._reject(message)
             return
         self._take(entries)
         raft.commit_to(min(message.commit, verified))
-        raft.send_after_persist(
-            AppendResponse(raft.node, message.sender, raft.term, raft.incarnation, verified, raft.suspect is None)
-        )
+        counts = raft.suspect is None and raft.restored is None  # `raft.counts`, without a call on the hot path
+        raft.send_after_persist(AppendResponse(raft.node, message.sender, raft.term, raft.incarnation, verified, counts))
         if raft.suspect is not None:
             raft.clear_suspicion()
 
@@ -156,7 +160,7 @@ class Follower:
                 if log.term_at(entry.index) == entry.term:
                     continue
                 if entry.index <= log.committed:
-                    raise InvariantBroken(f"an append conflicts with the committed entry {entry.index}")
+                    raise _lost_commit(raft, entry.index)
                 raft.truncate(entry.index - 1)
             for new in entries[position:]:
                 raft.accept(new)
@@ -169,19 +173,20 @@ class Follower:
         """Tell the leader that the entry that it believes to be here at `index` is not; `hint` may be."""
         raft, log = self._raft, self._raft.log
         hint_term = log.term_at(hint) or 0
-        raft.send(
-            AppendRejected(raft.node, leader, raft.term, raft.incarnation, index, hint, hint_term, log.last, raft.suspect is None)
-        )
+        raft.send(AppendRejected(raft.node, leader, raft.term, raft.incarnation, index, hint, hint_term, log.last, raft.counts))
 
     def _heartbeat(self, message: Heartbeat) -> None:
         raft = self._raft
+        counts = raft.suspect is None and raft.restored is None
         if message.commit > raft.log.last:
             # The leader believes that more was acknowledged than is here. Commit nothing of it; an append will tell the truth.
             raft.dropped["heartbeat beyond the log"] += 1
-            if raft.suspect is not None:
+            if not counts:
                 self._refuse(message.sender, message.commit, raft.log.last)
+        elif raft.restored is not None and not raft.restored.has_target and message.commit:
+            self._refuse(message.sender, message.commit, message.commit)  # even an idle leader answers this with an append
         else:
-            if raft.suspect is None or raft.log.term_at(message.commit) == raft.term:
+            if counts or raft.log.term_at(message.commit) == raft.term:
                 # The leader may mean what this node has acknowledged and forgotten, and what that had overwritten may be here again.
                 # An entry of this term is the leader's.
                 raft.commit_to(message.commit)
@@ -191,9 +196,7 @@ class Follower:
                 raft.clear_suspicion()
         if message.round == 0:
             return
-        raft.send(
-            HeartbeatResponse(raft.node, message.sender, raft.term, raft.incarnation, message.round, raft.suspect is None)
-        )
+        raft.send(HeartbeatResponse(raft.node, message.sender, raft.term, raft.incarnation, message.round, counts or raft.counts))
         raft.ask_for_snapshot(message.sender)
 
     def _install(self, message: InstallSnapshot) -> None:
@@ -212,9 +215,7 @@ class Follower:
             else:
                 raft.take_snapshot(meta)
         raft.send_after_persist(
-            AppendResponse(
-                raft.node, message.sender, raft.term, raft.incarnation, max(meta.index, log.committed), raft.suspect is None
-            )
+            AppendResponse(raft.node, message.sender, raft.term, raft.incarnation, max(meta.index, log.committed), raft.counts)
         )
 
     def flush(self) -> None:
@@ -227,6 +228,15 @@ class Follower:
         """A follower does not follow itself."""
         if self.leader == self._raft.node:
             raise InvariantBroken("a follower follows itself")
+
+
+def _lost_commit(raft: Raft, index: Index) -> InvariantBroken:
+    """The error for a leader whose log differs from this node's at the committed `index`. It is raised before the log is changed."""
+    return InvariantBroken(
+        f"an append conflicts with the committed entry {index}: the leader {raft.leader} lacks writes that {raft.node} has. A node has "
+        f"probably voted from an old copy of its data directory. {raft.node} stops and keeps its data; save its directory, and see "
+        '"Restoring a node" in docs/operations.md for how to choose between the two histories'
+    )
 
 
 def _is_sound(message: Append) -> bool:

@@ -31,12 +31,22 @@ class PreVote(MessageBase, frozen=True, array_like=True, gc=False, tag=1):
     round: int = 0
 
 
+class LogReport(Struct, frozen=True, array_like=True, gc=False):
+    """Where a node's log ends, and who votes according to it."""
+
+    last_term: Term
+    last_index: Index
+    voters: tuple[NodeId, ...]
+
+
 class PreVoteResponse(MessageBase, frozen=True, array_like=True, gc=False, tag=2):
-    """Answer to the `PreVote` of `round` for `campaign_term`; `term` is the voter's own."""
+    """Answer to the `PreVote` of `round` for `campaign_term`; `term` is the voter's own. Only the answer to a poll has `log`: see
+    `raft.restored`."""
 
     campaign_term: Term
     granted: bool
     round: int = 0
+    log: LogReport | None = None
 
 
 class Vote(MessageBase, frozen=True, array_like=True, gc=False, tag=3):
@@ -65,7 +75,7 @@ class Append(MessageBase, frozen=True, array_like=True, gc=False, tag=5):
 class AppendResponse(MessageBase, frozen=True, array_like=True, gc=False, tag=6):
     """My durable log equals yours up to and including `match`, which is what your message verified.
 
-    `counts` is false while the sender is suspect: it may have forgotten an acknowledgement, so this one decides nothing.
+    `counts` is false while the sender is suspect or restored: it may have forgotten an acknowledgement, so this one decides nothing.
     """
 
     match: Index

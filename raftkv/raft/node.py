@@ -3,7 +3,7 @@
 The shell calls verbs and takes `Ready`s; see `raftkv.raft` for the protocol and `raftkv.raft.ready` for what to do with a Ready. What a
 role does with a message is in `follower`, `candidate` and `leader`; the state that only a role needs lives in its object and dies with
 it. Here is what every role shares: term and vote, the log, the configuration, what is on its way out, and the doubts that a node may
-have about itself (`suspect`, `fenced`, a disk that hangs).
+have about itself (`suspect`, `restored`, `fenced`, a disk that hangs).
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from raftkv.raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
+    LogReport,
     Message,
     PreVote,
     PreVoteResponse,
@@ -35,6 +36,7 @@ from raftkv.raft.messages import (
     VoteResponse,
 )
 from raftkv.raft.ready import Fetch, PeerProgress, ReadPoint, Ready, Role, RoleChange
+from raftkv.raft.restored import POLL_TERM, Restored
 from raftkv.raft.types import (
     Configuration,
     Entry,
@@ -86,6 +88,8 @@ class Raft:
         self.suspect: Index | None = stored.suspect
         """Set while an acknowledged entry may be missing here; the largest index that may be."""
         self._suspect_term: Term = stored.hard_state.term
+        self.restored: Restored | None = None
+        """Set while the data directory may be an old copy."""
         # Whom this node promised what before it was started is forgotten, unless it never was in a term.
         self._promised_until = self._promise_ticks if stored.hard_state.term else 0
         self.fenced: str | None = stored.fenced
@@ -171,6 +175,16 @@ class Raft:
         return oldest is not None and self.ticks - oldest > self.config.election_ticks
 
     @property
+    def counts(self) -> bool:
+        """Whether a leader may count this node's acknowledgements: it has no reason to think that it forgot a promise."""
+        return self.suspect is None and self.restored is None
+
+    @property
+    def durable_commit(self) -> Index:
+        """A committed index that the log will reach after any crash; 0 while a snapshot is on its way to the disk."""
+        return 0 if self.snapshot is not None or self._snapshot_in else min(self.log.committed, self.log.persisted)
+
+    @property
     def may_campaign(self) -> bool:
         """Whether this node could lead: see `eligibility`."""
         return eligibility.may_campaign(self)
@@ -202,6 +216,9 @@ class Raft:
     def tick(self) -> None:
         """One tick of time has passed."""
         self.ticks += 1
+        if self.restored is not None:
+            self.restored.tick()
+            self._check_caught_up()
         self._role.tick()
 
     def step(self, message: Message) -> None:
@@ -212,6 +229,8 @@ class Raft:
             self.dropped["malformed"] += 1
         elif type(message) is PreVote:
             self._answer_pre_vote(message)
+        elif type(message) is PreVoteResponse and message.campaign_term == POLL_TERM:
+            self._hear_poll_answer(message)
         elif message.term == self.term or self._pass_term_gate(message):
             if type(message) is Append or type(message) is Heartbeat or type(message) is InstallSnapshot:
                 self._hear_leader(message)
@@ -303,6 +322,13 @@ class Raft:
             self.become_follower(self.term, None)
         self.fenced = reason
         self._role.ask_for_snapshot()
+
+    def mark_restored(self) -> None:
+        """The data directory may be an old copy: follow the rules of `raft.restored` until a leader has caught this node up."""
+        if self.restored is None:
+            self.restored = Restored(self)
+            if not isinstance(self._role, Follower):
+                self.become_follower(self.term, None)
 
     def snapshot_finished(self, peer: NodeId, ok: bool) -> None:
         """The transfer of a snapshot to `peer` has ended."""
@@ -506,6 +532,14 @@ class Raft:
         if self.log.term_at(shared) == self.term:
             self.suspect = None
 
+    def _check_caught_up(self) -> None:
+        """End the rules for a restored node once its durable log has what the current leader may rely on."""
+        restored = self.restored
+        if restored is None or self.snapshot is not None or self._snapshot_in:
+            return
+        if restored.has_leaders_log() and restored.is_term_current():
+            self.restored = None
+
     # The term gate and votes.
 
     def _pass_term_gate(self, message: Message) -> bool:
@@ -531,7 +565,7 @@ class Raft:
         if isinstance(message, Vote):
             self.send(VoteResponse(self.node, message.sender, self.term, self.incarnation, False))
         elif isinstance(message, _FROM_LEADER):
-            self.send(HeartbeatResponse(self.node, message.sender, self.term, self.incarnation, 0, self.suspect is None))
+            self.send(HeartbeatResponse(self.node, message.sender, self.term, self.incarnation, 0, self.counts))
         else:
             self.dropped["old term"] += 1
 
@@ -567,11 +601,30 @@ class Raft:
             and (last_index > 0 or not self.cluster_exists)
         )
 
+    def _restore_allows(self, term: Term, request: PreVote | Vote) -> bool:
+        return self.restored is None or self.restored.allows_vote(term, request.last_index, request.last_term)
+
+    def _hear_poll_answer(self, message: PreVoteResponse) -> None:
+        if message.term > self.term:
+            self.become_follower(message.term, None)
+        if self.restored is not None:
+            self.restored.observe(message)
+
     def _answer_pre_vote(self, message: PreVote) -> None:
+        if message.campaign_term == POLL_TERM:
+            report = LogReport(self.log.last_term, self.log.last, tuple(sorted(self.view.voting)))
+            self.send(PreVoteResponse(self.node, message.sender, self.term, self.incarnation, POLL_TERM, False, message.round, report))
+            return
+        if self.restored is not None:
+            self.restored.observe(message)
         if message.campaign_term > self.term and self._holds_to_leader(False) and message.sender != self.node:
             self.dropped["vote while a leader is known"] += 1
             return
-        granted = message.campaign_term > self.term and self._would_vote_for(message.last_index, message.last_term)
+        granted = (
+            message.campaign_term > self.term
+            and self._would_vote_for(message.last_index, message.last_term)
+            and self._restore_allows(message.campaign_term, message)
+        )
         if not self.log.is_up_to_date(message.last_index, message.last_term):
             self.last_refusal = self.ticks
         self.send(
@@ -587,6 +640,7 @@ class Raft:
             )
             and (message.transfer or not self.keeps_promise)
             and self._would_vote_for(message.last_index, message.last_term)
+            and self._restore_allows(message.term, message)
         )
         if granted:
             self._vote, self._vote_incarnation = message.sender, message.incarnation
@@ -641,6 +695,7 @@ class Raft:
         """The election is won; `incarnations` are those of the voters."""
         if not isinstance(self._role, Candidate):
             raise InvariantBroken(f"a {self._role.role} cannot become leader")
+        self.restored = None  # it campaigned with the newest log of all voters
         self._role = Leader(self)
         self._role.start(incarnations)
 

@@ -15,13 +15,14 @@ What it does not do: delay anything (the caller's clock is the caller's), or kee
 
 from __future__ import annotations
 
+import copy
 import enum
 import random
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, nullcontext
 
 from raftkv.errors import DirectoryInUse, DiskFull, StorageError, Unreadable
-from raftkv.storage.disk import BLOCK_BYTES
+from raftkv.storage.disk import BLOCK_BYTES, Fingerprint
 
 SECTOR_BYTES = 512
 
@@ -233,6 +234,7 @@ class SimDisk:
         """Asked with the kind, path and offset of each such operation: is this where the machine stops, and what survives? The offset
         of a sync is that of the newest write that it would make durable."""
         self._rng = rng
+        self._copies = 0
         self._root = _Directory()
         self._naming: list[_Naming] = []
         self._changed: dict[int, _File] = {}  # files of which the durable content may differ from what is seen
@@ -310,6 +312,19 @@ class SimDisk:
         directory.seen.pop(name)
         directory.durable.pop(name, None)
 
+    def image(self) -> SimDisk:
+        """A copy of the disk as it is now, for `restore`."""
+        image = SimDisk(self._rng)
+        image._root, image._naming, changed = copy.deepcopy((self._root, self._naming, list(self._changed.values())))
+        image._changed = {id(file): file for file in changed}
+        image._copies = self._copies
+        return image
+
+    def restore(self, image: SimDisk, *, by_file: bool) -> None:
+        """Put `image` back while the process is down: `by_file` as a copying tool does, else block by block, which leaves no trace."""
+        self._root, self._naming, self._changed = image._root, image._naming, image._changed
+        self._copies = max(self._copies, image._copies) + 1 if by_file else image._copies
+
     def forget_pending(self) -> None:
         """A lie: what is pending in files will never be durable, though it goes on being seen."""
         for file in self._changed.values():
@@ -363,6 +378,11 @@ class SimDisk:
     def exists(self, path: str) -> bool:
         self._observe()
         return self._find(path) is not None
+
+    def fingerprint(self, path: str) -> Fingerprint:
+        self._observe()
+        self._file(path)
+        return Fingerprint(self._copies)
 
     def list(self, path: str) -> list[str]:
         self._observe()

@@ -26,6 +26,8 @@ from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Protocol
 
+from msgspec import Struct
+
 from raftkv.errors import Corrupt, DirectoryInUse, DiskFull, StorageError, Unreadable
 
 _ZEROES = bytes(1 << 20)
@@ -70,6 +72,18 @@ class File(Protocol):
         """Give up the handle. Makes nothing durable. Closing twice is harmless."""
 
 
+class Fingerprint(Struct, frozen=True, array_like=True):
+    """What distinguishes a file from a copy of it, and survives a reboot, a remount and a rename of its directory.
+
+    Attributes:
+        changed_ns: the time of the last change of its inode, which no tool can set.
+        inode: its number and generation, where the file system reports both. The number alone is reused after a removal.
+    """
+
+    changed_ns: int
+    inode: tuple[int, int] | None = None
+
+
 class DirectoryLock(Protocol):
     """Holds a directory for this process until released."""
 
@@ -88,6 +102,9 @@ class Disk(Protocol):
 
     def exists(self, path: str) -> bool:
         """Whether there is a file or directory at `path`."""
+
+    def fingerprint(self, path: str) -> Fingerprint:
+        """The fingerprint of an existing file."""
 
     def list(self, path: str) -> list[str]:
         """The names in a directory, sorted. `StorageError` if there is no such directory."""
@@ -358,6 +375,22 @@ else:
         return (descriptor,)
 
 
+if sys.platform == "linux":
+    _FS_IOC_GETVERSION = 0x80087601
+
+    def _generation(descriptor: int) -> int:
+        """The generation of an inode, which differs between files that have had the same number; 0 if it is not known."""
+        try:
+            return int.from_bytes(fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, bytes(8)), sys.byteorder)
+        except OSError:
+            return 0
+
+else:
+
+    def _generation(descriptor: int) -> int:
+        return 0
+
+
 # What a node keeps is for the user that it runs as, also in a directory that was made for it and is open to others. On Windows a directory
 # passes its access on to all that is made in it, and who may read it is decided there.
 _DIRECTORY_MODE = 0o777 if sys.platform == "win32" else 0o700
@@ -459,6 +492,11 @@ class OsDisk:
             except (FileNotFoundError, NotADirectoryError):
                 return False
             return True
+
+    def fingerprint(self, path: str) -> Fingerprint:
+        with _errors("examine", path), open(self._resolve(path), "rb", buffering=0) as file:
+            found, generation = os.fstat(file.fileno()), _generation(file.fileno())
+        return Fingerprint(found.st_ctime_ns, (found.st_ino, generation) if generation else None)
 
     def list(self, path: str) -> list[str]:
         with _errors("list", path):
