@@ -80,6 +80,7 @@ def unsettled(nodes: Sequence[SimNode]) -> list[str]:
         troubles.append(f"roles are {[f'{raft.role} of term {raft.term} under {raft.leader}' for raft in rafts]}")
     troubles += [f"{raft.node} is fenced: {raft.fenced}" for raft in rafts if raft.fenced is not None]
     troubles += [f"{raft.node} is suspect up to {raft.suspect}" for raft in rafts if raft.suspect is not None]
+    troubles += [f"{raft.node} may be an old copy" for raft in rafts if raft.restored is not None]
     applied = [node.replica.applied_index for node in nodes]
     last = [raft.last_index for raft in rafts]
     if len({*applied, *last}) != 1:

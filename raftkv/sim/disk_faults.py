@@ -92,6 +92,27 @@ def wipe(storm: Storm, rng: random.Random) -> None:
             node.crash_in = rng.randint(1, 45), rng
 
 
+def restore(storm: Storm, rng: random.Random) -> None:
+    """A running node's disk is copied, and the copy is put back later: file by file, which the node has to notice, or as an image of the
+    machine, which the operator declares."""
+    node = storm.victim(rng)
+    if not (node.serves and storm.has_formed) or node.impaired or node.faulty_disk:
+        return
+    disk, image = node.disk, node.disk.image()
+
+    def put_back() -> None:
+        if node.alive and node.disk is disk and storm.may_impair(node):
+            by_file = rng.random() < 0.5
+            storm.fired(node, "restore", "by file" if by_file else "as an image")
+            node.kill()
+            disk.restore(image, by_file=by_file)
+            node.declared_restored = not by_file
+            node.doubtful = node.torn = True
+            node.world.watch.restored(node)
+
+    storm.undo(rng, rng.choice(((5, 200), (200, 2_000))), put_back)
+
+
 def rot_log(storm: Storm, rng: random.Random) -> None:
     """Up to three bytes of a log rot while its node is down. The other nodes have what was there, if it still counts; before the cluster
     has formed, which takes every node, there may be no other copy, and a node in repair then waits for its operator. A block that cannot be

@@ -55,6 +55,7 @@ KINDS: Final[dict[str, Callable[[Storm, Random], None]]] = {
     "promote": operators.promote,
     "demote": operators.demote,
     "reshape": operators.reshape,
+    "restore": disk_faults.restore,
 }
 """What each kind of `swarm.Rates` does."""
 
@@ -150,7 +151,7 @@ class Faults(Storm):
 
 def _lacks_only_states(nodes: Sequence[SimNode]) -> bool:
     """Whether some of these nodes have lost their states, not all, and their logs go back far enough to bring every other up to date."""
-    if not all(node.serves and not node.wiped and not node.astray and node.replica.raft.suspect is None for node in nodes):
+    if not all(node.serves and not node.wiped and not node.astray and node.replica.raft.counts for node in nodes):
         return False
     rafts = [node.replica.raft for node in nodes]
     fenced = [raft for raft in rafts if raft.fenced is not None]

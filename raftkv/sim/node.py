@@ -25,6 +25,7 @@ from raftkv.kv.digest import Pair
 from raftkv.kv.machine import KvMachine
 from raftkv.kv.replies import Reply
 from raftkv.kv.store import Store
+from raftkv.old_copy import OldCopyGuard
 from raftkv.raft.membership import View
 from raftkv.raft.messages import MessageBase
 from raftkv.raft.node import Raft
@@ -54,6 +55,7 @@ from raftkv.startup import (
     with_room,
 )
 from raftkv.storage.checkpoint import StateDirectory
+from raftkv.storage.history import HISTORY_PATH, STAMP_PREFIX
 from raftkv.storage.identity import Identity, cluster_id, create_identity, load_identity
 from raftkv.storage.wal import Wal
 from raftkv.turns import Turns
@@ -95,6 +97,9 @@ class SimNode(Host):
         self.lives = 0
         self.as_standby = False
         """When it joins, it is to have no vote."""
+        self.declared_restored = False
+        """The operator starts it with the setting `restored`, until a leader has caught it up."""
+        self.old_copy: OldCopyGuard | None = None
         self.wal: Wal
         self.replica: Replica
         self.router: Router
@@ -159,7 +164,7 @@ class SimNode(Host):
         if not self.alive or self.repair is not None:
             return self.wiped or self.doubtful or self.repair is not None
         raft = self.replica.raft
-        if self.wiped or raft.suspect is not None or raft.fenced is not None or self.slip is not None or self.astray:
+        if self.wiped or not raft.counts or raft.fenced is not None or self.slip is not None or self.astray:
             return True
         # The core does not doubt itself any more as soon as it takes a snapshot; the state comes a little later.
         return self._without_state and (raft.snapshot is not None or self.replica._installing is not None)
@@ -238,6 +243,8 @@ class SimNode(Host):
     def _before_operation(self, kind: str, path: str, offset: int) -> Survival | None:
         if not self.alive and not self._opening:
             return None
+        if path.startswith((HISTORY_PATH, STAMP_PREFIX)):  # too rare here to count as failure points; a storage test crashes at each
+            return None
         if self.rots_snapshot is not None and kind == "write" and path.endswith("/PROGRESS"):
             self._rot_snapshot(path.replace("/PROGRESS", "/data/"))
         survival = self.ask_crash(self, kind, path, offset)
@@ -273,6 +280,9 @@ class SimNode(Host):
             if not self.torn:
                 raise Violation("log judged", f"{self.name} doubts its log up to {stored.suspect}, and nothing was torn")
         self._assemble(identity, stored, state, machine, {member.id: member.peer_address for member in met if identity.joins})
+        if world.restores:
+            self.old_copy = OldCopyGuard(self.replica.raft, disk, self, lambda: self.wall_ms, self._rng, self._events)
+            self.old_copy.open(restored=self.declared_restored)
         world.watch.started(self)
 
     def _assemble(
@@ -423,6 +433,7 @@ class SimNode(Host):
         was_alive = self.alive
         if self.serves:
             self._ticks = self.turns.ticks
+            self.declared_restored &= not self.replica.raft.counts
         if was_alive:
             self.world.watch.probes.dies(self.replica)
             if survival is not Survival.CLEAN:
@@ -595,6 +606,8 @@ class SimNode(Host):
         if self.repair is not None:
             self.repair.disconnected(node)
             return
+        if self.old_copy is not None:
+            self.old_copy.peer_lost()
         self.replica.peer_lost(node)
         self.router.peer_disconnected(node)
         self.wake()
@@ -612,11 +625,14 @@ class SimNode(Host):
             last=raft.last_index,
             committed=raft.committed,
             refusing_writes=self.replica.out_of_space or "",
+            history=None if self.old_copy is None else self.old_copy.report(),
         )
 
     def _heard(self, node: NodeId, health: Health) -> None:
         self.clock.observe(node, health.wall_ms, self.now_ms)
         self.router.peer_refuses_writes(node, health.refusing_writes)
+        if self.old_copy is not None:
+            self.old_copy.heard(node, health.history)
 
     def members_changed(self, view: View) -> None:
         """Keep connections to the members."""

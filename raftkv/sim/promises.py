@@ -66,6 +66,10 @@ class Promises:
         self._leading.pop(node.name, None)
         self._check_kept(node)
 
+    def restored(self, node: Promising) -> None:
+        """An old copy of the directory of `node` has been put back: it cannot keep what it acknowledged."""
+        self._acknowledged = {key: value for key, value in self._acknowledged.items() if key[0] != node.name}
+
     def sends(self, node: Promising, message: Message) -> None:
         """`message` leaves `node` now."""
         name, doubts = node.name, node.replica.raft.suspect is not None

@@ -91,6 +91,7 @@ class Rates(Struct, frozen=True, kw_only=True):
     promote: int = 0
     demote: int = 0
     reshape: int = 0
+    restore: int = 0
 
 
 CROWDED = 0.25
@@ -155,8 +156,9 @@ def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:
     libraries = random.Random(f"libraries of {seed}").choice((0, 0, 0, 2))
     diverge = random.Random(f"divergence of {seed}").choice((0, 0, 0, 200, 60))
     unreadable = random.Random(f"blocks of {seed}").choice((0.0, 0.0, 0.5, 1.0))
+    restore = random.Random(f"restores of {seed}").choice((0, 0, 0, 25))
     load = replace(drawn.load, transfers=transfers, lists=lists, sorted_sets=sorted_sets, elements=elements, libraries=libraries)
-    drawn = replace(drawn, load=load, rates=replace(drawn.rates, diverge=diverge), unreadable=unreadable)
+    drawn = replace(drawn, load=load, rates=replace(drawn.rates, diverge=diverge, restore=restore), unreadable=unreadable)
     if random.Random(f"bulk of {seed}").random() < CROWDED:
         router = replace(drawn.tuning.router, bulk_weight=1_024, bulk_window=2_048)
         if random.Random(f"huge of {seed}").random() < HUGE:
@@ -188,6 +190,7 @@ def _with_changes(swarm: Swarm, rng: random.Random) -> Swarm:
         Rates(**{kind: 3 * mean_ms for kind, mean_ms in _means(swarm.rates).items()}),
         clock_jump=0,
         wipe=0,
+        restore=0,
         join=often(200, 600),
         remove=often(500, 1_200),
         replace=often(200, 500),

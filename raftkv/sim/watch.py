@@ -101,6 +101,10 @@ class Watch:
         self._check_membership(node.name, raft)
         self._promises.started(node)
 
+    def restored(self, node: Watched) -> None:
+        """An old copy of the directory of `node` has been put back."""
+        self._promises.restored(node)
+
     # What a node says.
 
     def sends(self, node: Watched, message: Message) -> None:

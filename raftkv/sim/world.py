@@ -64,5 +64,7 @@ class World(Struct, kw_only=True):
     """Those that the cluster begins with."""
     changing: bool = False
     """Whether operators change the members."""
+    restores: bool = False
+    """Whether old copies of directories are put back. Only then do nodes keep a history, whose writes would dilute other disk faults."""
     running: NodeId = "-"
     """Who acts at this moment, for events that do not say so."""

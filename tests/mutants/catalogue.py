@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.mutants import cluster, core, directories, guarantees, members, objects, order, overload, parts, transactions
+from tests.mutants import cluster, core, directories, guarantees, members, objects, old_copies, order, overload, parts, transactions
 from tests.mutants.mutant import Mutant
 from tests.mutants.rules import RULES
 
@@ -16,6 +16,7 @@ MUTANTS: list[Mutant] = sorted(
         *guarantees.SHELF.mutants,
         *members.SHELF.mutants,
         *objects.SHELF.mutants,
+        *old_copies.SHELF.mutants,
         *order.SHELF.mutants,
         *overload.SHELF.mutants,
         *parts.MUTANTS,

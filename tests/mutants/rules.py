@@ -149,6 +149,9 @@ RULES: dict[str, str] = {
     "transaction 2": "a transaction is done at once, as a whole or not at all",
     "transaction 3": "what belongs to a transaction is never executed on its own",
     "transaction 4": "a transaction that is asked for again rests on what it rested on first, and happens once",
+    "old copy 1": "evidence of an old copy marks the node until it is caught up, or that one alarm is overridden",
+    "old copy 2": "a marked node votes only when all voters have answered, for the newest log, in a new term",
+    "old copy 3": "a marked node counts only when a current leader has caught it up",
     # Storage
     "storage 1": "a crash at any operation loses nothing acknowledged",
     "storage 2": "an unsealed bad last group makes the node suspect",
