@@ -84,6 +84,7 @@ class Cluster:
                     timeout=PATIENCE_SECONDS,
                     **self._numbers,
                 )
+                node.pretence.new_peer_address = True
                 stack.callback(node.kill)
             self._start(self.nodes)
             self._url = "raftkv://" + ",".join(f"{HOST}:{port}" for port in ports.client)

@@ -50,6 +50,7 @@ from raftkv.router.router import Router
 from raftkv.server.admin import AdminPages, AdminServer, Check
 from raftkv.server.at_hand import News, StateAtHand
 from raftkv.server.clients import ClientServer
+from raftkv.server.founding import FounderGuard, find_existing_cluster
 from raftkv.server.joining import as_told_now, find_cluster, in_epoch_of, new_identity, warn_of_other_cluster
 from raftkv.server.open_files import room_for_tables
 from raftkv.server.operations import Operations
@@ -130,6 +131,8 @@ class Node:
         self._stop = asyncio.Event()
         self._stopping = False
         self._dismissed = False
+        self._contested: InvalidSettings | None = None
+        """Why this founder stops, once another cluster has dialed it."""
         self._news: dict[bytes, News] = {}
         self._contact: Hello | None = None
         """Who was asked which cluster this node is to join."""
@@ -149,7 +152,7 @@ class Node:
             The exit code: 0 when it was asked to stop, or removed from its cluster; 1 when `failure` made it stop.
 
         Raises:
-            RaftkvError, OSError: it could not start. It has let go of its directory and its ports.
+            RaftkvError, OSError: it could not start, or turned out to be a second cluster. It has let go of its directory and its ports.
         """
         self._loop = asyncio.get_running_loop()
         self._loop.set_exception_handler(self._unhandled)
@@ -161,6 +164,8 @@ class Node:
                 listening()
                 self._pace.tick_later()
                 await self._stop.wait()
+                if self._contested is not None:
+                    raise self._contested
                 self._events.info("node_stopping", reason="failure" if self._failure else "removed" if self._dismissed else "asked")
                 if self._failure is None and not self._stopping:
                     await self._drain()
@@ -237,6 +242,9 @@ class Node:
                 identity = in_epoch_of(disk, identity, self._contact)
         if identity is None:
             await self._check_ports()
+            self._contact = self._contact or await find_existing_cluster(settings, self._stop, self._events)
+            if self._stop.is_set():
+                return False
             identity = create_identity(disk, new_identity(settings, self._contact))
             self._events.info("node_created", cluster=identity.cluster_name, incarnation=identity.incarnation)
         self._identity = self._own(identity)
@@ -244,7 +252,9 @@ class Node:
             self._identity = as_told_now(disk, identity, settings)
             if self._identity != identity:
                 self._events.info("members_corrected", members=[f"{one.id}={one.peer_address}" for one in self._identity.members])
-        return True
+        self._founder = FounderGuard(settings, disk, self._identity, self._wal.recovered)
+        self._founder.check_settings(self._events)
+        return await self._founder.listen_if_contested(self._stop)
 
     async def _repair(self, rotten: Rotten) -> bool:
         """Have the rotten log repaired with the other members; False if the node is to stop before that.
@@ -369,6 +379,7 @@ class Node:
             greet=self._greet,
         )
         self._network.on_superseded = self._superseded
+        self._network.on_foreign = self._dialed_by_other_cluster if self._founder.always_alone else None
         self._network.version_objection = self._replica.versions.objection
         self._router = Router(
             self._replica,
@@ -446,6 +457,9 @@ class Node:
         if settings.admin is not None:
             await listen_at("admin", settings.admin, self._admin.listen)
         self._events.info("node_listening", client=None if settings.private else str(settings.client), peer=str(settings.peer))
+        if settings.client_port_is_reachable:
+            reason = "the client port has no authentication: anyone who reaches it can read and change all data and the membership"
+            self._events.warning("client_port_unprotected", address=str(settings.client_address), reason=reason)
         if self._contact is None:
             self._asking = [asyncio.ensure_future(self._find_moved(contact)) for contact in self._elsewhere]
         self._replica.raft.look_for_leader()
@@ -537,6 +551,9 @@ class Node:
 
     def members_changed(self, view: View) -> None:
         """Keep connections to the members, as they are now."""
+        self._founder.members_changed(view.configuration)
+        if not self._founder.always_alone:
+            self._network.on_foreign = None
         addresses = {member.id: self._address(member.id, member.peer_address) for member in view.configuration.members}
         self._network.set_peers({node: address for node, address in addresses.items() if address is not None}, view.incarnations)
 
@@ -564,6 +581,14 @@ class Node:
             if text:
                 self._events.error("peer_address_unusable", peer=node, reason=str(error))
             return None
+
+    def _dialed_by_other_cluster(self, hello: Hello) -> str:
+        """Stop at once if this is still a founder that never had another member. Returns the reason for refusing the connection."""
+        if self._founder.always_alone and not self._stopping:
+            self._stopping = True  # nothing more is acknowledged
+            self._contested = self._founder.contested_by(hello)
+            self._stop.set()
+        return f"node {self._identity.node} has founded a cluster of its own, which is not that of {hello.node}"
 
     def _superseded(self, reason: str) -> None:
         self._events.warning("node_removed", reason=reason)

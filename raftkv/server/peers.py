@@ -501,6 +501,8 @@ class PeerNetwork:
         """Told when the cluster was begun anew without this node."""
         self.version_objection: Callable[[NodeId, int], str | None] = lambda node, version: None
         """Returns why a node that supports only this machine version cannot take part, or None."""
+        self.on_foreign: Callable[[Hello], str] | None = None
+        """If set, learns of nodes of other clusters that dial this one by name; see `Handshake`."""
         self.refusals = 0
         """Connections refused here or by others."""
         self.unsent = 0
@@ -629,7 +631,7 @@ class PeerNetwork:
             first_cluster_id=facts.first_cluster_id or facts.cluster_id,
             machine_version=MACHINE_VERSION,
         )
-        return Handshake(own, self._secret, dialed, self.objection)
+        return Handshake(own, self._secret, dialed, self.objection, self.on_foreign)
 
     def objection(self, hello: Hello) -> str | None:
         """A reason not to talk to the process that said `hello`, or None."""

@@ -257,6 +257,8 @@ class Pretence:
     clock_ahead_ms: int = 0
     """By how much its wall clock is ahead of the real one."""
     disk_full: bool = False
+    new_peer_address: bool = False
+    """Whether its peer address was just picked, so that no existing cluster can be dialing it."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -298,7 +300,7 @@ class NodeSettings:
         ),
     ] = None
     standby: Annotated[bool, UserSetting("Join without a vote, until somebody promotes the node.", placing=True)] = False
-    secret: Annotated[bytes | None, UserSetting("A file with the secret that the nodes prove to each other.")] = field(
+    secret: Annotated[bytes | None, UserSetting("A file with the secret that protects the peer port, and no other port.")] = field(
         default=None, repr=False
     )
     insecure: Annotated[bool, UserSetting("Listen on addresses that other machines reach, without a secret.")] = False
@@ -357,11 +359,23 @@ class NodeSettings:
                 continue
             if advertised is None and address.host in ("0.0.0.0", "::") and name != "admin":  # noqa: S104 - compared, not bound
                 yield f"{called(name)} is {address}, which no other machine can dial; say {flag('advertise_' + name)} HOST:PORT"
-            if not address.is_loopback and self.secret is None and not self.insecure:
+            if address.is_loopback or self.secret is not None or self.insecure:
+                continue
+            if name != "peer":
+                yield (
+                    f"{called(name)} is {address}, which other machines can reach, and that port has no authentication; "
+                    "listen on loopback, or give --insecure if the network is trusted"
+                )
+            else:
                 yield (
                     f"{called(name)} is {address}, which other machines can reach, and there is no cluster secret; "
                     "give --secret-file FILE, or --insecure if the network is trusted"
                 )
+
+    @property
+    def client_port_is_reachable(self) -> bool:
+        """Whether other machines can reach the client port, directly or through its advertised address."""
+        return not self.private and not (self.client.is_loopback and self.client_address.is_loopback)
 
     @property
     def client_address(self) -> Address:

@@ -18,7 +18,9 @@ def node_at(directory: Path | None, **settings: object) -> Node:
     ports = Ports.free(2)
     peer = next(port for port in ports.peer if not str(settings.get("client")).endswith(f":{port}"))  # that of an ended node is free
     places = {"client": f"{HOST}:{ports.client[0]}", "peer": f"{HOST}:{peer}", "election_timeout_ms": 200}
-    return Node(directory, **{**places, **settings})  # type: ignore[arg-type]  # the settings of a test are what Node takes
+    made = Node(directory, **{**places, **settings})  # type: ignore[arg-type]  # the settings of a test are what Node takes
+    made._settings.pretence.new_peer_address = "peer" not in settings
+    return made
 
 
 @pytest.fixture(scope="module")

@@ -75,10 +75,18 @@ def test_initial_members_come_by_name() -> None:
 @pytest.mark.parametrize("option", ["client", "peer", "admin"])
 def test_without_a_secret_a_node_stays_on_loopback(option: str) -> None:
     """An address that other machines can reach needs a secret, or the word of whoever starts the node."""
-    with pytest.raises(InvalidSettings, match="--secret-file"):
+    with pytest.raises(InvalidSettings, match="--insecure") as refusal:
         _settings(**{option: PUBLIC}, cluster=None)
+    assert ("--secret-file" in str(refusal.value)) == (option == "peer"), "the secret protects no other port"
     assert _settings(**{option: PUBLIC}, cluster=None, insecure=True)
     assert _settings(**{option: PUBLIC}, cluster=None, secret=b"0123456789abcdef")
+
+
+def test_which_client_ports_other_machines_can_reach() -> None:
+    assert not _settings().client_port_is_reachable
+    assert not _settings(client=PUBLIC, private=True).client_port_is_reachable
+    assert _settings(client=PUBLIC, secret=b"0123456789abcdef").client_port_is_reachable
+    assert _settings(advertise_client=PUBLIC).client_port_is_reachable
 
 
 def test_an_address_that_nobody_can_dial_needs_one_to_advertise() -> None:

@@ -1,0 +1,233 @@
+"""Guards against founding a second cluster beside an existing one.
+
+A node that is its own only initial member (a *founder*) needs nobody's vote, so Raft does not stop it from starting over after its disk
+was lost. What it can observe is that the existing cluster keeps dialing it. Three rules follow:
+
+- Before founding, the node listens for as long as a member waits between two dials. If one proves the secret and asks for this node by
+  name, the node joins that cluster instead.
+- A founder that has never had another member stops when such a dial comes later. Every other node only refuses the connection, so a stray
+  node cannot stop a cluster that has, or once had, several members.
+- Settings that name members which the one-node directory has never known are refused instead of ignored.
+
+Nothing is ever deleted. A founder that no member can reach cannot know, and founds a new cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+from typing import Final
+
+import structlog
+from msgspec.structs import replace
+
+from raftkv.codec.handshake import Hello
+from raftkv.errors import InvalidSettings, StorageError
+from raftkv.raft.types import Configuration, NodeId
+from raftkv.server.peers import CONNECT_SECONDS, HANDSHAKE_SECONDS, LAST_RETRY_SECONDS, Facts, Incoming, PeerNetwork
+from raftkv.server.settings import NodeSettings
+from raftkv.server.sockets import listen_at
+from raftkv.storage.disk import Disk
+from raftkv.storage.founder_record import FounderRecord, load_founder_record, store_founder_record
+from raftkv.storage.identity import Identity
+from raftkv.storage.wal import RecoveredLog
+
+LOOPBACK_LISTEN_SECONDS: Final = LAST_RETRY_SECONDS + 0.05
+"""On loopback a dial to a closed port fails at once, so the next one comes within the longest pause."""
+NETWORK_LISTEN_SECONDS: Final = CONNECT_SECONDS + LAST_RETRY_SECONDS
+"""A dial to a machine that was down may first have to time out."""
+_POLL_SECONDS: Final = 0.01
+
+
+def listen_seconds(settings: NodeSettings) -> float:
+    """How long a founder has to listen until every running member has dialed it once; 0 if nobody can know its address."""
+    if settings.peer_address.port == 0 or settings.pretence.new_peer_address:
+        return 0.0
+    return LOOPBACK_LISTEN_SECONDS if settings.peer_address.is_loopback else NETWORK_LISTEN_SECONDS
+
+
+class _Listener(PeerNetwork):
+    """A peer port that admits nobody, and notes the first member of any cluster that proves itself."""
+
+    def __init__(self, settings: NodeSettings) -> None:
+        facts = Facts(
+            cluster_id=secrets.token_bytes(16),  # of no cluster, so that every member is foreign
+            node=settings.name,
+            incarnation=0,
+            boot=0,
+            client_address=str(settings.client_address),
+            peer_address=str(settings.peer_address),
+        )
+        super().__init__(facts, settings.secret or b"", lambda node, value: None, lambda node, hello: None, lambda node: None)
+        self.on_foreign = self._dialed
+        self.caller: Hello | None = None
+        self.handshakes: set[Incoming] = set()
+
+    def _dialed(self, hello: Hello) -> str:
+        self.caller = self.caller or hello
+        return self.objection(hello)
+
+    def objection(self, hello: Hello) -> str:
+        return f"node {self.facts.node} is still starting"
+
+    def refused(self, connection: object, reason: str) -> None:
+        """Not worth a warning: everybody is refused, and dials again."""
+
+    def stranger_came(self, connection: Incoming) -> None:
+        self.handshakes.add(connection)
+        super().stranger_came(connection)
+
+    def stranger_left(self, connection: Incoming) -> None:
+        self.handshakes.discard(connection)
+        super().stranger_left(connection)
+
+
+async def listen_for_cluster(settings: NodeSettings, seconds: float, stop: asyncio.Event) -> Hello | None:
+    """Listen on the peer port for `seconds`, or until `stop` is set. Handshakes that began in that time may finish.
+
+    Returns:
+        The first member of a cluster that proved the secret and dialed this node by name, if any did.
+
+    Raises:
+        CannotListen: the peer address cannot be used.
+    """
+    if not seconds:
+        return None
+    listener, loop = _Listener(settings), asyncio.get_running_loop()
+    try:
+        await listen_at("peer", settings.peer, listener.listen)
+        end_s = loop.time() + seconds
+        while listener.caller is None and not stop.is_set():
+            if loop.time() >= end_s + (HANDSHAKE_SECONDS if listener.handshakes else 0):
+                break
+            await asyncio.sleep(_POLL_SECONDS)
+    finally:
+        await listener.close()
+    return listener.caller
+
+
+async def find_existing_cluster(
+    settings: NodeSettings, stop: asyncio.Event, events: structlog.typing.FilteringBoundLogger
+) -> Hello | None:
+    """For a node with an empty data directory: a member of the cluster that it must join instead of founding one alone, if there is one.
+
+    Raises:
+        InvalidSettings: a cluster with another name counts this node as a member.
+        CannotListen: the peer address cannot be used.
+    """
+    if settings.cluster is None or len(settings.cluster) > 1:
+        return None
+    caller = await listen_for_cluster(settings, listen_seconds(settings), stop)
+    if caller is None:
+        return None
+    if caller.cluster_name != settings.cluster_name:
+        raise InvalidSettings(
+            f"{settings.name} does not found the cluster {settings.cluster_name}: {caller.node} at {caller.peer_address} counts it as a "
+            f"member of the cluster {caller.cluster_name}. To rejoin that one, correct --cluster-name; otherwise stop {caller.node}, or "
+            "use another peer address or secret"
+        )
+    reason = f"{caller.node} counts {settings.name} as a member; joining that cluster instead of founding a second one"
+    events.warning("cluster_found", peer=caller.node, address=caller.peer_address, reason=reason)
+    return caller
+
+
+class FounderGuard:
+    """Tracks whether this node is a founder that has never had another member, and applies the rules for one.
+
+    Args:
+        settings: the node's settings.
+        disk: its data directory, where the founder record is brought up to date.
+        identity: who the node is.
+        log: its log, as recovered.
+
+    Raises:
+        StorageError: the disk failed.
+    """
+
+    def __init__(self, settings: NodeSettings, disk: Disk, identity: Identity, log: RecoveredLog) -> None:
+        self._settings = settings
+        self._disk = disk
+        configurations = [log.snapshot.configuration, *(configuration for _, configuration in log.configurations)]
+        self._members = {member.id for member in configurations[-1].members or identity.members}
+        self._record: FounderRecord | None = None
+        """None if the node did not found its cluster alone, or if its history is unknown."""
+        if len(identity.members) == 1 and not identity.joins and not identity.epoch:
+            self._record = load_founder_record(disk)
+            if self._record is None and log.snapshot.index == 0:  # the log still tells the whole history
+                self._store(FounderRecord((identity.node,)))
+            for configuration in configurations:
+                self.members_changed(configuration)
+
+    @property
+    def always_alone(self) -> bool:
+        """Whether the node is known to have founded its cluster alone and never to have had another member."""
+        return self._record is not None and self._record.members == (self._settings.name,)
+
+    def members_changed(self, configuration: Configuration) -> None:
+        """Remember the members of `configuration`. Raises `StorageError` if the disk failed."""
+        if self._record is not None:
+            names = {*self._record.members, *(member.id for member in configuration.members)}
+            self._store(replace(self._record, members=tuple(sorted(names))))
+
+    def check_settings(self, events: structlog.typing.FilteringBoundLogger) -> None:
+        """Compare the settings of a one-node cluster with its history. Where that does not prove them wrong, only warn.
+
+        Raises:
+            InvalidSettings: they ask for other members, which the directory has never known.
+        """
+        settings = self._settings
+        if self._members != {settings.name}:
+            return
+        holds = f"{settings.data_dir} holds a cluster whose only member is {settings.name}"
+        if self.always_alone and settings.join not in (None, settings.peer, settings.peer_address):
+            raise InvalidSettings(
+                f"{holds}, so it cannot join the cluster at {settings.join}. To join, move the directory away and start again; to keep "
+                "its data, start without --join"
+            )
+        others: set[NodeId] = set(settings.cluster or ()) - {settings.name}
+        if self._record is not None and (unknown := others.difference(self._record.members)):
+            raise InvalidSettings(
+                f"{holds}, but the setting --cluster also names {', '.join(sorted(unknown))}, which it has never known. To keep its data, "
+                f"start {settings.name} alone as before, and the others with empty directories and --join {settings.peer_address}; to "
+                "found a new cluster, move the directory away and start again"
+            )
+        if others:
+            events.warning("members_ignored", members=sorted(others), reason=f"{holds}; other nodes have to join it")
+
+    async def listen_if_contested(self, stop: asyncio.Event) -> bool:
+        """Listen before serving if another cluster stopped this node last time: otherwise a supervisor's restarts would each let it
+        acknowledge writes until the next dial. Returns False if `stop` was set meanwhile.
+
+        Raises:
+            InvalidSettings: another cluster dials it.
+            CannotListen: the peer address cannot be used.
+        """
+        if self._record is None or not self.always_alone or not self._record.contested:
+            return True
+        caller = await listen_for_cluster(self._settings, NETWORK_LISTEN_SECONDS, stop)
+        if caller is not None:
+            raise self.contested_by(caller)
+        if not stop.is_set():
+            self._store(replace(self._record, contested=False))
+        return not stop.is_set()
+
+    def contested_by(self, caller: Hello) -> InvalidSettings:
+        """Record that `caller`, a member of another cluster, has dialed this node by name. Returns the error to stop with."""
+        if self._record is not None:
+            with contextlib.suppress(StorageError):  # the node stops anyway
+                self._store(replace(self._record, contested=True))
+        name, directory = self._settings.name, self._settings.data_dir
+        rejoin = f"start it again (it joins when it is dialed, or with --join {caller.peer_address})"
+        if directory is not None:
+            rejoin = f"move {directory} away, {rejoin}, and run `raftkv member replace {name}`"
+        return InvalidSettings(
+            f"{name} founded a cluster alone, but {caller.node} at {caller.peer_address} counts it as a member of another cluster: was its "
+            f"data lost? Writes that {name} acknowledged alone are not in that cluster. To rejoin, {rejoin}. If {caller.node} is "
+            f"a leftover of an old cluster, stop it and start {name} again"
+        )
+
+    def _store(self, record: FounderRecord) -> None:
+        if record != self._record:
+            self._record = record
+            store_founder_record(self._disk, record)

@@ -1,0 +1,226 @@
+"""A node that founds its cluster alone never becomes a second cluster silently, and a stray node stops no cluster that has had members."""
+
+import asyncio
+import json
+import shutil
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+
+import pytest
+from structlog.testing import capture_logs
+
+from raftkv import Node
+from raftkv.errors import InvalidSettings, RaftkvError, Unavailable
+from raftkv.server import founding
+from raftkv.server.settings import Address
+from raftkv.storage.disk import OsDisk
+from raftkv.storage.founder_record import FOUNDER_PATH, FounderRecord, load_founder_record
+from raftkv.storage.identity import load_identity
+from raftkv_cli.processes import HOST, Ports
+from tests.server import parties
+
+SECRET = parties.SECRET
+
+
+class Site:
+    """The nodes n1, n2 and n3, each with a directory and a peer address that stay the same across restarts."""
+
+    def __init__(self, root, stack):
+        self.root = root
+        self.peers = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(Ports.free(3).peer, 1)}
+        self._stack = stack
+
+    def node(self, name="n1", *, listens=False, **settings):
+        """A node that has not been started. Unless it `listens`, it founds at once, as if no member could reach it."""
+        settings = {"client": None, "peer": self.peers[name], "secret": SECRET, "election_timeout_ms": 200, **settings}
+        node = Node(settings.pop("data_dir", self.root / name), name=name, **settings)
+        node._settings.pretence.new_peer_address = not listens
+        self._stack.callback(node.close)
+        return node
+
+    def dial(self, *, secret=SECRET, meaning="n1"):
+        """Let a member of another cluster dial n1's address until it is refused."""
+
+        async def main():
+            caller = parties.Node(parties.facts("n9"), secret)
+            caller.network.set_peers({meaning: Address.parse(self.peers["n1"], what="n1")})
+            await caller.refusal("refused by the other side")
+            await parties.close(caller)
+
+        asyncio.run(main())
+
+
+@contextmanager
+def site_at(root):
+    with ExitStack() as stack:
+        yield Site(root, stack)
+
+
+@pytest.fixture
+def site(tmp_path, own_logging):
+    with site_at(tmp_path) as made:
+        yield made
+
+
+def eventually(condition):
+    end_s = time.monotonic() + 30
+    while not condition():
+        assert time.monotonic() < end_s, "the condition was never met"
+        time.sleep(0.02)
+
+
+def serves(node):
+    try:
+        return bool(node.client.within(10).set("probe", "1"))
+    except RaftkvError:
+        return False
+
+
+def change(node, *words):
+    """Change the membership through `node`, which leads."""
+
+    def accepted():
+        try:
+            node.client.execute("RAFTKV.CHANGE", str(status(node)["configuration"]), *words)
+        except RaftkvError:
+            return False
+        return True
+
+    eventually(accepted)
+    eventually(lambda: not status(node)["changing"])
+
+
+def status(node):
+    return json.loads(node.client.execute("RAFTKV.STATUS"))
+
+
+def grow_and_shrink(site):
+    """A founder that has had n2 as a member, is alone again, and has compacted that out of its log."""
+    node = site.node(compact_entries=1).start()
+    change(node, "add", f"n2={site.peers['n2']}")
+    change(node, "remove", "n2")
+    with capture_logs() as logs:
+        eventually(lambda: serves(node) and sum(event["event"] == "log_compacted" for event in logs) > 1)
+    return node
+
+
+def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, monkeypatch):
+    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)  # it ends with the first dial, however busy the machine is
+    with site.node():
+        site.node("n2", join=site.peers["n1"], standby=True).start()
+    cluster = load_identity(OsDisk(site.root / "n1")).cluster_id
+    shutil.rmtree(site.root / "n1")
+    site.node(listens=True).start(serving=False).close()
+    assert load_identity(OsDisk(site.root / "n1")).cluster_id == cluster
+
+
+def test_a_wiped_founder_does_not_join_a_cluster_of_another_name(site, monkeypatch):
+    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)
+    with site.node(cluster_name="production"):
+        site.node("n2", join=site.peers["n1"], standby=True).start()
+    with pytest.raises(InvalidSettings, match="member of the cluster production"):
+        site.node(data_dir=None, listens=True).start()
+
+
+def test_a_founder_that_nobody_dials_founds_and_can_be_joined(site):
+    """A node that asks to join while the founder listens is not taken for an existing cluster."""
+    joining = site.node("n2", join=site.peers["n1"], standby=True)
+    with ThreadPoolExecutor(1) as pool:
+        started = pool.submit(joining.start)
+        site.node(listens=True).start().client.set("key", "value")
+        assert started.result().client.get("key") == b"value"
+
+
+@pytest.mark.parametrize("restarted", [False, True])
+def test_a_founder_stops_when_another_cluster_dials_it(site, restarted):
+    node = site.node(compact_entries=1).start()
+    node.client.set("key", "value")
+    if restarted:
+        node.close()
+        node.start()
+    site.dial()
+    assert not serves(node), "a second cluster goes on serving"
+    eventually(lambda: node._run._over)
+    with pytest.raises(Unavailable, match=r"n9 .* another cluster.*member replace n1"):
+        _ = node.client
+    node.close()
+    assert load_founder_record(OsDisk(site.root / "n1")).contested
+
+
+def test_a_stopped_founder_serves_again_only_when_the_other_cluster_is_gone(site, monkeypatch):
+    with site.node():
+        member = site.node("n2", join=site.peers["n1"], standby=True).start()
+    member.close()
+    shutil.rmtree(site.root / "n1")
+    founder = site.node().start()
+    founder.client.set("key", "value")
+    member.start(serving=False)
+    eventually(lambda: founder._run._over)
+    founder.close()
+    monkeypatch.setattr(founding, "NETWORK_LISTEN_SECONDS", 10.0)
+    with pytest.raises(InvalidSettings, match="another cluster"):
+        founder.start(serving=False)
+    member.close()
+    monkeypatch.setattr(founding, "NETWORK_LISTEN_SECONDS", 0.01)
+    assert founder.start().client.get("key") == b"value"
+    assert not load_founder_record(OsDisk(site.root / "n1")).contested
+
+
+def test_a_caller_without_the_secret_or_the_name_stops_nothing(site):
+    node = site.node().start()
+    site.dial(secret=b"the secret of another cluster")
+    site.dial(meaning="n2")
+    assert serves(node)
+
+
+def test_a_stray_node_does_not_stop_a_cluster_that_has_shrunk_to_one(site):
+    node = grow_and_shrink(site)
+    site.dial()
+    assert serves(node), "a stray node has stopped a healthy cluster"
+    node.close()
+    node.start()
+    site.dial()
+    assert serves(node), "a stray node has stopped a healthy cluster"
+
+
+@pytest.mark.parametrize("damage", [b"", b"raftkvFR not a record"])
+def test_a_founder_whose_history_is_unknown_goes_on_and_warns(site, damage):
+    """So it is with a compacted directory of release 0.1.0, which has no founder record."""
+    grow_and_shrink(site).close()
+    record = site.root / "n1" / FOUNDER_PATH
+    record.write_bytes(damage) if damage else record.unlink()
+    with capture_logs() as logs:
+        node = site.node(cluster=site.peers).start()
+    assert "members_ignored" in [event["event"] for event in logs]
+    site.dial()
+    assert serves(node)
+
+
+@pytest.mark.parametrize("recorded", [True, False])
+def test_a_directory_that_ran_alone_refuses_other_members_and_keeps_its_data(site, recorded):
+    with site.node() as node:
+        node.client.set("key", "value")
+    if not recorded:
+        (site.root / "n1" / FOUNDER_PATH).unlink()
+    with pytest.raises(InvalidSettings, match="n2, n3, which it has never known"):
+        site.node(cluster=site.peers).start()
+    with pytest.raises(InvalidSettings, match="cannot join"):
+        site.node(join=site.peers["n2"]).start()
+    assert site.node(join=site.peers["n1"]).start().client.get("key") == b"value"
+
+
+def test_settings_may_still_name_a_removed_member(site):
+    grow_and_shrink(site).close()
+    assert load_founder_record(OsDisk(site.root / "n1")) == FounderRecord(("n1", "n2"))
+    with pytest.raises(InvalidSettings, match="names n3, which it has never known"):
+        site.node(cluster=site.peers).start()
+    assert serves(site.node(cluster={name: site.peers[name] for name in ("n1", "n2")}).start())
+
+
+@pytest.mark.parametrize("advertised", [None, "db.example:7001"])
+def test_a_reachable_client_port_is_warned_of_despite_a_secret(site, advertised):
+    with capture_logs() as logs:
+        client = f"{HOST}:{Ports.free(1).client[0]}"
+        site.node(client=client, advertise_client=advertised).start(serving=False).close()
+    assert [event["address"] for event in logs if event["event"] == "client_port_unprotected"] == [advertised] * bool(advertised)
