@@ -35,6 +35,11 @@ Name = Annotated[str, Meta(min_length=1, max_length=255)]
 MAX_PUBLISHED_BYTES = 64 << 20
 """The longest message of a channel. Its name is no longer than a key: it is compared with patterns."""
 
+MARKER_CHANNEL = b"\0raftkv:marker"
+"""The shard channel that a marker names. A release that knows no markers takes one for a message that has no subscribers."""
+
+MAX_MARKER_ORIGINS = 256
+
 
 class ForwardWrites(Struct, frozen=True, array_like=True, tag=32):
     """Propose this group of a session of mine. The answer is the entry, when I apply it, or `WritesRefused`."""
@@ -193,11 +198,19 @@ class EntriesFound(Struct, frozen=True, array_like=True, tag=45):
 
 class Publish(Struct, frozen=True, array_like=True, tag=46):
     """A client of mine published `message` in `channel`: deliver it to the subscribers there. `shard`: to those of the shard channel of
-    that name. There is no answer."""
+    that name. There is no answer.
+
+    It is message `number` of the process `origin`; both are 0 from a release that does not number its messages. With `seen` it is no
+    message but a marker (`router.broadcast`): `number` messages have been published here so far, and `seen` are the latest numbers that I
+    have received from other origins.
+    """
 
     channel: Annotated[bytes, Meta(max_length=MAX_KEY_BYTES)]
     message: Annotated[bytes, Meta(max_length=MAX_PUBLISHED_BYTES)]
     shard: bool = False
+    origin: Natural = 0
+    number: Natural = 0
+    seen: Annotated[tuple[tuple[Natural, Natural], ...], Meta(max_length=MAX_MARKER_ORIGINS)] | None = None
 
 
 class ReadPointWant(Struct, frozen=True, array_like=True, tag=64):
