@@ -162,7 +162,7 @@ class Versions:
         steps = (
             ("upgrade raftkv on", outdated),
             ("raise or remove max_machine_version on", holding),
-            ("start or remove the unreachable", reports.keys() - known.keys()),
+            ("restart, replace or remove the missing", reports.keys() - known.keys()),
         )
         return "; ".join(f"{action} {', '.join(sorted(nodes))}" for action, nodes in steps if nodes) or None
 

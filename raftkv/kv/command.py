@@ -2,7 +2,8 @@
 
 A request is parsed once, at the node that received it, into a `Read`, a `Write` or a `ConnectionCommand`. Reads and writes travel
 between nodes, and writes live in the log, so their field order and tags are formats: a tag is never used again for something else,
-new fields go at the end with a default, and what a command *does* may change only behind a new machine version.
+and what a command *does* may change only behind a new machine version. An older release silently skips fields that it does not know, so a
+new option of a released command is a new class with its own tag and `since_version`.
 
 Nothing here knows a particular command. `kv.commands` collects them.
 """
@@ -18,6 +19,7 @@ from msgspec import Struct
 from raftkv.errors import InvariantBroken
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import Reply
+from raftkv.kv.versions import FIRST_VERSION
 
 MAX_KEY_BYTES = 64 << 10
 """The longest key. A key is part of two rows and of every scan, so it is bounded well below the size of a value."""
@@ -38,10 +40,12 @@ class Kind(enum.Enum):
 
 
 class Command(Struct, frozen=True, array_like=True, gc=False):
-    """Any command. `slow` ones may visit many rows, and are executed off the event loop."""
+    """Any command. `slow` ones may visit many rows, and are executed off the event loop. `since_version` is the first machine version
+    that knows the command: until the cluster has reached it, the command is refused (`router.version_gate`)."""
 
     kind: ClassVar[Kind]
     slow: ClassVar[bool] = False
+    since_version: ClassVar[int] = FIRST_VERSION
 
     def with_random(self, number: int) -> Command:
         """The command with the random number that it needs, 63 bits, drawn by the node that takes the request: whoever executes a

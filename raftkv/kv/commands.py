@@ -10,7 +10,7 @@ own words. Parsing looks at no state.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final, NoReturn, cast
+from typing import Final, NoReturn
 
 import msgspec
 
@@ -19,9 +19,11 @@ from raftkv.kv import connection_commands, families, node_commands, session_comm
 from raftkv.kv.absent_commands import ABSENT
 from raftkv.kv.arguments import parse_integer, printable
 from raftkv.kv.command import MAX_KEY_BYTES, Command, ConnectionCommand, Kind, Read, Spec, Subcommand, Write
+from raftkv.kv.command_codec import decoders_by_version, stop_at_unknown, unknown_tag
 from raftkv.kv.families import decode_members
 from raftkv.kv.nesting import nested_deeper
 from raftkv.kv.replies import CommandError, fail
+from raftkv.kv.versions import MACHINE_VERSION
 
 __all__ = [
     "MAX_KEY_BYTES",
@@ -36,6 +38,7 @@ __all__ = [
     "Subcommand",
     "Write",
     "check_subcommand",
+    "decode_applied",
     "decode_logged",
     "encode_commands",
     "find_spec",
@@ -43,6 +46,7 @@ __all__ = [
     "fits",
     "keys_of",
     "may_enter_log",
+    "needed_version",
     "parse_as",
     "parse_request",
     "spec_of",
@@ -81,7 +85,7 @@ _SHOWN_BYTES: Final = 128
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder = families.list_decoder(_CLASSES)
+_decoders = decoders_by_version(_CLASSES)
 
 
 def find_spec(name: bytes) -> Spec | None:
@@ -210,22 +214,48 @@ def decode_logged(data: bytes) -> list[Read | Write]:
             not make a reply of it; `may_enter_log` keeps it out of the log.
     """
     try:
-        return cast("list[Read | Write]", _decoder.decode(data))
+        return _decoders[MACHINE_VERSION].decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise ProtocolError(f"encoded commands cannot be read: {error}") from error
 
 
+def decode_applied(data: bytes, version: int) -> list[Read | Write] | None:
+    """The commands in `data` as an entry of the machine `version` applies them; None if they are malformed.
+
+    Raises:
+        UnknownFormat: see `command_codec.stop_at_unknown`.
+        RecursionError: as `decode_logged`.
+    """
+    try:
+        return _decoders[version].decode(data)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        stop_at_unknown(data, _CLASSES, version)
+        return None
+
+
+def needed_version(command: Command) -> int:
+    """The lowest machine version that knows `command` and every command inside it."""
+    if type(command) is transactions.Transaction:
+        inner = decode_members(command.commands)
+    elif type(command) is session_commands.Once and command.command:
+        inner = decode_logged(command.command)
+    else:
+        return command.since_version
+    return max(map(needed_version, inner), default=command.since_version)
+
+
 def may_enter_log(data: bytes) -> bool:
-    """Whether commands that another node has encoded are nested as shallowly as every replica can read, and so is what they hold as bytes.
+    """Whether commands that another node has encoded are nested as shallowly as every replica can read, and so is what they hold as bytes;
+    and whether they are free of unknown tags, at which replicas would stop.
 
     Whatever else is wrong with `data`, all replicas find it alike. What this program would have written itself is known to be shallow,
     and that is told fastest by writing it again.
     """
     try:
-        commands = _decoder.decode(data)
+        commands = decode_logged(data)
         shallow = _encoder.encode(commands) == data
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        commands, shallow = [], False
+    except (ProtocolError, RecursionError):
+        return not nested_deeper(data, MAX_NESTING) and unknown_tag(data, _CLASSES) is None
     if not shallow and nested_deeper(data, MAX_NESTING):
         return False
     return all(_may_hold(command) for command in commands)
@@ -240,9 +270,9 @@ def _may_hold(command: Command) -> bool:
             if nested_deeper(data, MAX_NESTING):
                 return False
             try:
-                held = _decoder.decode(data) if data else []
-            except (msgspec.DecodeError, UnicodeDecodeError):
-                return True  # which every replica finds alike
+                held = decode_logged(data) if data else []
+            except ProtocolError:
+                return unknown_tag(data, _CLASSES) is None  # any other fault every replica finds alike
             return all(_may_be_transaction(each.commands) for each in held if isinstance(each, transactions.Transaction))
     return True
 

@@ -6,9 +6,7 @@ below. What is made of such commands, like a transaction, is not here.
 
 from __future__ import annotations
 
-import functools
-import operator
-from typing import Final, TypeVar, cast
+from typing import Final
 
 import msgspec
 
@@ -47,6 +45,8 @@ from raftkv.kv import (
     string_commands,
 )
 from raftkv.kv.command import Command, Read, Spec, Write
+from raftkv.kv.command_codec import decoders_by_version
+from raftkv.kv.versions import MACHINE_VERSION
 
 SPECS: Final[tuple[Spec, ...]] = (
     *string_commands.SPECS,
@@ -113,20 +113,11 @@ COMMANDS: Final[tuple[type[Command], ...]] = (
     *program_scripts.COMMANDS,
 )
 
-_Command = TypeVar("_Command")
+_decoders: Final = decoders_by_version(COMMANDS)
 
 
-def list_decoder(classes: tuple[type[_Command], ...]) -> msgspec.msgpack.Decoder[list[_Command]]:
-    """Decodes lists of any of `classes`, which msgspec tells apart by their tags; the type of such a list mypy cannot write down."""
-    kind = cast("type[list[_Command]]", list[functools.reduce(operator.or_, classes)])  # type: ignore[misc]
-    return msgspec.msgpack.Decoder(kind)
-
-
-_decoder: Final[msgspec.msgpack.Decoder[list[Read | Write]]] = list_decoder(cast("tuple[type[Read | Write], ...]", COMMANDS))
-
-
-def decode_members(data: bytes) -> list[Read | Write]:
-    """The reads and writes in `data`, none of which is made of others.
+def decode_members(data: bytes, version: int = MACHINE_VERSION) -> list[Read | Write]:
+    """The reads and writes in `data`, none of which is made of others, as the machine `version` knows them.
 
     Raises:
         ProtocolError: there is something else in `data`.
@@ -134,6 +125,6 @@ def decode_members(data: bytes) -> list[Read | Write]:
             not make a reply of it.
     """
     try:
-        return _decoder.decode(data)
+        return _decoders[version].decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise ProtocolError(f"encoded commands cannot be read: {error}") from error

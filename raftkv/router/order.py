@@ -13,6 +13,7 @@ from raftkv.errors import RaftkvError
 from raftkv.kv.command import Command, ConnectionCommand, Kind
 from raftkv.kv.commands import SPECS, parse_request
 from raftkv.kv.replies import CommandError, Failure, Reply
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.channels import PUBLISHING, Channels, refusal_in_context
 from raftkv.router.clients import changes_replies, is_greeting
 from raftkv.router.connection import Connection
@@ -23,6 +24,7 @@ from raftkv.router.postponed import Postponed
 from raftkv.router.runs import run_of
 from raftkv.router.transactions import NAMES as TRANSACTION_NAMES
 from raftkv.router.transactions import Transactions
+from raftkv.router.version_gate import WAIT, VersionGate, refused_in_session
 from raftkv.router.waiting import blocking_in
 
 _CONNECTION, _WRITE = Kind.CONNECTION, Kind.WRITE  # members of an enum cost more to look up than names
@@ -52,6 +54,7 @@ class Order:
         draw: draws a random number, for commands that need one.
         size_of: about how many bytes a read would answer at present.
         report: logs an unexpected exception.
+        gate: holds back commands that the cluster's machine version does not know.
     """
 
     def __init__(
@@ -64,6 +67,7 @@ class Order:
         draw: Callable[[], int],
         size_of: Callable[[Command], int],
         report: Callable[[Exception], None],
+        gate: VersionGate,
     ) -> None:
         self._issuing = issuing
         self._desk = desk
@@ -72,6 +76,7 @@ class Order:
         self._draw = draw
         self._size_of = size_of
         self._report = report
+        self._gate = gate
         local = desk.names | PUBLISHING
         self.transactions = Transactions(settings, local, self._attend_now, issuing.write_queued, issuing.read, draw, report)
         self.slow_commands = 0
@@ -95,22 +100,24 @@ class Order:
         """
         begin, end = position, len(requests)
         connection.settle()
-        transaction = connection.transaction
+        transaction, version = connection.transaction, self._gate.version
         while position < end and not connection.closing and connection.waiter is None:
             if self.slow_commands >= _SLOW_PER_TURN:
                 self.next_turn.setdefault(connection, position > begin)
                 break
+            failure = refusal
+            if version < MACHINE_VERSION and refusal is None:
+                failure = self._gate.check(connection, requests[position], now_ms)
+                if failure is WAIT:
+                    break
             if transaction.items is not None:
-                if not self.transactions.take_inside(connection, requests[position], sizes[position], deadline_ms, refusal):
+                if not self.transactions.take_inside(connection, requests[position], sizes[position], deadline_ms, failure):
                     break
                 position += 1
                 continue
-            if connection.subscribed and connection.protocol == 2:
-                failure = refusal if requests[position] is REFUSED else refusal_in_context(requests[position])
-                if failure is not None:
-                    connection.reply(failure)
-                    position += 1
-                    continue
+            if connection.subscribed and connection.protocol == 2 and self._refuse_subscriber(connection, requests[position], refusal):
+                position += 1
+                continue
             try:
                 command = parse_request(requests[position], self._draw)
             except CommandError as error:
@@ -126,34 +133,39 @@ class Order:
                 if not self._attend(connection, command, deadline_ms, now_ms, refusal):
                     break
                 position += 1
-            elif refusal is not None:
-                connection.reply(refusal)
-                position += 1
-            elif command.kind is _WRITE:
-                if not connection.may_write:
-                    break
-                blocking = blocking_in(command)
-                if blocking is not None:
-                    self._issuing.block(connection, command, blocking, sizes[position], deadline_ms, now_ms)
+                continue
+            if failure is not None:
+                if refusal is not None or (substitute := refused_in_session(command, failure)) is None:
+                    connection.reply(failure)
                     position += 1
-                    break
-                commands = self._run_of(connection, requests, position, command)
-                after = position + len(commands)
-                self._issuing.write(connection, commands, sizes[position:after], deadline_ms)
-                position = after
+                    continue
+                command = substitute
+            if not (connection.may_write if command.kind is _WRITE else connection.may_read):
+                break
+            if command.kind is _WRITE and (blocking := blocking_in(command)) is not None:
+                self._issuing.block(connection, command, blocking, sizes[position], deadline_ms, now_ms)
+                return position + 1
+            if command.kind is _WRITE:
+                commands = self._run_of(connection, requests, position, command, version)
+                self._issuing.write(connection, commands, sizes[position : position + len(commands)], deadline_ms)
             else:
-                if not connection.may_read:
-                    break
-                commands = [command] if command.slow else self._run_of(connection, requests, position, command)
-                after = position + len(commands)
+                commands = [command] if command.slow else self._run_of(connection, requests, position, command, version)
                 self._issuing.read(connection, commands, deadline_ms)
-                position = after
+            position += len(commands)
         return position
 
-    def _run_of(self, connection: Connection, requests: list[list[bytes]], position: int, command: Command) -> list[Command]:
+    @staticmethod
+    def _refuse_subscriber(connection: Connection, request: list[bytes], refusal: Failure | None) -> bool:
+        """Answer a request that a subscribed RESP2 connection may not make; whether it was one."""
+        failure = refusal if request is REFUSED else refusal_in_context(request)
+        if failure is not None:
+            connection.reply(failure)
+        return failure is not None
+
+    def _run_of(self, connection: Connection, requests: list[list[bytes]], position: int, command: Command, version: int) -> list[Command]:
         rewritten_bytes = connection.rewritten_bytes if connection.writes_out else 0
         window = connection.reply_window
-        run, connection.rewritten_bytes = run_of(requests, position, command, self._draw, self._size_of, window, rewritten_bytes)
+        run, connection.rewritten_bytes = run_of(requests, position, command, self._draw, self._size_of, window, rewritten_bytes, version)
         return run
 
     def _attend(self, connection: Connection, command: Command, deadline_ms: int, now_ms: int, refusal: Failure | None) -> bool:

@@ -73,6 +73,9 @@ class VersionsPort(Protocol):
     def proposed(self, version: int) -> None:
         """Record that this leader has appended a batch of `version`."""
 
+    def obstacles(self, version: int) -> str | None:
+        """What an operator must do before the cluster can reach `version`; None if it has, is about to, or it is too early to say."""
+
 
 class ReplicaPort(Protocol):
     """The replica, as the router sees it."""

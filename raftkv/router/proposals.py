@@ -114,7 +114,7 @@ class Proposals:
                 return "gap"
         reason = self._refusal(size)
         if reason is None and not may_enter_log(group.commands):  # last, because it costs the most
-            reason = f"the commands are nested in more than {MAX_NESTING} levels"
+            reason = f"the commands are nested in more than {MAX_NESTING} levels, or one of them is unknown to this leader"
         if reason is not None:
             if source.expected is None:
                 source.expected = group.first

@@ -62,6 +62,7 @@ from raftkv.router.reads import Reads
 from raftkv.router.reply_window import ReplyWindow, returns_values
 from raftkv.router.runs import PLAIN
 from raftkv.router.surroundings import Surroundings
+from raftkv.router.version_gate import VersionGate
 from raftkv.router.waiting import Line, Watched
 from raftkv.router.writes import OwnWrites
 
@@ -150,7 +151,9 @@ class Router:
                 monitors=self._monitors,
             )
         )
-        self._order = Order(settings, self._issuing, desk, self._channels, self._postponed, self._draw, self._reads.size_of, self._report)
+        self._version_gate = gate = VersionGate(replica, settings.timeout_ms)
+        size_of = self._reads.size_of
+        self._order = Order(settings, self._issuing, desk, self._channels, self._postponed, self._draw, size_of, self._report, gate)
         self.busy = self._writes.busy
         self._late_read = Failure("CLUSTERDOWN", f"the read was not answered within {settings.timeout_ms / 1000:g} s; a read has no effect")
         self.refused_frames = 0
@@ -489,6 +492,8 @@ class Router:
                 self._proposals.applied(replies)
         if self._bulk.timed is not None:
             self._bulk.applied([(one.session, one.first) for one in groups if one.session != self._writes.session], now_ms)
+        if self._version_gate.waiting:
+            self._version_gate.wake()
         if pushed != ():
             self._line.pushed(pushed)  # behind the answers: who was told that there is nothing waits by now
         if self._leading:
@@ -534,6 +539,7 @@ class Router:
             self._writes.expire(now_ms, self._dispatch.unsent(self._leader, leading=self._leading))
         self._reads.tick(now_ms, self._late_read)
         self._proposals.unblock()
+        self._version_gate.wake()
         self._look_after_line(now_ms)
         if not self._replica.ready_to_serve:
             self._writes.fail_queued(REBUILDING)

@@ -17,9 +17,10 @@ from typing import Final
 
 from raftkv.kv.budget import LONG_BYTES
 from raftkv.kv.command import Command, Kind, Spec
-from raftkv.kv.commands import SPECS, parse_as, parse_request
+from raftkv.kv.commands import SPECS, needed_version, parse_as, parse_request
 from raftkv.kv.session_commands import Once
 from raftkv.kv.string_commands import Get
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.reply_window import ReplyWindow, returns_values
 from raftkv.router.waiting import blocking_in
 
@@ -58,6 +59,7 @@ def run_of(
     size_of: Callable[[Command], int],
     window: ReplyWindow,
     rewritten_bytes: int = 0,
+    version: int = MACHINE_VERSION,
 ) -> tuple[list[Command], int]:
     """`command`, which is the request at `position`, and what is taken up with it of the requests that follow.
 
@@ -69,6 +71,7 @@ def run_of(
         size_of: about how many bytes a read would answer at present. What is on its way may change that; then its entry bounds it.
         window: counts the writes of the run that reply with stored values; the run ends when it is full.
         rewritten_bytes: what the client's writes that are under way write anew of long strings.
+        version: the machine version in force; a command that needs a higher one ends the run.
 
     Returns:
         Commands of one kind, or writes with quick reads between them, which end with a write. A slow or blocking command ends the run, and
@@ -92,6 +95,8 @@ def run_of(
         alike = spec if request[0] == name and len(request) == count else None  # most are, and so have passed the table already
         try:
             command = parse_request(request, draw) if alike is None else parse_as(alike, request, draw)
+            if version < MACHINE_VERSION and needed_version(command) > version:
+                break
         except Exception:  # the request is parsed again, and the error reported, when it comes first
             break
         if alike is not None and type(command) is type(commands[0]) and not command.slow:

@@ -72,7 +72,7 @@ FAULTS = (
     Fault("frames", "no bound on a payload", _payloads_without_a_bound),
     Fault("handshake", "proofs not compared", lambda patch: patch.setattr("hmac.compare_digest", lambda one, other: True)),
     Fault("values", "errors not translated", lambda patch: patch.setattr("tests.fuzz.values.decode_value", peer._decoder.decode)),
-    Fault("batches", "errors not translated", lambda patch: patch.setattr(machine, "decode_logged", commands._decoder.decode)),
+    Fault("batches", "errors not translated", lambda patch: patch.setattr(machine, "decode_logged", commands._decoders[2].decode)),
     Fault(
         "records",
         "a snapshot not compared with its record",

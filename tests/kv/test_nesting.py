@@ -147,5 +147,5 @@ def test_what_a_transaction_is_made_of_is_as_shallow(depth: int) -> None:
 
 def test_what_all_replicas_find_malformed_may_enter_the_log() -> None:
     """Shallow nonsense is none of its business: that is answered alike everywhere."""
-    for data in (b"", b"\xc1", b"\x91\x92\x63\x00", encoded([parse_request([b"get", b"k"])])):
+    for data in (b"", b"\xc1", b"\x91\x92\xa1x\x00", encoded([parse_request([b"get", b"k"])])):
         assert may_enter_log(data)

@@ -338,7 +338,7 @@ def test_what_is_nested_too_deeply_does_not_enter_the_log() -> None:
     stand.flush()
     stand.commit()
     refused = [(value.first, value.reason) for _, value in stand.take_sent() if isinstance(value, WritesRefused)]
-    assert refused == [(1, "the commands are nested in more than 16 levels"), (2, "gap")]
+    assert refused == [(1, "the commands are nested in more than 16 levels, or one of them is unknown to this leader"), (2, "gap")]
     assert stand.batches() == []
     stand.receive("n2", ForwardWrites(sound))
     stand.flush()

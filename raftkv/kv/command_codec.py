@@ -1,0 +1,67 @@
+"""Decodes lists of logged commands as each machine version knows them.
+
+A version knows the commands whose `since_version` is not above it. In a version 1 entry a newer command is as unreadable as it is to
+release 0.1.0, so that both releases reject it alike. From version 2 on, a tag that this program does not know stops the node instead:
+another replica may know it, and skipping it here would make the two diverge.
+"""
+
+from __future__ import annotations
+
+import functools
+import operator
+from collections.abc import Iterable
+from typing import Final, cast
+
+import msgspec
+from msgspec import Struct
+
+from raftkv.errors import UnknownFormat
+from raftkv.kv.command import Command, Read, Write
+from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
+
+Decoder = msgspec.msgpack.Decoder[list[Read | Write]]
+
+
+class _Tagged(Struct, array_like=True):
+    """Any command: its fields are skipped."""
+
+    tag: int
+
+
+_tags_decoder: Final = msgspec.msgpack.Decoder(list[_Tagged])
+
+
+def decoders_by_version(classes: tuple[type[Command], ...]) -> dict[int, Decoder]:
+    """For each machine version, the decoder of lists of those `classes` that it knows."""
+    versions = range(FIRST_VERSION, MACHINE_VERSION + 1)
+    return {version: _decoder(each for each in classes if each.since_version <= version) for version in versions}
+
+
+def _decoder(classes: Iterable[type[Command]]) -> Decoder:
+    kind = cast("type[list[Read | Write]]", list[functools.reduce(operator.or_, classes)])  # type: ignore[misc]  # a union built at run time
+    return msgspec.msgpack.Decoder(kind)
+
+
+def unknown_tag(data: bytes, classes: Iterable[type[Command]]) -> int | None:
+    """The first tag in `data` that none of `classes` has; None if there is none, or if `data` is not a list of tagged arrays at all.
+
+    Raises:
+        RecursionError: `data` is nested deeper than the stack allows.
+    """
+    try:
+        commands = _tags_decoder.decode(data)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None
+    known = {each.__struct_config__.tag for each in classes}
+    return next((command.tag for command in commands if command.tag not in known), None)
+
+
+def stop_at_unknown(data: bytes, classes: Iterable[type[Command]], version: int) -> None:
+    """Check commands of an entry of `version` that could not be decoded.
+
+    Raises:
+        UnknownFormat: one of them has a tag that none of `classes` has, and the version is 2 or higher.
+        RecursionError: as `unknown_tag`.
+    """
+    if version > FIRST_VERSION and (tag := unknown_tag(data, classes)) is not None:
+        raise UnknownFormat(f"upgrade raftkv: an entry of machine version {version} holds command {tag}, which this release does not know")

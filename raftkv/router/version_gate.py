@@ -1,0 +1,82 @@
+"""Keeps a command out of the log until the cluster's machine version knows it.
+
+A command passes once this node has applied an entry of the version that it needs. Versions never decrease along the log, so whichever
+leader appends the command, it is applied by rules that know it. Before that, the command is refused if an operator has to act, and waits
+if the version is about to be raised or this node lags, so that a new cluster serves everything from its first request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec import structs
+
+from raftkv.kv.command import Command
+from raftkv.kv.commands import needed_version, parse_request
+from raftkv.kv.replies import Failure
+from raftkv.kv.session_commands import Once
+from raftkv.router.connection import Connection
+from raftkv.router.ports import ReplicaPort
+
+WAIT: Final = Failure("CLUSTERDOWN", "the command waits for the machine version")
+"""Not a reply: the request stays at the head of its connection."""
+
+
+class VersionGate:
+    """Judges requests while this node is below the newest machine version.
+
+    Args:
+        replica: knows the versions.
+        timeout_ms: how long requests may wait.
+    """
+
+    def __init__(self, replica: ReplicaPort, timeout_ms: int) -> None:
+        self._replica = replica
+        self._timeout_ms = timeout_ms
+        self.waiting: dict[Connection, None] = {}
+        """The connections whose next request waits here, in the order of their arrival."""
+        # One deadline for all requests, so that a pipeline does not wait once for each of them.
+        self._deadline_ms = 0
+        self._last_asked_ms: int | None = None
+
+    @property
+    def version(self) -> int:
+        """The version in force on this node."""
+        return self._replica.machine.machine_version
+
+    def check(self, connection: Connection, request: Sequence[bytes], now_ms: int) -> Failure | None:
+        """None if `request` may go on, `WAIT` if it has to be checked again after `wake`, and otherwise why it is refused."""
+        try:
+            needed = needed_version(parse_request(request))
+        except Exception:  # the caller parses the request again and reports the error
+            return None
+        if needed <= self.version:
+            return None
+        needs = f"this command needs machine version {needed}"
+        obstacles = self._replica.versions.obstacles(needed)
+        if obstacles is not None:
+            return Failure("ERR", f"{needs} and the cluster is at version {self.version}: {obstacles}")
+        if self._last_asked_ms is None or now_ms - self._last_asked_ms > self._timeout_ms:
+            self._deadline_ms = now_ms + self._timeout_ms
+        self._last_asked_ms = now_ms
+        if now_ms >= self._deadline_ms:
+            return Failure("CLUSTERDOWN", f"{needs}, which this node did not reach within {self._timeout_ms / 1000:g} s; it did not happen")
+        self.waiting[connection] = None
+        return WAIT
+
+    def wake(self) -> None:
+        """Have the waiting requests checked again."""
+        for connection in self.waiting:
+            connection.touch()
+        self.waiting.clear()
+
+
+def refused_in_session(command: Command, failure: Failure) -> Command | None:
+    """What enters the log in place of a RAFTKV.ONCE whose command `check` has refused for good; None for any other refusal.
+
+    The refusal has to use up the command's sequence number, as an error in its arguments does, or the session's next command finds a gap.
+    """
+    if type(command) is not Once or failure.code != "ERR":
+        return None
+    return structs.replace(command, command=b"", refusal=failure, waits=False)
