@@ -72,6 +72,7 @@ class ClusterStatus(Struct, frozen=True):
     autopilot: Autopilot | None = None
     machine_version: int | None = 1
     """Release 0.1.0 does not report it, and runs only at version 1. A node that is repairing its log does not know it."""
+    restored: dict[str, str] = {}
 
     def node(self, name: str) -> NodeStatus:
         """The node called `name`."""
@@ -165,3 +166,5 @@ def status(server: str, as_json: bool) -> None:
     version = known.machine_version or "unknown"
     click.echo(f"cluster {known.cluster}  leader {known.leader or 'none'}  term {known.term}  version {version}")
     print_table(NodeStatus.__struct_fields__, [msgspec.structs.astuple(node) for node in known.nodes])
+    for name, waiting in known.restored.items():
+        click.echo(f"{name}: {waiting}")

@@ -66,6 +66,8 @@ class Node:
         cluster_name: the cluster's name, the same for every node.
         join: join a running cluster: the peer address of one of its nodes. A node with data asks there when it finds no leader.
         standby: join without a vote.
+        restored: the data directory was restored from a backup or a snapshot of the machine; see "Restoring a node" in docs/operations.md.
+        trust_copy: the code of an old-copy alarm to override. Writes that the directory lacks may then be lost.
         secret: what the nodes prove to each other that they know; at least 16 bytes. It does not protect the client port.
         insecure: listen on addresses that other machines reach, without a secret.
         timeout: how many seconds the start may take. It waits until the cluster serves, for which a majority of its members has to run;
@@ -93,6 +95,8 @@ class Node:
         secret: bytes | None = None,
         insecure: bool = False,
         timeout: float = 60.0,
+        restored: bool = False,
+        trust_copy: str | None = None,
         **numbers: int,
     ) -> None:
         limits, tuning = _numbers(Limits, numbers), _numbers(Tuning, numbers)
@@ -116,6 +120,8 @@ class Node:
                 cluster_name=cluster_name,
                 join=_address(join, "join"),
                 standby=standby,
+                restored=restored,
+                trust_copy=trust_copy,
                 secret=secret,
                 insecure=insecure,
                 limits=Limits(**limits),
@@ -372,10 +378,13 @@ class _Run:
             except RaftkvError as error:
                 reason = str(error)
             else:
-                if self.state.is_counted_on or not self._keeps_nothing:
+                if not self._server.old_copy_alarm and (self.state.is_counted_on or not self._keeps_nothing):
                     return
                 reason = "the others do not count on it yet"
             self._thread.join(_PAUSE_SECONDS)  # a client that is closed meanwhile refuses at once
+        if alarm := self._server.old_copy_alarm:
+            advice = re.sub(r"--trust-copy (\S+)", r'trust_copy="\1"', alarm)
+            raise Unavailable(f"the node {self._name} does not serve after {timeout_s:g} s: {advice}")
         raise Unavailable(
             f"the node {self._name} found no majority of its cluster within {timeout_s:g} s; start the others, all of them if the cluster "
             f"is new, or give it more timeout ({reason})"

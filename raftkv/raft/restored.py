@@ -65,7 +65,8 @@ class Restored:
     def _voters(self) -> set[NodeId]:
         """The other voters, including those that only a newer log knows: members may have been added since the copy was made."""
         raft = self._raft
-        newer = (log for log in self._logs.values() if (log.last_term, log.last_index) > (raft.log.last_term, raft.log.last))
+        logs = tuple(self._logs.values())  # an embedding program's thread may ask what the node waits for
+        newer = (log for log in logs if (log.last_term, log.last_index) > (raft.log.last_term, raft.log.last))
         return set(raft.view.voting).union(*(log.voters for log in newer)) - {raft.node}
 
     # Voting.

@@ -39,6 +39,7 @@ from raftkv.errors import (
 )
 from raftkv.kv.clock import LogClock
 from raftkv.kv.machine import KvMachine
+from raftkv.old_copy import OldCopyGuard
 from raftkv.ports import ReplicaSettings
 from raftkv.raft import Raft, Role
 from raftkv.raft.config import Config
@@ -196,6 +197,11 @@ class Node:
         return self._failure
 
     @property
+    def old_copy_alarm(self) -> str:
+        """What the node waits for while its directory may be an old copy; empty otherwise."""
+        return self._old_copy.waiting if hasattr(self, "_old_copy") else ""
+
+    @property
     def at_work(self) -> bool:
         """Whether a node that has stopped still does something in its data directory, because the disk hangs."""
         return self._leaving.is_alive()
@@ -334,6 +340,7 @@ class Node:
         )
         raft = Raft(config, stored, random.Random(secrets.randbits(64)))
         self._reporter = Reporter(settings, identity, self._wal)
+        self._old_copy = self._reporter.old_copy = self._open_history(raft)
         self._log = LogThread(self._wal, self._log_persisted, self._log_failed, self._log_full)
         self._replica = Replica(
             raft=raft,
@@ -359,6 +366,11 @@ class Node:
         self._events.info(
             "node_opened", applied=machine.applied_index, last=stored.last.index, term=raft.term, members=list(raft.view.nodes)
         )
+
+    def _open_history(self, raft: Raft) -> OldCopyGuard:
+        guard = OldCopyGuard(raft, self._disk, self, self._reporter.wall_ms, random.SystemRandom(), self._events)
+        guard.open(restored=self._settings.restored, trust_copy=self._settings.trust_copy)
+        return guard
 
     def _open_state(self, *, only_copy: bool) -> tuple[StateDirectory, KvMachine]:
         engine = RocksEngine(self._disk.root, StoreSettings(max_open_files=room_for_tables()))
@@ -613,6 +625,7 @@ class Node:
     def _heard(self, node: NodeId, health: Health) -> None:
         self._clock.observe(node, health.wall_ms, monotonic_ms())
         self._reporter.heard(node, health)
+        self._old_copy.heard(node, health.history)
         self._network.disconnect_if_too_old(node)
         self._router.peer_refuses_writes(node, health.refusing_writes)
 
@@ -625,6 +638,7 @@ class Node:
 
     def _peer_disconnected(self, node: NodeId) -> None:
         self._reporter.forget(node)
+        self._guarded(self._old_copy.peer_lost)
         self._guarded(self._turns.pass_time, monotonic_ms())
         self._guarded(self._replica.peer_lost, node)
         self._guarded(self._router.peer_disconnected, node)
@@ -646,6 +660,8 @@ class Node:
     def _ready(self) -> Check:
         if self._stop.is_set():
             return Check(False, "the node is stopping")
+        if waiting := self.old_copy_alarm:
+            return Check(False, waiting)
         return self._readiness.check()
 
     # The end.
@@ -695,6 +711,11 @@ class Node:
         self._pool.shutdown(cancel_futures=True)
         self._read_pool.shutdown()  # what has been given up ends at once, and lets go of the state
         failed = self._failure is not None
+        if hasattr(self, "_old_copy") and not failed:
+            try:
+                self._old_copy.close()
+            except StorageError as error:
+                self._events.warning("history_not_saved", reason=str(error))
         if hasattr(self, "_state") and not failed:
             try:
                 self._state.store.flush()

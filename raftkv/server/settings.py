@@ -300,6 +300,12 @@ class NodeSettings:
         ),
     ] = None
     standby: Annotated[bool, UserSetting("Join without a vote, until somebody promotes the node.", placing=True)] = False
+    restored: Annotated[
+        bool, UserSetting("The data directory was restored from a backup or a snapshot of the machine; for one start.", placing=True)
+    ] = False
+    trust_copy: Annotated[
+        str | None, UserSetting("Override the old-copy alarm with this code; writes that the directory lacks may be lost.", placing=True)
+    ] = None
     secret: Annotated[bytes | None, UserSetting("A file with the secret that protects the peer port, and no other port.")] = field(
         default=None, repr=False
     )

@@ -19,6 +19,7 @@ from raftkv import __version__
 from raftkv.autopilot import Autopilot, Done, Step
 from raftkv.codec.peer import Health
 from raftkv.kv.digest import Pair
+from raftkv.old_copy import OldCopyGuard
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Index, NodeId
 from raftkv.replica import Replica
@@ -68,7 +69,7 @@ class AutopilotStatus(Struct, frozen=True):
 
 class ClusterStatus(Struct, frozen=True):
     """The whole cluster. `configuration` is the index of the entry that brought the membership; `changing`: a change is not over.
-    `machine_version` is the one in force."""
+    `machine_version` is the one in force. `restored` has the nodes that may be old copies, each with what it waits for."""
 
     cluster: str
     leader: NodeId | None
@@ -78,6 +79,7 @@ class ClusterStatus(Struct, frozen=True):
     changing: bool = False
     autopilot: AutopilotStatus | None = None
     machine_version: int | None = None
+    restored: dict[NodeId, str] = {}
 
 
 def memberships(configuration: Configuration) -> dict[NodeId, str]:
@@ -101,6 +103,7 @@ class Reporter:
         self._settings = settings
         self._identity = identity
         self._wal = wal
+        self.old_copy: OldCopyGuard | None = None
         self._started = time.monotonic()
         self._data_dir = "" if settings.data_dir is None else str(settings.data_dir.absolute())
         self._client_address, self._peer_address = str(settings.client_address), str(settings.peer_address)
@@ -167,6 +170,7 @@ class Reporter:
             refusing_writes=replica.out_of_space or "",
             fsync_us=round(self._log.usual_fsync_seconds * 1e6),
             leader_priority=self._settings.tuning.leader_priority,
+            history=None if self.old_copy is None else self.old_copy.report(),
         )
 
     def status(self) -> ClusterStatus:
@@ -186,8 +190,9 @@ class Reporter:
         nodes = [structs.replace(node, role=self._role_of(node), membership=roles[node.name]) for node in nodes]
         changing = bool(raft.configuration.outgoing) or raft.membership.index > raft.committed
         autopilot = AutopilotStatus(raft.configuration.autopilot_paused, self._autopilot.steps, self._autopilot.last)
+        restored = {node: waiting for node in raft.view.nodes if (waiting := _waiting(self.health_of(node)))}
         name, version = self._identity.cluster_name, replica.versions.applied
-        return ClusterStatus(name, raft.leader, raft.term, nodes, raft.membership.index, changing, autopilot, version)
+        return ClusterStatus(name, raft.leader, raft.term, nodes, raft.membership.index, changing, autopilot, version, restored)
 
     def _role_of(self, node: NodeStatus) -> str:
         """Its role, unless it has only the name of a member, and another data directory: then it counts for nothing, however well it is."""
@@ -202,7 +207,7 @@ class Reporter:
         committed = max(health.committed, self._replica.raft.committed)
         return NodeStatus(
             name=node,
-            role="fenced" if health.fenced is not None and health.role != REPAIRING else health.role,
+            role=_role_in(health),
             pid=health.process_id,
             client=health.client_address,
             peer=health.peer_address,
@@ -295,6 +300,7 @@ class Reporter:
                 "raftkv_persisted_index": ("The newest durable entry", raft.persisted_index),
                 "raftkv_fenced": ("1 while the state is being rebuilt", raft.fenced is not None),
                 "raftkv_suspect": ("1 while acknowledged entries may be missing", raft.suspect is not None),
+                "raftkv_restored": ("1 while the data directory may be an old copy", raft.restored is not None),
                 "raftkv_disk_full": ("1 while writes are refused for want of disk space", replica.out_of_space is not None),
                 "raftkv_log_bytes": ("Bytes of log on disk", self._wal.size_bytes),
                 "raftkv_log_backlog_bytes": ("Bytes that wait to be written to the log", self._log.backlog_bytes),
@@ -312,6 +318,18 @@ class Reporter:
                 "raftkv_resident_bytes": ("Resident memory of the process", _resident_bytes()),
             }
         )
+
+
+def _waiting(health: Health | None) -> str:
+    """What a node that may be an old copy waits for; empty for any other."""
+    return "" if health is None or health.history is None else health.history.waiting
+
+
+def _role_in(health: Health) -> str:
+    """The role that the status shows: what keeps a node from serving comes before its role in the election."""
+    if health.fenced is not None and health.role != REPAIRING:
+        return "fenced"
+    return "restored" if _waiting(health) and health.role != Role.LEADER else health.role
 
 
 def _usage() -> tuple[int, float, float]:
