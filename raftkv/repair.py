@@ -8,12 +8,16 @@ matter; an entry is named by index and term for ever.
 How it ends:
 
 - All entries have arrived, and the log is what it was, bit for bit. The node opens it and starts as always.
+- Nobody gives them, or not for `PATIENCE_MS`, but a voter has compacted them and reports the position that its state has applied. No leader
+  is needed for that: all up to there is committed, and held by that voter. The node compacts its own log to that position, as if it had
+  received a snapshot (paper, section 7) and then lost its state. It keeps every later entry that can be committed, so it may vote, and it
+  gets the state from the next leader.
 - The leader of a term that is not older than the node's own, if it has a state, cannot give them, nor can anybody else, or not for
   `PATIENCE_MS`. That leader holds everything that was committed and that this node may have acknowledged, so what it does not give was
   never committed, or is in its state. The node ends its log before the rot, as suspect: it does not count until that leader has brought
   it up to date. Who was removed meanwhile does not know that leader: after a longer while it believes a member that follows it, and whose
   state has the entries.
-- Neither. As long as an entry is intact nowhere, or only where nobody can be reached, the node waits, and says whom it has asked.
+- None of these. As long as an entry is intact nowhere, or only where nobody can be reached, the node waits, and says whom it has asked.
   It never guesses and never drops.
 
 Nothing here touches a disk or a socket: the log is behind `LogInRepair`, whose methods run in the background; frames leave through `send`.
@@ -30,7 +34,8 @@ import structlog
 
 from raftkv.codec.peer import EntriesFound, EntriesWant, Lack
 from raftkv.errors import DiskFull
-from raftkv.raft.types import Entry, EntryId, Index, NodeId, SnapshotMeta, Term
+from raftkv.raft.membership import View
+from raftkv.raft.types import Entry, EntryId, Incarnation, Index, NodeId, SnapshotMeta, Term
 from raftkv.startup import with_room
 from raftkv.storage.recovery import WAY_BACK
 from raftkv.storage.rotten import RottenEntry
@@ -81,6 +86,8 @@ class LogInRepair(ReadableLog, Protocol):
     def term(self) -> Term: ...
     def accepts(self, rotten: RottenEntry, entry: Entry) -> bool: ...
     def mend(self, entries: Mapping[RottenEntry, Entry]) -> list[RottenEntry]: ...
+    def begin_after(self, meta: SnapshotMeta) -> None: ...
+    def begin_anew(self, meta: SnapshotMeta) -> None: ...
     def end_before_rot(self) -> None: ...
     def give_up_damaged(self) -> bool: ...
 
@@ -89,11 +96,15 @@ class Ending(enum.Enum):
     """How a repair has ended."""
 
     MENDED = "all entries were had again"
+    COMPACTED = "the corrupt entries were compacted away, and another voter's state holds them"
     GIVEN_UP = "the log ends before the rot, and the leader has what is missing"
 
 
-def answer(log: ReadableLog, want: EntriesWant, *, leads: bool, term: Term, follows: bool = False) -> EntriesFound:
-    """What a node whose durable log is `log`, and which `leads` or `follows` a leader in `term`, answers to `want`.
+def answer(
+    log: ReadableLog, want: EntriesWant, *, leads: bool, term: Term, follows: bool = False, applied: SnapshotMeta | None = None
+) -> EntriesFound:
+    """What a node whose durable log is `log`, and which `leads` or `follows` a leader in `term`, answers to `want`. `applied` is the
+    position of its state, if it is a voter and that state is usable.
 
     Raises:
         Corrupt: the log is open, and an entry of it has rotted: the node must stop, and repair it.
@@ -122,7 +133,16 @@ def answer(log: ReadableLog, want: EntriesWant, *, leads: bool, term: Term, foll
             entries.append(found[0])
     if lack is Lack.FORGOTTEN and follows:
         lack = Lack.SETTLED
-    return EntriesFound(want.id, tuple(entries), lack, leads, term)
+    return EntriesFound(want.id, tuple(entries), lack, leads, term, applied if lack in (Lack.FORGOTTEN, Lack.SETTLED) else None)
+
+
+def compact_to(log: LogInRepair, applied: SnapshotMeta) -> None:
+    """Let `log` begin after the committed position `applied`. If it holds that entry it keeps the later ones, which it may have
+    acknowledged; if not, they contradict a committed entry and can never be committed (paper, figure 13, steps 6 and 7)."""
+    if log.term_at(applied.index) == applied.term:
+        log.begin_after(applied)
+    else:
+        log.begin_anew(applied)
 
 
 class _Member:
@@ -142,6 +162,8 @@ class _Member:
         self.silent_ms = 0
         """How long ago it was asked."""
         self.said: EntriesFound | None = None
+        self.applied: SnapshotMeta | None = None
+        """The position of its state, if it has reported one and still answers."""
 
     @property
     def opinion(self) -> str:
@@ -169,6 +191,7 @@ class Repair:
         background: runs blocking work, one at a time.
         send: sends a frame to a member; False when it surely was not sent.
         ended: told how it has ended. The log is then to be opened.
+        incarnation: the node's own.
     """
 
     def __init__(
@@ -179,7 +202,10 @@ class Repair:
         background: Background,  # type: ignore[type-arg]
         send: Callable[[NodeId, object], bool],
         ended: Callable[[Ending], None],
+        incarnation: Incarnation = 0,
     ) -> None:
+        self._node = node
+        self._incarnation = incarnation
         self._log = log
         self._known = frozenset(members)
         self._members = {member: _Member() for member in sorted(members)}
@@ -234,7 +260,11 @@ class Repair:
         if self._report_ms >= REPORT_MS:
             self._report_ms = 0
             self._events.warning("log_repair_waits", reason=self.describe())
-        if self._missing and not self._busy and not self._hold_ms and self._may_give_up():
+        if not self._missing or self._busy or self._hold_ms or not self._has_waited_enough():
+            return
+        if (applied := self._applied_elsewhere()) is not None:
+            self._compact(applied)
+        elif any(map(self._relieves, self._members.values())):
             self._give_up()
 
     def connected(self, peer: NodeId) -> None:
@@ -268,7 +298,7 @@ class Repair:
             if not member.asked and not member.wait_ms:
                 self._ask(peer, member)
             elif member.asked and member.silent_ms >= LOST_MS:
-                member.said = None
+                member.said = member.applied = None
                 member.lacks.clear()
                 self._probe(peer, member)
 
@@ -307,6 +337,7 @@ class Repair:
             return
         asked, member.asked = member.asked, []
         member.said = found
+        member.applied = found.applied or member.applied
         given: set[RottenEntry] = set()
         taken: set[RottenEntry] = set()
         missing = set(self._missing)
@@ -363,10 +394,37 @@ class Repair:
 
         self._background(lambda: self._log.mend(ready), mended)
 
-    def _may_give_up(self) -> bool:
+    def _has_waited_enough(self) -> bool:
+        """Whether to stop hoping that a member gives the missing entries, which would be cheaper than a snapshot."""
         members = self._members.values()
         all_asked = all(member.connected and member.said is not None and member.wait_ms for member in members)
-        return (all_asked or self._quiet_ms >= PATIENCE_MS) and any(map(self._relieves, members))
+        return all_asked or self._quiet_ms >= PATIENCE_MS
+
+    def _applied_elsewhere(self) -> SnapshotMeta | None:
+        """A position that a connected voter has applied, at or after the first missing entry, to which the log can be compacted."""
+        for member in self._members.values():
+            applied = member.applied
+            if applied is None or applied.index < max(self._missing[0].index, self._log.begin.index + 1):
+                continue
+            if applied.index <= self._log.last_index and self._log.term_at(applied.index) is None:
+                continue  # whether the later entries continue the committed log cannot be decided
+            view = View(applied.configuration)
+            # A removed node must keep the configuration that names it, or it would take itself for one that is yet to join.
+            if view.member(self._node) is not None and view.knows(self._node, self._incarnation):
+                return applied
+        return None
+
+    def _compact(self, applied: SnapshotMeta) -> None:
+        def compacted() -> None:
+            if not self._log.needed:
+                self._end(Ending.COMPACTED)
+                return
+            self._found.clear()
+            self._missing = list(self._log.needed)
+            self._quiet_ms = 0
+
+        self._events.warning("corrupt_log_compacted", begin=applied.index, reason=self.describe())
+        self._shorten(lambda: compact_to(self._log, applied), compacted)
 
     def _relieves(self, member: _Member) -> bool:
         """Whether it leads, in a term that makes it hold all that this node may have acknowledged and that was committed, and does
@@ -379,9 +437,14 @@ class Repair:
         return not said.entries and self._missing[0] in member.lacks
 
     def _give_up(self) -> None:
+        self._events.warning("log_given_up", reason=self.describe())
+        self._shorten(self._log.end_before_rot, lambda: self._end(Ending.GIVEN_UP))
+
+    def _shorten(self, change: Callable[[], None], then: Callable[[], None]) -> None:
+        """Make `change` to the log in the background. On a full disk nothing changes, and it is decided again later."""
         self._busy = True
 
-        def given_up(result: object) -> None:
+        def changed(result: object) -> None:
             self._busy = False
             if isinstance(result, DiskFull):
                 self._hold_ms = PATIENCE_MS
@@ -389,10 +452,9 @@ class Repair:
                 return
             if isinstance(result, BaseException):
                 raise result
-            self._end(Ending.GIVEN_UP)
+            then()
 
-        self._events.warning("log_given_up", reason=self.describe())
-        self._background(lambda: with_room(self._log.give_up_damaged, self._log.end_before_rot, self._events), given_up)
+        self._background(lambda: with_room(self._log.give_up_damaged, change, self._events), changed)
 
     def _end(self, ending: Ending) -> None:
         self._over = True

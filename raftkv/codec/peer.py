@@ -23,7 +23,7 @@ from raftkv.errors import ProtocolError
 from raftkv.kv.batch import Group
 from raftkv.kv.command import MAX_KEY_BYTES
 from raftkv.raft.messages import Append, InstallSnapshot, Message
-from raftkv.raft.types import Entry, EntryId, Index, NodeId
+from raftkv.raft.types import Entry, EntryId, Index, NodeId, SnapshotMeta
 
 Natural = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
 Checksum = Annotated[int, Meta(ge=0, le=(1 << 32) - 1)]
@@ -187,6 +187,7 @@ class EntriesFound(Struct, frozen=True, array_like=True, tag=45):
     """Some of the entries that the `EntriesWant` of the same `id` asked for; `lack` says why others are not here.
 
     `leads`: the sender leads in `term` and has a state, so log and state hold everything that was committed in earlier terms.
+    `applied`: the position of the sender's state, if the sender is a voter that has compacted the entries; release 0.1.0 does not send it.
     """
 
     id: Natural
@@ -194,6 +195,7 @@ class EntriesFound(Struct, frozen=True, array_like=True, tag=45):
     lack: Lack
     leads: bool
     term: Natural
+    applied: SnapshotMeta | None = None
 
 
 class Publish(Struct, frozen=True, array_like=True, tag=46):

@@ -72,7 +72,7 @@ class RepairPhase:
             facts, settings.secret or b"", self._received, self._connected, lambda peer: self._guarded(self._repair.disconnected, peer)
         )
         self._network.on_superseded = self._superseded
-        self._repair = Repair(settings.name, log, sorted(members), self._background, self._send, self._ended)
+        self._repair = Repair(settings.name, log, sorted(members), self._background, self._send, self._ended, facts.incarnation)
 
     async def run(self) -> bool:
         """Repair the log, as long as it takes; False if the node is to stop before that.

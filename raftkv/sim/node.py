@@ -360,7 +360,8 @@ class SimNode(Host):
             self.torn |= ending is Ending.GIVEN_UP
             self.later(0, self._open_repaired)
 
-        self.repair = Repair(self.name, log, sorted(other_members(log, identity)), self.background, self.send, ended)
+        others = sorted(other_members(log, identity))
+        self.repair = Repair(self.name, log, others, self.background, self.send, ended, identity.incarnation)
         return True
 
     def _open_repaired(self) -> None:

@@ -134,7 +134,7 @@ class Promises:
         """In the term in which it was acknowledged nothing can take an entry away."""
         raft = node.replica.raft
         term, match = self._acknowledged.get((node.name, raft.incarnation), (0, 0))
-        if node.wal.last_index < match and node.wal.hard_state.term == term and raft.suspect is None:
+        if node.wal.last_index < match and max(node.wal.hard_state.term, node.wal.begin.term) == term and raft.suspect is None:
             raise Violation("kept", f"{node.name} acknowledged {match} in term {term}, and its log ends at {node.wal.last_index}")
 
     def _check_elected(self, node: Promising) -> None:

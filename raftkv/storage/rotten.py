@@ -5,8 +5,8 @@ There are four, each durable in one step or harmless when it is interrupted:
 - `mend`: the entries have been had from other nodes. The group is encoded again with them, and must then have the checksum that it
   had when it was written, which is known from elsewhere in the log; only then is it written, at its place. A crash in the middle
   leaves a group that is as rotten as before or less.
-- `begin_after`: the state holds the rotten entries. The log begins after the state, as after a compaction.
-- `begin_anew`: the state is newer than the log, or contradicts it. The log begins anew after the state, as one that is whole does.
+- `begin_after`: the state, or that of another voter, holds the rotten entries. The log begins after that state, as after a compaction.
+- `begin_anew`: that state is newer than the log, or contradicts it. The log begins anew after the state, as one that is whole does.
 - `end_before_rot`: a leader holds all that is committed, and cannot give the entries. The log ends before the first rotten group, and
   the node is suspect up to where the log ended.
 

@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.codec.peer import EntriesFound, EntriesWant, Lack
 from raftkv.errors import Corrupt, DiskFull
-from raftkv.raft.types import Entry, EntryId, EntryKind, HardState, SnapshotMeta
+from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Member, SnapshotMeta
 from raftkv.repair import (
     ANSWER_BYTES,
     ASK_AGAIN_MS,
@@ -51,6 +51,8 @@ class Party:
         self.term = 1
         self.spoil: Callable[[EntriesFound], EntriesFound] = lambda found: found
         self.down: set[str] = set()
+        self.applied: SnapshotMeta | None = None
+        """What healthy nodes report as the position of their state."""
         self.gone: tuple[str, ...] = ()
         """Of whom alone the rotten logs tell, if of anybody else than those who are here."""
 
@@ -110,7 +112,7 @@ class Party:
                 self.repairs[to].received(sender, frame)
             elif isinstance(frame, EntriesWant):
                 follows = self.leader not in (None, to)
-                found = answer(self.drivers[to].wal, frame, leads=self.leader == to, term=self.term, follows=follows)
+                found = answer(self.drivers[to].wal, frame, leads=self.leader == to, term=self.term, follows=follows, applied=self.applied)
                 self.frames.append((to, sender, found))
 
     def run(self, time_ms: int = 2 * PATIENCE_MS) -> None:
@@ -297,6 +299,43 @@ def test_what_only_the_leaders_state_holds_is_left_to_the_leader() -> None:
     assert made.endings == {"n1": Ending.GIVEN_UP}
     assert made.log("n1").entries == list(entries(1, 1))
     assert made.drivers["n1"].wal.suspect == 4
+
+
+WITH_N1 = Configuration((Member("n1"), Member("n2")), ("n1", "n2"))
+
+
+@pytest.mark.parametrize("corrupt", [[1], [1, 3]])
+def test_what_a_voter_has_applied_is_compacted_away_without_a_leader(corrupt: list[int]) -> None:
+    """The later entries stay, are repaired if need be, and the node has no reason to doubt its log."""
+    made = party(corrupt, [])
+    compacted(made, "n2", 2)
+    made.applied = SnapshotMeta(2, 1, WITH_N1)
+    made.run()
+    assert made.endings == {"n1": Ending.COMPACTED}
+    assert made.log("n1").entries == list(entries(3, 4))
+    assert made.drivers["n1"].wal.suspect is None
+
+
+def test_a_corrupt_entry_after_the_applied_position_is_still_waited_for() -> None:
+    """Nobody has shown it to be committed, or that it is not."""
+    made = Party()
+    made.add("n1", FOUR, [1, 3])
+    made.add("n2", FOUR[:2])
+    made.begin()
+    compacted(made, "n2", 2)
+    made.applied = SnapshotMeta(2, 1, WITH_N1)
+    made.run(4 * PATIENCE_MS)
+    assert (made.endings, made.repairs["n1"].missing) == ({}, 1)
+
+
+@pytest.mark.parametrize("members", [(Member("n2"),), (Member("n1", 7), Member("n2"))], ids=["removed", "replaced"])
+def test_a_node_that_is_no_member_any_more_keeps_its_configuration(members: tuple[Member, ...]) -> None:
+    """With the other's configuration it would not know that it once was a member, and would ask to join."""
+    made = party([1], [])
+    compacted(made, "n2", 2)
+    made.applied = SnapshotMeta(2, 1, Configuration(members, ("n2",)))
+    made.run()
+    assert made.endings == {}
 
 
 def test_a_member_that_is_away_is_waited_for_a_while() -> None:

@@ -83,6 +83,7 @@ def test_without_a_secret_a_node_stays_on_loopback(option: str) -> None:
 
 
 def test_which_client_ports_other_machines_can_reach() -> None:
+    """An advertised address counts too, and a secret changes nothing."""
     assert not _settings().client_port_is_reachable
     assert not _settings(client=PUBLIC, private=True).client_port_is_reachable
     assert _settings(client=PUBLIC, secret=b"0123456789abcdef").client_port_is_reachable

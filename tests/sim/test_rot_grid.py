@@ -80,7 +80,7 @@ def test_logs_without_a_seal_lose_nothing() -> None:
 @pytest.mark.parametrize("compacting", [False, True])
 @pytest.mark.long
 def test_logs_that_rot_in_a_storm_are_repaired(compacting: bool) -> None:
-    """Nodes get back what has rotted while they were down, or let a leader relieve them where it has cut its log."""
+    """Nodes get back what has rotted while they were down, or compact it away where another voter has done so."""
     tuning = COMPACTING if compacting else STORM
     counts: Counter[str] = Counter()
     for seed in (7, 9, 14):
@@ -89,7 +89,7 @@ def test_logs_that_rot_in_a_storm_are_repaired(compacting: bool) -> None:
     assert counts["rot_log"] > 10
     assert counts["log_mended"] > 0
     if compacting:  # else only what no majority ever had may be given up
-        assert counts["log_given_up"] > 0
+        assert counts["corrupt_log_compacted"] > 0
 
 
 ALL_ROT = Rates(
