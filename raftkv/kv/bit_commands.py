@@ -151,6 +151,7 @@ def _searched(keys: Keyspace, key: bytes) -> bytes | None:
     """The string at `key`, which is gone through."""
     data = keys.string(key)
     keys.visit_value(len(data or b""))
+    keys.work(len(data or b"") >> _STEP_SHIFT)
     return data
 
 

@@ -1,14 +1,16 @@
-"""What the commands of one entry of the log may cost beyond their own size, so that a pipeline of short commands on long values and large
-collections neither fills the memory of every node nor keeps them from everything else for long.
+"""Limits on what one command may cost beyond its own size, and the total cost of the entry that holds it.
 
-Time is counted in *steps*, of about a microsecond: a visit of an element, a few KiB of a long value that are read or written. Memory is
-counted in bytes of long values that wait to be written or answered. A command that would go beyond is refused, and can be sent again: in an
-entry with others like it once more, or alone, where nothing is refused. The bounds are the same on every node, for they decide what a
-command does.
+Time is counted in *steps* of about a microsecond. Memory is counted in bytes of long values that wait to be written or returned. Every
+command has the same limits whatever else its entry holds; a transaction is one command. One that exceeds a limit fails without effect.
+
+The entry's total never refuses a command. It decides when the remaining commands move to a later entry (`kv.deferral`).
+
+All numbers here are machine rules, because they decide what a command does. Version 1 entries use `kv.v1_rules.SharedBudget`.
 """
 
 from __future__ import annotations
 
+import enum
 from typing import Final, NoReturn
 
 from raftkv.kv.replies import Failure, Reply, fail
@@ -17,131 +19,182 @@ LONG_BYTES: Final = 16 << 10
 """A value of more bytes is long."""
 
 _SHORT_BYTES: Final = 1 << 10
-"""So short a value that is written anew is not counted: with as many as a transaction may have, these take some tens of MiB."""
+"""Rewriting a value up to this size is not counted: the largest transaction holds some tens of MiB of them."""
 
 _STEP_SHIFT: Final = 12
-"""So many bytes of a long value, as a power of two, are read or written in one step."""
+"""Reading or writing 2**12 bytes of a long value is one step."""
 
 MAX_STEPS: Final = 300_000
-"""How many steps may be taken: some tenths of a second, and an election begins after a second. One command is bounded well below it."""
+"""Steps that a command may spend on visiting elements and on long values: some tenths of a second."""
+
+MAX_WORK: Final = 1_000_000
+"""Steps that a command may spend on other computation, such as long names, patterns and decoding: about a second."""
 
 MAX_HELD_BYTES: Final = 256 << 20
-"""What may wait to be written, counting of each key its last value."""
+"""Bytes of existing values that a command may rewrite, counting the last value of each key."""
 
 MAX_ANSWERED_BYTES: Final = 64 << 20
-"""What may be answered."""
+"""Bytes of long values that a command may return."""
 
 _LATE_STEPS: Final = 16 << 10
-"""When no step is left, commands that could not know how long their values are take so many more: they read 64 MiB."""
+"""A value's length is unknown until it is read, so a command without steps left may still read this much: 64 MiB."""
+
+_MEMORY_SHIFT: Final = 8
+"""Holding 2**8 bytes adds one step to the entry's load, so that 73 MiB fill an entry."""
 
 PASSED_ROWS: Final = 8
-"""To pass over so many rows that the entry has deleted, on the way to those that are left, is a step."""
-
-_TOGETHER: Final = "commands that came together would"
+"""Skipping this many rows that the entry has deleted is one step."""
 
 
-def is_crowded_out(reply: Reply) -> bool:
-    """Whether `reply` refuses a command for what was done with others in one entry, or for what they cost."""
-    return isinstance(reply, Failure) and reply.message.startswith(_TOGETHER)
+class Limit(enum.Enum):
+    """A limit that a command can exceed."""
+
+    STEPS = enum.auto()
+    WORK = enum.auto()
+    READ = enum.auto()
+    WRITTEN = enum.auto()
+    ANSWERED = enum.auto()
 
 
 class TakesLong(Exception):
-    """A command takes more steps than one turn of the event loop allows: it is for another thread, on a view or from the beginning."""
+    """A command is too slow for the event loop. It must be run again in another thread."""
 
 
 class Budget:
-    """The costs of one entry. What was counted stays so when its command fails in the end."""
+    """Counts the costs of one entry. Costs stay counted when their command fails.
+
+    The methods that count raise `CommandError` when the command exceeds a limit, and `TakesLong` when it exceeds what `hurry` allows.
+    """
 
     steps = 0
-    """How many were taken."""
+    """Steps of the current command that count towards `MAX_STEPS`."""
+    worked = 0
+    """Steps of the current command that count towards `MAX_WORK`."""
+    _earlier_steps = 0
+    _earlier_bytes = 0
     _late = 0
-    """How many of them were taken by reading when none was left."""
+    """Steps spent on reading after none were left."""
     _held_bytes = 0
     _answered_bytes = 0
+    _hurry_steps: int | None = None
+    _refused = False
 
     def __init__(self) -> None:
-        self._most_steps = MAX_STEPS
+        self._max_steps, self._max_held_bytes, self._max_answered_bytes = self.limits()
         self._held: dict[bytes, int] = {}
         self._long: set[bytes] = set()
 
+    def limits(self) -> tuple[int, int, int]:
+        """The limits on steps, on bytes rewritten and on bytes returned."""
+        return MAX_STEPS, MAX_HELD_BYTES, MAX_ANSWERED_BYTES
+
+    @property
+    def total_steps(self) -> int:
+        """All steps of the entry so far."""
+        return self._earlier_steps + self.steps + self.worked
+
+    @property
+    def load(self) -> int:
+        """The entry's time and memory so far as one number, in steps."""
+        return self.total_steps + (self._earlier_bytes + self._held_bytes + self._answered_bytes >> _MEMORY_SHIFT)
+
+    def begin_command(self) -> None:
+        """Give the next command the full limits."""
+        if self.steps or self.worked or self._held_bytes or self._answered_bytes or self._refused:
+            self._earlier_steps += self.steps + self.worked
+            self._earlier_bytes += self._held_bytes + self._answered_bytes
+            self.steps = self.worked = self._late = self._held_bytes = self._answered_bytes = 0
+            self._refused = False
+            self._held.clear()
+            self._long.clear()
+
+    def has_refused(self, reply: Reply) -> bool:
+        """Whether `reply`, to the latest part of the current command, is a refusal by this budget."""
+        return self._refused and isinstance(reply, Failure)
+
     def hurry(self, steps: int) -> None:
-        """From now on `TakesLong` is raised when more than so many steps are taken altogether."""
-        self._most_steps = min(steps, MAX_STEPS)
+        """Raise `TakesLong` once the entry has taken more than `steps`."""
+        self._hurry_steps = steps
 
     def take_time(self) -> None:
-        """From now on it is not."""
-        self._most_steps = MAX_STEPS
+        """Undo `hurry`."""
+        self._hurry_steps = None
 
     def step(self, steps: int) -> None:
-        """A command is about to take so many steps that do not follow from its own size; 0 asks whether any are left to it.
-
-        Raises:
-            CommandError: it may not.
-            TakesLong: it may, but not now.
-        """
+        """Count steps spent on elements. With 0, only check that the command has any left."""
         self.steps += steps
-        if self.steps > self._most_steps:
-            self._refuse(self.steps)
+        if self.steps > self._max_steps:
+            self._refuse(Limit.STEPS)
+        if self._hurry_steps is not None:
+            self._check_hurry()
 
     def expect(self, steps: int) -> None:
-        """A command will take at least so many steps. Raises what `step` would in the end."""
-        if self.steps + steps > self._most_steps:
-            self._refuse(self.steps + steps)
+        """Fail early if `steps` more would exceed a limit."""
+        if self.steps + steps > self._max_steps:
+            self._refuse(Limit.STEPS)
+        self._check_hurry(steps)
 
-    def _refuse(self, steps: int) -> NoReturn:
-        if steps <= MAX_STEPS:
-            raise TakesLong
-        fail(f"{_TOGETHER} visit too many elements; send fewer of them together")
+    def work(self, steps: int) -> None:
+        """Count computation that does not follow from the number of elements visited."""
+        self.worked += steps
+        if self.worked > MAX_WORK:
+            self._refuse(Limit.WORK)
+        self._check_hurry()
+
+    def overhead(self, steps: int) -> None:
+        """Count `work` of a kind that version 1 counts as `step`."""
+        self.work(steps)
 
     def write(self, key: bytes, size: int) -> None:
-        """A command is about to write `size` bytes that it did not bring along as the value of `key`.
-
-        Raises:
-            CommandError: it may not.
-        """
+        """The command is about to write `size` bytes, which it did not bring along, as the value of `key`."""
         if size <= _SHORT_BYTES:
             return
         held_bytes = self._held_bytes + size - self._held.get(key, 0)
         steps = self.steps + (size >> _STEP_SHIFT)
-        if held_bytes > MAX_HELD_BYTES or steps > MAX_STEPS:
-            fail(f"{_TOGETHER} write too much of long values anew; send fewer of them together")
+        if held_bytes > self._max_held_bytes or steps > self._max_steps:
+            self._refuse(Limit.WRITTEN)
         self._held[key] = size
         self._held_bytes = held_bytes
         self.steps = steps
 
     def answer(self, size: int) -> None:
-        """A write is about to answer with a value of `size` bytes.
-
-        Raises:
-            CommandError: it may not.
-        """
+        """The command is about to return a value of `size` bytes."""
         if size <= LONG_BYTES:
             return
         answered_bytes = self._answered_bytes + size
-        if answered_bytes > MAX_ANSWERED_BYTES:
-            fail(f"{_TOGETHER} answer with too much of long values; send fewer of them together")
+        if answered_bytes > self._max_answered_bytes:
+            self._refuse(Limit.ANSWERED)
         self._answered_bytes = answered_bytes
 
     def look(self, key: bytes) -> None:
-        """A command is about to read the value of `key`, which may also be the name of a row.
-
-        Raises:
-            CommandError: no step is left, and it is known that this value is long, or many were that nobody knew of.
-        """
-        if self.steps > MAX_STEPS and (key in self._long or self._late > _LATE_STEPS):
-            fail(f"{_TOGETHER} read too much of long values; send fewer of them together")
+        """The command is about to read `key`, which may also be the name of a row. Without steps left it may not read a value that is
+        known to be long, and no value after `_LATE_STEPS`."""
+        if self.steps > self._max_steps and (key in self._long or self._late > _LATE_STEPS):
+            self._refuse(Limit.READ)
 
     def read(self, key: bytes, size: int) -> None:
-        """A command has read the value of `key`, which has `size` bytes.
-
-        Raises:
-            TakesLong: the command may go on, but not now.
-        """
+        """The command has read `size` bytes at `key`. Never refuses: `look` does, at the next read."""
         if size > LONG_BYTES:
             self._long.add(key)
             steps = size >> _STEP_SHIFT
             self.steps += steps
-            if self.steps > MAX_STEPS:
+            if self.steps > self._max_steps:
                 self._late += steps
-            elif self.steps > self._most_steps:
-                raise TakesLong
+            else:
+                self._check_hurry()
+
+    def _check_hurry(self, expected: int = 0) -> None:
+        if self._hurry_steps is not None and self.total_steps + expected > self._hurry_steps:
+            raise TakesLong
+
+    def _refuse(self, limit: Limit) -> NoReturn:
+        self._refused = True
+        steps = f"{self._max_steps} steps (one per element or 4 KiB of a long value)"
+        excess = {
+            Limit.STEPS: f"take more than {steps}",
+            Limit.READ: f"read long values for more than {steps}",
+            Limit.WORK: f"compute for more than {MAX_WORK} steps (about a microsecond each)",
+            Limit.WRITTEN: f"rewrite more than {self._max_held_bytes} bytes of long values or take more than {steps}",
+            Limit.ANSWERED: f"return more than {self._max_answered_bytes} bytes of long values",
+        }[limit]
+        fail(f"the command would {excess}, the limit for one command or transaction; it had no effect, split it into smaller ones")

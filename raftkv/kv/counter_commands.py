@@ -10,7 +10,7 @@ from typing import Final
 
 from raftkv.kv.arguments import INT64_MAX, INT64_MIN, NOT_AN_INTEGER, integer, parse_integer
 from raftkv.kv.command import Command, Write, machine_spec
-from raftkv.kv.decimals import MAX_DECIMAL_BYTES, NOT_A_FLOAT, UNLIKE_REDIS, add_decimals, parse_decimal
+from raftkv.kv.decimals import DIGITS_SHIFT, MAX_DECIMAL_BYTES, NOT_A_FLOAT, UNLIKE_REDIS, add_decimals, parse_decimal
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply, fail
 from raftkv.kv.rows import STRING
@@ -48,6 +48,7 @@ class IncrementByDecimal(Write, frozen=True, array_like=True, gc=False, tag=29):
         if number is None or amount is None:
             fail(NOT_A_FLOAT)
         data = add_decimals(number, amount)
+        changes.work(len(data) >> DIGITS_SHIFT)
         changes.put(self.key, STRING, data, 0 if before is None else before.expiry_ms, before)
         return data
 

@@ -17,6 +17,9 @@ from raftkv.kv.replies import fail
 MAX_DECIMAL_BYTES: Final = 5 * 1024 - 1
 """Redis reads no longer number."""
 
+DIGITS_SHIFT: Final = 4
+"""Computing and storing 2**4 digits is one step of work: a short argument such as 1e4000 makes thousands."""
+
 NOT_A_FLOAT: Final = "value is not a valid float"
 
 UNLIKE_REDIS: Final = "sums are exact, and shown without the error of binary rounding; a number in hexadecimal is none"

@@ -75,7 +75,7 @@ class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
         if ttl_ms < 0:
             fail(_WRONG_TTL)
         changes.budget.step(0)
-        limits = MAX_STRING_BYTES, ELEMENTS_PER_COMMAND, changes.budget.step
+        limits = MAX_STRING_BYTES, ELEMENTS_PER_COMMAND, changes.budget.step, changes.work
         content = restored_stream(self.data, *limits) if self.data[:1] in FORMS else restored(self.data, *limits)
         due_ms = ttl_ms + (0 if self.absolute or not ttl_ms else changes.clock_ms)
         if due_ms > INT64_MAX:

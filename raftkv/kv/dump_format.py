@@ -37,6 +37,15 @@ _NUMBERS: Final = (struct.Struct("<b"), struct.Struct("<h"), struct.Struct("<i")
 _COMPRESSED: Final = 0xC3
 _DOUBLE: Final = struct.Struct("<d")
 
+Counter = Callable[[int], None]
+"""Counts steps, and raises when they are too many: `Budget.step` or `Budget.work`."""
+
+_CHECKSUM_SHIFT: Final = 5
+"""The checksum of 2**5 bytes is one step of work."""
+
+_EXPANDED_SHIFT: Final = 8
+"""Producing 2**8 bytes from compressed ones is one step of work."""
+
 MOST_PIECES: Final = 600_000
 """Of so many pieces the compressed strings of a value may be: some tenths of a second. Text has one for every four to seven bytes."""
 _PIECES_SHIFT: Final = 2
@@ -91,7 +100,11 @@ def length(size: int) -> bytes:
     return b"\x80" + size.to_bytes(4) if size < 1 << 32 else b"\x81" + size.to_bytes(8)
 
 
-def restored(data: bytes, most_bytes: int, most_elements: int, step: Callable[[int], None] = lambda steps: None) -> Content:
+def uncounted(steps: int) -> None:
+    """The `Counter` of a caller without a budget."""
+
+
+def restored(data: bytes, most_bytes: int, most_elements: int, step: Counter = uncounted, work: Counter = uncounted) -> Content:
     """The value that `data` was made of.
 
     Args:
@@ -99,11 +112,12 @@ def restored(data: bytes, most_bytes: int, most_elements: int, step: Callable[[i
         most_bytes: how many bytes the value may have.
         most_elements: how many elements it may have.
         step: told of the steps that it takes to decompress what is compressed.
+        work: counts the rest of the decoding, which is done also for a value that is then discarded.
 
     Raises:
         CommandError: it is no value, or is larger; or what `step` raises.
     """
-    reader = opened(data, most_bytes, most_elements, step)
+    reader = opened(data, most_bytes, most_elements, step, work)
     form = reader.take(1)[0]
     kind, read = _FORMS.get(form) or refuse()
     elements = read(reader)
@@ -121,15 +135,16 @@ def restored(data: bytes, most_bytes: int, most_elements: int, step: Callable[[i
     return Content(kind, elements, scores, due_ms if any(due_ms) else [])
 
 
-def opened(data: bytes, most_bytes: int, most_elements: int, step: Callable[[int], None]) -> Reader:
+def opened(data: bytes, most_bytes: int, most_elements: int, step: Counter, work: Counter) -> Reader:
     """What takes `data` apart, whose checksum is right; the arguments are those of `restored`.
 
     Raises:
         CommandError: it is not.
     """
+    work(len(data) >> _CHECKSUM_SHIFT)
     if len(data) < _FOOTER.size or crc64(data[:-8]) != int.from_bytes(data[-8:], "little"):
         fail("DUMP payload version or checksum are wrong")
-    return Reader(data[: -_FOOTER.size], most_bytes, most_elements, step)
+    return Reader(data[: -_FOOTER.size], most_bytes, most_elements, step, work)
 
 
 def refuse() -> NoReturn:
@@ -150,7 +165,8 @@ def _time(text: bytes) -> int:
 class Reader:
     """Takes bytes apart, from the first to the last."""
 
-    def __init__(self, data: bytes, most_bytes: int, most_elements: int, step: Callable[[int], None]) -> None:
+    def __init__(self, data: bytes, most_bytes: int, most_elements: int, step: Counter, work: Counter) -> None:
+        self._work = work
         self._data = data
         self._at = 0
         self._bytes_left = most_bytes
@@ -199,6 +215,7 @@ class Reader:
         if mark[0] == _COMPRESSED:
             packed, size = self.number(), self.number()
             self.grow(size)
+            self._work(size >> _EXPANDED_SHIFT)
             found, pieces = _decompressed(self.take(packed), size, self._pieces_left)
             self._pieces_left -= pieces
             self.step(pieces >> _PIECES_SHIFT)
@@ -226,6 +243,7 @@ class Reader:
         self._elements_left -= count
         if self._elements_left < 0:
             fail("the value has more elements than one command may write")
+        self._work(max(count, 0))
 
     def packed(self, entries: Callable[[bytes], Iterator[bytes]], each: int) -> list[bytes]:
         """The strings that are packed in the next one, `each` of which make an element."""

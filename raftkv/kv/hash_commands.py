@@ -15,7 +15,7 @@ from msgspec import Meta
 from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, cursor, drawn_count, integer, parse_integer
 from raftkv.kv.collection import Collection
 from raftkv.kv.command import MAX_REPLY_BYTES, Command, Read, Write, machine_spec
-from raftkv.kv.decimals import NOT_A_FLOAT, UNLIKE_REDIS, add_decimals, parse_decimal
+from raftkv.kv.decimals import DIGITS_SHIFT, NOT_A_FLOAT, UNLIKE_REDIS, add_decimals, parse_decimal
 from raftkv.kv.draws import Draws, Element, draw_one, draw_signed
 from raftkv.kv.field_expiry import is_due, keep_for_ever
 from raftkv.kv.hashed_elements import MAX_NAME_BYTES, check_names, forget_due, name_of, put_named, remove_named
@@ -196,6 +196,7 @@ class IncrementFieldByDecimal(Write, frozen=True, array_like=True, gc=False, tag
         if number is None:
             fail("hash value is not a float")
         data = add_decimals(number, amount)
+        changes.work(len(data) >> DIGITS_SHIFT)
         put_named(changes, collection, row, data)
         changes.save(collection)
         return data

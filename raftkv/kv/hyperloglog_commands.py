@@ -20,6 +20,7 @@ import math
 import re
 import struct
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Final
 
 from raftkv.kv.command import Command, Read, Write, machine_spec
@@ -42,6 +43,7 @@ _DIGITS: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012345678
 _FROM_DIGITS: Final = bytes.maketrans(_DIGITS, bytes(range(64)))
 _TO_DIGITS: Final = bytes.maketrans(bytes(range(64)), _DIGITS)
 _RUN: Final = re.compile(rb"\0\0+|([^\0])\1+", re.DOTALL)
+_ZEROS: Final = re.compile(rb"(\0\0*)")
 _ONES: Final = bytes([0, *(0x80 | value << 2 for value in range(32))]).ljust(256, b"\0")
 """What a register of each value is in the sparse form, if those beside it have others."""
 _SPARSE_VALUES: Final = bytes(range(33))
@@ -77,9 +79,9 @@ class AddToCount(Write, frozen=True, array_like=True, gc=False, tag=53):
     elements: tuple[bytes, ...]
 
     def apply(self, changes: Changes) -> Reply:
-        changes.budget.step(2 * len(self.elements) + (sum(map(len, self.elements)) >> _HASHED_SHIFT))
+        changes.budget.overhead(2 * len(self.elements) + (sum(map(len, self.elements)) >> _HASHED_SHIFT))
         before = changes.string(self.key)
-        changes.budget.step(_steps(before))
+        changes.budget.overhead(_steps(before))
         registers = bytearray(REGISTERS if before is None else _registers(before))
         changed = before is None
         for element in self.elements:
@@ -139,7 +141,7 @@ def _greatest(some: bytes, others: bytes) -> bytes:
 
 
 def _put(changes: Changes, key: bytes, registers: bytes, dense: bool) -> None:
-    changes.budget.step(_READ_STEPS + (0 if dense else REGISTERS - registers.count(0)))
+    changes.budget.overhead(_READ_STEPS + (0 if dense else REGISTERS - registers.count(0)))
     before = changes.value(key)
     packed = None if dense else _packed(registers)
     if packed is None:
@@ -155,8 +157,15 @@ def _packed(registers: bytes) -> bytes | None:
     """The sparse form, if there is one that is short enough."""
     if registers.translate(None, _SPARSE_VALUES):
         return None
-    runs = _SPARSE + _RUN.sub(_run, registers.translate(_ONES))
+    runs = _SPARSE + b"".join(map(_stretch, _ZEROS.split(registers)))
     return runs if len(runs) <= _SPARSE_BYTES else None
+
+
+@lru_cache(maxsize=1024)
+def _stretch(registers: bytes) -> bytes:
+    """The sparse form of registers that are all zero, or all set. Cached, because every write encodes the whole value, and a value has
+    thousands of stretches of a few hundred kinds."""
+    return _RUN.sub(_run, registers.translate(_ONES))
 
 
 def _run(found: re.Match[bytes]) -> bytes:

@@ -57,13 +57,15 @@ from raftkv.kv.rows import (
     value_start,
 )
 from raftkv.kv.store import Rows, Writes
+from raftkv.kv.v1_rules import SharedBudget
 from raftkv.kv.values import WRONG_TYPE, Values
+from raftkv.kv.versions import FIRST_VERSION
 
 ELEMENTS_PER_TURN: Final = 2_000
 """So many elements a read may visit on the event loop."""
 
 ELEMENTS_PER_COMMAND: Final = 100_000
-"""So many elements a write may visit. What the writes of one entry may visit together is counted in `kv.budget`."""
+"""So many elements a write may visit. `kv.budget` has its other limits."""
 
 _STEP_SHIFT: Final = 9
 """An element counts once more for each 512 bytes of it."""
@@ -79,6 +81,18 @@ ROW_STEPS: Final = 8
 
 _SEEK_BYTES: Final = 64 << 10
 """Finding the first of several elements takes as long as reading so many bytes."""
+
+_STEPS_PER_VISIT: Final = 4
+"""A read pays for this many steps of work as for one visit."""
+
+SEEK_STEPS: Final = 5
+"""The work of finding the first of several elements."""
+
+NAME_SHIFT: Final = 9
+"""Building, hashing and looking up the name of a row is one step of work for every 2**9 bytes."""
+
+_LOAD_PER_ROW: Final = 2
+"""What a changed row adds to the load of its entry."""
 
 FEW_ELEMENTS: Final = 64
 """Up to so many elements are deleted one by one, rather than as a range, which each later read has to skip for a while."""
@@ -99,6 +113,8 @@ class Keyspace(Values):
         now_ms: the time to tell a client how long a key has left; the later of it and `clock_ms` is used. It decides nothing.
         visits: how many elements may be visited before `TakesLong` is raised; None for as many as there are.
     """
+
+    _unpaid_work = 0
 
     def __init__(self, rows: Rows, clock_ms: int, now_ms: int = 0, visits: int | None = None) -> None:
         self._rows = rows
@@ -143,6 +159,12 @@ class Keyspace(Values):
                 self._refuse()
             self._visits -= steps
             self._step(steps)
+
+    def work(self, steps: int) -> None:
+        """Count computation, in steps of about a microsecond, that does not follow from the number of elements visited. Raises what
+        `spend` does."""
+        visits, self._unpaid_work = divmod(self._unpaid_work + steps, _STEPS_PER_VISIT)
+        self.spend(visits)
 
     def expect(self, count: int) -> None:
         """At least so many elements are going to be visited: who may not learns it before he begins. Raises what `visit` does."""
@@ -228,7 +250,7 @@ class Changes(Keyspace):
         self.rows: Writes = {}
         self.faults: list[Exception] = []
         """Commands that failed for a reason that is a bug here."""
-        self.budget = Budget()
+        self.budget = SharedBudget() if version == FIRST_VERSION else Budget()
         self.collections = collections
         """How many there are now."""
         self._dropped: list[tuple[bytes, bytes]] = []
@@ -254,6 +276,8 @@ class Changes(Keyspace):
 
     def row(self, name: bytes) -> bytes | None:
         """The value of a row, as changed so far."""
+        if len(name) >> NAME_SHIFT:
+            self.budget.work(len(name) >> NAME_SHIFT)
         if name in self.rows:
             return self.rows[name]
         return None if self.cleared and name[:1] in _CLEARED else self._rows.get(name)
@@ -392,7 +416,7 @@ class Changes(Keyspace):
         Raises:
             CommandError: others of this entry have done so too often.
         """
-        self.budget.step(len(self.rows) >> 1)
+        self.budget.overhead(len(self.rows) >> 1)
         before = self.rows, self.cleared, self.collections, self._dropped
         empty = self._is_empty()
 
@@ -545,17 +569,22 @@ class Changes(Keyspace):
         super().expect(count)
         self.budget.expect(count)
 
+    def work(self, steps: int) -> None:
+        """See `Budget.work`."""
+        self.budget.work(steps)
+
     def look_up(self, count: int) -> None:
         """An entry has time for as many names as it holds."""
 
     def _refuse(self) -> NoReturn:
-        fail(f"the command would visit more than {ELEMENTS_PER_COMMAND} elements; ask for less")
+        fail(f"the command would visit more than {ELEMENTS_PER_COMMAND} elements, the limit for one write; split it into smaller commands")
 
     def _step(self, steps: int) -> None:
         self.budget.step(steps)
 
     def walk(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """As `elements`, uncounted but for the rows that it passes over: for what is bounded otherwise, so that nothing counts twice."""
+        self.budget.work(SEEK_STEPS)
         looking = self.edges.looking(start, end)
         if looking is not None:
             return self._from_edge(looking, start, self._walk(*self.edges.within(start, end), backwards), backwards)
@@ -594,7 +623,7 @@ class Changes(Keyspace):
                 continue
             passed += 1
             if passed % PASSED_ROWS == 0:
-                self.budget.step(1)
+                self.budget.overhead(1)
         while next_put is not None:
             new = self.rows.get(next_put)
             if new is not None:
@@ -667,7 +696,12 @@ class Changes(Keyspace):
     @property
     def steps_of_turn(self) -> int:
         """How many steps this turn has taken."""
-        return self.budget.steps + ROW_STEPS * (self._mark + self._changed_again) - self._turn
+        return self.budget.total_steps + ROW_STEPS * (self._mark + self._changed_again) - self._turn
+
+    @property
+    def load(self) -> int:
+        """What the entry has cost so far, in steps. A machine rule: it decides which commands are deferred (`kv.deferral`)."""
+        return self.budget.load + _LOAD_PER_ROW * len(self.rows)
 
     def turn_is_over(self) -> bool:
         """A command has been applied: whether it is somebody else's turn before the next. Then the next turn of this begins."""

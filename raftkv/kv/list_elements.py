@@ -203,5 +203,6 @@ def _drop(changes: Changes, elements: Collection, start: int, stop: int) -> None
     if stop - start > _FEW:
         changes.drop_range(elements, row_at(elements, start), row_at(elements, stop))
         return
+    changes.work(max(stop - start, 0))
     for index in range(start, stop):
         changes.put_element(elements, row_at(elements, index), None)

@@ -26,18 +26,21 @@ from msgspec import Struct
 
 from raftkv.errors import InvariantBroken, ProtocolError, RaftkvError, StateDamaged, UnknownFormat
 from raftkv.kv import digest as digests
+from raftkv.kv import v1_rules
 from raftkv.kv.applying import INTERNAL_ERROR, apply_one, read_one
 from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, decode_batch
 from raftkv.kv.budget import TakesLong
 from raftkv.kv.commands import Command, Kind, Read, Write, decode_logged
+from raftkv.kv.deferral import DEFERRED, ENTRY_LOAD, EntryCapacity
 from raftkv.kv.digest import DigestRing
 from raftkv.kv.edges import Edges, Ends
 from raftkv.kv.expiry import delete_due, first_due_ms
 from raftkv.kv.keyspace import ELEMENTS_PER_TURN, ROW_STEPS, STEPS_PER_TURN, Changes, Keyspace
+from raftkv.kv.metered_keyspace import MeteredKeyspace
 from raftkv.kv.replies import CommandError, Failure, Reply, fail
 from raftkv.kv.rows import CLIENT_SESSIONS, COLLECTIONS_ROW, CONFIGURATION_ROW, MAX_MS, STATE_ROW
 from raftkv.kv.session_commands import OfSession, Once
-from raftkv.kv.sessions import LIMITS, SESSION_BYTES, Limits, Problem, SessionChanges, Sessions
+from raftkv.kv.sessions import FORGOTTEN, LIMITS, SESSION_BYTES, Limits, Problem, SessionChanges, Sessions
 from raftkv.kv.store import Ranges, Rows, Store, View, Writes
 from raftkv.kv.string_commands import Get, Set, set_all
 from raftkv.kv.transactions import Transaction
@@ -144,6 +147,7 @@ class KvMachine:
         supported_version: the newest rules that this program knows.
         limits: bounds on sessions, the same on every node.
         steps_per_turn: after so many steps (`kv.budget`) `apply_in_turns` stops. Decides nothing.
+        entry_load: the load that fills an entry (`kv.deferral`), the same on every node.
 
     Raises:
         StorageError: the state cannot be read, or is of a newer program.
@@ -156,7 +160,9 @@ class KvMachine:
         supported_version: int = MACHINE_VERSION,
         limits: Limits = LIMITS,
         steps_per_turn: int = STEPS_PER_TURN,
+        entry_load: int = ENTRY_LOAD,
     ) -> None:
+        self._entry_load = entry_load
         self._store = store
         self._steps_per_turn = steps_per_turn
         self.supported_version = supported_version
@@ -247,7 +253,7 @@ class KvMachine:
 
     def look(self, command: Command) -> Reply:
         """As `read`, in any thread. The answer is that of one moment if `moment` was even before, and is the same after."""
-        return _read(command, Keyspace(self._store, self.clock_ms, 0, ELEMENTS_PER_TURN), self.faults)
+        return _read(command, MeteredKeyspace(self._store, self.clock_ms, 0, ELEMENTS_PER_TURN), self.faults)
 
     def view(self) -> MachineView:
         """The state as it is now, for slow reads in another thread. The caller closes it."""
@@ -310,8 +316,11 @@ class KvMachine:
         if hurried:
             changes.budget.hurry(min(self._steps_per_turn, STEPS_AT_ONCE))
         sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
-        sessions = SessionChanges(self._sessions, self._store, sessions_ms)
-        clients = SessionChanges(self._client_sessions, self._store, sessions_ms)
+        frozen = version == FIRST_VERSION
+        capacity = EntryCapacity(changes, None if frozen else self._entry_load)
+        forgotten = v1_rules.frozen_error(FORGOTTEN) if frozen else FORGOTTEN
+        sessions = SessionChanges(self._sessions, self._store, sessions_ms, forgotten)
+        clients = SessionChanges(self._client_sessions, self._store, sessions_ms, forgotten)
         first_ms = self._first_due_ms
         due = first_ms is not None and first_ms < clock_ms
         if first_ms is not None and due:
@@ -323,7 +332,7 @@ class KvMachine:
             size += len(group.commands)
             if size > BYTES_AT_ONCE and not _are_plain_sets(commands or [], changes):
                 yield Turn.COMPUTES
-            replies = yield from _apply_group(group, commands, changes, sessions, clients)
+            replies = yield from _apply_group(group, commands, changes, sessions, clients, capacity)
             groups.append(replies)
         tables = (sessions, clients) if clients.rows or self._client_sessions.table else (sessions,)
         for each in tables:
@@ -403,7 +412,7 @@ class KvMachine:
             self._first_due_ms = changes.first_due_ms
 
 
-class _ShortReadKeys(Keyspace):
+class _ShortReadKeys(MeteredKeyspace):
     """What a read sees that comes between entries. It knows what they do of where sorted sets begin and end: who looks again and again at
     the first member of a queue does not pass over all that were taken away before it."""
 
@@ -414,7 +423,7 @@ class _ShortReadKeys(Keyspace):
         return super().elements(start, end, backwards=backwards) if start < end else iter(())
 
 
-class _LongReadKeys(Keyspace):
+class _LongReadKeys(MeteredKeyspace):
     """What a long read sees. It has time, but there are few threads for such reads, and to combine a large set with itself a thousand times
     would take one for an hour."""
 
@@ -475,16 +484,32 @@ def _check_version(version: int, supported: int, index: int) -> None:
 
 
 def _apply_group(
-    group: Group, commands: list[Read | Write] | None, changes: Changes, sessions: SessionChanges, clients: SessionChanges
+    group: Group,
+    commands: list[Read | Write] | None,
+    changes: Changes,
+    sessions: SessionChanges,
+    clients: SessionChanges,
+    capacity: EntryCapacity,
 ) -> Generator[Turn, None, GroupReplies]:
     missing: int | Literal["gap", "unknown_session", "malformed"]
     missing = "malformed" if commands is None else sessions.missing(group)
     if commands is None or isinstance(missing, str):
         return GroupReplies(group.session, group.first, [], missing if isinstance(missing, str) else "malformed")
     first = group.first + missing
-    replies = yield from _apply_commands(commands[missing:] if missing else commands, changes, clients)
+    new = commands[missing:] if missing else commands
+    replies: list[Reply]
+    if sessions.must_defer(group):
+        replies = []
+    elif _are_plain_sets(new, changes):
+        replies = set_all(cast("list[Set]", new), changes)
+    else:
+        capacity.switch_to(group.session)
+        replies = yield from _apply_commands(new, changes, clients, capacity)
+    deferred = len(new) - len(replies)
+    if deferred:
+        replies += [DEFERRED] * deferred
     known = sessions.kept(group.session, group.first, missing) if missing else []
-    sessions.applied(group, first, replies)
+    sessions.applied(group, first, replies, deferred=deferred > 0)
     return GroupReplies(group.session, group.first, known + replies if known else replies)
 
 
@@ -513,18 +538,20 @@ def _are_plain_sets(commands: list[Read | Write], changes: Changes) -> bool:
 
 
 def _apply_commands(
-    commands: list[Read | Write], changes: Changes, clients: SessionChanges
+    commands: list[Read | Write], changes: Changes, clients: SessionChanges, capacity: EntryCapacity
 ) -> Generator[Turn, None, list[Reply]]:
-    if _are_plain_sets(commands, changes):
-        return set_all(cast("list[Set]", commands), changes)
+    """Apply `commands` until one does not fit the entry, and return the replies to those applied."""
     replies: list[Reply] = []
     for command in commands:
+        changes.budget.begin_command()
         if type(command) is Set:  # many are, and nothing but their number matters here
-            replies.append(apply_one(command, changes))
+            replies.append(_execute(command, changes))
             if len(replies) % _SETS_AT_ONCE == 0 and changes.turn_is_over():
                 yield Turn.COMPUTES
                 changes.budget.take_time()
             continue
+        if not capacity.admits(command):
+            break
         if _takes_long(command):
             yield Turn.COMPUTES
             changes.budget.take_time()
@@ -532,13 +559,22 @@ def _apply_commands(
             reply = command.apply_in(clients, lambda encoded: _apply_encoded(encoded, changes))
             if type(command) is Once and command.waits and not command.leaves_free(reply):
                 changes.pushed[command.session] = None  # its client may wait at another node for what this one has taken for him
-            replies.append(reply)
+            replies.append(v1_rules.frozen_session_reply(reply) if changes.version == FIRST_VERSION else reply)
         else:
-            replies.append(apply_one(command, changes) if command.kind is Kind.WRITE else read_one(command, changes))
+            replies.append(_execute(command, changes))
         if changes.turn_is_over():
             yield Turn.COMPUTES
             changes.budget.take_time()
     return replies
+
+
+def _execute(command: Read | Write | None, changes: Changes) -> Reply:
+    """Apply one command of an entry, and word its errors as the entry's version does. None stands for a malformed client write."""
+    if command is None:
+        reply: Reply = Failure("ERR", "this is not one write; it had no effect")
+    else:
+        reply = apply_one(command, changes) if command.kind is Kind.WRITE else read_one(command, changes)
+    return v1_rules.frozen_reply(reply) if changes.version == FIRST_VERSION else reply
 
 
 def _takes_long(command: Read | Write) -> bool:
@@ -555,6 +591,4 @@ def _any_slow(commands: bytes) -> bool:
 def _apply_encoded(command: bytes, changes: Changes) -> Reply:
     """Apply the one write that a client numbered in its session."""
     commands = _decode_logged(command)
-    if commands is None or len(commands) != 1 or commands[0].kind is not Kind.WRITE:
-        return Failure("ERR", "this is not one write; it had no effect")
-    return apply_one(commands[0], changes)
+    return _execute(commands[0] if commands and len(commands) == 1 and commands[0].kind is Kind.WRITE else None, changes)

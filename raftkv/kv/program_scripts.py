@@ -35,6 +35,9 @@ from raftkv.kv.replies import CommandError, Pairs, Reply, fail, reply_bytes
 
 STEPS_OF_A_CALL: Final = 10
 """A command that a script calls takes about so many times as long as a step."""
+_ARGUMENT_SHIFT: Final = 7
+"""Passing 2**7 bytes to a command is one step of work: a loop may write one long argument many times."""
+
 STEPS_OF_AN_ELEMENT: Final = 8
 """So does an element that a script writes, beyond those that it was given."""
 
@@ -105,6 +108,7 @@ class _Calls:
             CommandError: it is an error; so is the reply to the script then.
         """
         self._changes.budget.step(STEPS_OF_A_CALL)
+        self._changes.work(sum(map(len, args)) >> _ARGUMENT_SHIFT)
         if any(len(key) > MAX_KEY_BYTES for key in (args if name == "del" else args[:1])):
             fail(f"key is longer than {MAX_KEY_BYTES} bytes")
         try:

@@ -35,6 +35,10 @@ MAX_PATTERN_BYTES: Final = 4096
 _MATCHED_SHIFT: Final = 9
 """So many steps of a pattern, as a power of two, take as long as visiting an element."""
 
+_SHORT_PATTERN_BYTES: Final = 64
+_COMPILE_STEPS: Final = 15
+"""The work of compiling one byte of a longer pattern. Short ones are mostly found in the cache of regular expressions."""
+
 _BUCKET_BITS: Final = 52
 _BUCKET_SHIFT: Final = 64 - _BUCKET_BITS
 
@@ -103,6 +107,8 @@ def page(
     Raises:
         CommandError: a transaction would compare long names with a long pattern.
     """
+    if match is not None:
+        keys.work(len(match) if len(match) <= _SHORT_PATTERN_BYTES else _COMPILE_STEPS * len(match))
     pattern = None if match is None else Pattern(match)
     found: list[tuple[bytes, bytes]] = []
     steps = 0

@@ -99,7 +99,9 @@ class Once(OfSession, frozen=True, array_like=True, gc=False, tag=191):
         if missing != 1:
             return GAP
         [reply] = sessions.kept(self.session, self.sequence, 1)
-        return REPLY_LOST if reply == FORGOTTEN else ENDED if self.leaves_free(reply) else reply
+        if isinstance(reply, Failure) and reply.code == FORGOTTEN.code:  # its text depends on the version that stored it
+            return REPLY_LOST
+        return ENDED if self.leaves_free(reply) else reply
 
 
 def _session(arg: bytes) -> bytes:

@@ -44,6 +44,7 @@ FORGOTTEN: Final = Failure("UNCERTAIN", "this command was applied before; its re
 """The reply to a command that was applied before, when the reply itself is gone."""
 
 _ROW = struct.Struct(">QQQ")
+_DEFERRED_ROW = struct.Struct(">QQQQ")
 
 _ONE_OK: Final = encode_replies([OK])
 
@@ -74,13 +75,15 @@ LIMITS: Final = Limits()
 
 class Session(Struct, frozen=True):
     """One session: `last` is the last command applied, `floor` the last whose reply has arrived, `used_ms` when it was used last by
-    the sessions' clock. `groups` says which replies are kept, as (first, count, bytes), in order; `size` is what they take."""
+    the sessions' clock. `groups` says which replies are kept, as (first, count, bytes), in order; `size` is what they take.
+    `deferred` is the last command that was deferred (`kv.deferral`) while that is above `floor`, and otherwise 0."""
 
     last: int
     floor: int
     used_ms: int
     groups: tuple[tuple[int, int, int], ...] = ()
     size: int = 0
+    deferred: int = 0
 
 
 class Sessions:
@@ -100,11 +103,12 @@ class Sessions:
             first = int.from_bytes(name[1 + SESSION_BYTES :], "big")
             groups.setdefault(name[1 : 1 + SESSION_BYTES], []).append((first, _decode_count(row), len(row)))
         for name, row in rows.scan(where.sessions, where.sessions_end):
-            if len(row) != _ROW.size or len(name) != 1 + SESSION_BYTES:
+            if len(row) not in (_ROW.size, _DEFERRED_ROW.size) or len(name) != 1 + SESSION_BYTES:
                 raise StateDamaged(f"the state has a damaged session {name.hex()}; restart the node, and another one that has it sends it")
-            last, floor, used_ms = _ROW.unpack(row)
+            last, floor, used_ms = _ROW.unpack_from(row)
+            deferred = int.from_bytes(row[_ROW.size :])
             kept = tuple(groups.get(name[1:], ()))
-            found.append((used_ms, name[1:], Session(last, floor, used_ms, kept, sum(size for _, _, size in kept))))
+            found.append((used_ms, name[1:], Session(last, floor, used_ms, kept, sum(size for _, _, size in kept), deferred)))
         found.sort(key=lambda item: item[:2])
         self.table: OrderedDict[bytes, Session] = OrderedDict((name, session) for _, name, session in found)
         self.size = sum(session.size for session in self.table.values())
@@ -129,6 +133,8 @@ class SessionChanges(Struct, dict=True):
     """The rows before the batch."""
     _clock_ms: int
     """The sessions' clock for this batch."""
+    _forgotten: Failure = FORGOTTEN
+    """What is stored in place of a reply that is too large."""
     rows: Writes = {}
     _changed: dict[bytes, Session | None] = {}
     """Sessions that were used, and None for those that are forgotten."""
@@ -149,6 +155,11 @@ class SessionChanges(Struct, dict=True):
             return "gap"
         return min(last - group.first + 1, group.count)
 
+    def must_defer(self, group: Group) -> bool:
+        """Whether `group` was sent before its node knew that an earlier command was deferred, and so would overtake that command."""
+        session = self._find(group.session)
+        return session is not None and group.floor < session.deferred
+
     def kept(self, session: bytes, first: int, count: int) -> list[Reply]:
         """The replies to `count` commands applied before, from number `first`; FORGOTTEN for those that are not kept."""
         known = self._find(session)
@@ -162,8 +173,8 @@ class SessionChanges(Struct, dict=True):
                     replies[low - first : high - first] = stored[low - start : high - start]
         return replies
 
-    def applied(self, group: Group, first: int, replies: list[Reply]) -> None:
-        """The commands of `group` from number `first` on have been applied and answered `replies`, which may be none."""
+    def applied(self, group: Group, first: int, replies: list[Reply], *, deferred: bool = False) -> None:
+        """The commands of `group` from number `first` on were answered `replies`, which may be none. `deferred`: the last was deferred."""
         before = self._find(group.session)
         if before is None:
             self._make_room()
@@ -173,7 +184,7 @@ class SessionChanges(Struct, dict=True):
         floor = min(max(before.floor, group.floor), last)
         kept, size = list(before.groups), before.size
         if replies:
-            row = self.rows[replies_key(group.session, first, where)] = _encode(replies, limits)
+            row = self.rows[replies_key(group.session, first, where)] = _encode(replies, limits, self._forgotten)
             kept.append((first, len(replies), len(row)))
             size += len(row)
         while kept and (kept[0][0] + kept[0][1] - 1 <= floor or len(kept) > limits.groups or size > limits.session_bytes):
@@ -181,7 +192,8 @@ class SessionChanges(Struct, dict=True):
             size -= less
             self.rows[replies_key(group.session, start, where)] = None
         self._more_bytes += size - before.size
-        self._keep(group.session, Session(last, floor, self._clock_ms, tuple(kept), size))
+        last_deferred = last if deferred else before.deferred
+        self._keep(group.session, Session(last, floor, self._clock_ms, tuple(kept), size, last_deferred if last_deferred > floor else 0))
         if self._sessions.size + self._more_bytes > limits.table_bytes:
             self._drop_replies(limits.table_bytes >> 1)
 
@@ -197,7 +209,9 @@ class SessionChanges(Struct, dict=True):
 
     def _keep(self, name: bytes, session: Session) -> None:
         self._changed[name] = session
-        self.rows[session_key(name, self._sessions.where)] = _ROW.pack(session.last, session.floor, session.used_ms)
+        fields = (session.last, session.floor, session.used_ms)
+        row = _DEFERRED_ROW.pack(*fields, session.deferred) if session.deferred else _ROW.pack(*fields)
+        self.rows[session_key(name, self._sessions.where)] = row
 
     def forget_aged(self) -> None:
         """Forget sessions that have not been used for long, a bounded number of them. Called when all groups have been applied."""
@@ -241,7 +255,7 @@ class SessionChanges(Struct, dict=True):
             session = self._find(name)
             if session is not None and session.groups:
                 self._delete_replies(name, session)
-                emptied = Session(session.last, session.floor, session.used_ms)
+                emptied = Session(session.last, session.floor, session.used_ms, deferred=session.deferred)
                 if name in self._changed:
                     self._changed[name] = emptied
                 else:
@@ -280,17 +294,17 @@ class SessionChanges(Struct, dict=True):
         self._more -= 1
 
 
-def _encode(replies: list[Reply], limits: Limits) -> bytes:
+def _encode(replies: list[Reply], limits: Limits, forgotten: Failure) -> bytes:
     """Count and replies; equal OKs, by far the most common, as one, and so if they are too many short ones that they are not kept."""
     count = len(replies).to_bytes(4, "big")
     if replies.count(OK) == len(replies):
         return count + _ONE_OK
     data = encode_replies(replies)
     if len(data) > limits.replies_bytes:
-        replies = [reply if len(encode_replies([reply])) <= limits.reply_bytes else FORGOTTEN for reply in replies]
+        replies = [reply if len(encode_replies([reply])) <= limits.reply_bytes else forgotten for reply in replies]
         data = encode_replies(replies)
         if len(data) > limits.session_bytes:
-            data = encode_replies([FORGOTTEN])
+            data = encode_replies([forgotten])
     return count + data
 
 

@@ -4,8 +4,8 @@ Elements are compared as numbers, or with ALPHA by their bytes, whatever the lan
 the key that the pattern makes of each; what is at the keys of GET takes the place of the element in the reply. A pattern without an
 asterisk names no key: BY then leaves the elements in the order in which they are.
 
-SORT goes through the log also where it stores nothing, because it is a write by its name; so what it may visit is bounded with the other
-commands of its entry. SORT_RO is a read.
+SORT goes through the log also where it stores nothing, because it is a write by its name; so what it may visit is bounded as for
+any write. SORT_RO is a read.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, integer
 from raftkv.kv.collection import Collection, decode_collection
 from raftkv.kv.command import MAX_KEY_BYTES, MAX_REPLY_BYTES, Command, Read, Write, machine_spec
 from raftkv.kv.field_expiry import is_due
-from raftkv.kv.hashed_elements import name_of
+from raftkv.kv.hashed_elements import MAX_NAME_BYTES, name_of
 from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
 from raftkv.kv.list_elements import between, push
 from raftkv.kv.replies import Reply, fail
@@ -123,7 +123,8 @@ def _found(keys: Keyspace, key: bytes, order: Order, *, stored: bool) -> Iterato
     elements = _in_order(keys, collection, order) if order.sorts else _as_they_are(keys, collection, order)
     if not order.gets:
         return iter(elements)
-    return (_look_up(keys, pattern, element) for element in elements for pattern in order.gets)
+    patterns = [*map(_Pattern, order.gets)]
+    return (pattern.look_up(keys, element) for element in elements for pattern in patterns)
 
 
 def _as_they_are(keys: Keyspace, collection: Collection, order: Order) -> list[bytes]:
@@ -144,11 +145,11 @@ def _elements(keys: Keyspace, collection: Collection, *, backwards: bool = False
 
 
 def _in_order(keys: Keyspace, collection: Collection, order: Order) -> list[bytes]:
-    by = order.by
+    by = None if order.by is None else _Pattern(order.by)
     keys.expect(collection.count)
     weighed: list[tuple[object, bytes]] = []
     for element in _elements(keys, collection):
-        weight = element if by is None else _look_up(keys, by, element)
+        weight = element if by is None else by.look_up(keys, element)
         weighed.append((_place(weight) if order.alphabetic else (_number(weight), element), element))
     weighed.sort(key=lambda pair: pair[0], reverse=order.descending)  # type: ignore[arg-type,return-value]  # all places are of one kind
     start, stop = order.within(len(weighed))
@@ -167,23 +168,36 @@ def _number(weight: bytes | None) -> float:
     return fail("One or more scores can't be converted into double") if number is None else number
 
 
-def _look_up(keys: Keyspace, pattern: bytes, element: bytes) -> bytes | None:
-    """What is at the key that `pattern` makes of `element`, or in the field of the hash there that follows an arrow."""
-    if pattern == _ITSELF:
-        return element
-    before, star, rest = pattern.partition(b"*")
-    if not star:
-        return None
-    behind, _, field = rest.partition(b"->")
-    value = keys.value(before + element + (behind if field else rest))
-    found: bytes | None = None
-    if value is not None and field and value.type == HASH:
+class _Pattern:
+    """A BY or GET pattern, parsed once: it may be megabytes long, and is used for every element."""
+
+    def __init__(self, pattern: bytes) -> None:
+        self._is_element = pattern == _ITSELF
+        self._prefix, star, rest = pattern.partition(b"*")
+        self._names_key = bool(star)
+        suffix, _, self._field = rest.partition(b"->")
+        self._suffix = suffix if self._field else rest
+
+    def look_up(self, keys: Keyspace, element: bytes) -> bytes | None:
+        """The string at the key that the pattern makes of `element`, or the value of the hash field that follows an arrow."""
+        if not self._names_key:
+            keys.work(1)
+            return element if self._is_element else None
+        found = self._find(keys, element)
+        keys.visit(0 if found is None else len(found))
+        return found
+
+    def _find(self, keys: Keyspace, element: bytes) -> bytes | None:
+        if len(self._prefix) + len(element) + len(self._suffix) > MAX_KEY_BYTES:
+            return None
+        value = keys.value(self._prefix + element + self._suffix)
+        field = self._field
+        if value is None or value.type != (HASH if field else STRING) or len(field) > MAX_NAME_BYTES:
+            return None
+        if not field:
+            return value.data
         collection = decode_collection(b"", value)
-        found = None if is_due(keys, collection, field) else keys.row(collection.hashed(field))
-    elif value is not None and not field and value.type == STRING:
-        found = value.data
-    keys.visit(0 if found is None else len(found))
-    return found
+        return None if is_due(keys, collection, field) else keys.row(collection.hashed(field))
 
 
 def _parse(args: Sequence[bytes], *, may_store: bool) -> tuple[Order, bytes | None]:

@@ -9,14 +9,14 @@ What is written is the form of Redis 7.0. What is read are those of Redis 5, 7.0
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice, pairwise
 from typing import Final
 
 from msgspec import Struct
 
 from raftkv.kv.arguments import INT64_MAX
-from raftkv.kv.dump_format import Reader, bytes_of_size, length, of_listpack, opened, refuse, sealed, string_of
+from raftkv.kv.dump_format import Counter, Reader, bytes_of_size, length, of_listpack, opened, refuse, sealed, string_of, uncounted
 from raftkv.kv.streams import LEAST_ID, MOST, Fields, Id
 
 FORMS: Final = (b"\x0f", b"\x13", b"\x15")
@@ -136,10 +136,10 @@ def _spelled(word: int | bytes) -> bytes:
 
 
 def restored_stream(
-    data: bytes, most_bytes: int, most_elements: int, step: Callable[[int], None] = lambda steps: None
+    data: bytes, most_bytes: int, most_elements: int, step: Counter = uncounted, work: Counter = uncounted
 ) -> StreamContent:
     """The stream that `data` was made of; arguments and errors are those of `kv.dump_format.restored`."""
-    reader = opened(data, most_bytes, most_elements, step)
+    reader = opened(data, most_bytes, most_elements, step, work)
     form = reader.take(1)[0]
     if form not in (_FIRST, _WRITTEN, _LAST):
         refuse()

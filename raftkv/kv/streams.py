@@ -46,6 +46,9 @@ GREATEST_ID: Final = (MOST, MOST)
 _MEMORY_ROW: Final = b"h"
 _ENTRIES: Final = b"i"
 _ENTRY_AT: Final = PREFIX_BYTES + 1
+_FEW_FIELDS: Final = 16
+"""More names and values in an entry count as work: thousands of short ones take little space, but long to decode and return."""
+
 _LONGEST_ID: Final = 127
 _NUMBER: Final = re.compile(rb"[ \t\n\v\f\r]*([+-]?[0-9]+)")
 
@@ -229,7 +232,7 @@ def append(changes: Changes, stream: Stream, place: Id, fields: Sequence[bytes])
 def entries(keys: Keyspace, stream: Stream, start: Id, end: Id, *, backwards: bool = False) -> Iterator[tuple[Id, Fields]]:
     """The entries start <= ID <= end, in order or backwards."""
     for name, value in _rows(keys, stream, start, end, backwards=backwards):
-        yield _id_at(name), _fields(value)
+        yield _id_at(name), _fields(keys, value)
 
 
 def find_entry(keys: Keyspace, stream: Stream, place: Id) -> Fields | None:
@@ -240,7 +243,7 @@ def find_entry(keys: Keyspace, stream: Stream, place: Id) -> Fields | None:
     """
     row = keys.long_row(_row(stream, place)) if stream.first <= place <= stream.last and stream.length else None
     keys.visit(0 if row is None else len(row))
-    return None if row is None else _fields(row)
+    return None if row is None else _fields(keys, row)
 
 
 def remove(changes: Changes, stream: Stream, place: Id) -> bool:
@@ -338,8 +341,11 @@ def _id_at(name: bytes) -> Id:
     return ms, sequence
 
 
-def _fields(value: bytes) -> Fields:
+def _fields(keys: Keyspace, value: bytes) -> Fields:
     try:
-        return _decoder.decode(value)
+        fields = _decoder.decode(value)
     except msgspec.DecodeError:
         return cut_off(value)
+    if len(fields) > _FEW_FIELDS:
+        keys.work(len(fields) >> 2)
+    return fields

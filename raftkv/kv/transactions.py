@@ -2,8 +2,8 @@
 
 What always holds: nothing comes between the commands of a transaction, on any replica. When a watched key has changed in any way since its
 revision was read, nothing of the transaction is done; a key that came and went again has changed. A command that fails leaves the others
-in force, as in Redis; but if it fails only for what others have done in the same entry of the log, nothing of the transaction is done. A
-transaction holds no transaction.
+in force, as in Redis; but if the transaction exceeds its budget (`kv.budget`), nothing of it is done. A transaction holds no
+transaction.
 
 What a connection has queued and watched is not known here: that is the router's (`router.transactions`).
 """
@@ -15,7 +15,6 @@ from typing import Final
 
 from raftkv.errors import InvariantBroken, ProtocolError
 from raftkv.kv.applying import apply_one
-from raftkv.kv.budget import is_crowded_out
 from raftkv.kv.command import Command, ConnectionCommand, Kind, Read, Spec, Write
 from raftkv.kv.families import decode_members
 from raftkv.kv.keyspace import Changes, Keyspace
@@ -55,7 +54,7 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
                 replies.append(LEFT_OUT)
                 continue
             reply = apply_one(command, changes)
-            if is_crowded_out(reply):
+            if changes.budget.has_refused(reply):
                 changes.undo_transaction()
                 return reply
             reply_size = reply_bytes(reply)

@@ -10,9 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftkv.kv.command import Command
 from raftkv.kv.replies import OK, Failure, Reply, Simple, reply_bytes
-from raftkv.kv.string_commands import Set, SetFor, SetMany, SetWith
+from raftkv.kv.string_commands import SetMany
 from raftkv.raft.types import Index, Term
 from raftkv.router.connection import Connection
 from raftkv.router.ports import ReplicaPort
@@ -29,11 +28,6 @@ _FEW: Final = 1_000
 KEPT_BYTES: Final = 128 << 20
 """So much data may wait in replies to writes that not all have yet: what two entries of the log may answer. A command of a few bytes may be
 answered with megabytes."""
-
-
-def is_ok_anyhow(command: Command) -> bool:
-    """Whether `command` is answered OK whatever the state is."""
-    return isinstance(command, Set | SetFor | SetMany) or (isinstance(command, SetWith) and not (command.condition or command.answer_old))
 
 
 class _Stand:

@@ -11,8 +11,9 @@ from typing import Final
 
 from raftkv.kv.blocking_commands import Blocking
 from raftkv.kv.command import Command, Kind
+from raftkv.kv.deferral import is_unconditional
 from raftkv.kv.replies import Failure
-from raftkv.router.acknowledgement import AckedByAll, AckedByLeader, Everywhere, is_ok_anyhow
+from raftkv.router.acknowledgement import AckedByAll, AckedByLeader, Everywhere
 from raftkv.router.connection import Chunk, Connection
 from raftkv.router.guarantees import Ack
 from raftkv.router.ports import RouterSettings
@@ -181,7 +182,7 @@ class Issuing:
             most_ms = self._settings.timeout_ms
             reads = frozenset([number for number, command in enumerate(commands, ticket) if command.kind is Kind.READ])
             return AckedByAll(self._everywhere, connection, deadline_ms - most_ms + min(ms or most_ms, most_ms), reads)
-        return AckedByLeader(connection) if all(map(is_ok_anyhow, commands)) else connection
+        return AckedByLeader(connection) if all(map(is_unconditional, commands)) else connection
 
     def write_queued(self, connection: Connection, command: Command, size: int, deadline_ms: int) -> None:
         """A transaction, whose size counts until it is answered."""

@@ -101,7 +101,7 @@ class LoneRequests:
             if writes:
                 commands.append(command)
                 sizes.append(size)
-                runs.append(Run(connection, connection.next_ticket, 1, deadline_ms))
+                runs.append(Run(connection, connection.next_ticket, 1, deadline_ms, connection.id))
             else:
                 connection.last_reads = reads = OwnReads(connection, connection.next_ticket, [command], deadline_ms, connection.freshness)
                 add_reads(reads, now_ms)

@@ -37,12 +37,12 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from raftkv.kv.blocking_commands import Blocking
-from raftkv.kv.budget import is_crowded_out
 from raftkv.kv.command import Command
 from raftkv.kv.commands import decode_logged, encode_commands
 from raftkv.kv.replies import NO_ARRAY, Failure, Reply
 from raftkv.kv.rows import SORTED_SET
 from raftkv.kv.session_commands import ENDED, Once
+from raftkv.kv.v1_rules import is_budget_refusal
 from raftkv.raft.types import Index
 
 if TYPE_CHECKING:
@@ -247,7 +247,7 @@ class Line:
             return
         tried_again, waiter.trying = waiter.parked, False
         following = waiter.command.again(reply)
-        if reply == ENDED:
+        if isinstance(reply, Failure) and reply.code == ENDED.code:
             reply = waiter.command.nothing
         nothing = following is not None
         if tried_again:
@@ -270,7 +270,7 @@ class Line:
     @staticmethod
     def _tries_on(waiter: Waiter, reply: Reply) -> bool:
         """Whether the attempt is as if it had not been made. In a session its number is used up."""
-        waiter.refused = waiter.refused + 1 if is_crowded_out(reply) else 0
+        waiter.refused = waiter.refused + 1 if is_budget_refusal(reply) else 0
         return 0 < waiter.refused <= _MOST_REFUSED and waiter.parked and waiter.end is None and waiter.once is None
 
     def _park(self, waiter: Waiter) -> None:

@@ -9,6 +9,7 @@ sequence numbers, and from there they may happen. What always holds:
   leave is unsealed at once.
 - A sealed group stays in the window until the state machine has answered it, also when its clients were told UNCERTAIN or are gone:
   later numbers cannot apply without it.
+- A command that the state machine deferred returns to the queue, and gets a new number (resubmission.py).
 
 Bulk writes may have to wait before they come into the queue (bulk.py).
 
@@ -19,7 +20,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Final, Protocol
 
 import msgspec
@@ -28,6 +29,7 @@ from raftkv.errors import InvariantBroken
 from raftkv.kv.batch import Group
 from raftkv.kv.command import Command
 from raftkv.kv.commands import decode_logged, encode_commands
+from raftkv.kv.deferral import count_applied, is_unconditional
 from raftkv.kv.machine import GroupReplies
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.raft.types import Index, Term
@@ -35,6 +37,7 @@ from raftkv.router.acknowledgement import NOTHING, AckedByLeader
 from raftkv.router.bulk import BulkWrites
 from raftkv.router.gate import COMMAND_WEIGHT, Bulk
 from raftkv.router.ports import MachinePort, RouterSettings
+from raftkv.router.resubmission import Resubmission
 
 LATE = Failure("UNCERTAIN", "the time for this request is over and its outcome is not known; it may still happen")
 LOST = Failure("UNCERTAIN", "the outcome of this request was lost with its session; it may have happened")
@@ -63,18 +66,26 @@ class Asker(Protocol):
 
 class Run(msgspec.Struct, eq=False):
     """Consecutive writes of one connection. `connection` is None once they were dropped, or their client has been told an outcome; `logged`
-    says that this was that the leader has them."""
+    says that this was that the leader has them. `sender` is the connection's id."""
 
     connection: Asker | None
     ticket: int
     count: int
     deadline_ms: int
+    sender: int = 0
     logged: bool = False
 
     @property
     def awaited(self) -> bool:
         """Whether its client is there, and has not been told an outcome."""
         return self.connection is not None and not self.connection.closed
+
+    def split(self, count: int) -> Run:
+        """Remove the first `count` writes, and return them as a run of their own."""
+        head = Run(self.connection, self.ticket, count, self.deadline_ms, self.sender)
+        self.ticket += count
+        self.count -= count
+        return head
 
     def survives(self, verdict: Callable[[Run], Failure | None]) -> bool:
         """Whether it is awaited, and `verdict` has nothing against it. If that has, the client is told."""
@@ -101,7 +112,20 @@ class Run(msgspec.Struct, eq=False):
 class Sealed:
     """A group of the window, and who waits for its replies."""
 
-    __slots__ = ("commands", "deadline_ms", "first_sent_ms", "group", "logged", "runs", "sent_ms", "size", "sizes", "transmissions")
+    __slots__ = (
+        "commands",
+        "deadline_ms",
+        "first_sent_ms",
+        "group",
+        "logged",
+        "on_disk",
+        "runs",
+        "sent_ms",
+        "size",
+        "sizes",
+        "transmissions",
+        "undeferrable",
+    )
 
     def __init__(self, group: Group, runs: list[Run], commands: list[Command], sizes: list[int], size: int) -> None:
         self.group = group
@@ -112,6 +136,10 @@ class Sealed:
         self.deadline_ms: int | None = min([run.deadline_ms for run in runs])
         self.logged = False
         """Whether a client was told that the leader has some of it."""
+        self.on_disk: tuple[Index, Term] | None = None
+        """The index and term up to which this node, as leader, has synced a log that holds the group."""
+        self.undeferrable: int | None = None
+        """How many of its first commands cannot be deferred, unless an earlier group's are; None until somebody asks."""
         self.first_sent_ms = 0
         self.sent_ms = 0
         self.transmissions = 0
@@ -127,6 +155,23 @@ class Sealed:
             end = start + run.count
             run.answer(replies[start:end], index)
             start = end
+
+    def count_undeferrable(self) -> int:
+        """See `undeferrable`."""
+        if self.undeferrable is None:
+            if all(type(run.connection) is AckedByLeader for run in self.runs):
+                self.undeferrable = self.group.count
+            else:
+                self.undeferrable = sum(1 for _ in takewhile(is_unconditional, decode_logged(self.group.commands)))
+        return self.undeferrable
+
+    def keep_first(self, count: int) -> list[Run]:
+        """Keep the runs of the first `count` commands, and return the others."""
+        runs, self.runs = deque(self.runs), []
+        while count:
+            self.runs.append(runs.popleft() if runs[0].count <= count else runs[0].split(count))
+            count -= self.runs[-1].count
+        return list(runs)
 
     def take_back_logged(self) -> None:
         """What only an earlier leader was asked to have is not asked for again, for its client may have written the same anew since. If it
@@ -191,6 +236,7 @@ class OwnWrites:
         self._early = False
         """Whether somebody may be waiting for the leader's disk only."""
         self._last_runs = 0
+        self._resubmission = Resubmission(settings.group_commands)
 
     # What the router asks.
 
@@ -251,6 +297,7 @@ class OwnWrites:
         """Queue `run`, the consecutive writes `commands` of a connection, which have `sizes` bytes."""
         if type(run.connection) is AckedByLeader:
             self._early = True
+        run.sender = connection_id
         size = sum(sizes)
         bulk = Bulk(connection_id, run, commands, sizes, size, size + COMMAND_WEIGHT * len(commands))
         if not self._bulk.holds_back(bulk):
@@ -323,6 +370,10 @@ class OwnWrites:
                     self._let_in(bulk)
             if not self._commands or len(self._window) >= self._settings.window_groups:
                 return None
+            if self._resubmission.active:
+                if self._window:
+                    return None
+                self._resubmission.reorder(self._runs, self._commands, self._sizes)
             sealed = self._seal(now_ms)
             self._window.append(sealed)
         self._next += 1
@@ -358,7 +409,7 @@ class OwnWrites:
         if not self._window and self._next_sequence > 1 and now_ms - self._used_ms > settings.session_renewal_ms:
             self._begin_session()
         count, size = len(self._commands), self._queued_bytes
-        if count > settings.group_commands or size > settings.group_bytes:
+        if count > self._resubmission.max_commands or size > settings.group_bytes:
             count, size = self._cut()
         encoded = encode_commands(self._commands[:count])
         while len(encoded) > settings.max_entry_bytes and count > 1:  # many short arguments take more than they have
@@ -379,11 +430,11 @@ class OwnWrites:
         """How many commands, of how many bytes together, the next group holds: at least one."""
         size = 0
         limit = self._settings.group_bytes
-        for count, one in enumerate(self._sizes[: self._settings.group_commands]):
+        for count, one in enumerate(self._sizes[: self._resubmission.max_commands]):
             if size + one > limit and count:
                 return count, size
             size += one
-        return min(len(self._sizes), self._settings.group_commands), size
+        return min(len(self._sizes), self._resubmission.max_commands), size
 
     def _take_runs(self, count: int) -> list[Run]:
         taken: list[Run] = []
@@ -398,9 +449,7 @@ class OwnWrites:
                 taken.append(self._runs.popleft())
                 count -= run.count
             else:
-                taken.append(Run(run.connection, run.ticket, count, run.deadline_ms))
-                run.ticket += count
-                run.count -= count
+                taken.append(run.split(count))
                 count = 0
         if not self._runs:
             self._queue_deadline_ms = None
@@ -411,6 +460,7 @@ class OwnWrites:
     def resend(self) -> None:
         """Everything unanswered has to be sent again, now: another leader, or another connection to it."""
         for sealed in self._window:
+            sealed.on_disk = None
             if sealed.logged:
                 sealed.take_back_logged()
         self._bulk.leader_changed()
@@ -440,12 +490,25 @@ class OwnWrites:
         if not self._early:
             return
         for sealed in islice(self._window, self._next):
+            sealed.on_disk = index, term
+        self._acknowledge_on_disk()
+        self._early = self.waiting
+
+    def _acknowledge_on_disk(self) -> None:
+        """Acknowledge `RAFTKV.ACK leader` writes. One that follows a command which may be deferred could be deferred with it, and so waits
+        until that command is applied."""
+        for sealed in self._window:
+            if sealed.on_disk is None:
+                return
+            left = sealed.count_undeferrable()
             for run in sealed.runs:
-                if type(run.connection) is AckedByLeader:
-                    run.connection.is_logged(index, term)
+                left -= run.count
+                if left >= 0 and type(run.connection) is AckedByLeader:
+                    run.connection.is_logged(*sealed.on_disk)
                     run.answer([OK] * run.count, 0)
                     run.logged = sealed.logged = True
-        self._early = self.waiting
+            if left < 0:
+                return
 
     def check_stall(self, now_ms: int) -> None:
         """Send everything again when nothing has been answered for `stall_ms` plus the time that it would take on a slow link.
@@ -481,14 +544,50 @@ class OwnWrites:
             return
         while self._window and self._window[0].group.first < replies.first:
             self._pop().answer_all(LOST)
+            self._expect_deferrals()
         if not self._window or self._window[0].group.first != replies.first:
             return
         given, expected = len(replies.replies), self._window[0].group.count
         if given != expected:
             raise InvariantBroken(f"the machine answered {given} of the {expected} commands from number {replies.first} on")
-        self._pop().answer(replies.replies, index)
+        self._answer(self._pop(), replies.replies, index, now_ms)
         self._used_ms = self._answered_ms = now_ms
         self._pause_ms = self._settings.retry_ms
+
+    def _answer(self, sealed: Sealed, replies: list[Reply], index: Index, now_ms: int) -> None:
+        """Hand out the replies to `sealed`, which has left the window, and queue its deferred commands again."""
+        applied = count_applied(replies)
+        if applied < len(replies):
+            self._requeue(sealed, applied, now_ms)
+            replies = replies[:applied]
+        elif self._resubmission.active:
+            self._resubmission.fitted()
+        sealed.answer(replies, index)
+        if self._window and self._window[0].on_disk is not None:
+            self._acknowledge_on_disk()
+
+    def _requeue(self, sealed: Sealed, applied: int, now_ms: int) -> None:
+        """Return all but the first `applied` commands of `sealed` to the queue. The cluster is making progress, so every queued write gets
+        its full time again."""
+        self._expect_deferrals()
+        returned = sealed.keep_first(applied)
+        commands = decode_logged(sealed.group.commands)[applied:]
+        sizes = [len(encode_commands([command])) for command in commands]
+        runs = list(self._runs)
+        place = self._resubmission.deferred(sealed.runs, returned, runs)
+        start = sum(run.count for run in runs[:place])
+        self._commands[start:start] = commands
+        self._sizes[start:start] = sizes
+        self._runs = deque(runs[:place] + returned + runs[place:])
+        for run in self._runs:
+            run.deadline_ms = max(run.deadline_ms, now_ms + self._settings.timeout_ms)
+        self._sift(lambda run: None)
+        self._news = True
+
+    def _expect_deferrals(self) -> None:
+        """A command before the window was deferred, or may have been: then the whole window will be."""
+        for sealed in self._window:
+            sealed.undeferrable = 0
 
     def _rejected(self, replies: GroupReplies, now_ms: int) -> None:
         """The machine has not seen what comes before the group: that is sent again if it is here, else the session is lost."""
@@ -535,5 +634,6 @@ class OwnWrites:
             replies = machine.stored_replies(self.session, sealed.group.first, sealed.group.count)
             if replies is None or len(replies) != sealed.group.count:
                 sealed.answer_all(LOST)
+                self._expect_deferrals()
             else:
-                sealed.answer(replies, machine.applied_index)
+                self._answer(sealed, replies, machine.applied_index, now_ms)

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftkv.kv import budget
+from raftkv.kv import v1_rules
 from raftkv.kv.budget import Budget, TakesLong
 from raftkv.kv.collection import Collection, following
 from raftkv.kv.key_commands import Copy
@@ -255,8 +255,8 @@ def test_a_read_of_many_elements_is_for_another_thread() -> None:
 def check_long_elements_are_left_alone(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Go through a long element in twenty commands of one entry, of which the first few take all steps that there are."""
     long = 1 << 20
-    monkeypatch.setattr(budget, "MAX_STEPS", 3 * (long >> 9))
-    driver = Driver()
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 3 * (long >> 9))
+    driver = Driver(version=1)
     driver.write([b"rpush", b"l", b"x" * long], [b"xadd", b"s", b"1-1", b"f", b"x" * long])
     read: list[bytes] = []
     scan = ModelView.scan

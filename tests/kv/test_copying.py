@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.errors import StateDamaged
-from raftkv.kv import budget, copying, key_commands
+from raftkv.kv import copying, key_commands, v1_rules
 from raftkv.kv.collection import Collection, decode_collection
 from raftkv.kv.copying import copy_collection
 from raftkv.kv.keyspace import Changes
@@ -108,8 +108,8 @@ def test_a_copy_takes_the_place_of_whatever_was_there(kind: str, before: str) ->
 
 def check_copies_are_bounded(monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
     """Copy again and again in one entry, and once more in the next."""
-    monkeypatch.setattr(budget, "MAX_STEPS", 10)
-    driver = Driver()
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 10)
+    driver = Driver(version=1)
     driver.write(MADE[kind][0])
     replies = driver.write(*[f"copy k to{number}" for number in range(6)])
     done = replies.count(1)
@@ -136,14 +136,14 @@ def test_a_copy_without_a_bound_is_noticed(monkeypatch: pytest.MonkeyPatch, kind
 
 def test_a_field_that_expires_is_three_elements_of_a_copy(monkeypatch: pytest.MonkeyPatch) -> None:
     """When it is due is written in two more rows, which count as others do."""
-    driver = Driver()
+    driver = Driver(version=1)
     driver.write("hset plain a 1 b 2 c 3 d 4", "hset timed a 1 b 2 c 3 d 4", "hpexpire timed 50 fields 4 a b c d")
-    monkeypatch.setattr(budget, "MAX_STEPS", 11)
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 11)
     assert driver.run("copy plain to") == 1
     refused = driver.run("copy timed other")
     assert isinstance(refused, Failure)
     assert "would visit too many elements" in refused.message
-    monkeypatch.setattr(budget, "MAX_STEPS", 12)
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 12)
     assert driver.run("copy timed other") == 1
     assert driver.read("hpttl other fields 4 a b c d") == [50] * 4
 

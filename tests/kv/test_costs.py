@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftkv.kv import budget, keyspace, list_elements, machine
+from raftkv.kv import budget, keyspace, list_elements, machine, v1_rules
 from raftkv.kv.budget import TakesLong
 from raftkv.kv.commands import parse_request
 from raftkv.kv.expiry import MAX_BYTES
@@ -17,6 +17,7 @@ from raftkv.kv.machine import STEPS_AT_ONCE, Turn
 from raftkv.kv.replies import Failure, SetReply
 from raftkv.kv.rows import SET
 from raftkv.kv.store import Ranges, Writes
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.sim.store import ModelStore, ModelView
 from tests.kv.driver import Driver, Request, arguments, batch, empty_store, group
 
@@ -117,11 +118,11 @@ def test_a_long_value_that_goes_is_read_once(monkeypatch: pytest.MonkeyPatch, be
 @pytest.mark.parametrize(("before", "text"), LONG_VALUES)
 def test_the_long_values_that_one_entry_reads_are_bounded(monkeypatch: pytest.MonkeyPatch, before: list[Request], text: str) -> None:
     """Whoever would go beyond is refused, and leaves what is there."""
-    driver = Driver()
+    driver = Driver(version=1)
     driver.write("sadd s 1")
     for number in range(20):
         driver.write(*[[part.replace(b"%d", b"%d" % number) for part in arguments(request)] for request in before])
-    monkeypatch.setattr(budget, "MAX_STEPS", 3 * (LONG >> 12))
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 3 * (LONG >> 12))
     monkeypatch.setattr(budget, "_LATE_STEPS", 3 * (LONG >> 12))
     with monkeypatch.context() as patch:
         reads = Reads(patch)
@@ -135,9 +136,9 @@ def test_the_long_values_that_one_entry_reads_are_bounded(monkeypatch: pytest.Mo
 
 def test_one_command_that_deletes_many_long_values_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """All of it is refused, so the outcome is clear."""
-    driver = Driver()
+    driver = Driver(version=1)
     driver.write(*[[b"set", b"k%d" % number, bytes(LONG)] for number in range(20)])
-    monkeypatch.setattr(budget, "MAX_STEPS", 3 * (LONG >> 12))
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 3 * (LONG >> 12))
     monkeypatch.setattr(budget, "_LATE_STEPS", 3 * (LONG >> 12))
     keys = " ".join(f"k{number}" for number in range(20))
     [reply] = driver.write(f"del {keys}")
@@ -252,9 +253,9 @@ class Visits:
         patch.setattr(ModelView, "scan", counted)
 
 
-def large(count: int) -> Driver:
+def large(count: int, version: int = MACHINE_VERSION) -> Driver:
     """A state with a large value of each type, and another one."""
-    driver = Driver()
+    driver = Driver(version=version)
     numbers = [b"%d" % number for number in range(count)]
     driver.write(
         [b"rpush", b"l", *numbers],
@@ -273,9 +274,9 @@ ZSET_CHANGES = "zremrangebyscore z %d (%d|zremrangebyrank z 0 299|zpopmin z 300|
 @pytest.mark.parametrize("text", ZSET_CHANGES.split("|"))
 def test_the_rows_that_one_entry_writes_are_bounded(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """They are written in the event loop, all at once; and a member of a sorted set is two."""
-    driver = large(3000)
+    driver = large(3000, version=1)
     driver.write("zrangestore t z 0 299")
-    monkeypatch.setattr(budget, "MAX_STEPS", 2000)
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 2000)
     written: list[int] = []
     write = ModelStore.write
 
@@ -292,8 +293,8 @@ def test_the_rows_that_one_entry_writes_are_bounded(monkeypatch: pytest.MonkeyPa
 @pytest.mark.parametrize("text", ["spop s 990|sunionstore a s", "zremrangebyscore z 5 994|zrangestore a z 5 (999 byscore limit 0 1"])
 def test_what_an_entry_has_deleted_takes_time_to_pass(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Who goes again and again through what is left of a large collection is refused in the end, however little he finds."""
-    driver = large(1000)
-    monkeypatch.setattr(budget, "MAX_STEPS", 10_000)
+    driver = large(1000, version=1)
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 10_000)
     visits = Visits(monkeypatch)
     first, again = text.split("|")
     replies = driver.write(first, *[again] * 300)

@@ -11,7 +11,7 @@ from itertools import islice
 
 import pytest
 
-from raftkv.kv import budget, draws, hashed_elements, keyspace
+from raftkv.kv import draws, hashed_elements, keyspace, v1_rules
 from raftkv.kv.batch import Group
 from raftkv.kv.budget import TakesLong
 from raftkv.kv.collection import Collection, number_of
@@ -363,7 +363,7 @@ def test_what_one_entry_may_visit_is_bounded(monkeypatch: pytest.MonkeyPatch) ->
     """A command that would visit and store too much changes nothing; nor do those for which others in the same entry leave too little:
     they may in the next one."""
     monkeypatch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 500)
-    driver = Driver()
+    driver = Driver(version=1)
     names = [b"%d" % number for number in range(300)]
     driver.write([b"sadd", b"s", *names], "sadd t 1")
     before = driver.store.count(ELEMENTS, ELEMENTS_END)
@@ -373,7 +373,7 @@ def test_what_one_entry_may_visit_is_bounded(monkeypatch: pytest.MonkeyPatch) ->
         assert "would visit more than 500 elements" in reply.message
     assert driver.store.count(ELEMENTS, ELEMENTS_END) == before
     monkeypatch.undo()
-    monkeypatch.setattr(budget, "MAX_STEPS", 500)
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 500)
     replies = driver.write("sinterstore x s t", "sunionstore d s", "sunionstore x t", "sadd t 2", "srem s 0")
     assert [type(reply) for reply in replies] == [int, Failure, Failure, int, int]
     assert driver.write("del s", "sunionstore x t") == [1, 2]
@@ -411,12 +411,12 @@ def test_draws_do_not_depend_on_the_program() -> None:
 
 def test_long_elements_count_for_more(monkeypatch: pytest.MonkeyPatch) -> None:
     """So that a few of them are not read on the event loop, and a transaction does not read them again and again."""
-    driver = Driver()
+    driver = Driver(version=1)
     for number in range(4):
         driver.write([b"hset", b"h", b"%d" % number, b"x" * (ELEMENTS_PER_TURN << 7)])
     with pytest.raises(TakesLong):
         driver.read("hgetall h")
-    monkeypatch.setattr(budget, "MAX_STEPS", 100_000)  # before the replies are too many
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 100_000)  # before the replies are too many
     whole = Transaction((), encode_commands([parse_request(arguments("hvals h"))] * 60))
     [answer] = driver.groups(Group(0, driver.session, driver.next, 0, 1, encode_commands([whole])))
     [reply] = answer.replies
@@ -429,8 +429,8 @@ LOOKING_UP = ("hsetnx h f 1", "hincrby h f 1", "hincrbyfloat h f 1", "hstrlen h 
 
 def check_lookups_are_bounded(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Look a long field up again and again in one transaction, then another field, and less often in the next entry."""
-    monkeypatch.setattr(budget, "MAX_STEPS", 3 * (1 << 20 >> 12))
-    driver = Driver()
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 3 * (1 << 20 >> 12))
+    driver = Driver(version=1)
     driver.write([b"hset", b"h", b"f", b"x" * (1 << 20)])
     for count in (6, 4):
         members = [part for _ in range(count) for part in (b"%d" % len(text.split()), *arguments(text))]

@@ -67,7 +67,7 @@ def test_what_it_takes_to_merge_is_counted() -> None:
 
 def test_additions_to_long_counts_are_counted() -> None:
     """Each goes through all registers, however short it is."""
-    driver = Driver()
+    driver = Driver(version=1)
     driver.write([b"pfadd", b"k", *(b"%d" % number for number in range(1000))])
     replies = driver.write(*([b"pfadd", b"k", b"x%d" % number] for number in range(400)))
     assert any(isinstance(reply, Failure) and "send fewer of them together" in reply.message for reply in replies)

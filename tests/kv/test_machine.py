@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftkv.errors import Busy, Corrupt, InvariantBroken, StateDamaged, StorageError, UnknownFormat
-from raftkv.kv import budget, counter_commands
+from raftkv.kv import counter_commands, v1_rules
 from raftkv.kv.applying import apply_one
 from raftkv.kv.batch import Batch, Group, encode_batch
 from raftkv.kv.commands import encode_commands, parse_request
@@ -538,8 +538,8 @@ def test_reads_in_the_log_are_told_what_is_there_at_their_place() -> None:
 
 def test_long_replies_of_reads_in_the_log_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     """So that a pipeline that alternates with long values cannot fill the memory of every node."""
-    monkeypatch.setattr(budget, "MAX_ANSWERED_BYTES", 50_000)
-    driver = Driver()
+    monkeypatch.setattr(v1_rules, "MAX_ANSWERED_BYTES", 50_000)
+    driver = Driver(version=1)
     value = b"x" * 20_000
     replies = driver.write([b"set", b"a", value], *["get a"] * 3, "set b 1")
     assert replies[:3] == [OK, value, value]

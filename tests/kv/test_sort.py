@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from raftkv.kv import budget, keyspace, sort_commands
+from raftkv.kv import keyspace, sort_commands, v1_rules
 from raftkv.kv.budget import TakesLong
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Failure, Reply
@@ -139,9 +139,9 @@ BOUNDED = ["", " by w_*", " get w_*", " store to", " by h_*->f", " by nosort"]
 
 def check_what_is_visited(monkeypatch: pytest.MonkeyPatch, options: str) -> None:
     """Sort again and again in one entry, and as a read that may visit little."""
-    driver = Driver()
+    driver = Driver(version=1)
     driver.write("rpush k " + " ".join(map(str, range(8))))
-    monkeypatch.setattr(budget, "MAX_STEPS", 20)
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 20)
     replies = driver.write(*[f"sort k{options}"] * 4)
     each = 8 if options in ("", " by nosort") else 16
     done = 20 // each

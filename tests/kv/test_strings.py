@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftkv.kv import budget, decimals, string_commands
+from raftkv.kv import decimals, string_commands, v1_rules
 from raftkv.kv.batch import Group
 from raftkv.kv.bit_commands import MAX_COMBINED_BYTES
 from raftkv.kv.budget import Budget
@@ -151,8 +151,8 @@ FIT = 5
 @pytest.fixture
 def bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """So many long values may be written anew or answered, and no more."""
-    monkeypatch.setattr(budget, "MAX_HELD_BYTES", FIT * LONG)
-    monkeypatch.setattr(budget, "MAX_ANSWERED_BYTES", FIT * LONG)
+    monkeypatch.setattr(v1_rules, "MAX_HELD_BYTES", FIT * LONG)
+    monkeypatch.setattr(v1_rules, "MAX_ANSWERED_BYTES", FIT * LONG)
 
 
 @pytest.mark.usefixtures("bounded")
@@ -179,7 +179,7 @@ def bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_short_commands_cannot_fill_the_memory(before: str, request_text: str) -> None:
     """Short commands that write long values anew, or answer with them, can do so only up to a bound in one entry; the next one is refused
     and changes nothing, and succeeds in an entry of its own."""
-    driver = Driver()
+    driver = Driver(version=1)
     for n in range(FIT + 1):
         key, *options = before.format(n=n).split()
         driver.write([b"set", key.encode(), bytes(LONG - 1), *map(str.encode, options)])
@@ -197,8 +197,8 @@ def test_short_commands_cannot_fill_the_memory(before: str, request_text: str) -
 @pytest.mark.usefixtures("bounded")
 def test_short_commands_cannot_take_all_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands on the same long value are bounded too, by what they read and write in all."""
-    monkeypatch.setattr(budget, "MAX_STEPS", 20 * 2 * (LONG >> 12))  # each reads and writes
-    driver = Driver()
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 20 * 2 * (LONG >> 12))  # each reads and writes
+    driver = Driver(version=1)
     driver.write([b"set", b"k", bytes(LONG)])
     replies = driver.write(*["append k y"] * 25)
     assert replies[:20] == [LONG + n for n in range(1, 21)]
@@ -209,7 +209,7 @@ def test_short_commands_cannot_take_all_the_time(monkeypatch: pytest.MonkeyPatch
 @pytest.mark.usefixtures("bounded")
 def test_one_key_is_held_once() -> None:
     """The same key may grow in one entry: only its last value is held. Short values are not counted at all."""
-    driver = Driver()
+    driver = Driver(version=1)
     driver.write([b"set", b"k", bytes(LONG)])
     assert driver.write(*["append k y"] * (5 * FIT))[-1] == LONG + 5 * FIT
     driver.write(*[[b"set", b"%d" % n, bytes(1000)] for n in range(6000)])
@@ -222,7 +222,7 @@ def test_one_key_is_held_once() -> None:
 )
 def test_many_values_that_are_not_long_cannot_fill_the_memory(text: str) -> None:
     """A transaction may have tens of thousands of commands, so what each of them writes anew counts when it has a few KiB, too."""
-    driver = Driver()
+    driver = Driver(version=1)
     value, fitting = bytes(10_000), FIT * LONG // 10_000
     driver.write([b"set", b"k", value], [b"rpush", b"l", *[value] * (fitting + 1)])
     driver.write(*[[b"set", b"%d" % n, value] for n in range(fitting + 1)])
@@ -515,8 +515,8 @@ def test_a_rename_without_its_expiry_is_noticed(monkeypatch: pytest.MonkeyPatch)
 
 def test_commands_of_one_entry_read_long_values_a_bounded_number_of_times(monkeypatch: pytest.MonkeyPatch) -> None:
     """Those beyond are refused before they read, whatever they are; other keys, and the next entry, are not concerned."""
-    monkeypatch.setattr(budget, "MAX_STEPS", 3 * (LONG >> 12))
-    driver = Driver()
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 3 * (LONG >> 12))
+    driver = Driver(version=1)
     driver.write([b"set", b"long", b"x" * LONG])
     replies = driver.write(*["setnx long 1"] * 3, "pexpire long 9 gt", "setnx long 1", "setnx n 1", "setnx n 1")
     assert replies[:4] == [0, 0, 0, 0]
@@ -527,8 +527,8 @@ def test_commands_of_one_entry_read_long_values_a_bounded_number_of_times(monkey
 
 def test_commands_of_one_entry_delete_everything_a_bounded_number_of_times(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each time goes through what the entry has changed, keys that were deleted before among it; alone it is never refused."""
-    monkeypatch.setattr(budget, "MAX_STEPS", 1000)
-    driver = Driver()
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 1000)
+    driver = Driver(version=1)
     replies = driver.write(*[request for n in range(300) for request in (f"set k{n} v", f"del k{n}")], *["flushall"] * 10, "set k v")
     refused = [reply for reply in replies if isinstance(reply, Failure)]
     assert 0 < len(refused) < 10

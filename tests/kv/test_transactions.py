@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from raftkv.errors import InvariantBroken
-from raftkv.kv import budget, families, session_commands, transactions
 from raftkv.kv import commands as table
+from raftkv.kv import families, session_commands, transactions, v1_rules
 from raftkv.kv.batch import Group
 from raftkv.kv.budget import TakesLong
 from raftkv.kv.command import Command, Write
@@ -66,8 +66,8 @@ def test_a_command_that_fails_leaves_the_others_in_force() -> None:
 
 def test_what_others_cost_does_not_leave_half_of_a_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
     """Where there is no room left in the entry for one of its commands, the others have not happened either, whatever they had changed."""
-    monkeypatch.setattr(budget, "MAX_STEPS", 50)
-    client = Client()
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 50)
+    client = Client(version=1)
     client.write("rpush long " + "x " * 40, "rpush doing job", "set n 1")
     half = transaction("incr n", "rpush done job", "del doing", "zadd new 1 a", "lrem long 1 y", "incr n")
     visits = parse_request(arguments("lrem long 0 y"))
@@ -283,7 +283,8 @@ def test_a_transaction_compares_no_long_names_with_long_patterns() -> None:
     client.write([b"hset", b"h", b"a" * 60_000, b"1"])
     slow = [b"hscan", b"h", b"0", b"match", b"*" + b"?" * 4000 + b"b*"]
     [replies] = client.do(transaction(slow, "hscan h 0 match *b*"))
-    assert replies == [Failure("ERR", "the command would visit more than 100000 elements; ask for less"), [b"0", []]]
+    assert "more than 100000 elements" in replies[0].message
+    assert replies[1] == [b"0", []]
     with pytest.raises(TakesLong):
         client.read(slow)
 

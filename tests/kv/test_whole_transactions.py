@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.kv import budget
+from raftkv.kv import v1_rules
 from raftkv.kv.commands import parse_request
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply
@@ -125,8 +125,8 @@ def test_a_watched_key_is_as_short_as_any() -> None:
 def check_watched_values_are_read_a_bounded_number_of_times(monkeypatch: pytest.MonkeyPatch) -> None:
     """Watch a long value a hundred times in one transaction, and in six of one entry; and read its revision again and again."""
     long = 1 << 20
-    monkeypatch.setattr(budget, "MAX_STEPS", 3 * (long >> 12))
-    driver = Driver()
+    monkeypatch.setattr(v1_rules, "MAX_STEPS", 3 * (long >> 12))
+    driver = Driver(version=1)
     driver.write([b"set", b"a", b"x" * long])
     before = driver.machine.read_bytes
     [(_, revision), *_] = revisions(driver, *["a"] * 100)

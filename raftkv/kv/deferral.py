@@ -1,0 +1,73 @@
+"""Deferral: how commands that do not fit an entry move to a later one.
+
+All other writes wait while an entry is applied, so an entry stops taking commands once its load (`Changes.load`) reaches `ENTRY_LOAD`. The
+remaining commands get the reply `DEFERRED`. That uses up their sequence numbers and is stored like any reply, so a deferred command has
+certainly not been applied, however often its session batch is sent. Its node submits it again under a new number (`router.resubmission`).
+
+* **Order.** After a session's command is deferred, so are all its later ones, until a session batch arrives whose floor shows that the node
+  has seen every deferral (`SessionChanges.must_defer`).
+* **Progress.** Each session may add a small share to a full entry, so its first command always runs.
+* Unconditional writes are deferred only to keep the order, never for load. They cost little beyond their size, and `RAFTKV.ACK leader`
+  acknowledges them before they are applied.
+
+Version 1 entries defer nothing.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.kv.command import Command
+from raftkv.kv.keyspace import Changes
+from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.string_commands import Set, SetFor, SetMany, SetWith
+
+ENTRY_LOAD: Final = 300_000
+"""The load, in steps, that fills an entry. A machine rule."""
+
+_SHARES: Final = 16
+"""A session's share of a full entry is this fraction of it."""
+
+DEFERRED: Final = Failure("DEFERRED", "not applied")
+"""Read by the node that submitted the command. No client sees it."""
+
+
+def is_unconditional(command: Command) -> bool:
+    """Whether `command` replies OK whatever the state is."""
+    return isinstance(command, Set | SetFor | SetMany) or (isinstance(command, SetWith) and not (command.condition or command.answer_old))
+
+
+def count_applied(replies: list[Reply]) -> int:
+    """How many of the replies to a session batch precede the deferred ones, which are always the last."""
+    return replies.index(DEFERRED) if replies and replies[-1] == DEFERRED else len(replies)
+
+
+class EntryCapacity:
+    """Decides which commands still fit one entry.
+
+    Args:
+        changes: the entry's changes, whose load is watched.
+        full_load: the load that fills the entry; None for no limit.
+    """
+
+    def __init__(self, changes: Changes, full_load: int | None) -> None:
+        self._changes = changes
+        self._full_load = full_load
+        self._used: dict[bytes, int] = {}
+        self._session = b""
+        self._start = 0
+        """The entry's load, less what the current session has added."""
+
+    def switch_to(self, session: bytes) -> None:
+        """The next commands belong to `session`."""
+        load = self._changes.load
+        self._used[self._session] = load - self._start
+        self._session = session
+        self._start = load - self._used.get(session, 0)
+
+    def admits(self, command: Command) -> bool:
+        """Whether `command`, the next of the current session, is applied in this entry."""
+        if self._full_load is None:
+            return True
+        load = self._changes.load
+        return load < self._full_load or load - self._start <= self._full_load // _SHARES or is_unconditional(command)

@@ -1,0 +1,41 @@
+"""The keyspace for reads outside the log, which charges for every lookup whether or not the command counts it.
+
+Commands count the elements that they visit, but one may also look up many keys, long names, or the same long value many times. With this
+charge such a read leaves the event loop, and ends at the limit for long reads. It is no machine rule: reads change nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from raftkv.kv.keyspace import SEEK_STEPS, Keyspace
+
+_FREE_STEPS: Final = 4_000
+"""Lookups are charged once they have taken this many steps, so that ordinary reads pay nothing."""
+
+_BYTES_SHIFT: Final = 11
+"""A lookup is one step, and one more for every 2**11 bytes of name and value."""
+
+
+class MeteredKeyspace(Keyspace):
+    """A `Keyspace` that counts lookups as work. Each is charged at the next one, so a single long value is never refused."""
+
+    _unpaid = 0
+
+    def row(self, name: bytes) -> bytes | None:
+        if self._unpaid > _FREE_STEPS:
+            self._pay()
+        found = self._rows.get(name)
+        self._unpaid += 1 + (len(name) + len(found or b"") >> _BYTES_SHIFT)
+        return found
+
+    def elements(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
+        if self._unpaid > _FREE_STEPS:
+            self._pay()
+        self._unpaid += SEEK_STEPS
+        return super().elements(start, end, backwards=backwards)
+
+    def _pay(self) -> None:
+        steps, self._unpaid = self._unpaid, 0
+        self.work(steps)

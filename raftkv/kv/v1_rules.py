@@ -1,0 +1,108 @@
+"""The rules of machine version 1 that later versions have replaced. They are frozen.
+
+Replies are stored in sessions and enter the digest, so a version 1 entry must get the replies that the first release gave it, byte for
+byte: in a mixed cluster, and whenever an old log is replayed. This module holds what differs: the budget and the error texts.
+
+To reword an error that can arise while an entry is applied, add a row to `ERROR_TEXTS`. Errors that are found while a request is parsed
+need none. Some of those travel inside a command and are raised when it is applied; they are Redis's texts and must not get a row, because
+a version 1 node stores them as they come.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import cache
+from string import Formatter
+from typing import Final, NoReturn
+
+from raftkv.kv.budget import Budget, Limit
+from raftkv.kv.replies import Failure, Reply, fail
+
+ERROR_TEXTS: Final[tuple[tuple[str, str], ...]] = (
+    (
+        "the command would visit more than {limit} elements, the limit for one write; split it into smaller commands",
+        "the command would visit more than {limit} elements; ask for less",
+    ),
+)
+"""Pairs of (current text, version 1 text), without the error code. `{name}` stands for a part that varies."""
+
+_SCRIPT_SUFFIX: Final = r"(?P<script_suffix> script: \w+, on @user_script:\d+\.)?"
+"""What a script appends to the error of a command that it called."""
+
+_SESSION_CODES: Final = frozenset(("NOSESSION", "GAP", "FORGOTTEN", "ENDED"))
+
+MAX_STEPS: Final = 300_000
+MAX_HELD_BYTES: Final = 256 << 20
+MAX_ANSWERED_BYTES: Final = 64 << 20
+
+_SHARED: Final = "commands that came together would"
+
+_BUDGET_TEXTS: Final = {
+    Limit.STEPS: f"{_SHARED} visit too many elements; send fewer of them together",
+    Limit.WRITTEN: f"{_SHARED} write too much of long values anew; send fewer of them together",
+    Limit.ANSWERED: f"{_SHARED} answer with too much of long values; send fewer of them together",
+    Limit.READ: f"{_SHARED} read too much of long values; send fewer of them together",
+}
+
+
+class SharedBudget(Budget):
+    """The version 1 budget. All commands of an entry share one, a command that exceeds it is refused, and none is deferred."""
+
+    def limits(self) -> tuple[int, int, int]:
+        return MAX_STEPS, MAX_HELD_BYTES, MAX_ANSWERED_BYTES
+
+    def begin_command(self) -> None:
+        """A command gets only what the commands before it have left."""
+
+    def overhead(self, steps: int) -> None:
+        self.step(steps)
+
+    def work(self, steps: int) -> None:
+        """Work has no limit. It only moves the entry off the event loop."""
+        self.worked += steps
+        self._check_hurry()
+
+    def has_refused(self, reply: Reply) -> bool:
+        return is_budget_refusal(reply)
+
+    def _refuse(self, limit: Limit) -> NoReturn:
+        fail(_BUDGET_TEXTS[limit])
+
+
+def is_budget_refusal(reply: Reply) -> bool:
+    """Whether `reply` refuses a command because its version 1 entry ran out of budget. The command may succeed in another entry."""
+    return isinstance(reply, Failure) and reply.message.startswith(_SHARED)
+
+
+def frozen_reply(reply: Reply) -> Reply:
+    """`reply` with version 1 error texts. Errors nest one level deep, in the reply to a transaction."""
+    if type(reply) is Failure:
+        return frozen_error(reply)
+    if type(reply) is list and Failure in map(type, reply):
+        return [frozen_error(each) if type(each) is Failure else each for each in reply]
+    return reply
+
+
+def frozen_session_reply(reply: Reply) -> Reply:
+    """`frozen_reply` for the reply to a session command. Only the session's own errors are translated: any other reply was translated
+    when it was produced, or came inside the command and is stored as it is."""
+    return frozen_error(reply) if type(reply) is Failure and reply.code in _SESSION_CODES else reply
+
+
+def frozen_error(error: Failure) -> Failure:
+    """`error` with its version 1 text."""
+    for pattern, old in _translations(ERROR_TEXTS):
+        found = pattern.fullmatch(error.message)
+        if found is not None:
+            return Failure(error.code, old.format_map(found.groupdict()) + (found["script_suffix"] or ""))
+    return error
+
+
+@cache
+def _translations(rows: tuple[tuple[str, str], ...]) -> list[tuple[re.Pattern[str], str]]:
+    return [(_pattern(current), old) for current, old in rows]
+
+
+def _pattern(template: str) -> re.Pattern[str]:
+    parts = (re.escape(text) + (f"(?P<{name}>.*?)" if name else "") for text, name, _, _ in Formatter().parse(template))
+    return re.compile("".join(parts) + _SCRIPT_SUFFIX, re.DOTALL)
