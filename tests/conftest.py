@@ -54,6 +54,15 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _hide_test_variables() -> Iterator[None]:
+    """Hide the suite's own variables from the product, which would warn of unknown settings. Test modules read them on import."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name in ("RAFTKV_VECTORS", "RAFTKV_STORMS", "RAFTKV_SEQUENCES"):
+            patch.delenv(name, raising=False)
+        yield
+
+
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RedisServer]:
     """A real redis-server for all tests of a module, which are skipped where none is installed."""

@@ -21,7 +21,7 @@ VECTORS = Path(os.environ.get("RAFTKV_VECTORS") or Path(__file__).parents[3] / "
 
 
 def _labels() -> list[tuple[str, bool]]:
-    if not VECTORS.is_dir():
+    if not (VECTORS / "labels.csv").is_file():
         return []
     with (VECTORS / "labels.csv").open() as lines:
         return [(row["file"], row["linearizable"] == "true") for row in csv.DictReader(lines)]
