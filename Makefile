@@ -19,6 +19,8 @@ SECONDS ?= 60
 RUNS ?= 1
 STATES ?= 1000000
 MUTANTS_ARGS ?=
+# Not empty: install the lowest version of each runtime dependency that setup.cfg allows.
+LOWEST :=
 BASE ?= HEAD
 BASE_TREE := $(CURDIR)/build/base
 TORTURE_FIRST ?= $(shell date +%s)
@@ -27,24 +29,35 @@ FILES := $(shell find raftkv cli benchmarks \( -name '*.py' -o -name 'py.typed' 
 LIST := $(shell printf '%s\n' $(FILES) | cksum | tr ' ' '-')
 DEPENDENCIES := $(VENV)/dependencies.stamp
 INSTALLED := $(VENV)/installed-$(LIST).stamp
+DEVELOPMENT := $(VENV)/development.stamp
+COMPILED := $(VENV)/compiled-tests.stamp
 
-.PHONY: help same-python install demo test storms lint simulate explore sweep mutants chaos fuzz torture bench against clean
+PIP := $(BIN)/python -m pip install --quiet
+# $(call install,ARGUMENTS) installs packages with uv, which is several times faster, and with pip if uv is absent or fails.
+install = { test -x $(BIN)/uv && $(BIN)/uv pip install --quiet --python $(BIN)/python $1; } || $(PIP) $1
+PYTEST := $(BIN)/python -m pytest --dist worksteal
+# $(call setting,SECTION,KEY) prints a value from setup.cfg.
+setting = $(BIN)/python -c 'import configparser; c = configparser.ConfigParser(); c.read("setup.cfg"); print(c["$1"]["$2"])'
+
+.PHONY: help same-python install demo test test-slow storms test-all test-lowest lint simulate explore sweep mutants chaos fuzz torture bench against clean
 
 help:
-	@echo "make demo      three nodes on this machine: kill the leader, lose a state store, check every acknowledged write"
-	@echo "make test      the test suite, but for its longest storms"
-	@echo "make storms    these: past seeds of the simulator, and clusters of processes whose nodes are killed under load"
-	@echo "make lint      ruff and mypy --strict"
-	@echo "make fuzz      changed and broken bytes for everything that reads some; SECONDS=60 for each target"
-	@echo "make simulate  raftkv verify: whole clusters in simulated storms; SEEDS=100 FIRST=1 say which"
-	@echo "make explore   every interleaving of three cores, STATES=1000000 states from each start"
-	@echo "make sweep     a crash and an error in every disk operation of every workload"
-	@echo "make mutants   plant every fault of tests/mutants and say whether it is caught; MUTANTS_ARGS='--row 9' for a part"
-	@echo "make chaos     clusters of real processes, tortured; RUNS=3 says how many"
-	@echo "make torture   all of these proofs at length, about an hour; TORTURE_FIRST says with which seeds"
-	@echo "make bench     raftkv and its peers on this machine, side by side; quick"
-	@echo "make against   this tree and another commit, measured in turns; BASE=main says which"
-	@echo "make clean     remove .venv and what was built"
+	@echo "make demo         three nodes on this machine: kill the leader, lose a state store, check every acknowledged write"
+	@echo "make test         the quick tests; PYTEST_ARGS='-k name' selects some"
+	@echo "make test-slow    the slow tests: simulator seeds, clusters of real processes (also: make storms)"
+	@echo "make test-all     every test, with all of its cases and random examples"
+	@echo "make test-lowest  the quick and slow tests with the lowest allowed versions of the dependencies"
+	@echo "make lint         ruff, and mypy --strict on the source"
+	@echo "make fuzz         fuzz every parser; SECONDS=60 for each target"
+	@echo "make simulate     simulated clusters under faults; SEEDS=100 FIRST=1 choose the seeds"
+	@echo "make explore      every interleaving of three cores, STATES=1000000 states from each start"
+	@echo "make sweep        a crash and an error in every disk operation of every workload"
+	@echo "make mutants      check that every mutant is caught; MUTANTS_ARGS='--row 9' selects some"
+	@echo "make chaos        clusters of real processes under faults; RUNS=3 sets how many"
+	@echo "make torture      everything that CI only samples, in full; takes hours; TORTURE_FIRST sets the first seed"
+	@echo "make bench        a quick benchmark of raftkv and similar systems on this machine"
+	@echo "make against      benchmark this tree against another commit; BASE=main names it"
+	@echo "make clean        remove .venv and what was built"
 	@echo
 	@echo "with any of them: PYTHON=python3.14 VENV=build/3.14, another Python in an environment of its own"
 
@@ -58,31 +71,54 @@ endif
 $(DEPENDENCIES): setup.cfg pyproject.toml | same-python
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "raftkv needs Python 3.11 or newer; say make PYTHON=python3.12 (this is %s)" % sys.version.split()[0])'
 	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
-	$(BIN)/python -m pip install --quiet --upgrade 'setuptools >= 77'
-	rm -rf build/__editable__.* $(VENV)/installed-*.stamp
-	$(BIN)/python -m pip install --quiet --no-build-isolation --config-settings editable_mode=strict --editable '.[dev]'
-	touch $@
+	@$(call setting,options,install_requires) $(if $(LOWEST),| sed 's/>=/==/') > $(VENV)/runtime.txt
+	@# uv does not read pip's configuration, so it is not used where that names another index.
+	@$(BIN)/python -m pip config list | grep -q '[.]index-url' || $(PIP) --only-binary uv uv || true
+	@echo "installing the runtime dependencies into $(VENV)"
+	@$(call install,--compile 'setuptools >= 77' -r $(VENV)/runtime.txt)
+	@touch $@
 
 $(INSTALLED): $(DEPENDENCIES)
 	@rm -rf build/__editable__.* $(VENV)/installed-*.stamp
-	$(BIN)/python -m pip install --quiet --no-build-isolation --no-deps --config-settings editable_mode=strict --editable .
+	$(PIP) --no-build-isolation --no-deps --config-settings editable_mode=strict --editable .
 	@touch $@
 
-install: $(INSTALLED)
+# Compiling these packages would take most of the installation's time, and the tests import only a small part of them.
+$(DEVELOPMENT): $(DEPENDENCIES) | $(INSTALLED)
+	@$(call setting,options.extras_require,dev) > $(VENV)/dev.txt
+	@echo "installing the development dependencies into $(VENV)"
+	@$(call install,--no-compile -r $(VENV)/runtime.txt -r $(VENV)/dev.txt)
+	@touch $@
 
-demo: install
+# Compile the tests once, or each test process would do so at the same time as the others. The real run reports any errors.
+$(COMPILED): | $(DEVELOPMENT)
+	@printf '%s\n' tests/[a-z]*/ | xargs -P 2 -n 10 $(BIN)/python -m pytest --collect-only -p no:cacheprovider > /dev/null 2>&1 || true
+	@touch $@
+
+install: $(INSTALLED) $(DEVELOPMENT)
+
+demo: $(INSTALLED)
 	$(BIN)/raftkv demo
 
-test: install
-	$(BIN)/python -m pytest -n $(TESTERS) --dist worksteal -m "not long" $(PYTEST_ARGS)
+test: install $(COMPILED)
+	$(PYTEST) -n $(TESTERS) -m "not long" $(PYTEST_ARGS)
 
-storms: install
-	$(BIN)/python -m pytest -n $(TESTERS) --dist worksteal -m long $(PYTEST_ARGS)
+test-slow: install $(COMPILED)
+	$(PYTEST) -n $(TESTERS) -m "long and not exhaustive" $(PYTEST_ARGS)
 
+storms: test-slow
+
+test-all: install $(COMPILED)
+	TEST_SCALE=1 $(PYTEST) -n $(TESTERS) $(PYTEST_ARGS)
+
+test-lowest:
+	$(MAKE) test test-slow VENV=build/lowest LOWEST=1
+
+# test_typing.py checks the types that users of the clients see.
 lint: install
 	$(BIN)/ruff check .
 	$(BIN)/mypy -p raftkv -p raftkv_cli -p raftkv_bench
-	$(BIN)/mypy examples
+	$(BIN)/mypy --follow-imports=silent examples tests/client/test_typing.py
 
 simulate: install
 	$(BIN)/raftkv verify --jobs 2 --seeds $(SEEDS) --first $(FIRST)
@@ -103,12 +139,18 @@ mutants: install
 	$(BIN)/python -m tests.mutants --jobs 2 $(MUTANTS_ARGS)
 
 torture: install
+	$(MAKE) test-all
+	$(MAKE) test-lowest
+	TEST_SCALE=1 RAFTKV_STORMS=20 $(PYTEST) -n 2 tests/raft/test_properties.py
+	RAFTKV_SEQUENCES=4 $(BIN)/python -m pytest tests/conformance
 	$(BIN)/raftkv verify --suite --jobs 2 --first $(TORTURE_FIRST)
 	$(BIN)/python -m tests.mutants --jobs 2
 	$(BIN)/raftkv verify sweep
 	$(BIN)/raftkv verify rot
+	$(BIN)/raftkv verify explore
 	$(BIN)/raftkv verify explore --from start --states $(STATES)
 	$(BIN)/raftkv chaos --runs 40
+	$(BIN)/raftkv bench quick --output $(VENV)/bench
 
 bench: install
 	$(BIN)/raftkv bench quick
