@@ -8,6 +8,26 @@ from raftkv.kv.replies import encode_replies
 from raftkv.sim.disk import SimDisk
 from raftkv.sim.store import ModelStore
 
+COMMAND_LINE = "raftkv_cli.main:main"
+JSON_TYPES = {
+    "status": "raftkv_cli.status:ClusterStatus",
+    "autopilot status": "raftkv_cli.autopilot:Report",
+    "member plan": "raftkv_cli.plan:Plan",
+    "cluster ps": "raftkv_cli.cluster:NodeRow",
+    "wal inspect": "raftkv_cli.wal:LogReport",
+    "recover": "raftkv.recover:Survivor",
+    "verify": "raftkv.sim.report:Report",
+    "verify explore": "raftkv.sim.explore:Exploration",
+    "verify machine": "raftkv_cli.machine_search:Search",
+    "verify rot": "raftkv.sim.rot:GridReport",
+    "verify sweep": "raftkv.sim.sweep:Sweep",
+    "chaos": "raftkv_cli.chaos.run:Report",
+    "chaos check": "raftkv_cli.chaos.command:CheckedHistory",
+    "bench": "raftkv_bench.results:Results",
+    "bench compare": "raftkv_bench.compare:Change",
+}
+"""The class that each command prints with --json."""
+
 
 class StateMachine:
     """Today's state machine on an empty store in memory."""

@@ -1,0 +1,110 @@
+"""Records the public API."""
+
+import collections
+import contextlib
+import inspect
+import json
+import re
+import sys
+import tempfile
+from pathlib import Path
+
+from raftkv.recover import Survivor
+from raftkv.sim.explore import Exploration
+from raftkv.sim.report import Report
+from raftkv.sim.rot import GridReport
+from raftkv.sim.sweep import Sweep
+from raftkv_bench.compare import Change
+from raftkv_bench.results import Results
+from raftkv_cli import autopilot, cluster, plan, status, wal
+from raftkv_cli.chaos import command, run
+from raftkv_cli.machine_search import Search
+from raftkv_cli.main import main as command_line
+from tests.compat import interfaces
+from tests.compat.python_api import members, resolve
+
+EXPORTING = ("raftkv", "raftkv.aio", "raftkv.client", "raftkv.objects", "raftkv.objects.syncobj", "raftkv.objects.syncobj.batteries")
+NAMES_ONLY = ("raftkv.raft",)
+"""The core exports names, but no document describes their members."""
+OTHERS = (
+    "raftkv.testing:Cluster", "raftkv.pytest_plugin:raftkv_cluster", "raftkv.objects.syncobj.old_files:Left",
+    "raftkv.objects.syncobj.calls:MethodRaised", "raftkv_cli.__main__:main",
+)  # fmt: skip
+JSON_TYPES = {
+    "status": status.ClusterStatus, "autopilot status": autopilot.Report, "member plan": plan.Plan, "cluster ps": cluster.NodeRow,
+    "wal inspect": wal.LogReport, "recover": Survivor, "verify": Report, "verify explore": Exploration, "verify machine": Search,
+    "verify rot": GridReport, "verify sweep": Sweep, "chaos": run.Report, "chaos check": command.CheckedHistory, "bench": Results,
+    "bench compare": Change,
+}  # fmt: skip
+
+
+def exported(modules):
+    """The paths of what `modules` list in `__all__`."""
+    return [f"{module}:{name}" for module in modules for name in resolve(module).__all__]
+
+
+def mentioned():
+    """The modules and names that the documents and examples mention."""
+    files = [Path("README.md"), Path("CONTRIBUTING.md"), *Path("docs").glob("*.md"), *Path("examples").glob("*.py")]
+    for dotted in re.findall(r"\braftkv(?:_cli|_bench)?(?:\.\w+)+", "\n".join(file.read_text() for file in files)):
+        for path in (dotted, ":".join(dotted.rsplit(".", 1))):
+            with contextlib.suppress(ImportError, AttributeError):
+                resolve(path)
+                yield path
+                break
+
+
+def defining_path(value):
+    """Where a class or function of raftkv is defined; None for anything else."""
+    if (inspect.isclass(value) or inspect.isfunction(value)) and value.__module__.startswith("raftkv") and value.__name__[0] != "_":
+        return f"{value.__module__}:{value.__name__}"
+    return None
+
+
+def returned(kind):
+    """The classes of the client and of the embedded objects that the public methods of `kind` return."""
+    for name in members(kind):
+        member = inspect.getattr_static(kind, name, None) if inspect.isclass(kind) else kind
+        function = member.fget if isinstance(member, property) else getattr(kind, name, None)
+        with contextlib.suppress(TypeError, ValueError):
+            scope = getattr(inspect.unwrap(function), "__globals__", {})
+            for word in re.findall(r"\w+", str(inspect.signature(function).return_annotation)):
+                if inspect.isclass(found := scope.get(word)) and found.__module__.startswith(("raftkv.client", "raftkv.objects")):
+                    yield found
+
+
+def python_api():
+    """Import paths, base classes and members."""
+    errors = [f"raftkv.errors:{name}" for name, value in vars(resolve("raftkv.errors")).items() if defining_path(value)]
+    paths = {*exported(EXPORTING), *errors, *mentioned(), *OTHERS}
+    paths |= {defining_path(kind) for path in paths if defining_path(resolve(path)) for kind in returned(resolve(path))} - {None}
+    described = {defining_path(resolve(path)) for path in paths} - {None}
+    paths = {path: defining_path(resolve(path)) for path in sorted({*paths, *described, *exported(NAMES_ONLY)})}
+    owners, bases = collections.defaultdict(list), {}
+    for path in sorted(described):
+        for name, description in members(resolve(path)).items():
+            owners[json.dumps([name, description])].append(path)
+        above = [f"{base.__module__}:{base.__name__}" for base in getattr(resolve(path), "__mro__", ())[1:-1]]
+        bases[path] = [base for base in above if base in described or base.startswith(("builtins", "collections", "pysyncobj"))]
+    return {
+        "paths": list(paths.items()),
+        "bases": [item for item in bases.items() if item[1]],
+        "members": [[*json.loads(member), classes] for member, classes in sorted(owners.items())],
+    }
+
+
+def main(directory):
+    """Write api.json, with one item in each line."""
+    with tempfile.TemporaryDirectory() as place:
+        api = python_api() | {
+            "command line": sorted(set(interfaces.command_line_facts(command_line))),
+            "project": sorted(set(interfaces.project_facts(Path()))),
+            "types": sorted(set(interfaces.type_facts(JSON_TYPES))),
+            "running": sorted(set(interfaces.running_facts(command_line, Path(place)))),
+        }
+    parts = [f'"{name}": [\n' + ",\n".join(map(json.dumps, items)) + "\n]" for name, items in api.items()]
+    (directory / "api.json").write_text("{\n" + ",\n".join(parts) + "\n}\n")
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))

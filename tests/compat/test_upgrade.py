@@ -1,0 +1,143 @@
+"""Real processes of release 0.1.0 and of today's code in one cluster."""
+
+import contextlib
+import json
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests.compat.nodes import DEADLINE_S, NodeProcess, call, wait_until
+from tests.compat.release import HistoryMissing, Release
+
+pytestmark = pytest.mark.long
+HELD = ("--max-machine-version", "1")
+COMPACT_ENTRIES = 100
+ROUNDS = 25
+"""So many rounds of the load include one that is over budget, and more than COMPACT_ENTRIES entries."""
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory):
+    """The source of the release."""
+    try:
+        return Release(tmp_path_factory.mktemp("release"))
+    except HistoryMissing as error:
+        pytest.skip(str(error))
+
+
+class LoadedCluster:
+    """Three nodes that start on the release, with the release's client writing to them all the time."""
+
+    def __init__(self, stack, directory, release):
+        self.nodes = [stack.enter_context(NodeProcess(directory, name)) for name in ("n1", "n2", "n3")]
+        self._options = ("--cluster", ",".join(f"{node.name}={node.peer}" for node in self.nodes), "--compact-entries", COMPACT_ENTRIES)
+        for node in self.nodes:
+            node.start(*self._options, release=release)
+        for node in self.nodes:
+            node.wait_until_serving()
+        self._output = directory / "load.jsonl"
+        command = [sys.executable, "-m", "tests.compat.old.load", "raftkv://" + ",".join(node.client for node in self.nodes)]
+        with self._output.open("wb") as output:
+            self._load = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, **release.options()))
+        stack.callback(self._load.kill)
+        self.run_load()
+
+    def _rounds(self):
+        return [json.loads(line) for line in self._output.read_text().split("\n")[:-1]]
+
+    def run_load(self, rounds=ROUNDS):
+        """Wait until the client has completed so many more rounds."""
+        wanted = len(self._rounds()) + rounds
+        wait_until("the load", lambda: self._load.poll() is not None or len(self._rounds()) >= wanted)
+        assert self._load.poll() is None, "the client failed"
+
+    def start(self, node, *options, release=None):
+        """Start a stopped node, and wait until it has caught up."""
+        node.start(*self._options, *options, release=release)
+        node.wait_until_serving()
+
+    def lead(self, node):
+        """Make `node` the leader."""
+
+        def leads():
+            if node.status()["leader"] != node.name:
+                node.call(f"RAFTKV.TRANSFER {node.name}")
+            return node.status()["leader"] == node.name
+
+        wait_until(f"{node.name} to lead", leads)
+
+    def versions(self):
+        """The machine version in force on each node."""
+        return [int(node.call("INFO raft").partition(b"raft_machine_version:")[2].split()[0]) for node in self.nodes]
+
+    def finish(self):
+        """End the load, and check that every write is on every node exactly once and that no replica ever differed."""
+        self._load.stdin.close()
+        assert self._load.wait(DEADLINE_S) == 0
+        rounds = self._rounds()
+        for one in rounds:
+            assert [error.split()[0] for error in one["errors"]] == ["ERR", "WRONGTYPE", "ERR"], one
+            assert one.get("over_budget", "ERR").startswith("ERR"), one
+        written = [[b"%d" % one["number"] for one in rounds], b"%d" % len(rounds)]
+        for node in self.nodes:
+            node.wait_until_serving()
+            assert call(node.client, "READONLY", "LRANGE numbers 0 -1", "GET count")[1:] == written
+        wait_until("equal digests", lambda: len({(row["applied"], row["digest"]) for row in map(NodeProcess.own_status, self.nodes)}) == 1)
+        # A node reports a digest that differs, and its own quarantine, as errors.
+        assert [event for node in self.nodes for event in node.events() if event["level"] in ("error", "critical")] == []
+
+
+@pytest.fixture
+def cluster(release, tmp_path):
+    """A cluster of the release under load."""
+    with contextlib.ExitStack() as stack:
+        yield LoadedCluster(stack, tmp_path, release)
+
+
+def test_a_loaded_cluster_is_upgraded_node_by_node(cluster, release, tmp_path):
+    """Old and new nodes each lead the other kind. The version rises after the last node, and then an old node is refused."""
+    first, second, third = cluster.nodes
+    for node, leader in ((first, first), (second, third)):
+        node.stop()
+        cluster.start(node)
+        cluster.lead(leader)
+        cluster.run_load()
+        assert cluster.versions() == [1, 1, 1]
+    third.kill()
+    cluster.start(third)
+    wait_until("version 2", lambda: cluster.versions() == [2, 2, 2])
+    cluster.run_load()
+
+    with NodeProcess(tmp_path, "old") as old:
+        old.start("--join", first.peer, release=release)
+        wait_until("the refusal", lambda: "upgrade" in old.log_path.read_text())
+    assert [row["name"] for row in first.status()["nodes"]] == ["n1", "n2", "n3"]
+    cluster.finish()
+
+
+def test_an_upgrade_with_the_version_held_is_rolled_back(cluster, release):
+    """Snapshots travel in both directions, and the release opens what today's code wrote, after a shutdown and after a crash."""
+    first, second, third = cluster.nodes
+
+    def restart_from_snapshot(node, *options, release=None):
+        node.stop()
+        shutil.rmtree(node.data_dir / "state")  # only a snapshot from the leader can replace it
+        cluster.start(node, *options, release=release)
+
+    restart_from_snapshot(first, *HELD)
+    for node in (second, third):
+        node.stop()
+        cluster.start(node, *HELD)
+    cluster.run_load()
+    assert cluster.versions() == [1, 1, 1]
+
+    restart_from_snapshot(second, release=release)
+    first.stop()
+    cluster.start(first, release=release)
+    third.kill()
+    cluster.start(third, release=release)
+    cluster.run_load()
+    cluster.finish()
+    assert [node.name for node in cluster.nodes for event in node.events() if event["event"] == "state_lost"] == ["n1", "n2"]
