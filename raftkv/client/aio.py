@@ -32,6 +32,7 @@ from raftkv.errors import Busy, InvalidRequest, ProtocolError, Unavailable, Watc
 from raftkv.hosts import notice_loss, reach
 
 _RECEIVE_BYTES = 1 << 16
+_SEND_BYTES = 1 << 18
 _MOST_HEARD = 1024
 """Answers that are taken at a time where it is not known how many come."""
 
@@ -121,8 +122,8 @@ class _Line:
                     self._reader = ReplyReader()
                     place = self._streams[1].get_extra_info("peername")
                     return [place[0].encode(), place[1]] if isinstance(place, tuple) else None
-                case Exchange(data, count, timeout_s):
-                    return await self._exchange(data, count, timeout_s)
+                case Exchange(data, count, timeout_s, limit_s):
+                    return await self._exchange(data, count, timeout_s, limit_s)
                 case Listen(timeout_s):
                     return await self._listen(timeout_s)
                 case Pause(seconds):
@@ -133,20 +134,28 @@ class _Line:
             return Broken(str(error) or type(error).__name__)
         return None
 
-    async def _exchange(self, data: bytes, count: int, timeout_s: float) -> Outcome:
+    async def _exchange(self, data: bytes, count: int, timeout_s: float, limit_s: float) -> Outcome:
         answers: list[Answer] = []
         if self._streams is None:
             return Broken("there is no connection")
         reader, writer = self._streams
+        clock = asyncio.get_running_loop().time
+        end_s = clock() + max(timeout_s, limit_s)
+        received = b""
         try:
-            async with asyncio.timeout(timeout_s):
-                writer.write(data)
+            async with asyncio.timeout(timeout_s) as timeout:
                 with suppress(ConnectionError):  # a node that takes no more of a request may have said why
-                    await writer.drain()
+                    for offset in range(0, len(data), _SEND_BYTES):
+                        writer.write(data[offset : offset + _SEND_BYTES])
+                        await writer.drain()
+                        if len(data) > _SEND_BYTES:
+                            timeout.reschedule(min(clock() + timeout_s, end_s))
                 while True:
                     self._reader.take(answers, count)
                     if len(answers) == count:
                         return answers
+                    if received:
+                        timeout.reschedule(min(clock() + timeout_s, end_s))
                     received = await reader.read(_RECEIVE_BYTES)
                     if not received:
                         return Broken(reader.reason, answers)

@@ -8,6 +8,8 @@ What always holds:
 - Commands take effect in their order. What is sent together is writes and then reads: a read that comes before a write is answered before
   that leaves, since a read that had to be asked again would see the write. An answer to a read is dropped if a write before it has to be
   sent again.
+- A large write that may still be on its way is not sent again, which would multiply it on a slow link. A small placeholder is sent under
+  its number instead. The answer is the write's own if that was applied first; otherwise the write can never happen, and gets a new number.
 - `Uncertain` is told of what may have happened, `Unavailable` and `Busy` only of what surely did not, and never will.
 """
 
@@ -40,6 +42,9 @@ _UNREADABLE: Final = "ERR Protocol error"
 
 _CONDITIONS: Final = frozenset({b"NX", b"XX", b"GET", b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"})
 """Options of SET with which it is not answered OK whatever the state is."""
+
+_PLACEHOLDER: Final = "raftkv.placeholder"
+"""Not a command. In a session it uses up a number, and the stored answer is an error that names it."""
 
 _OPEN: Final = object()
 
@@ -157,6 +162,9 @@ class Call:
                     item.number = self._session.number()
                 if floor is None:
                     floor = item.number - 1
+                if self._needs_placeholder(item):
+                    item.sent, self._sent = True, [item]
+                    return self._session.once(item.number, floor, (_PLACEHOLDER.encode(),)), 1
                 data = self._session.once(item.number, floor, args)
             else:
                 data = encode_request(args)
@@ -166,6 +174,12 @@ class Call:
             size += len(data)
         self._sent = sent
         return b"".join(parts), len(sent)
+
+    def _needs_placeholder(self, item: _Item) -> bool:
+        """Whether `item` is a large write that may still happen. Such a write is sent alone, so no later command has a number yet. Where
+        all nodes must have a write, UNDERREPLICATED would not say which of the two was applied."""
+        command = item.command
+        return item.floating and command.kind is Kind.WRITE and self.view.writes != "all" and sum(map(len, command.args)) > MOST_BYTES
 
     def _is_early(self, command: AnyCommand) -> bool:
         """Whether `command` is acknowledged by the leader's disk alone. That is for what is answered OK whatever the state is, as no write
@@ -221,11 +235,13 @@ class Call:
             self.refusal = answer
             self.elsewhere |= code != "OVERLOADED"
         elif code == "UNCERTAIN":
-            self.elsewhere = True
             if item.number is not None:
                 item.floating = True
             elif not item.command.kind.harmless:
                 item.outcome = Uncertain(str(answer))
+            self.elsewhere |= not self._needs_placeholder(item)  # at the same node the placeholder cannot overtake the write
+        elif self._needs_placeholder(item) and str(answer).startswith(f"ERR unknown command '{_PLACEHOLDER}'"):
+            item.number, item.floating = None, False
         elif code == UNDER_REPLICATED:
             item.outcome = UnderReplicated(str(answer))
         elif code == "FORGOTTEN" and in_session:

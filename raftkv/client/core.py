@@ -55,11 +55,12 @@ class Open:
 
 @dataclass(frozen=True, slots=True)
 class Exchange:
-    """Send `data` and wait for `count` answers."""
+    """Send `data` and wait for `count` answers. While bytes move, `timeout_s` starts again, for up to `limit_s` in all."""
 
     data: bytes
     count: int
     timeout_s: float
+    limit_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,7 +285,7 @@ class Core:
         waits_s = max(min(call.waits_s, wait_s), 0.0)
         patience_s = waits_s + self._patience_s(left_s - waits_s) if call.repeatable else left_s
         sent_s = self.clock()
-        outcome = yield from self._exchange(lane, call, data, count, patience_s)
+        outcome = yield from self._exchange(lane, call, data, count, patience_s, left_s)
         if isinstance(outcome, Broken):
             if self.clock() >= sent_s + patience_s:
                 self.seen.lose()  # the node may wait for an entry that went with a leader, and will never come
@@ -299,7 +300,9 @@ class Core:
                 self.routes.answered(lane.address, now_s, None if call.policy is None else now_s - sent_s)
         return None if call.over else problem
 
-    def _exchange(self, lane: Lane, call: Call, data: bytes, count: int, patience_s: float) -> Generator[Effect, Outcome, Outcome]:
+    def _exchange(
+        self, lane: Lane, call: Call, data: bytes, count: int, patience_s: float, left_s: float
+    ) -> Generator[Effect, Outcome, Outcome]:
         """Send the commands of `call`, behind what the connection has to be told of its view; the answers to the commands.
 
         A node that is behind may refuse a read and tell an index from before what that was to see. So where no index was known, one
@@ -312,7 +315,7 @@ class Core:
         asks = (call_reads and view.reads == "session") or (call_writes and seen.index is not None)
         lost, knew = seen.lost, seen.index is not None
         data = b"".join(map(encode_request, words)) + data + (_INDEX if asks else b"")
-        outcome = yield Exchange(data, len(words) + count + asks, patience_s)
+        outcome = yield Exchange(data, len(words) + count + asks, patience_s, left_s)
         answers = outcome.answers if isinstance(outcome, Broken) else outcome or []
         confirmed, answers = answers[: len(words)], answers[len(words) :]
         for answer in confirmed:

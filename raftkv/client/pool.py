@@ -79,8 +79,8 @@ class Line:
                         return Broken(self.lane.ended)
                     place = connection.getpeername()
                     return [place[0].encode(), place[1]] if isinstance(place, tuple) else None
-                case Exchange(data, count, timeout_s):
-                    return self._exchange(data, count, timeout_s)
+                case Exchange(data, count, timeout_s, limit_s):
+                    return self._exchange(data, count, timeout_s, limit_s)
                 case Listen(timeout_s):
                     return self._listen(timeout_s)
                 case Pause(seconds):
@@ -91,20 +91,20 @@ class Line:
             return Broken(str(error) or type(error).__name__)
         return None
 
-    def _exchange(self, data: bytes, count: int, timeout_s: float) -> Outcome:
+    def _exchange(self, data: bytes, count: int, timeout_s: float, limit_s: float) -> Outcome:
         answers: list[Answer] = []
         connection = self._socket
         if connection is None:
             return Broken("there is no connection")
-        deadline_s = time.monotonic() + timeout_s
+        end_s = time.monotonic() + max(timeout_s, limit_s)
         try:
             with suppress(ConnectionError):  # a node that takes no more of a request may have said why
-                self._send(connection, data, timeout_s)
+                self._send(connection, data, timeout_s, end_s)
             while True:
                 self._reader.take(answers, count)
                 if len(answers) == count:
                     return answers
-                if not self._receive(connection, deadline_s):
+                if not self._receive(connection, min(time.monotonic() + timeout_s, end_s)):
                     return Broken("the node closed the connection", answers)
         except TimeoutError as error:  # it has a number if it is TCP that hears nothing from the machine any more
             return Broken(str(error) if error.errno else f"the node did not answer within {timeout_s:.3g} s", answers)
@@ -129,16 +129,19 @@ class Line:
         except (OSError, ProtocolError) as error:
             return Broken(str(error) or type(error).__name__, answers)
 
-    def _send(self, connection: socket.socket, data: bytes, timeout_s: float) -> None:
+    def _send(self, connection: socket.socket, data: bytes, timeout_s: float, end_s: float) -> None:
         """Mostly the system takes all of it at once, and nothing has to be waited for."""
         try:
             sent = connection.send(data)
         except BlockingIOError:
             sent = 0
-        if sent < len(data):
-            connection.settimeout(timeout_s)
+        while sent < len(data):
+            left_s = min(timeout_s, end_s - time.monotonic())
+            if left_s <= 0:
+                raise TimeoutError
+            connection.settimeout(left_s)
             try:
-                connection.sendall(memoryview(data)[sent:])
+                sent += connection.send(memoryview(data)[sent:])
             finally:
                 connection.setblocking(False)
 
