@@ -2,6 +2,7 @@
 
 A message is published at one node, which hands it to its own subscribers and sends one frame to every node that is connected; each of
 those hands it to its own. Nothing of it is in the log: a message that could not be sent, or that comes while nobody listens, is gone.
+`broadcast` sends the frames and detects gaps; the subscribers here are then disconnected, which is how a Redis client learns of one.
 
 What always holds:
 
@@ -28,6 +29,7 @@ from raftkv.kv.commands import spec_of
 from raftkv.kv.glob import Pattern
 from raftkv.kv.replies import CommandError, Failure, Pushes, Reply, fail
 from raftkv.raft.types import NodeId
+from raftkv.router.broadcast import Broadcast
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.ports import RouterSettings
 from raftkv.router.shares import is_fair
@@ -134,20 +136,28 @@ class Channels:
     Args:
         settings: the bounds.
         send: sends a frame to a node; False when it surely did not leave.
+        origin: a random positive number, drawn for this process.
+        disconnect: closes subscribers that may have missed messages, for the given reason.
     """
 
-    def __init__(self, settings: RouterSettings, send: Callable[[NodeId, object], bool]) -> None:
+    def __init__(
+        self,
+        settings: RouterSettings,
+        send: Callable[[NodeId, object], bool],
+        origin: int,
+        disconnect: Callable[[Sequence[int], str], None],
+    ) -> None:
         self._settings = settings
-        self._send = send
+        self._disconnect = disconnect
+        self.broadcast = Broadcast(origin, send, lambda: bool(self._size), self._on_gap, settings.timeout_ms)
         self._channels = _Names("")
         self._patterns = _Names("p")
         self._shards = _Names("s")
         self._compiled: dict[bytes, Pattern] = {}
         self._size = 0
         self._pattern_bytes = 0
-        self._peers: set[NodeId] = set()
-        self.dropped = 0
-        """Frames that could not be sent to a node that is connected, and those that were not compared with the patterns here."""
+        self.unmatched = 0
+        """Messages of other nodes that were not compared with the patterns here, because that would have taken too long."""
         self._commands: dict[str, Callable[[Connection, tuple[bytes, ...]], Reply]] = {
             "subscribe": lambda connection, names: self._subscribe(self._channels, connection, names),
             "psubscribe": lambda connection, names: self._subscribe(self._patterns, connection, names),
@@ -269,10 +279,16 @@ class Channels:
         if not frame.shard and self._too_costly(frame.channel):
             fail("the channel cannot be compared with as many patterns as are subscribed to here", "OVERLOADED")
         reached = self.deliver(frame)
-        for node in sorted(self._peers):
-            if not self._send(node, frame):
-                self.dropped += 1
+        self.broadcast.publish(frame.channel, frame.message, frame.shard)
         return reached
+
+    def received(self, node: NodeId, frame: Publish) -> None:
+        """Take a message or a marker from another node."""
+        if self.broadcast.received(node, frame):
+            self.deliver(frame)
+
+    def _on_gap(self, reason: str) -> None:
+        self._disconnect(sorted({*self._channels.of, *self._patterns.of, *self._shards.of}), reason)
 
     def deliver(self, frame: Publish) -> int:
         """Hand a message to the subscribers at this node; how many times it was."""
@@ -281,7 +297,8 @@ class Channels:
             return self._shards.tell(channel, (b"smessage", channel, message))
         reached = self._channels.tell(channel, (b"message", channel, message))
         if self._too_costly(channel):
-            self.dropped += 1
+            self.unmatched += 1
+            self._disconnect(sorted(self._patterns.of), "a channel's name was too long to be compared with all patterns")
             return reached
         for name, pattern in self._compiled.items():
             if pattern.matches(channel):
@@ -292,14 +309,6 @@ class Channels:
         """Whether comparing `channel` with all patterns might hold up everything else for long."""
         # The quotas' reserve may exceed the budget, and that must not stop others from publishing.
         return min(self._pattern_bytes, MOST_PATTERN_BYTES) * (len(channel) + 1) > MATCHING_STEPS
-
-    def peer_connected(self, node: NodeId) -> None:
-        """From now on `node` is told what is published here."""
-        self._peers.add(node)
-
-    def peer_disconnected(self, node: NodeId) -> None:
-        """No more."""
-        self._peers.discard(node)
 
     # PUBSUB
 

@@ -33,7 +33,8 @@ Fields = Iterator[tuple[str, object]]
 class Counts(Struct, frozen=True, kw_only=True):
     """What the router counts: clients `blocked` in a pop or in WAIT, `errors` by their code, `held` requests that are not answered,
     `queued` writes without and `in_flight` writes with a sequence number, `reads` that wait, bytes of other nodes' groups that wait for a
-    batch, `channels` and `patterns` that somebody listens to, and published messages that could not be sent to another node."""
+    batch, `channels` and `patterns` that somebody listens to, published messages that were not sent to another node or
+    did not arrive from one, and subscribers that were closed because they may have missed some."""
 
     clients: int
     blocked: int
@@ -48,6 +49,8 @@ class Counts(Struct, frozen=True, kw_only=True):
     channels: int
     patterns: int
     messages_dropped: int
+    messages_missed: int
+    subscribers_closed: int
 
 
 class Since(Struct, frozen=True, kw_only=True):
@@ -267,3 +270,5 @@ def _raft(replica: ReplicaPort, facts: NodeFacts, counts: Counts) -> Fields:
     yield "raft_forwarded_bytes_waiting", counts.forwarded_bytes
     yield "raft_frames_refused", counts.refused_frames
     yield "raft_messages_dropped", counts.messages_dropped
+    yield "raft_messages_missed", counts.messages_missed
+    yield "raft_subscribers_closed", counts.subscribers_closed

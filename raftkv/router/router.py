@@ -69,6 +69,9 @@ from raftkv.router.writes import OwnWrites
 _NAME_BYTES = 64
 """So much of the name of a command is kept for CLIENT LIST; none has so many."""
 
+_NO_INDEX = 1 << 62
+"""An entry that every other member lacks."""
+
 REBUILDING = Failure("CLUSTERDOWN", "this node is rebuilding its state; ask another node")
 STOPPING = Failure("CLUSTERDOWN", "this node is stopping; ask another node")
 
@@ -117,6 +120,8 @@ class Router:
         self._wake = wake
         self._stopping = False
         self._leader: NodeId | None = None
+        self._last_leader: NodeId | None = None
+        """The leader that was known last. A follower that times out and finds the same leader again has lost no forwarded write."""
         self._term = 0
         self._leading = False
         self._leaderless_since_ms: int | None = None
@@ -129,7 +134,11 @@ class Router:
         self._everywhere = Everywhere(replica)
         self._issuing = Issuing(settings, self._room, self._writes, self._reads, self._line, self._everywhere)
         self._dispatch = Dispatch(settings, self._writes, self._proposals, send, wake)
-        self._channels = Channels(settings, send)
+        self._channels = Channels(settings, send, (int.from_bytes(session[:8]) >> 1) or 1, self._close_subscribers)
+        self._broadcast = self._channels.broadcast
+        self._subscribers_closed = 0
+        self.on_subscribers_closed: Callable[[int, str], None] = lambda count, reason: None
+        """Called when subscribers were closed because they may have missed messages."""
         self._statistics = CommandStatistics()
         self._monitors = Monitors(facts)
         self._lone = LoneRequests(
@@ -219,6 +228,13 @@ class Router:
         del self._connections[connection.id]
         self._give_up(connection)
         self._hand_over(connection, [], close=True)
+
+    def _close_subscribers(self, connection_ids: Sequence[int], reason: str) -> None:
+        for connection_id in connection_ids:
+            self._disconnect(self._connections[connection_id])
+        if connection_ids:
+            self._subscribers_closed += len(connection_ids)
+            self.on_subscribers_closed(len(connection_ids), reason)
 
     def _give_up(self, connection: Connection) -> None:
         connection.place_lone()
@@ -421,7 +437,7 @@ class Router:
             case ReadsRefused(id=number):
                 self._reads.refused(number, now_ms)
             case Publish():
-                self._channels.deliver(value)
+                self._channels.received(node, value)
             case _:
                 raise TypeError(f"{type(value).__name__} is not a frame for the router")
 
@@ -439,21 +455,22 @@ class Router:
 
     def peer_connected(self, node: NodeId) -> None:
         """There is a (new) connection to `node`."""
-        self._channels.peer_connected(node)
-        if node == self._leader:
+        self._broadcast.peer_connected(node)
+        if node == self._last_leader:
             self._send_again()
 
     def peer_disconnected(self, node: NodeId) -> None:
         """The connection to `node` broke."""
-        self._channels.peer_disconnected(node)
+        self._broadcast.peer_disconnected(node)
         self._proposals.node_gone(node)
         self._dispatch.refusals.pop(node, None)
-        if node == self._leader:
+        if node == self._last_leader:
             self._send_again()
 
     def peer_refuses_writes(self, node: NodeId, reason: str) -> None:
         """`node` tells why it takes no write at present, if it leads; an empty `reason` says that it does. What has not been sent to
-        it need not be, and so is refused for certain."""
+        it need not be, and so is refused for certain. Called for each health report, so it also shows that `node` is not silent."""
+        self._broadcast.peer_heard(node)
         self._dispatch.refusals[node] = reason
 
     def _send_again(self) -> None:
@@ -476,10 +493,13 @@ class Router:
                     self._postponed.unblock(connection.id, error=False)  # a WAIT is told at once
         if is_leading and (not was_leading or new_term):
             self._proposals.lead(now_ms)
-        if new_term or was_leading != is_leading or (change.leader is not None and change.leader != self._leader):
+        if new_term or was_leading != is_leading or change.leader not in (None, self._last_leader):
             self._send_again()
+        elif change.leader not in (None, self._leader):
+            self._reads.ask_again()
         self._leader, self._term = change.leader, change.term
         if change.leader is not None:
+            self._last_leader = change.leader
             self._leaderless_since_ms = None
 
     def applied(self, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] | None = ()) -> None:
@@ -541,6 +561,7 @@ class Router:
         self._proposals.unblock()
         self._version_gate.wake()
         self._look_after_line(now_ms)
+        self._broadcast.tick(now_ms, self._replica.lacking(_NO_INDEX), self._replica.majority)
         if not self._replica.ready_to_serve:
             self._writes.fail_queued(REBUILDING)
             self._reads.fail_all(REBUILDING)
@@ -594,5 +615,7 @@ class Router:
             refused_frames=self.refused_frames,
             channels=self._channels.channels,
             patterns=self._channels.patterns,
-            messages_dropped=self._channels.dropped,
+            messages_dropped=self._broadcast.dropped + self._channels.unmatched,
+            messages_missed=self._broadcast.missed,
+            subscribers_closed=self._subscribers_closed,
         )

@@ -56,11 +56,11 @@ def test_a_message_goes_to_every_connected_node_once(stand: Stand) -> None:
     """One frame a node that is connected, whoever subscribes here; what comes in such a frame is delivered and goes no further."""
     stand.router.peer_connected("n3")
     stand.do("PUBLISH other hi", "SPUBLISH s hi", connection=2)
-    assert stand.take_sent() == [
-        ("n2", Publish(b"other", b"hi")),
-        ("n3", Publish(b"other", b"hi")),
-        ("n2", Publish(b"s", b"hi", True)),
-        ("n3", Publish(b"s", b"hi", True)),
+    assert [(node, frame.channel, frame.message, frame.shard, frame.number) for node, frame in stand.take_sent()] == [
+        ("n2", b"other", b"hi", False, 1),
+        ("n3", b"other", b"hi", False, 1),
+        ("n2", b"s", b"hi", True, 2),
+        ("n3", b"s", b"hi", True, 2),
     ]
     stand.router.peer_disconnected("n3")
     stand.receive("n2", Publish(b"news", b"far"))
@@ -215,7 +215,7 @@ def test_patterns_hold_nobody_up() -> None:
     stand.flush()
     assert [message[3] for message in heard(stand, 2)[-1:]] == [b"1"]
     assert stand.router.counts().messages_dropped == 1
-    assert isinstance(stand.do([b"PUNSUBSCRIBE"], connection=2)[0], Pushes)
+    assert stand.router.counts().subscribers_closed == 1
     assert stand.do([b"PUBLISH", channel, b"4"]) == [0]
 
 
