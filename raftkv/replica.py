@@ -300,7 +300,7 @@ class Replica:
         if self._ticks % self._settings.heartbeat_ticks < count:
             if self._begins_look():
                 self._watch_space()
-                self._exchange_health()
+                self.exchange_health()
             self._compaction.if_due(self._ticks)
             self._fence_mark.tick(self._ticks)
         while self.machine.faults:
@@ -642,7 +642,8 @@ class Replica:
         serves = self.ready_to_serve and self._staged is None
         return self.versions.add_report(self._health(tuple(self.machine.digest_ring.report(DIGESTS_TOLD)) if serves else ()))
 
-    def _exchange_health(self) -> None:
+    def exchange_health(self) -> None:
+        """Send this node's health to the other members."""
         health = self._own_health()
         for peer in self.raft.view.nodes:
             if peer != self.node:

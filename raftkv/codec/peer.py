@@ -22,6 +22,7 @@ from raftkv.codec.history import HistoryReport
 from raftkv.errors import ProtocolError
 from raftkv.kv.batch import Group
 from raftkv.kv.command import MAX_KEY_BYTES
+from raftkv.kv.wall_clocks import ClockReport
 from raftkv.raft.messages import Append, InstallSnapshot, Message
 from raftkv.raft.types import Entry, EntryId, Index, NodeId, SnapshotMeta
 
@@ -73,7 +74,8 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
     says why its state is not to be trusted, if so. `client_address` is where clients reach it. `machine_version` is the newest
     rules that it can apply. `fsync_us` is how long its disk usually takes for a write of the log, 0 if that is not known. Who has a higher
     `leader_priority` leads rather than others. `allowed_version` is the newest machine version to which it lets the cluster be raised,
-    and `applied_version` the one in force in its state. Release 0.1.0 sends nothing after `leader_priority`.
+    and `applied_version` the one in force in its state. `clocks` is explained in `kv.wall_clocks`.
+    Release 0.1.0 sends nothing after `leader_priority`.
     """
 
     digests: Annotated[tuple[tuple[Index, Digest], ...], Meta(max_length=256)]
@@ -96,6 +98,7 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
     incarnation: Natural = 0
     release: Annotated[str, Meta(max_length=64)] = "0.1.0"
     history: HistoryReport | None = None
+    clocks: ClockReport | None = None
 
 
 class Fence(Struct, frozen=True, array_like=True, tag=38):
