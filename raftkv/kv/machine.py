@@ -24,13 +24,13 @@ from typing import Final, Literal, cast
 import msgspec
 from msgspec import Struct
 
-from raftkv.errors import InvariantBroken, ProtocolError, RaftkvError, StateDamaged, UnknownFormat
+from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, UnknownFormat
 from raftkv.kv import digest as digests
 from raftkv.kv import v1_rules
 from raftkv.kv.applying import INTERNAL_ERROR, apply_one, read_one
 from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, decode_batch
 from raftkv.kv.budget import TakesLong
-from raftkv.kv.commands import Command, Kind, Read, Write, decode_logged
+from raftkv.kv.commands import Command, Kind, Read, Write, decode_applied
 from raftkv.kv.deferral import DEFERRED, ENTRY_LOAD, EntryCapacity
 from raftkv.kv.digest import DigestRing
 from raftkv.kv.edges import Edges, Ends
@@ -167,7 +167,7 @@ class KvMachine:
         self._steps_per_turn = steps_per_turn
         self.supported_version = supported_version
         position = read_position(store)
-        _check_version(position.version, supported_version, position.index)
+        _check_version(position.version, supported_version, "the state or snapshot at entry", position.index)
         self._position = position
         self._collections = int.from_bytes(store.get(COLLECTIONS_ROW) or b"")
         self._ends: dict[bytes, Ends] = {}
@@ -328,7 +328,7 @@ class KvMachine:
         groups: list[GroupReplies] = []
         size = 0
         for group in batch.groups:
-            commands = _commands_of(group)
+            commands = _commands_of(group, version)
             size += len(group.commands)
             if size > BYTES_AT_ONCE and not _are_plain_sets(commands or [], changes):
                 yield Turn.COMPUTES
@@ -373,7 +373,7 @@ class KvMachine:
             raise InvariantBroken(f"entry {index} is committed and is not a batch: {error}") from error
         if batch.format != FORMAT_VERSION:
             raise UnknownFormat(f"upgrade raftkv: entry {index} has format {batch.format}, this raftkv knows {FORMAT_VERSION}")
-        _check_version(batch.machine_version, self.supported_version, index)
+        _check_version(batch.machine_version, self.supported_version, "entry", index)
         return batch
 
     def _check_index(self, index: int) -> None:
@@ -478,9 +478,9 @@ def _read(command: Command, keys: Keyspace, faults: deque[Exception]) -> Reply:
         return INTERNAL_ERROR
 
 
-def _check_version(version: int, supported: int, index: int) -> None:
+def _check_version(version: int, supported: int, what: str, index: int) -> None:
     if version > supported:
-        raise UnknownFormat(f"upgrade raftkv: entry {index} follows version {version} of the rules, this program knows up to {supported}")
+        raise UnknownFormat(f"upgrade raftkv: {what} {index} follows version {version} of the rules, this release knows up to {supported}")
 
 
 def _apply_group(
@@ -513,20 +513,20 @@ def _apply_group(
     return GroupReplies(group.session, group.first, known + replies if known else replies)
 
 
-def _commands_of(group: Group) -> list[Read | Write] | None:
+def _commands_of(group: Group, version: int) -> list[Read | Write] | None:
     """The commands of a group; None when they are not what its header says, which its sender is to blame for."""
+    if group.machine != MACHINE and version > FIRST_VERSION:
+        raise UnknownFormat(f"upgrade raftkv: an entry holds commands for state machine {group.machine}, which this release does not know")
     if group.machine != MACHINE or len(group.session) != SESSION_BYTES or group.first < 1 or group.floor < 0:
         return None
-    commands = _decode_logged(group.commands)
+    commands = _decode_logged(group.commands, version)
     return commands if commands is not None and len(commands) == group.count else None
 
 
-def _decode_logged(commands: bytes) -> list[Read | Write] | None:
-    """Encoded commands; None when they are something else."""
+def _decode_logged(commands: bytes, version: int) -> list[Read | Write] | None:
+    """Encoded commands of an entry of `version`; None when they are something else."""
     try:
-        return decode_logged(commands)
-    except ProtocolError:
-        return None
+        return decode_applied(commands, version)
     except RecursionError as error:
         # Whether the stack is deep enough differs between processes: a replica that made an answer of it could differ from others.
         raise InvariantBroken(f"commands of a session are nested too deeply to be read: {error}") from error
@@ -552,7 +552,7 @@ def _apply_commands(
             continue
         if not capacity.admits(command):
             break
-        if _takes_long(command):
+        if _takes_long(command, changes.version):
             yield Turn.COMPUTES
             changes.budget.take_time()
         if isinstance(command, OfSession):
@@ -577,18 +577,19 @@ def _execute(command: Read | Write | None, changes: Changes) -> Reply:
     return v1_rules.frozen_reply(reply) if changes.version == FIRST_VERSION else reply
 
 
-def _takes_long(command: Read | Write) -> bool:
+def _takes_long(command: Read | Write, version: int) -> bool:
     """Whether `command`, or one that it is made of, visits many rows."""
     if type(command) is Once and command.command:
-        return any(each.slow or (type(each) is Transaction and _any_slow(each.commands)) for each in _decode_logged(command.command) or ())
-    return _any_slow(command.commands) if type(command) is Transaction else command.slow
+        held = _decode_logged(command.command, version) or ()
+        return any(each.slow or (type(each) is Transaction and _any_slow(each.commands, version)) for each in held)
+    return _any_slow(command.commands, version) if type(command) is Transaction else command.slow
 
 
-def _any_slow(commands: bytes) -> bool:
-    return any(command.slow for command in _decode_logged(commands) or ())
+def _any_slow(commands: bytes, version: int) -> bool:
+    return any(command.slow for command in _decode_logged(commands, version) or ())
 
 
 def _apply_encoded(command: bytes, changes: Changes) -> Reply:
     """Apply the one write that a client numbered in its session."""
-    commands = _decode_logged(command)
+    commands = _decode_logged(command, changes.version)
     return _execute(commands[0] if commands and len(commands) == 1 and commands[0].kind is Kind.WRITE else None, changes)

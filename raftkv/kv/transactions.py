@@ -14,11 +14,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftkv.errors import InvariantBroken, ProtocolError
+from raftkv.kv import families, session_commands
 from raftkv.kv.applying import apply_one
 from raftkv.kv.command import Command, ConnectionCommand, Kind, Read, Spec, Write
+from raftkv.kv.command_codec import stop_at_unknown
 from raftkv.kv.families import decode_members
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, Failure, Reply, fail, reply_bytes
+from raftkv.kv.versions import MACHINE_VERSION
 
 MAX_REPLY_BYTES: Final = 64 << 20
 """About how many bytes the replies to one transaction take together, in the memory of every node. A rule of the machine."""
@@ -49,7 +52,7 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
         changes.begin_transaction()
         replies: list[Reply] = []
         size = found = 0
-        for command in self.members():
+        for command in self.members(changes.version):
             if found > _MOST_FOUND * MAX_REPLY_BYTES and command.kind is Kind.READ:
                 replies.append(LEFT_OUT)
                 continue
@@ -66,16 +69,18 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
         changes.end_transaction()
         return replies
 
-    def members(self) -> list[Read | Write]:
-        """The commands.
+    def members(self, version: int = MACHINE_VERSION) -> list[Read | Write]:
+        """The commands, as an entry of the machine `version` applies them.
 
         Raises:
             CommandError: there is something else in their place.
+            UnknownFormat: see `command_codec.stop_at_unknown`.
             InvariantBroken: they are nested too deeply; what may enter the log is not.
         """
         try:
-            return decode_members(self.commands)
+            return decode_members(self.commands, version)
         except ProtocolError:
+            stop_at_unknown(self.commands, (*families.COMMANDS, *COMMANDS, *session_commands.COMMANDS), version)
             fail("the commands of this transaction cannot be read; it had no effect")
         except RecursionError as error:
             # Whether the stack is deep enough differs between processes: a replica that made an answer of it could differ from others.

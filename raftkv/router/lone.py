@@ -13,9 +13,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
-from raftkv.kv.commands import fits, parse_as
+from raftkv.kv.commands import fits, needed_version, parse_as
 from raftkv.kv.replies import Reply
 from raftkv.kv.session_commands import Once
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.command_statistics import CommandStatistics
 from raftkv.router.connection import Connection, Lone
 from raftkv.router.gate import COMMAND_WEIGHT
@@ -79,7 +80,7 @@ class LoneRequests:
         runs: list[Run] = []
         connections, tally_of, add_reads = self._connections, self._statistics.tally_of, self._reads.add
         deadline_ms = now_ms + self._settings.timeout_ms
-        room, most = self._room, self._settings
+        room, most, version = self._room, self._settings, self._replica.machine.machine_version
         for one in asked:
             connection_id, request = one
             connection = connections.get(connection_id)
@@ -90,7 +91,7 @@ class LoneRequests:
             size = sum(map(len, request))
             held = size + ARGUMENT_BYTES * len(request)
             crowded = room.commands >= most.max_commands or room.bytes + held > most.max_bytes  # the long way may make room
-            if crowded or size > self._max_bytes or (command := self._parse(spec, request)) is None:
+            if crowded or size > self._max_bytes or (command := self._parse(spec, request, version)) is None:
                 others.append(one)
                 continue
             room.commands += 1
@@ -109,12 +110,14 @@ class LoneRequests:
             self._writes.add_runs(runs, commands, sizes, sum(sizes), deadline_ms)
         return others
 
-    def _parse(self, spec: Spec, request: Sequence[bytes]) -> Command | None:
-        """The command, if it is a usual one. No key of so short a request is too long."""
+    def _parse(self, spec: Spec, request: Sequence[bytes], version: int) -> Command | None:
+        """The command, if it is a usual one that the machine `version` knows. No key of so short a request is too long."""
         if spec.arity != len(request) and not fits(spec.arity, len(request)):
             return None
         try:
             command = parse_as(spec, request, self._draw) if spec.random else spec.parse(request)
+            if version < MACHINE_VERSION and needed_version(command) > version:
+                return None
         except Exception:  # the general path parses the request again and reports the error
             return None
         return None if command.slow or (type(command) is Once and command.waits) else command

@@ -13,6 +13,7 @@ from typing import Any
 import structlog
 from msgspec import Struct
 
+from raftkv.kv.versions import FIRST_VERSION
 from raftkv.raft.types import Configuration, Member
 from raftkv.sim.calm import Calm, compare_states
 from raftkv.sim.clock import Schedule
@@ -24,6 +25,7 @@ from raftkv.sim.operators import tend
 from raftkv.sim.plan import Cut, Firing, draw_plan, stream
 from raftkv.sim.swarm import Swarm, draw_swarm
 from raftkv.sim.trace import Trace, Violation
+from raftkv.sim.upgrades import finish_upgrade, upgrade_refused
 from raftkv.sim.watch import Watch
 from raftkv.sim.workload import Workload
 from raftkv.sim.world import World
@@ -110,12 +112,15 @@ class Cluster:
             node.clock_rate, node.wall_offset_ms = rate, offset_ms
         for node in self.machines[self.swarm.nodes :]:
             node.spare = True
+        for position in self.swarm.outdated:
+            self.machines[position].supported_version = self.machines[position].max_version = FIRST_VERSION
         probes = self.watch.probes
         self.faults = Faults(seed, self.swarm, self.schedule, self.network, self.machines, self.trace, probes)
         self.workload.nodes = self
         self.recovery_ms = 0
         self.storm_began_ms = 0
         by_name = {node.name: node for node in self.machines}
+        self.watch.versions.machines = by_name
         probes.is_alive = lambda name: by_name[name].alive
         probes.is_sending = lambda name: by_name[name].replica._sender.floor is not None
         self.watch.middle_ms = lambda: sorted(node.wall_offset_ms for node in self.nodes)[len(self.nodes) // 2]
@@ -167,7 +172,7 @@ class Cluster:
         storm_ms = self.swarm.storm_ms if self.cut.storm_ms is None else min(self.cut.storm_ms, self.swarm.storm_ms)
         self.schedule.run_until(self.schedule.now_us + storm_ms * 1_000)
         core = self.faults.end(self.watch.formed)
-        calm = Calm(self.schedule, self.workload, lambda: tend(self.faults))
+        calm = Calm(self.schedule, self.workload, self._tend)
         self.trace.note("all", "CALM", "for the core", " ".join(node.name for node in core))
         first_ms = calm.recover(core)
         if any(node not in core for node in self.nodes):
@@ -175,12 +180,20 @@ class Cluster:
             self.faults.heal()
             first_ms = max(first_ms, calm.recover(self.nodes))
         self.recovery_ms = first_ms
+        if self.swarm.outdated:
+            finish_upgrade(self.faults)
+            calm.recover(self.nodes)
         gone = {member.id for member in self.watch.members} - {node.name for node in self.nodes}
         if gone:
             raise Violation("membership", f"{gone} are members, and have ended")
         compare_states(self.nodes, self.watch.model)
         self.workload.check()
         return self._outcome()
+
+    def _tend(self) -> None:
+        """What operators do during the calm."""
+        tend(self.faults)
+        upgrade_refused(self.faults)
 
     def _outcome(self) -> Outcome:
         model, outcomes, fired = self.watch.model, self.workload.outcomes, self.network.fired

@@ -14,7 +14,7 @@ from typing import Final
 
 from raftkv.raft import Raft
 from raftkv.raft.types import SnapshotMeta
-from raftkv.sim import disk_faults, link_faults, node_faults, operators
+from raftkv.sim import disk_faults, link_faults, node_faults, operators, upgrades
 from raftkv.sim.network import CALM
 from raftkv.sim.node import SimNode
 from raftkv.sim.plan import Firing, choices, stream
@@ -55,6 +55,8 @@ KINDS: Final[dict[str, Callable[[Storm, Random], None]]] = {
     "promote": operators.promote,
     "demote": operators.demote,
     "reshape": operators.reshape,
+    "upgrade": upgrades.upgrade,
+    "roll_back": upgrades.roll_back,
     "restore": disk_faults.restore,
 }
 """What each kind of `swarm.Rates` does."""

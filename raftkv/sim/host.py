@@ -8,6 +8,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.types import Incarnation, NodeId
 from raftkv.sim.disk import SimDisk, Survival
 from raftkv.sim.world import World
@@ -43,6 +44,10 @@ class Host:
         """Something has rotted that keeps the node from starting: the directory is to be moved away."""
         self.rots_snapshot: Callable[[str, int], object] | None = None
         """Lets the next snapshot here rot: told which file, and where in it."""
+        self.supported_version = MACHINE_VERSION
+        """The newest machine version that the installed release can apply."""
+        self.max_version = MACHINE_VERSION
+        """The newest machine version that the release and its settings allow."""
         self.clock_rate = 1.0
         """How fast its clock runs."""
         self.wall_offset_ms = 0

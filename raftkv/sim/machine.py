@@ -29,7 +29,7 @@ class WatchedMachine(KvMachine):
         self._node = node
         self._slip: Callable[[Index], None] | None = None
         """It has miscalculated the entry that it is about to write; told which."""
-        super().__init__(store, steps_per_turn=_STEPS_PER_TURN)
+        super().__init__(store, supported_version=node.supported_version, steps_per_turn=_STEPS_PER_TURN)
 
     def apply_in_turns(self, index: int, term: int, payload: bytes) -> Turns:
         self._node.world.watch.applies(self._node, index, term, EntryKind.BATCH, payload)

@@ -16,15 +16,17 @@ from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 import structlog
+from msgspec.structs import replace
 
 from raftkv.admission import Admission, Place
 from raftkv.codec.peer import ForwardWrites, Health, SnapshotOffer, SnapshotWant, Value, decode_value, encode_value, stream_of
-from raftkv.errors import Corrupt, DiskFull, InvalidRequest, Refused, Rotten, StorageError
+from raftkv.errors import Corrupt, DiskFull, InvalidRequest, Refused, Rotten, StorageError, UnknownFormat
 from raftkv.kv.clock import LogClock
 from raftkv.kv.digest import Pair
 from raftkv.kv.machine import KvMachine
 from raftkv.kv.replies import Reply
 from raftkv.kv.store import Store
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.old_copy import OldCopyGuard
 from raftkv.raft.membership import View
 from raftkv.raft.messages import MessageBase
@@ -298,7 +300,7 @@ class SimNode(Host):
             machine=machine,
             make_machine=self.make_machine,
             shell=self,
-            settings=tuning.replica,
+            settings=replace(tuning.replica, max_machine_version=tuning.replica.max_machine_version or self.max_version),
             health=self._health,
             heard=self._heard,
         )
@@ -470,6 +472,11 @@ class SimNode(Host):
 
     def _fail(self, error: BaseException) -> None:
         """The product stops itself."""
+        if isinstance(error, UnknownFormat) and self.supported_version < self.world.watch.versions.version:
+            # The version checker has ruled out that it is a member, so it was removed while it ran the old release.
+            self.supported_version = self.max_version = MACHINE_VERSION
+            self.die(Survival.CLEAN, str(error))
+            return
         expected = isinstance(error, StorageError) and not isinstance(error, Corrupt) and (self.faulty_disk or isinstance(error, DiskFull))
         if not expected:
             raise Violation("no failure", f"{self.name} stopped: {type(error).__name__}: {error}") from error

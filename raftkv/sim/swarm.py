@@ -26,6 +26,9 @@ UNAIMED = 0.12
 CHANGING = 0.3
 """The share of seeds in which operators change the members."""
 
+UPGRADING = 0.2
+"""The share of seeds that begin with the old release on some or all machines."""
+
 MACHINES = 7
 """How many nodes there are at most in these, or one more than the cluster begins with."""
 
@@ -92,6 +95,8 @@ class Rates(Struct, frozen=True, kw_only=True):
     demote: int = 0
     reshape: int = 0
     restore: int = 0
+    upgrade: int = 0
+    roll_back: int = 0
 
 
 CROWDED = 0.25
@@ -124,12 +129,24 @@ class Swarm(Struct, frozen=True, kw_only=True):
     """How much of what rots the disk cannot read any more; of the rest it gives other bytes than were written."""
     spares: int = 0
     """Machines besides those of the `nodes` that the cluster begins with. If there are any, operators change the members."""
+    outdated: tuple[int, ...] = ()
+    """The machines, by position, that begin with a release that supports only machine version 1."""
 
 
 def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     """The swarm of a seed."""
     swarm, changes = draw_steady_swarm(seed, rng), random.Random(f"members of {seed}")
-    return _with_changes(swarm, changes) if changes.random() < CHANGING else swarm
+    swarm = _with_changes(swarm, changes) if changes.random() < CHANGING else swarm
+    upgrades = random.Random(f"upgrades of {seed}")
+    return _with_upgrades(swarm, upgrades) if upgrades.random() < UPGRADING else swarm
+
+
+def _with_upgrades(swarm: Swarm, rng: random.Random) -> Swarm:
+    """The same swarm, in the middle of a rolling upgrade."""
+    count = swarm.nodes + swarm.spares
+    outdated = tuple(sorted(rng.sample(range(count), rng.choice((count, rng.randint(1, count))))))
+    rates = replace(swarm.rates, upgrade=rng.choice((250, 600, 1_500)), roll_back=rng.choice((0, 400, 1_000)))
+    return replace(swarm, outdated=outdated, rates=rates)
 
 
 def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:

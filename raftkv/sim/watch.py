@@ -14,6 +14,7 @@ from typing import Protocol
 from xxhash import xxh3_64_intdigest
 
 from raftkv.errors import InvariantBroken
+from raftkv.kv.batch import decode_batch
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.messages import AppendResponse, Message, Vote, VoteResponse
 from raftkv.raft.node import Raft
@@ -26,6 +27,7 @@ from raftkv.sim.model import Model
 from raftkv.sim.probes import Probes
 from raftkv.sim.promises import Promises
 from raftkv.sim.trace import Trace, Violation
+from raftkv.sim.version_checker import VersionChecker
 from raftkv.storage.wal import Wal
 
 
@@ -57,6 +59,7 @@ class Watch:
         self.leaders: dict[Term, NodeId] = {}
         self.probes = Probes(schedule, self.leaders)
         self.astray = Astray(self.probes)
+        self.versions = VersionChecker()
         self.model = Model(self.probes.command_failed)
         self.middle_ms: Callable[[], int] = lambda: 0
         """How far off the middle one of all wall clocks is."""
@@ -134,6 +137,9 @@ class Watch:
             self._log[index] = about
             if kind is not EntryKind.BATCH and payload is not None:
                 self._configurations.append((index, term, decode_configuration(payload)))
+                self.versions.check_configuration(index, self._configurations[-1][2].members)
+            elif payload is not None:
+                self.versions.check_batch(index, decode_batch(payload).machine_version)
             self.model.apply(index, payload if kind is EntryKind.BATCH else None)
             self._promises.clock_shows(node, self.model.clock_ms)
         elif known != about:

@@ -30,6 +30,10 @@ class Fault:
     plant: Callable[[pytest.MonkeyPatch], None]
 
 
+def _decode_raw(data, version):
+    return commands._decoders[version].decode(data)
+
+
 def _unchecked_lengths(patch: pytest.MonkeyPatch) -> None:
     """The short way takes an argument for what it is, whatever length was announced."""
 
@@ -72,7 +76,7 @@ FAULTS = (
     Fault("frames", "no bound on a payload", _payloads_without_a_bound),
     Fault("handshake", "proofs not compared", lambda patch: patch.setattr("hmac.compare_digest", lambda one, other: True)),
     Fault("values", "errors not translated", lambda patch: patch.setattr("tests.fuzz.values.decode_value", peer._decoder.decode)),
-    Fault("batches", "errors not translated", lambda patch: patch.setattr(machine, "decode_logged", commands._decoders[2].decode)),
+    Fault("batches", "errors not translated", lambda patch: patch.setattr(machine, "decode_applied", _decode_raw)),
     Fault(
         "records",
         "a snapshot not compared with its record",

@@ -459,7 +459,7 @@ def test_a_state_that_cannot_be_read_is_named() -> None:
 )
 def test_a_malformed_group_harms_nobody_else(bad: Group) -> None:
     """A group that is not what its header says is refused as a whole, and the other groups of the entry are applied."""
-    driver = Driver()
+    driver = Driver(version=1 if bad.machine else 2)  # version 2 stops at an unknown state machine
     answers = driver.groups(bad, group(b"another session!", 1, ["set other 1"]))
     assert [(answer.problem, answer.replies) for answer in answers] == [("malformed", []), (None, [OK])]
     assert driver.read("get other") == b"1"

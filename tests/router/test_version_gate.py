@@ -1,0 +1,97 @@
+"""A command that needs machine version 2 never enters a version 1 entry, and is served from a new cluster's first request."""
+
+import pytest
+
+from raftkv.kv.batch import decode_batch
+from raftkv.kv.commands import decode_logged, needed_version
+from raftkv.kv.replies import OK, Failure
+from raftkv.router.transactions import ABORTED, QUEUED
+from tests.kv.newer_commands import add_newer_commands
+from tests.router.stand import Stand
+
+SESSION = "ab" * 16
+REFUSAL = Failure("ERR", "this command needs machine version 2 and the cluster is at version 1: upgrade raftkv on n2, n3")
+
+
+@pytest.fixture(autouse=True)
+def _newer_commands(monkeypatch):
+    add_newer_commands(monkeypatch)
+
+
+def leader(version):
+    stand = Stand(version=version)
+    stand.lead()
+    return stand
+
+
+def submit(stand, *requests):
+    stand.router.submit(1, [request.encode().split() for request in requests], stand.now_ms)
+    stand.flush()
+
+
+def ask(stand, *requests):
+    """The replies to a pipeline, after checking that no entry holds a command above its version."""
+    submit(stand, *requests)
+    for _ in requests:
+        stand.confirm()
+        stand.commit()
+    for batch in map(decode_batch, stand.replica.log):
+        assert all(needed_version(each) <= batch.machine_version for group in batch.groups for each in decode_logged(group.commands))
+    return stand.replies.pop(1)
+
+
+@pytest.mark.parametrize("request_", ["NEWSET k", "NEWGET k", "RAFTKV.EXEC 0 3 SET a 1 2 NEWSET k", "RAFTKV.EXEC 0 2 NEWGET k"])
+def test_a_single_newer_command_is_refused(request_):
+    """The refusal names the nodes to upgrade."""
+    stand = leader(1)
+    assert ask(stand, request_) == [REFUSAL]
+    assert stand.replica.log == []
+
+
+def test_a_newer_command_in_a_pipeline_is_refused_alone():
+    """The writes around it take effect."""
+    old, new = "RAFTKV.EXEC 0 2 INCR n", "RAFTKV.EXEC 0 2 NEWSET k"
+    assert ask(leader(1), "INCR n", "NEWSET k", old, new, "INCR n") == [1, REFUSAL, [2], REFUSAL, 3]
+
+
+def test_a_newer_command_aborts_its_transaction():
+    """It is refused when it is queued, as an unknown command is."""
+    assert ask(leader(1), "MULTI", "INCR n", "NEWSET k", "EXEC", "INCR n") == [OK, QUEUED, REFUSAL, ABORTED, 1]
+
+
+@pytest.mark.parametrize("inner", ["NEWSET k", "RAFTKV.EXEC 0 2 NEWSET k"])
+def test_a_refusal_in_a_session_uses_its_sequence_number(inner):
+    """The session goes on, and a retry after the upgrade gets the same reply."""
+    stand = leader(1)
+    refused = f"RAFTKV.ONCE {SESSION} 1 0 {inner}"
+    assert ask(stand, f"RAFTKV.SESSION {SESSION}", refused, f"RAFTKV.ONCE {SESSION} 2 0 INCR n") == [OK, REFUSAL, 1]
+    stand.replica.versions.version = 2
+    stand.commit_groups()
+    assert ask(stand, refused, "EXISTS k") == [REFUSAL, 0]
+
+
+def test_a_newer_command_waits_for_a_raise_that_is_under_way():
+    """It keeps its place in the pipeline."""
+    stand = leader(2)
+    submit(stand, "NEWSET k", "GET k")
+    assert (stand.replica.log, stand.replies) == ([], {})
+    stand.commit_groups()
+    stand.commit()
+    stand.confirm()
+    assert stand.replies.pop(1) == [OK, b"new"]
+    once = f"RAFTKV.ONCE {SESSION} 1 0 RAFTKV.EXEC 0 2 NEWSET j"
+    replies = ask(stand, "MULTI", "NEWSET i", "NEWGET i", "EXEC", f"RAFTKV.SESSION {SESSION}", once)
+    assert replies == [OK, QUEUED, QUEUED, [OK, b"new"], OK, [OK]]
+
+
+def test_a_pipeline_waits_for_the_version_only_once():
+    """When the raise does not come, every command is told that it did not happen, and may be retried."""
+    stand = leader(2)
+    submit(stand, "NEWSET a", "NEWSET b", f"RAFTKV.ONCE {SESSION} 1 0 NEWSET c")
+    for _ in range(stand.settings.timeout_ms // 100):
+        assert not stand.replies
+        stand.now_ms += 100
+        stand.router.tick(stand.now_ms)
+        stand.flush()
+    assert [reply.code for reply in stand.replies[1]] == ["CLUSTERDOWN"] * 3
+    assert stand.replica.log == []
