@@ -20,6 +20,7 @@ from raftkv_cli.main import main
 from raftkv_cli.setting import AddressType, MembersType, NameType, Setting, as_text, found_in, settings_of
 from raftkv_cli.settings_file import MAX_FILE_BYTES
 from tests.cli.settings import EVERY, NAMES, WHOLE, Value, commands, parsed, some_values, told, toml
+from tests.scale import scaled
 
 SECRET = "correct horse battery staple"
 PLAIN: dict[str, Value] = {"name": "n1", "data_dir": "data", "client": "127.0.0.1:7001", "peer": "127.0.0.1:7101",
@@ -431,7 +432,7 @@ def _valid(setting: Setting) -> st.SearchStrategy[Value]:
     return st.sampled_from(some_values(setting))
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=scaled(60))
 @given(st.fixed_dictionaries({}, optional={key: _valid(one) for key, one in settings_of(main.commands["node"]).items()}))
 def test_what_is_said_in_one_place_means_the_same_in_the_others(tmp_path_factory: pytest.TempPathFactory, values: dict[str, Value]) -> None:
     """Any settings give the same from options, from variables and from a file, and all come through."""
