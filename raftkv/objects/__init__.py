@@ -5,6 +5,7 @@
     node.py              a node in this process, on a thread and an event loop of its own
     replicated.py        what all objects have in common: where they are, how new a read is, how large a write may be
     json_values.py       Python values as JSON, and back
+    round_trip.py        whether a value comes back from JSON without loss
     dictionary.py        ReplicatedDict, a MutableMapping, on a hash
     counter.py           ReplicatedCounter, on a string
     sets.py              ReplicatedSet, on a set

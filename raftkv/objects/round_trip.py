@@ -1,0 +1,123 @@
+"""Whether a value survives being stored as JSON and decoded again.
+
+A value must come back equal. The one exception is a conversion that the declared type asks for and that loses nothing: a dict or another
+record becomes a record that has all its fields, a list becomes a tuple or a set, and text or a number becomes the date, UUID, decimal or
+enum member that it spells. Bytes are never converted to or from anything else, because JSON stores them as base64.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from datetime import datetime
+from decimal import Decimal
+from typing import Any, Final, cast
+
+import msgspec
+
+from raftkv.errors import InvalidRequest
+from raftkv.objects.comparing import field_names
+
+_SCALARS: Final = frozenset({str, int, float, bool, type(None)})
+_BINARY: Final = (bytes, bytearray, memoryview)
+_SETS: Final = (set, frozenset)
+
+
+def check_round_trip(value: object, back: object) -> None:
+    """Check that `back`, which was decoded from the JSON of `value`, is what was written.
+
+    Raises:
+        InvalidRequest: a part of `value` was changed or dropped.
+    """
+    kind = type(value)
+    if kind in _SCALARS and kind is type(back):
+        return
+    if isinstance(value, dict) and isinstance(back, dict):
+        _check_items(value, back)
+    elif isinstance(value, list | tuple) and isinstance(back, (kind, tuple)):
+        for part, same in zip(value, cast("Collection[object]", back), strict=True):
+            check_round_trip(part, same)
+    elif isinstance(value, (list, tuple, *_SETS)) and isinstance(back, (tuple, *_SETS)):
+        _check_members(value, back)
+    elif isinstance(back, msgspec.Raw) and kind is not msgspec.Raw:
+        check_round_trip(value, msgspec.json.decode(back))
+    elif (names := field_names(back)) is not None:
+        if kind is type(back):
+            for name in names:
+                check_round_trip(getattr(value, name, None), getattr(back, name, None))
+        else:
+            _check_converted_record(value, back)
+    elif not _is_same_leaf(value, back):
+        raise _refusal(value, back)
+
+
+def _check_items(value: Mapping[Any, object], back: Mapping[Any, object]) -> None:
+    for key, part in value.items():
+        if key not in back:
+            raise _refusal(key, None)
+        check_round_trip(part, back[key])
+
+
+def _check_members(value: Collection[object], back: Collection[object]) -> None:
+    """Members have no order, so each is paired with the one that has the same JSON, or else with any that it could have become."""
+    by_json = {msgspec.json.encode(member): member for member in back}
+    for member in value:
+        stored = msgspec.json.encode(member)
+        if stored in by_json:
+            check_round_trip(member, by_json[stored])
+        elif not any(_survives(member, other) for other in back):
+            raise _refusal(member, next(iter(back)))
+
+
+def _survives(value: object, back: object) -> bool:
+    try:
+        check_round_trip(value, back)
+    except (InvalidRequest, ValueError):
+        return False
+    return True
+
+
+def _check_converted_record(value: object, record: object) -> None:
+    """msgspec ignores the fields that a record does not declare, and converts the others."""
+    written = _as_stored(value) if field_names(value) is not None else value
+    kept = _as_stored(record)
+    if isinstance(written, dict) and isinstance(kept, dict):
+        if dropped := [name for name in written if name not in kept]:
+            raise InvalidRequest(f"a {type(value).__name__} would not come back whole: {type(record).__name__} has no field {dropped[0]!r}")
+        _check_items(written, kept)
+    elif isinstance(written, list | tuple) and isinstance(kept, list) and len(written) <= len(kept):
+        check_round_trip(list(written), kept[: len(written)])
+    else:
+        raise _refusal(value, record)
+
+
+def _as_stored(record: object) -> dict[str, object] | list[object]:
+    """The fields of a record under the names, or in the places, that they have in JSON."""
+    names = field_names(record) or []
+    values = [getattr(record, name, msgspec.UNSET) for name in names]
+    if isinstance(record, msgspec.Struct):
+        config, names = record.__struct_config__, list(record.__struct_encode_fields__)
+        if config.tag_field is not None:
+            names, values = [config.tag_field, *names], [config.tag, *values]
+        if config.array_like:
+            return values
+    return {name: value for name, value in zip(names, values, strict=True) if value is not msgspec.UNSET}
+
+
+def _is_same_leaf(value: object, back: object) -> bool:
+    if isinstance(value, _BINARY) != isinstance(back, _BINARY):
+        return False
+    if isinstance(value, datetime) and isinstance(back, datetime):  # in an hour that repeats, == is false between time zones
+        return (value.utcoffset(), value.replace(tzinfo=None)) == (back.utcoffset(), back.replace(tzinfo=None))
+    if isinstance(value, Decimal) and isinstance(back, Decimal):  # NaN equals nothing
+        return value.as_tuple() == back.as_tuple()
+    if isinstance(back, Decimal) and isinstance(value, int | float):
+        return type(value)(back) == value
+    is_parsed = type(value) in _SCALARS and not isinstance(back, str | int | float | list | dict | None)
+    return value == back or is_parsed
+
+
+def _refusal(value: object, back: object) -> InvalidRequest:
+    named = repr(value) if isinstance(value, float) else f"a {type(value).__name__}"
+    if isinstance(back, _BINARY):
+        return InvalidRequest(f"{named} was given where the type of the values has bytes; convert it, for example with encode()")
+    return InvalidRequest(f"{named} would not come back from JSON as it was; convert it, or say the type of the values")
