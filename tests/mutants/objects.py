@@ -8,11 +8,11 @@ import pytest
 
 from raftkv.objects.gathering import Gathering
 from raftkv.objects.journal import Journal, Place
-from raftkv.objects.syncobj import requests
+from raftkv.objects.syncobj import requests, state
 from raftkv.objects.syncobj.sealed import Seal, own
 from tests.mutants.mutant import Checks, Shelf
 from tests.objects import test_gathering, test_host
-from tests.objects.syncobj import test_requests, test_sealed
+from tests.objects.syncobj import test_positions, test_requests, test_sealed
 
 SHELF = Shelf()
 plant = SHELF.plant
@@ -76,3 +76,9 @@ def two_commands_write_a_field(patch: pytest.MonkeyPatch) -> None:
         return original(gathering)
 
     patch.setattr(Gathering, "_next", hurried)
+
+
+@plant("22", by=Checks((test_positions.test_a_checkpoint_within_one_millisecond_keeps_the_position,), "5000"))
+def a_checkpoint_omits_the_position(patch: pytest.MonkeyPatch) -> None:
+    """A replica that loads a checkpoint gives the next call another position than the others do."""
+    patch.setattr(state, "with_number", lambda pickled, number: pickled)

@@ -5,6 +5,7 @@
     syncobj.py   SyncObj: each method of pysyncobj's class
     engine.py    a node, a state that follows a journal, and ticks
     state.py     the object and its consumers as that state
+    positions.py the position and the term that a replicated method reads
     calls.py     the decorators, and who waits for an outcome
     member.py    the node: its place, its data, its cluster
     batteries.py what consumers there are to begin with

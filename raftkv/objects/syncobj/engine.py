@@ -31,6 +31,7 @@ from raftkv.objects.host import Host
 from raftkv.objects.journal import Journal
 from raftkv.objects.syncobj.calls import Callback, Waiting, reason_of
 from raftkv.objects.syncobj.member import Member
+from raftkv.objects.syncobj.positions import with_number
 from raftkv.objects.syncobj.sealed import Kind, Seal, marked, own
 from raftkv.objects.syncobj.state import ObjectState, Outcome
 
@@ -215,9 +216,10 @@ class Engine:
         self.host.most_queued = self.conf.commandsQueueSize or sys.maxsize
         self.host.patient = self.conf.commandsWaitLeader
         try:
-            if not self.conf.commandsWaitLeader and self.member.cluster().leader is None:
+            cluster = self.member.cluster()
+            if not self.conf.commandsWaitLeader and cluster.leader is None:
                 raise Unavailable("there is no leader, and commandsWaitLeader is not set")
-            name = self.host.submit(marked(kind, command), done)
+            name = self.host.submit(marked(kind, with_number(command, cluster.term)), done)
         except InvalidRequest as error:
             raise SyncObjException(str(error)) from error
         except RaftkvError as error:

@@ -79,6 +79,8 @@ def _read(journal: Path | None, dump: Path | None, methods: Sequence[str], newes
         elif command[0] == Kind.VERSION:
             version = own(command[1:])
             calls.append((Kind.VERSION, version))
+        else:
+            calls.append((Kind.VERSION, version))  # changes nothing, and keeps the later calls at their indexes
     if version > newest:
         raise InvalidRequest(f"version {version} of the code was in use, and there is {newest}; are the classes as they were?")
     return Left(members, parts, calls, last)

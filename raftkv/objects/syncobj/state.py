@@ -19,6 +19,7 @@ from pysyncobj import SyncObjConsumer, SyncObjException
 
 from raftkv.errors import Corrupt, InvariantBroken
 from raftkv.objects.syncobj.old_files import Left
+from raftkv.objects.syncobj.positions import CallPosition, appended_number, next_index, with_number
 from raftkv.objects.syncobj.sealed import Kind, Seal, marked, own, pickled
 
 Members = dict[str, object]
@@ -57,6 +58,9 @@ class ObjectState:
         """The newest that this program has."""
         self.ids: dict[FunctionKey, str] = {}
         """How the methods, of which there is one for each version of a function, are called in records."""
+        self.last_index = 0
+        """The position of the last record that was applied; see `positions`."""
+        self._position = CallPosition(0, 0)
         self._owner = owner
         self.consumers = consumers
         self._seal = seal
@@ -120,6 +124,11 @@ class ObjectState:
         """Whether this thread is in the middle of a record."""
         return self._applying == threading.get_ident()
 
+    @property
+    def running_call(self) -> CallPosition | None:
+        """The position of the call that this thread is applying, if it is. A nested call has that of the outer one."""
+        return self._position if self.applying else None
+
     # What `Host` asks for.
 
     def apply(self, record: bytes, time_ms: int) -> Outcome:
@@ -132,9 +141,10 @@ class ObjectState:
             kind, command = Kind(record[0]), own(record[1:])
         except Exception as error:
             raise InvariantBroken(f"this program cannot read what another has called: {error!r}") from error
-        if kind is Kind.LEFT:
-            return self._take_over(own(zlib.decompress(command)))
-        return self._do(kind, command)
+        position = self._position = CallPosition(next_index(self.last_index, time_ms), appended_number(record))
+        outcome = self._take_over(own(zlib.decompress(command))) if kind is Kind.LEFT else self._do(kind, command)
+        self.last_index = position.index
+        return outcome
 
     def _do(self, kind: int, command: Any) -> Outcome:
         if kind == Kind.VERSION:
@@ -149,7 +159,8 @@ class ObjectState:
         vars(self._owner).update(left.members, **{_TAKEN_OVER: True})
         for consumer, part in zip(self.consumers, left.parts, strict=False):
             consumer._deserialize(part)
-        for kind, command in left.calls:
+        for index, (kind, command) in enumerate(left.calls, left.last - len(left.calls) + 1):
+            self._position = CallPosition(index, 0)  # the index that the call had in PySyncObj's log
             self._do(kind, command)
         return Outcome(sum(kind == Kind.CALL for kind, _ in left.calls))
 
@@ -188,7 +199,7 @@ class ObjectState:
 
     def snapshot(self) -> bytes:
         """All of the state."""
-        return self._seal.close(marked(Kind.STATE, self._pickled()))
+        return self._seal.close(marked(Kind.STATE, with_number(self._pickled(), self.last_index)))
 
     def restore(self, snapshot: bytes) -> None:
         """Become what `snapshot` was made of. What it does not know, because it is older than the code, begins anew. What the program has
@@ -206,6 +217,7 @@ class ObjectState:
             if type(consumer)._serialize is SyncObjConsumer._serialize:  # else only the consumer knows what `part` is
                 part = {**begun, **part}
             consumer._deserialize(part)
+        self.last_index = appended_number(data)
         self._use(version)
 
     def _members(self) -> Members:

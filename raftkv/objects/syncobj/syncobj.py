@@ -80,6 +80,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         self.__given = frozenset(map(_node, others))
         self.__self = None if own is None else _node(own)
         self.__since = time.monotonic()
+        self.__reported: set[str] = set()
         self._methodToID = state.ids
         for part in parts:
             part._syncObj = self
@@ -120,6 +121,15 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             raise SyncObjException("only calls of methods go this way")
         self.__engine.submit(command, callback, Kind.CALL)
 
+    def __node_local(self, name: str) -> None:
+        """Warn, once for each `name`, when a replicated method reads what differs between nodes.
+
+        It is not refused: programs use it to log, or to act on the leader alone, and their stored calls must replay as before.
+        """
+        if self.__engine.state.applying and name not in self.__reported:
+            self.__reported.add(name)
+            _events.warning("node_local_value_read", value=name, reason="it differs between nodes; keep it out of the replicated state")
+
     # The life of the object.
 
     def destroy(self) -> None:
@@ -152,11 +162,13 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
 
     def isReady(self) -> bool:  # noqa: N802
         """Whether the object has had everything that was acknowledged when it came."""
+        self.__node_local("isReady")
         self.__engine.begin()
         return self.__engine.ready
 
     def tick_thread_alive(self) -> bool:
         """Whether the object ticks by itself."""
+        self.__node_local("tick_thread_alive")
         return self.__engine.ticks_alone
 
     def doTick(self, timeToWait: float = 0.0) -> None:  # noqa: N802, N803
@@ -273,6 +285,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
 
     def isNodeConnected(self, node: Node) -> bool:  # noqa: N802
         """Whether this node hears from `node`."""
+        self.__node_local("isNodeConnected")
         seen = self.__seen.at(_address(node))
         return seen is not None and seen.role != "unreachable"
 
@@ -292,37 +305,54 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     @property
     def selfNode(self) -> TCPNode | None:  # noqa: N802
         """This node."""
+        self.__node_local("selfNode")
         return self.__self
 
     @property
     def otherNodes(self) -> set[TCPNode]:  # noqa: N802
         """The others that vote, or will as soon as they have caught up."""
+        self.__node_local("otherNodes")
         return self.__others(follow=False) if self.__seen.nodes else set(self.__given)
 
     @property
     def readonlyNodes(self) -> set[TCPNode]:  # noqa: N802
         """Those that only follow, while they are there: any number may come and go."""
+        self.__node_local("readonlyNodes")
         gone = {_node(node.peer) for node in self.__seen.nodes if node.role == "unreachable" and node.peer}
         return self.__others(follow=True) - gone
 
     @property
     def raftLastApplied(self) -> int:  # noqa: N802
-        """The last entry of the log that this node has applied."""
-        return self.__own.applied or 0
+        """The position of the last call that this object has applied. Positions increase, but are not consecutive.
+
+        In a replicated method, ``raftLastApplied + 1`` is the position of that call, and is the same on all replicas.
+        """
+        call = self.__engine.state.running_call
+        return max(self.__engine.state.last_index, self.__own.applied or 0) if call is None else call.index - 1
 
     @property
     def raftCommitIndex(self) -> int:  # noqa: N802
-        """The last entry that it knows a majority to have."""
-        return self.__own.committed or 0
+        """`raftLastApplied`, plus the committed entries that the node has yet to apply. In a replicated method, the call's position."""
+        call = self.__engine.state.running_call
+        if call is not None:
+            return call.index
+        own = self.__own
+        return (own.committed or 0) + self.__offset(own)
+
+    def __offset(self, own: Seen) -> int:
+        """What turns an index of the node's log into a position, so that differences between the two stay as they are."""
+        return max(self.__engine.state.last_index - (own.applied or 0), 0)
 
     @property
     def raftCurrentTerm(self) -> int:  # noqa: N802
-        """Its term."""
-        return self.__seen.term
+        """The node's term. In a replicated method, the term in which the call was made, which is the same on all replicas."""
+        call = self.__engine.state.running_call
+        return self.__seen.term if call is None else call.term
 
     @property
     def hasQuorum(self) -> bool:  # noqa: N802
         """Whether it hears from a majority."""
+        self.__node_local("hasQuorum")
         voters = [node for node in self.__seen.nodes if node.votes]
         return 2 * sum(node.role != "unreachable" for node in voters) > len(voters)
 
@@ -338,9 +368,10 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
 
     def getStatus(self) -> dict[str, Any]:  # noqa: N802
         """What this node knows of itself and the others, under the names that PySyncObj gives it."""
+        self.__node_local("getStatus")
         seen = self.__engine.member.cluster(now=True)
         own, others, readers = self.__own, self.otherNodes, self.readonlyNodes
-        leader = seen.node(seen.leader)
+        leader, offset = seen.node(seen.leader), self.__offset(own)
         status: dict[str, Any] = {
             "version": VERSION,
             "revision": "raftkv",
@@ -353,16 +384,18 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             "readonly_nodes_count": len(readers),
             **{f"readonly_node_status_server_{node.id}": _CONNECTED * self.isNodeConnected(node) for node in readers},
             "log_len": self._getRaftLogSize(),
-            "last_applied": own.applied or 0,
-            "commit_idx": own.committed or 0,
+            "last_applied": (own.applied or 0) + offset,
+            "commit_idx": (own.committed or 0) + offset,
             "raft_term": seen.term,
         }
         leads = leader is own or self._isLeader()
-        known = {_node(node.peer): node.last or 0 for node in seen.nodes if leads and node.name != own.name and node.peer}
+        known = {_node(node.peer): (node.last or 0) + offset for node in seen.nodes if leads and node.name != own.name and node.peer}
         status |= {"next_node_idx_count": len(known), **{f"next_node_idx_server_{node}": last + 1 for node, last in known.items()}}
         status |= {"match_idx_count": len(known), **{f"match_idx_server_{node}": last for node, last in known.items()}}
+        status["leader_commit_idx"] = None if leader is None or leader.committed is None else leader.committed + offset
+        if (call := self.__engine.state.running_call) is not None:
+            status |= {"last_applied": call.index - 1, "commit_idx": call.index, "leader_commit_idx": call.index, "raft_term": call.term}
         return status | {
-            "leader_commit_idx": None if leader is None else leader.committed,
             "uptime": int(time.monotonic() - self.__since),
             "self_code_version": self.__engine.state.newest,
             "enabled_code_version": self.getCodeVersion(),
@@ -376,9 +409,11 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     # Older names, which programs use.
 
     def _isLeader(self) -> bool:  # noqa: N802
+        self.__node_local("_isLeader")
         return self.__engine.role() == 2
 
     def _getLeader(self) -> TCPNode | None:  # noqa: N802
+        self.__node_local("_getLeader")
         leader = self.__seen.node(self.__seen.leader)
         return None if leader is None or leader.peer is None else _node(leader.peer)
 
@@ -386,6 +421,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         return self.raftCurrentTerm
 
     def _getRaftLogSize(self) -> int:  # noqa: N802
+        self.__node_local("_getRaftLogSize")
         return self.__engine.journal_length
 
     def _getConf(self) -> SyncObjConf:  # noqa: N802
