@@ -734,6 +734,7 @@ def _router_settings(limits: Limits) -> RouterSettings:
         timeout_ms=limits.request_timeout_ms,
         max_commands=limits.max_commands_in_flight + limits.max_connections,  # each client may always ask for one thing
         max_bytes=limits.max_bytes_in_flight,
+        reply_window_bytes=limits.max_output_bytes // 2,  # the next window is issued before the last one's replies are sent
         max_entry_bytes=limits.max_entry_bytes,
         max_arguments=limits.max_request_arguments,
     )

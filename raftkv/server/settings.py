@@ -192,7 +192,7 @@ class Limits:
     max_request_bytes: int = 16 << 20
     max_request_arguments: int = 65_536
     max_output_bytes: Annotated[
-        int, UserSetting("Replies that may wait for one client to read them; with more it is disconnected.", 16 << 20, 1 << 40)
+        int, UserSetting("Unread replies at which a client's pops wait. A subscriber this far behind is disconnected.", 16 << 20, 1 << 40)
     ] = 64 << 20
     max_commands_per_connection: int = 10_000
     max_commands_in_flight: int = 200_000
