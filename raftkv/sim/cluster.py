@@ -23,6 +23,7 @@ from raftkv.sim.network import SimNetwork
 from raftkv.sim.node import SimNode
 from raftkv.sim.operators import tend
 from raftkv.sim.plan import Cut, Firing, draw_plan, stream
+from raftkv.sim.subscribers import Subscribers
 from raftkv.sim.swarm import Swarm, draw_swarm
 from raftkv.sim.trace import Trace, Violation
 from raftkv.sim.upgrades import finish_upgrade, upgrade_refused
@@ -107,7 +108,8 @@ class Cluster:
             restores=self.swarm.rates.restore > 0,
         )
         self.workload = Workload(self.swarm.load, self.schedule, self.trace, self.watch, Dice(rng.getrandbits(64)))
-        self.machines = [run.node_class(name, self.world, self.workload, Dice(rng.getrandbits(64))) for name in names]
+        self.subscribers = Subscribers(self.schedule, stream(seed, "subscribers"), self.workload)
+        self.machines = [run.node_class(name, self.world, self.subscribers, Dice(rng.getrandbits(64))) for name in names]
         for node, rate, offset_ms in zip(self.machines, self.swarm.clock_rates, self.swarm.wall_offsets_ms, strict=True):
             node.clock_rate, node.wall_offset_ms = rate, offset_ms
         for node in self.machines[self.swarm.nodes :]:
@@ -168,9 +170,12 @@ class Cluster:
             while self.schedule.now_us < FORMING_MS * 1_000 and not self.watch.formed:
                 self.schedule.step()
         self.storm_began_ms = self.schedule.now_us // 1_000
+        if self.swarm.subscribers:
+            self.subscribers.begin(self.machines)
         self.faults.begin(self.firings)
         storm_ms = self.swarm.storm_ms if self.cut.storm_ms is None else min(self.cut.storm_ms, self.swarm.storm_ms)
         self.schedule.run_until(self.schedule.now_us + storm_ms * 1_000)
+        self.subscribers.stop()
         core = self.faults.end(self.watch.formed)
         calm = Calm(self.schedule, self.workload, self._tend)
         self.trace.note("all", "CALM", "for the core", " ".join(node.name for node in core))
@@ -188,6 +193,7 @@ class Cluster:
             raise Violation("membership", f"{gone} are members, and have ended")
         compare_states(self.nodes, self.watch.model)
         self.workload.check()
+        self.subscribers.check()
         return self._outcome()
 
     def _tend(self) -> None:

@@ -104,6 +104,9 @@ CROWDED = 0.25
 HUGE = 0.4
 """The share of those in which a value of a KiB is huge, and two clients are a crowd."""
 
+SUBSCRIBED = 0.2
+"""The share of seeds with publishers and subscribers."""
+
 RELAXED = 0.25
 """The share of seeds with clients who ask for other reads than linearizable ones."""
 
@@ -123,6 +126,8 @@ class Swarm(Struct, frozen=True, kw_only=True):
     clock_rates: tuple[float, ...]
     wall_offsets_ms: tuple[int, ...]
     target: str = ""
+    subscribers: bool = False
+    """Clients publish and subscribe (`sim.subscribers`)."""
     leases: bool = False
     """Operators allow leaders to read by a lease when the storm begins."""
     unreadable: float = 0.0
@@ -176,6 +181,7 @@ def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:
     restore = random.Random(f"restores of {seed}").choice((0, 0, 0, 25))
     load = replace(drawn.load, transfers=transfers, lists=lists, sorted_sets=sorted_sets, elements=elements, libraries=libraries)
     drawn = replace(drawn, load=load, rates=replace(drawn.rates, diverge=diverge, restore=restore), unreadable=unreadable)
+    drawn = replace(drawn, subscribers=random.Random(f"subscribers of {seed}").random() < SUBSCRIBED)
     if random.Random(f"bulk of {seed}").random() < CROWDED:
         router = replace(drawn.tuning.router, bulk_weight=1_024, bulk_window=2_048)
         if random.Random(f"huge of {seed}").random() < HUGE:

@@ -1,0 +1,99 @@
+"""Mutants for the rules about published messages and slow links."""
+
+from functools import partial
+
+from msgspec.structs import replace
+
+from raftkv.client.call import Call
+from raftkv.raft import progress
+from raftkv.repair import Repair
+from raftkv.router import broadcast, writes
+from raftkv.router.broadcast import Broadcast
+from raftkv.sim.network import NetworkFaults
+from raftkv.sim.swarm import Rates
+from raftkv.transfer import SnapshotReceiver
+from tests.client import test_slow_links as client_checks
+from tests.mutants.mutant import Checks, Shelf, Storms
+from tests.replica import test_slow_links as link_checks
+from tests.router import test_broadcast
+from tests.sim.storms import storm
+
+SHELF = Shelf()
+plant = SHELF.plant
+
+BROKEN_CONNECTIONS = replace(storm(Rates(reset=600, partition=900)), subscribers=True)
+FULL_QUEUES = replace(storm(Rates(), network=NetworkFaults(refusal=0.05)), subscribers=True)
+
+
+@plant("network 1", by=Storms(("subscribers",), BROKEN_CONNECTIONS))
+def gaps_in_published_messages_are_ignored(patch):
+    """A node delivers the messages after a gap as if none were missing."""
+    patch.setattr(Broadcast, "_advance", lambda *arguments: None)
+
+
+@plant("network 1", by=Storms(("subscribers",), FULL_QUEUES))
+def no_marker_follows_a_lost_message(patch):
+    """A lost message is noticed only when another one follows it."""
+    patch.setattr(Broadcast, "_send_markers", lambda self: None)
+
+
+@plant("network 1", by=Checks((test_broadcast.test_a_third_node_reveals_what_a_partial_partition_loses,)))
+def reports_of_other_nodes_are_ignored(patch):
+    """A node ignores that others received messages from a node that it cannot reach."""
+    patch.setattr(Broadcast, "_check_reports", lambda self: None)
+
+
+@plant("network 1", by=Checks((test_broadcast.test_a_node_that_restarts_while_cut_off_may_have_published,)))
+def a_silent_peer_is_taken_for_stopped(patch):
+    """A connection that times out is treated like that of a process that ended."""
+    patch.setattr(broadcast, "SILENCE_MS", 1 << 60)
+
+
+@plant("network 1", by=Checks((test_broadcast.test_a_cut_off_node_keeps_closing_its_subscribers,)))
+def a_cut_off_node_keeps_its_subscribers(patch):
+    """Subscribers stay at a node that is cut off from the majority."""
+    patch.setattr(Broadcast, "_check_majority", lambda *arguments: None)
+
+
+@plant("network 1", by=Checks((partial(test_broadcast.test_a_peer_without_markers_is_assumed_to_have_published, False),)))
+def an_older_peer_is_assumed_to_lose_nothing(patch):
+    """A peer that sends no marker is assumed to have published nothing while it was disconnected."""
+    patch.setattr(Broadcast, "_no_marker", lambda *arguments: None)
+
+
+@plant("network 2", by=Checks((link_checks.test_a_large_forwarded_write_is_sent_once,)))
+def the_stall_timer_ignores_size(patch):
+    """A forwarded write is sent again after a fixed time, however large it is."""
+    patch.setattr(writes, "_SLOW_BYTES_PER_MS", 1 << 60)
+
+
+@plant("network 2", by=Checks((link_checks.test_a_large_probe_is_repeated_without_its_entries,)))
+def large_probes_are_repeated_whole(patch):
+    """Every answered heartbeat sends the entries of a probe again."""
+    patch.setattr(progress, "REPEATED_PROBE_BYTES", 1 << 60)
+
+
+@plant("network 2", by=Checks((link_checks.test_slow_snapshot_chunks_are_sent_once,)))
+def slow_chunks_are_requested_again(patch):
+    """The receiver of a snapshot probes with a request for the whole chunk."""
+    tick = SnapshotReceiver.tick
+
+    def ask_for_all(receiver, elapsed_ms):
+        send, incoming = receiver._send, receiver._incoming
+        receiver._send = lambda node, want: send(node, replace(want, size=want.size and incoming.asked[want.file, want.offset]))
+        tick(receiver, elapsed_ms)
+        receiver._send = send
+
+    patch.setattr(SnapshotReceiver, "tick", ask_for_all)
+
+
+@plant("network 2", by=Checks((link_checks.test_slow_entries_for_a_repair_are_requested_once,)))
+def slow_entries_are_requested_again(patch):
+    """A node that repairs its log repeats its request instead of probing."""
+    patch.setattr(Repair, "_probe", lambda repair, peer, member: repair._put(peer, member, member.asked))
+
+
+@plant("network 2", by=Checks((partial(client_checks.test_a_large_uncertain_write_is_settled_by_a_placeholder, True),)))
+def the_client_repeats_large_writes(patch):
+    """The client sends a large write again after each UNCERTAIN."""
+    patch.setattr(Call, "_needs_placeholder", lambda *arguments: False)
