@@ -407,6 +407,7 @@ class Node:
             self._clients.facts_of,
             self.after,
         )
+        self._router.on_subscribers_closed = lambda count, reason: self._events.warning("subscribers_closed", count=count, reason=reason)
         self._router.watch(self._news)
         self._replica.attach(self._router)
         tuning = settings.tuning

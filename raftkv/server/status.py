@@ -315,6 +315,9 @@ class Reporter:
                 "raftkv_writes_in_flight": ("Writes on their way through the log", counts.in_flight),
                 "raftkv_peer_refusals": ("Connections between nodes that were refused", self._network.refusals),
                 "raftkv_messages_dropped": ("Messages of peers that came too late or made no sense", sum(raft.dropped.values())),
+                "raftkv_pubsub_messages_dropped": ("Published messages not sent to a member, once for each", counts.messages_dropped),
+                "raftkv_pubsub_messages_missed": ("Messages published at other nodes that did not arrive", counts.messages_missed),
+                "raftkv_pubsub_subscribers_closed": ("Subscribers closed because they may have missed messages", counts.subscribers_closed),
                 "raftkv_resident_bytes": ("Resident memory of the process", _resident_bytes()),
             }
         )
