@@ -14,7 +14,7 @@ from tests.cli.settings import parsed, told
 from tests.documents import settings_table
 
 EXAMPLE = Path(__file__).parents[2] / "docs" / "node.toml"
-EXAMPLES_WITHOUT_A_DEFAULT = {"advertise_client", "advertise_peer", "join"}
+EXAMPLES_WITHOUT_A_DEFAULT = {"advertise_client", "advertise_peer", "join", "trust_copy"}
 
 
 def test_the_table_of_settings_is_up_to_date() -> None:
