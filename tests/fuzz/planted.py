@@ -16,6 +16,7 @@ from raftkv.codec.frames import FrameDecoder
 from raftkv.kv import commands, dump_format, glob, machine
 from raftkv.objects.syncobj import requests
 from raftkv.server import settings
+from raftkv.storage import founder_record
 from raftkv.storage.log_index import Hole, LogIndex
 from raftkv.storage.staging import Staging
 from raftkv_cli import settings_file
@@ -82,6 +83,7 @@ FAULTS = (
         "a snapshot not compared with its record",
         lambda patch: patch.setattr("tests.fuzz.records.record_snapshot", lambda found: record._snapshot_decoder.decode(found.payload)),
     ),
+    Fault("founder", "decoding errors escape", lambda patch: patch.setattr(founder_record, "ValueError", KeyError, raising=False)),
     Fault("log", "holes are taken", _holes_are_taken),
     Fault("state", "files not verified", lambda patch: patch.setattr(Staging, "_verify", lambda self, number, info, handle: None)),
     Fault("texts", "a host not checked", _hosts_not_checked),

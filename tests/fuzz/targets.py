@@ -2,10 +2,28 @@
 
 from __future__ import annotations
 
-from tests.fuzz import admin, answers, batches, dumps, frames, handshake, log, patterns, records, requests, settings, state, texts, values
+from tests.fuzz import (
+    admin,
+    answers,
+    batches,
+    dumps,
+    founder,
+    frames,
+    handshake,
+    log,
+    patterns,
+    records,
+    requests,
+    settings,
+    state,
+    texts,
+    values,
+)
 from tests.fuzz.target import Target
 
 TARGETS: dict[str, Target] = {
     module.TARGET.name: module.TARGET
-    for module in (requests, frames, handshake, values, batches, records, log, state, texts, patterns, settings, answers, dumps, admin)
+    for module in (
+        requests, frames, handshake, values, batches, records, log, state, texts, patterns, settings, answers, dumps, admin, founder
+    )
 }

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import shutil
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
@@ -18,6 +17,7 @@ from raftkv.storage.disk import OsDisk
 from raftkv.storage.founder_record import FOUNDER_PATH, FounderRecord, load_founder_record
 from raftkv.storage.identity import load_identity
 from raftkv_cli.processes import HOST, Ports
+from raftkv_cli.waiting import wait_until
 from tests.server import parties
 
 SECRET = parties.SECRET
@@ -64,10 +64,7 @@ def site(tmp_path, own_logging):
 
 
 def eventually(condition):
-    end_s = time.monotonic() + 30
-    while not condition():
-        assert time.monotonic() < end_s, "the condition was never met"
-        time.sleep(0.02)
+    wait_until("a condition of the test", condition, 30)
 
 
 def serves(node):
@@ -106,6 +103,7 @@ def grow_and_shrink(site):
 
 
 def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, monkeypatch):
+    """It is restarted with its old settings, and takes the old cluster's id instead of drawing one."""
     monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)  # it ends with the first dial, however busy the machine is
     with site.node():
         site.node("n2", join=site.peers["n1"], standby=True).start()
@@ -116,6 +114,7 @@ def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, monkeypatch):
 
 
 def test_a_wiped_founder_does_not_join_a_cluster_of_another_name(site, monkeypatch):
+    """It founds none either."""
     monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)
     with site.node(cluster_name="production"):
         site.node("n2", join=site.peers["n1"], standby=True).start()
@@ -134,6 +133,7 @@ def test_a_founder_that_nobody_dials_founds_and_can_be_joined(site):
 
 @pytest.mark.parametrize("restarted", [False, True])
 def test_a_founder_stops_when_another_cluster_dials_it(site, restarted):
+    """It acknowledges nothing more and names the way back, also after a restart with a compacted log."""
     node = site.node(compact_entries=1).start()
     node.client.set("key", "value")
     if restarted:
@@ -149,6 +149,7 @@ def test_a_founder_stops_when_another_cluster_dials_it(site, restarted):
 
 
 def test_a_stopped_founder_serves_again_only_when_the_other_cluster_is_gone(site, monkeypatch):
+    """Restarts by a supervisor do not let it serve in between, and its data stay."""
     with site.node():
         member = site.node("n2", join=site.peers["n1"], standby=True).start()
     member.close()
@@ -168,13 +169,16 @@ def test_a_stopped_founder_serves_again_only_when_the_other_cluster_is_gone(site
 
 
 def test_a_caller_without_the_secret_or_the_name_stops_nothing(site):
+    """Only a proven dial for this very node counts."""
     node = site.node().start()
     site.dial(secret=b"the secret of another cluster")
+    assert serves(node), "a stray node has stopped a healthy cluster"
     site.dial(meaning="n2")
-    assert serves(node)
+    assert serves(node), "a stray node has stopped a healthy cluster"
 
 
 def test_a_stray_node_does_not_stop_a_cluster_that_has_shrunk_to_one(site):
+    """The founder remembers its former member across compaction and restarts."""
     node = grow_and_shrink(site)
     site.dial()
     assert serves(node), "a stray node has stopped a healthy cluster"
@@ -199,6 +203,7 @@ def test_a_founder_whose_history_is_unknown_goes_on_and_warns(site, damage):
 
 @pytest.mark.parametrize("recorded", [True, False])
 def test_a_directory_that_ran_alone_refuses_other_members_and_keeps_its_data(site, recorded):
+    """So does one of release 0.1.0, which has no founder record, while its log is complete."""
     with site.node() as node:
         node.client.set("key", "value")
     if not recorded:
@@ -211,6 +216,7 @@ def test_a_directory_that_ran_alone_refuses_other_members_and_keeps_its_data(sit
 
 
 def test_settings_may_still_name_a_removed_member(site):
+    """Only names that the directory has never known are refused."""
     grow_and_shrink(site).close()
     assert load_founder_record(OsDisk(site.root / "n1")) == FounderRecord(("n1", "n2"))
     with pytest.raises(InvalidSettings, match="names n3, which it has never known"):
@@ -220,6 +226,7 @@ def test_settings_may_still_name_a_removed_member(site):
 
 @pytest.mark.parametrize("advertised", [None, "db.example:7001"])
 def test_a_reachable_client_port_is_warned_of_despite_a_secret(site, advertised):
+    """An embedded node warns like any other; one on loopback does not."""
     with capture_logs() as logs:
         client = f"{HOST}:{Ports.free(1).client[0]}"
         site.node(client=client, advertise_client=advertised).start(serving=False).close()

@@ -83,7 +83,7 @@ def test_logs_that_rot_in_a_storm_are_repaired(compacting: bool) -> None:
     """Nodes get back what has rotted while they were down, or compact it away where another voter has done so."""
     tuning = COMPACTING if compacting else STORM
     counts: Counter[str] = Counter()
-    for seed in (7, 9, 14):
+    for seed in (7, 11, 14):
         outcome = run_seed(seed, Run(swarm=storm(Rates(rot_log=120, power=800), tuning=tuning, storm_ms=6_000)))
         counts += Counter(outcome.counts) + Counter(outcome.faults)
     assert counts["rot_log"] > 10
