@@ -79,9 +79,13 @@ class FrameSender:
     Args:
         group: the Raft group that the frames name.
         max_control_bytes, max_bulk_bytes: what each queue holds at most. A payload is taken into an empty queue whatever its size.
+        part_bytes: the size of the frames that a large payload is cut into; at most MAX_PART_BYTES.
     """
 
-    def __init__(self, group: int = 0, max_control_bytes: int = 4 << 20, max_bulk_bytes: int = 64 << 20) -> None:
+    def __init__(
+        self, group: int = 0, max_control_bytes: int = 4 << 20, max_bulk_bytes: int = 64 << 20, part_bytes: int = MAX_PART_BYTES
+    ) -> None:
+        self._part_bytes = part_bytes
         self._group = group
         self._bounds = (max_control_bytes, max_bulk_bytes)
         # Frames. Those of a payload that needs several are made when they leave, so that it is not kept twice.
@@ -109,12 +113,12 @@ class FrameSender:
         if waiting and self._queued_bytes[stream] + len(data) > self._bounds[stream]:
             return False
         self._queued_bytes[stream] += len(data)
-        if len(data) <= MAX_PART_BYTES:
+        if len(data) <= self._part_bytes:
             waiting.append(encode_frame(kind, stream, self._group, data, False))
         else:
             view = memoryview(data)
-            for begin in range(0, len(data), MAX_PART_BYTES):
-                stop = begin + MAX_PART_BYTES
+            for begin in range(0, len(data), self._part_bytes):
+                stop = begin + self._part_bytes
                 waiting.append(partial(encode_frame, kind, stream, self._group, view[begin:stop], stop < len(data)))
         return True
 

@@ -59,8 +59,9 @@ MAX_GUESTS = 64
 
 UNSENT_BYTES = 64 << 10
 """About how much is given to the operating system that it cannot send at once: what is behind it can still be overtaken."""
-WRITE_BYTES = 256 << 10
-"""About how much is given to a transport in one write."""
+WRITE_BYTES = 64 << 10
+"""The size of a frame, and about how much is given to a transport in one write. A heartbeat may wait for this and `UNSENT_BYTES`: on a slow
+link, a larger size would cause elections during a large write."""
 
 Greet = Callable[["Incoming"], asyncio.Protocol]
 NOBODY_KNOWN: Final[Mapping[NodeId, Incarnation]] = MappingProxyType({})
@@ -209,7 +210,7 @@ class _Outgoing(_Connection):
         self.dialed = link.node
         super().__init__(network)
         self.done = asyncio.Event()
-        self.sender = FrameSender(network.facts.group)
+        self.sender = FrameSender(network.facts.group, part_bytes=WRITE_BYTES)
         self.paused = False
         """Whether there is no room now for more."""
         self._link = link
