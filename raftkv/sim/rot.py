@@ -198,6 +198,7 @@ class Trial:
             node.disk = disk
             node.doubtful = node.torn = True
             self.nodes.append(node)
+        self._world.watch.versions.machines = {node.name: node for node in self.nodes}
 
     @property
     def now_ms(self) -> int:
