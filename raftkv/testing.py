@@ -174,7 +174,7 @@ class Cluster:
 
     def skew_clock(self, seconds: float, *nodes: Node) -> None:
         """Have the wall clocks of nodes be so many `seconds` ahead of the real time, or behind it if negative, also after a restart.
-        Times to live follow what a majority of the clocks has reached when a leader begins; one clock alone moves nothing."""
+        Absolute times follow a majority of the voters. Durations are affected only by a forward step while all nodes are down."""
         for node in nodes:
             self._member(node).pretence.clock_ahead_ms = round(seconds * 1000)
 

@@ -13,6 +13,7 @@ from collections.abc import Callable
 
 from raftkv.admission import Admission
 from raftkv.autopilot import Autopilot
+from raftkv.clock_drift import DriftLog
 from raftkv.codec.peer import (
     Announce,
     CopiesFound,
@@ -84,6 +85,9 @@ class Turns:
         self._replica = replica
         self._router = router
         self._clock = clock
+        self._drift_log = DriftLog(clock, replica.events)
+        self._view = replica.raft.membership.view
+        clock.keep(self._view.configuration.voters)
         self._log = log
         self._shell = shell
         self._wall_ms = wall_ms
@@ -102,7 +106,7 @@ class Turns:
     def begin(self, now_ms: int) -> None:
         """Time passes from now on. What others say may only come later."""
         self._ticked_ms = now_ms
-        self._clock.observe(self._replica.node, self._wall_ms(), now_ms)
+        self._clock.observe_own(self._wall_ms(), now_ms)
 
     def due_ms(self, *, calm: bool) -> int:
         """When there is something to do if nothing happens: at the next tick, or when it is `calm` at the next heartbeat."""
@@ -118,7 +122,8 @@ class Turns:
         self._replica.tick(min(due, 2 * self._replica.raft.config.election_ticks))
         if self.ticks >= self._heartbeat_ticks:
             self.ticks = 0
-            self._clock.observe(self._replica.node, self._wall_ms(), now_ms)
+            self._clock.observe_own(self._wall_ms(), now_ms)
+            self._drift_log.check()
             self._router.tick(now_ms)
             self._admission.tick(now_ms)
             if self._autopilot is not None:
@@ -128,6 +133,8 @@ class Turns:
     def work(self, now_ms: int) -> None:
         """Do what there is to do, all of it at once for whatever came in this iteration of the loop; but if `replica.applies_last` is true
         then, `finish` does the rest."""
+        if self._replica.raft.role is Role.LEADER:  # a batch must not be stamped between a step and the heartbeat that notices it
+            self._clock.observe_own(self._wall_ms(), now_ms)
         self.pass_time(now_ms)
         self._replica.pump(now_ms)
         if not self._replica.applies_last:
@@ -142,15 +149,21 @@ class Turns:
     def _serve(self, now_ms: int) -> None:
         """Do what follows from what has been applied and heard: for clients, for other nodes that wait for this one, for the members."""
         replica, raft = self._replica, self._replica.raft
+        view = raft.membership.view
+        if view is not self._view:
+            self._view = view
+            self._clock.keep(view.configuration.voters)
         self._router.flush(now_ms)
         if replica.has_work:  # the router has proposed something, or asked for a read point
             if replica.pump(now_ms):
                 self._router.flush(now_ms)
             if replica.has_work or replica.applies_last:
                 self._shell.wake()
-        view = raft.membership.view
-        if view is not self._admission.view and self._admission.look():
-            self._clock.keep(view.nodes)
+        if raft.membership.view is not self._admission.view:
+            self._admission.look()
+        if self._clock.has_news:
+            self._clock.has_news = False
+            replica.exchange_health()
         awaited = self._router.awaits_copies
         if awaited or self._copy_news.wanted:
             self._copy_news.exchange(awaited)

@@ -23,7 +23,7 @@ MAX_FUNCTION_LINES = 75
 VALUES = {"errors", "raft", "kv", "storage", "codec"}
 REPLICA = {
     "admission", "applying", "autopilot", "catching_up", "compaction", "copies", "divergence", "fence", "ports", "recover", "repair",
-    "old_copy", "replica", "slow_reads", "space", "startup", "transfer", "upgrade",
+    "clock_drift", "old_copy", "replica", "slow_reads", "space", "startup", "transfer", "upgrade",
 }  # fmt: skip
 """The replica and its pieces."""
 OURS: dict[str, set[str]] = {

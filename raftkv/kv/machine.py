@@ -28,7 +28,7 @@ from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, UnknownFor
 from raftkv.kv import digest as digests
 from raftkv.kv import v1_rules
 from raftkv.kv.applying import INTERNAL_ERROR, apply_one, read_one
-from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, decode_batch
+from raftkv.kv.batch import FORMAT_VERSION, NO_OFFSETS, Batch, Group, WallOffsets, decode_batch, decode_offsets, encode_offsets
 from raftkv.kv.budget import TakesLong
 from raftkv.kv.commands import Command, Kind, Read, Write, decode_applied
 from raftkv.kv.deferral import DEFERRED, ENTRY_LOAD, EntryCapacity
@@ -38,7 +38,7 @@ from raftkv.kv.expiry import delete_due, first_due_ms
 from raftkv.kv.keyspace import ELEMENTS_PER_TURN, ROW_STEPS, STEPS_PER_TURN, Changes, Keyspace
 from raftkv.kv.metered_keyspace import MeteredKeyspace
 from raftkv.kv.replies import CommandError, Failure, Reply, fail
-from raftkv.kv.rows import CLIENT_SESSIONS, COLLECTIONS_ROW, CONFIGURATION_ROW, MAX_MS, STATE_ROW
+from raftkv.kv.rows import CLIENT_SESSIONS, COLLECTIONS_ROW, CONFIGURATION_ROW, MAX_MS, OFFSETS_ROW, STATE_ROW
 from raftkv.kv.session_commands import OfSession, Once
 from raftkv.kv.sessions import FORGOTTEN, LIMITS, SESSION_BYTES, Limits, Problem, SessionChanges, Sessions
 from raftkv.kv.store import Ranges, Rows, Store, View, Writes
@@ -66,6 +66,7 @@ class Position(Struct, frozen=True):
     version: int
     digest: bytes
     configuration: bytes | None
+    offsets: WallOffsets = NO_OFFSETS
 
 
 class GroupReplies(Struct, frozen=True):
@@ -136,7 +137,7 @@ def read_position(rows: Rows) -> Position:
     if len(row) != _STATE.size:
         raise StateDamaged("the state does not say where it stands; restart the node, and another one that has it sends it")
     _, index, term, clock_ms, sessions_ms, version, digest = _STATE.unpack(row)
-    return Position(index, term, clock_ms, sessions_ms, version, digest, rows.get(CONFIGURATION_ROW))
+    return Position(index, term, clock_ms, sessions_ms, version, digest, rows.get(CONFIGURATION_ROW), decode_offsets(rows.get(OFFSETS_ROW)))
 
 
 class KvMachine:
@@ -197,8 +198,13 @@ class KvMachine:
 
     @property
     def clock_ms(self) -> int:
-        """The log's clock: the largest stamp applied, in milliseconds since the epoch."""
+        """The log's clock: the largest stamp applied, in milliseconds."""
         return self._position.clock_ms
+
+    @property
+    def offsets(self) -> WallOffsets:
+        """The offsets of the wall clocks to the log's clock."""
+        return self._position.offsets
 
     @property
     def digest(self) -> bytes:
@@ -245,7 +251,7 @@ class KvMachine:
             self.read_bytes += keys.read_bytes
             return reply
         keys = _ShortReadKeys(self._store, self._position.clock_ms, now_ms, ELEMENTS_PER_TURN)
-        keys.ends = self._ends
+        keys.ends, keys.offset_ms = self._ends, self._position.offsets.cluster_ms
         try:
             return _read(command, keys, self.faults)
         finally:
@@ -253,11 +259,13 @@ class KvMachine:
 
     def look(self, command: Command) -> Reply:
         """As `read`, in any thread. The answer is that of one moment if `moment` was even before, and is the same after."""
-        return _read(command, MeteredKeyspace(self._store, self.clock_ms, 0, ELEMENTS_PER_TURN), self.faults)
+        keys = MeteredKeyspace(self._store, self.clock_ms, 0, ELEMENTS_PER_TURN)
+        keys.offset_ms = self.offsets.cluster_ms
+        return _read(command, keys, self.faults)
 
     def view(self) -> MachineView:
         """The state as it is now, for slow reads in another thread. The caller closes it."""
-        return MachineView(self._store.view(), self.clock_ms, self.faults)
+        return MachineView(self._store.view(), self.clock_ms, self.faults, self.offsets.cluster_ms)
 
     def session_last(self, session: bytes) -> int | None:
         """The newest command of `session` that has been applied; None when the session is not known."""
@@ -313,6 +321,8 @@ class KvMachine:
         clock_ms = max(before.clock_ms, min(batch.stamp_ms, MAX_MS))
         version = max(before.version, batch.machine_version)
         changes = Changes(self._store, index, clock_ms, version, self._collections, self._ends, self._steps_per_turn)
+        offsets = before.offsets if batch.offsets is None or batch.machine_version == FIRST_VERSION else batch.offsets
+        changes.offset_ms = offsets.cluster_ms
         if hurried:
             changes.budget.hurry(min(self._steps_per_turn, STEPS_AT_ONCE))
         sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
@@ -338,6 +348,8 @@ class KvMachine:
         for each in tables:
             each.forget_aged()
             changes.rows.update(each.rows)
+        if offsets is not before.offsets:
+            changes.rows[OFFSETS_ROW] = encode_offsets(offsets)
         many = ROW_STEPS * len(changes.rows) > self._steps_per_turn
         if many:  # to make their write ready is a turn of its own
             yield Turn.COMPUTES
@@ -388,7 +400,8 @@ class KvMachine:
         digest = digests.advance(before.digest, _ABOUT.pack(index, term, clock_ms, sessions_ms, version), cleared, writes)
         configuration = writes.get(CONFIGURATION_ROW, before.configuration)
         writes[STATE_ROW] = _STATE.pack(STATE_FORMAT, index, term, clock_ms, sessions_ms, version, digest)
-        return Position(index, term, clock_ms, sessions_ms, version, digest, configuration)
+        offsets = decode_offsets(writes[OFFSETS_ROW]) if OFFSETS_ROW in writes else before.offsets
+        return Position(index, term, clock_ms, sessions_ms, version, digest, configuration, offsets)
 
     def _commit(self, position: Position, write: Callable[[], None]) -> None:
         self._check_index(position.index)  # what was computed from another state must not be written
@@ -430,6 +443,7 @@ class _LongReadKeys(MeteredKeyspace):
     def __init__(self, view: MachineView, rows: Rows, clock_ms: int, now_ms: int) -> None:
         super().__init__(rows, clock_ms, now_ms)
         self._view = view
+        self.offset_ms = view.offset_ms
         self._steps_left = STEPS_PER_LONG_READ
 
     def spend(self, steps: int) -> None:
@@ -444,8 +458,9 @@ class _LongReadKeys(MeteredKeyspace):
 class MachineView:
     """The state at one moment, for reads that take long. `faults` is the machine's."""
 
-    def __init__(self, rows: View, clock_ms: int, faults: deque[Exception]) -> None:
+    def __init__(self, rows: View, clock_ms: int, faults: deque[Exception], offset_ms: int = 0) -> None:
         self._rows = rows
+        self.offset_ms = offset_ms
         self._clock_ms = clock_ms
         self._faults = faults
         self.given_up = False

@@ -9,7 +9,7 @@ and when there are too many the one unused for longest goes. The table in memory
 the store. Replies that take too much go before their session does: what it has applied stays known, and whoever asks for such a reply is
 told so.
 
-Sessions age by a clock of their own. The log's clock follows the wall clocks of a majority, and jumps when they do: a session must
+Sessions age by a clock of their own. The log's clock jumps by the downtime when a cluster restarts: a session must
 not grow old in one step between a command and its retry, which would then open it again and count twice. So the sessions' clock
 advances as the log's does, but in one batch by `Limits.advance_ms` at most, and what a jump has beyond that it never makes up for. It
 begins at 0 and tells no time of day. Where batches are rarer than that, sessions live longer than their age, which harms nobody: their

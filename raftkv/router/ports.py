@@ -12,6 +12,7 @@ from typing import Final, Protocol
 from msgspec import Struct
 
 from raftkv.errors import InvalidRequest, InvalidSettings
+from raftkv.kv.batch import WallOffsets
 from raftkv.kv.command import Command
 from raftkv.kv.replies import Reply
 from raftkv.raft.ready import Role
@@ -47,6 +48,10 @@ class MachinePort(Protocol):
     def machine_version(self) -> int:
         """The version of the rules in force."""
 
+    @property
+    def offsets(self) -> WallOffsets:
+        """The offsets of the wall clocks to the log's clock."""
+
     read_bytes: int
     """Bytes of the values that `read` has read since the start."""
 
@@ -66,6 +71,10 @@ class VersionsPort(Protocol):
     @property
     def raise_is_due(self) -> bool:
         """Whether the next batch would raise the version."""
+
+    @property
+    def log_is_known(self) -> bool:
+        """Whether this leader has applied every entry of earlier leaders."""
 
     def batch_version(self) -> int | None:
         """The version to stamp on a batch now; None if the batch has to wait."""
@@ -141,16 +150,25 @@ class ReplicaPort(Protocol):
 
 
 class ClockPort(Protocol):
-    """The leader's stamps; see `kv.clock`."""
+    """The log's clock; see `kv.clock.LogClock`."""
 
-    def start(self, log_ms: int, mono_ms: int) -> None:
-        """This node leads from now on, and the log's clock shows `log_ms`."""
+    def start(self, term: Term, log_ms: int, recorded: WallOffsets, mono_ms: int, *, log_is_applied: bool) -> bool:
+        """Take over the clock as the leader of `term`, unless that has happened. False if it is too early."""
 
-    def settled(self, majority: int) -> bool:
-        """Whether the clocks of a majority are known. Before that nothing is stamped."""
+    def is_paused(self, mono_ms: int) -> bool:
+        """Whether batches have to wait because the wall clocks may just have stepped."""
 
-    def stamp(self, mono_ms: int, majority: int) -> int:
+    def stamp(self, log_ms: int, mono_ms: int) -> int:
         """The stamp for a batch made now."""
+
+    def new_offsets(self, recorded: WallOffsets) -> WallOffsets | None:
+        """The offsets that the next batch must carry; None if `recorded` are still accurate."""
+
+    def slew(self, recorded: WallOffsets, mono_ms: int) -> None:
+        """Work off a small difference to the wall clocks."""
+
+    def forget(self, node: NodeId) -> None:
+        """The connection to `node` broke."""
 
 
 class OperationsPort(Protocol):

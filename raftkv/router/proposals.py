@@ -14,9 +14,10 @@ from collections import deque
 from collections.abc import Iterator
 
 from raftkv.errors import Busy, NotLeader, Unavailable
-from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, encode_batch
+from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, WallOffsets, encode_batch
 from raftkv.kv.commands import MAX_NESTING, may_enter_log
 from raftkv.kv.machine import GroupReplies
+from raftkv.kv.versions import FIRST_VERSION
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.ports import ClockPort, ReplicaPort, RouterSettings
 from raftkv.router.writes import OwnWrites, Sealed
@@ -73,6 +74,8 @@ class Proposals:
         self._blocked = False
         self._last_stamp_ms = 0
         self._last_index: Index = 0
+        self._clock_runs = False
+        self._proposed_offsets: WallOffsets | None = None
         self.unavailable: str | None = None
         """Why this leader can take no write at all at present."""
 
@@ -84,7 +87,7 @@ class Proposals:
     def lead(self, now_ms: int) -> None:
         """This node leads from now on, in a new term."""
         self.forget()
-        self._clock.start(self._replica.machine.clock_ms, now_ms)
+        self.clock_runs(now_ms)
 
     def forget(self) -> None:
         """Leadership is over, or begins: nothing of other nodes waits here."""
@@ -92,6 +95,8 @@ class Proposals:
         self.waiting_bytes = 0
         self._last_stamp_ms = 0
         self._last_index = 0
+        self._clock_runs = False
+        self._proposed_offsets = None
         self.unblock()
 
     def unblock(self) -> None:
@@ -146,6 +151,7 @@ class Proposals:
 
     def node_gone(self, node: NodeId) -> None:
         """The connection to `node` broke: it will send again, in order, from its lowest."""
+        self._clock.forget(node)
         source = self._sources.get(node)
         if source is not None:
             source.expected = None
@@ -202,16 +208,17 @@ class Proposals:
         return outcome
 
     def _hand_over(self, groups: list[Group], now_ms: int) -> Outcome:
-        versions, majority = self._replica.versions, self._replica.majority
-        if not self._clock.settled(majority):
-            self._blocked = True  # until the next heartbeat: the log's clock may be about to jump, over all that was to live for a while
+        versions, machine = self._replica.versions, self._replica.machine
+        if not (self._clock_runs or self.clock_runs(now_ms)) or self._clock.is_paused(now_ms):
+            self._blocked = True  # until the next heartbeat or applied entry
             return Outcome.BUSY
         version = versions.batch_version()
         if version is None:
             self._blocked = True
             return Outcome.BUSY
-        stamp_ms = self._clock.stamp(now_ms, majority)
-        payload = encode_batch(Batch(FORMAT_VERSION, version, stamp_ms, groups))
+        stamp_ms = self._clock.stamp(machine.clock_ms, now_ms)
+        offsets = None if version == FIRST_VERSION else self._clock.new_offsets(self._proposed_offsets or machine.offsets)
+        payload = encode_batch(Batch(FORMAT_VERSION, version, stamp_ms, groups, offsets))
         try:
             entry = self._replica.propose(payload)
         except NotLeader:
@@ -224,6 +231,7 @@ class Proposals:
             self.unavailable = str(error)
             return Outcome.BUSY
         versions.proposed(version)
+        self._proposed_offsets = offsets or self._proposed_offsets
         self._last_stamp_ms = stamp_ms
         self._last_index = entry.index
         return Outcome.DONE
@@ -268,9 +276,30 @@ class Proposals:
 
     # The log's clock.
 
+    def clock_runs(self, now_ms: int) -> bool:
+        """Whether this leader has taken over the log's clock. Until then it knows neither what to stamp nor what has expired."""
+        if not self._clock_runs:
+            replica, machine = self._replica, self._replica.machine
+            applied = replica.versions.log_is_known
+            self._clock_runs = self._clock.start(replica.term, machine.clock_ms, machine.offsets, now_ms, log_is_applied=applied)
+        return self._clock_runs
+
     def clock_ms(self, now_ms: int) -> int:
-        """What the log's clock would show on a batch made now."""
-        return self._clock.stamp(now_ms, self._replica.majority)
+        """What the log's clock would show on a batch made now; 0 while that is not known."""
+        runs = self._clock_runs or self.clock_runs(now_ms)
+        return self._clock.stamp(self._replica.machine.clock_ms, now_ms) if runs else 0
+
+    def follow_wall_clocks(self, now_ms: int) -> None:
+        """Keep the offsets in the log accurate while nobody writes, with an empty batch if needed. Called at every heartbeat."""
+        if not self.clock_runs(now_ms):
+            return
+        machine = self._replica.machine
+        recorded = self._proposed_offsets or machine.offsets
+        self._clock.slew(recorded, now_ms)
+        offsets = None if self._blocked or machine.machine_version == FIRST_VERSION else self._clock.new_offsets(recorded)
+        # The offsets of single voters only protect expiries, so without any they can wait for the next write.
+        if offsets is not None and (offsets.cluster_ms != recorded.cluster_ms or machine.next_expiry_ms is not None):
+            self._hand_over([], now_ms)
 
     def expiry_point(self, now_ms: int) -> Index:
         """The index that a linearizable read must wait for so that it sees everything gone that is due now; 0 for none.
@@ -280,7 +309,7 @@ class Proposals:
         due_ms = self._replica.machine.next_expiry_ms
         if due_ms is None or self._blocked:
             return 0
-        if self._clock.stamp(now_ms, self._replica.majority) < due_ms:
+        if self.clock_ms(now_ms) < due_ms:
             return 0
         on_its_way = self._last_index > self._replica.applied_index
         if on_its_way and self._last_stamp_ms >= due_ms:

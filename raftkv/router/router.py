@@ -417,7 +417,8 @@ class Router:
 
     def _ask_read_point(self, now_ms: int) -> None:
         if self._leading:
-            self._reads.ask_core(self._proposals.expiry_point(now_ms), self._proposals.clock_ms(now_ms), now_ms)
+            if self._proposals.clock_runs(now_ms):
+                self._reads.ask_core(self._proposals.expiry_point(now_ms), self._proposals.clock_ms(now_ms), now_ms)
         elif self._leader is not None:
             self._reads.ask_leader(self._leader, now_ms)
 
@@ -566,6 +567,7 @@ class Router:
             self._writes.fail_queued(REBUILDING)
             self._reads.fail_all(REBUILDING)
         if self._leading:
+            self._proposals.follow_wall_clocks(now_ms)
             self._proposals.expiry_point(now_ms)
             self._proposals.raise_version(now_ms)
         elif self._leader is not None:

@@ -12,7 +12,6 @@ import contextlib
 import random
 import secrets
 import socket
-import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -37,7 +36,6 @@ from raftkv.errors import (
     StateDamaged,
     StorageError,
 )
-from raftkv.kv.clock import LogClock
 from raftkv.kv.machine import KvMachine
 from raftkv.old_copy import OldCopyGuard
 from raftkv.ports import ReplicaSettings
@@ -53,6 +51,7 @@ from raftkv.server.at_hand import News, StateAtHand
 from raftkv.server.clients import ClientServer
 from raftkv.server.founding import FounderGuard, find_existing_cluster
 from raftkv.server.joining import as_told_now, find_cluster, in_epoch_of, new_identity, warn_of_other_cluster
+from raftkv.server.monotonic import monotonic_ms
 from raftkv.server.open_files import room_for_tables
 from raftkv.server.operations import Operations
 from raftkv.server.pace import Pace
@@ -108,15 +107,6 @@ RESERVE_BYTES = 48 << 20
 ahead."""
 
 WAL_SETTINGS = WalSettings(segment_bytes=32 << 20)
-
-
-def monotonic_ms() -> int:
-    """Milliseconds that also count while the machine sleeps, where the system can tell: a lease must not outlive a suspended lid."""
-    if sys.platform == "linux":
-        return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1_000_000
-    if sys.platform == "darwin":
-        return time.clock_gettime_ns(time.CLOCK_MONOTONIC_RAW) // 1_000_000
-    return time.monotonic_ns() // 1_000_000
 
 
 class Node:
@@ -379,7 +369,7 @@ class Node:
 
     def _join(self, machine: KvMachine) -> None:
         settings, identity, limits = self._settings, self._identity, self._settings.limits
-        self._clock = LogClock(identity.node)
+        self._clock = self._reporter.clock
         self._clients = ClientServer(limits, monotonic_ms, self._pace.wake, flush_soon=self._pace.flush_soon)
         self._network = PeerNetwork(
             self._facts(identity),
@@ -624,7 +614,7 @@ class Node:
             self._events.warning("leadership_stays", to=to, reason=str(error))
 
     def _heard(self, node: NodeId, health: Health) -> None:
-        self._clock.observe(node, health.wall_ms, monotonic_ms())
+        self._clock.observe(node, health.wall_ms, monotonic_ms(), health.clocks)
         self._reporter.heard(node, health)
         self._old_copy.heard(node, health.history)
         self._network.disconnect_if_too_old(node)

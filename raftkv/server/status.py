@@ -18,6 +18,7 @@ from msgspec import Struct, structs
 from raftkv import __version__
 from raftkv.autopilot import Autopilot, Done, Step
 from raftkv.codec.peer import Health
+from raftkv.kv.clock import TOLERANCE_MS, LogClock
 from raftkv.kv.digest import Pair
 from raftkv.old_copy import OldCopyGuard
 from raftkv.raft.ready import Role
@@ -26,6 +27,7 @@ from raftkv.replica import Replica
 from raftkv.router.info import Counts
 from raftkv.router.ports import NodeFacts, PeerFacts
 from raftkv.server.clients import BACKLOG, KEEP_ALIVE_SECONDS, ClientServer
+from raftkv.server.monotonic import monotonic_ms
 from raftkv.server.peers import SILENCE_SECONDS, PeerNetwork
 from raftkv.server.settings import NodeSettings
 from raftkv.storage.identity import Identity
@@ -104,6 +106,8 @@ class Reporter:
         self._identity = identity
         self._wal = wal
         self.old_copy: OldCopyGuard | None = None
+        self.clock = LogClock(identity.node)
+        """This node's view of the log's clock and of the wall clocks."""
         self._started = time.monotonic()
         self._data_dir = "" if settings.data_dir is None else str(settings.data_dir.absolute())
         self._client_address, self._peer_address = str(settings.client_address), str(settings.peer_address)
@@ -115,6 +119,12 @@ class Reporter:
     def wall_ms(self) -> int:
         """Milliseconds since the epoch, by the clock of this machine."""
         return time.time_ns() // 1_000_000 + self._settings.pretence.clock_ahead_ms
+
+    def _cluster_time_us(self) -> int:
+        """The time for TIME: this machine's clock, unless the voters' majority disagrees. Clients compute absolute expiries from it."""
+        now_us = time.time_ns() // 1000 + 1000 * self._settings.pretence.clock_ahead_ms
+        correction_ms = self.clock.walls.distance_ms(now_us // 1000 - monotonic_ms())
+        return now_us + 1000 * correction_ms if abs(correction_ms) > TOLERANCE_MS else now_us
 
     def attach(self, replica: Replica, autopilot: Autopilot, network: PeerNetwork, clients: ClientServer, log: LogThread) -> None:
         """Name the parts that exist only later."""
@@ -137,7 +147,7 @@ class Reporter:
     def is_news(self, node: NodeId, health: Health, now_ms: int) -> bool:
         """Whether `node` has to be told `health`: it differs from what it was told last, or that was long ago. To wake every node for
         every other at every heartbeat is a large part of what an idle cluster costs."""
-        facts = structs.replace(health, wall_ms=0)
+        facts = structs.replace(health, wall_ms=0, clocks=health.clocks and structs.replace(health.clocks, mono_ms=0))
         told, when_ms = self._told.get(node, (None, 0))
         if told == facts and now_ms - when_ms < TELL_AGAIN_MS:
             return False
@@ -171,6 +181,7 @@ class Reporter:
             fsync_us=round(self._log.usual_fsync_seconds * 1e6),
             leader_priority=self._settings.tuning.leader_priority,
             history=None if self.old_copy is None else self.old_copy.report(),
+            clocks=self.clock.report(monotonic_ms()),
         )
 
     def status(self) -> ClusterStatus:
@@ -250,7 +261,7 @@ class Reporter:
             data_dir=self._data_dir,
             log_level=settings.log_level,
             uptime_seconds=int(time.monotonic() - self._started),
-            wall_us=time.time_ns() // 1000,
+            wall_us=self._cluster_time_us(),
             max_clients=self._clients.max_connections,
             connections_received=self._clients.connections_received,
             connections_rejected=self._clients.connections_rejected,
@@ -302,6 +313,8 @@ class Reporter:
                 "raftkv_suspect": ("1 while acknowledged entries may be missing", raft.suspect is not None),
                 "raftkv_restored": ("1 while the data directory may be an old copy", raft.restored is not None),
                 "raftkv_disk_full": ("1 while writes are refused for want of disk space", replica.out_of_space is not None),
+                "raftkv_clock_skew_seconds": ("This node's wall clock minus that of the voters' majority", self.clock.skew_ms / 1000),
+                "raftkv_clock_drift_seconds": ("The wall clock of the voters' majority minus the log's clock", self.clock.drift_ms / 1000),
                 "raftkv_log_bytes": ("Bytes of log on disk", self._wal.size_bytes),
                 "raftkv_log_backlog_bytes": ("Bytes that wait to be written to the log", self._log.backlog_bytes),
                 "raftkv_log_last_fsync_seconds": ("How long the last write of the log took", self._log.last_fsync_seconds),

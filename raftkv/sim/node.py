@@ -21,7 +21,6 @@ from msgspec.structs import replace
 from raftkv.admission import Admission, Place
 from raftkv.codec.peer import ForwardWrites, Health, SnapshotOffer, SnapshotWant, Value, decode_value, encode_value, stream_of
 from raftkv.errors import Corrupt, DiskFull, InvalidRequest, Refused, Rotten, StorageError, UnknownFormat
-from raftkv.kv.clock import LogClock
 from raftkv.kv.digest import Pair
 from raftkv.kv.machine import KvMachine
 from raftkv.kv.replies import Reply
@@ -36,6 +35,7 @@ from raftkv.raft.types import Configuration, Index, Member, NodeId, Stored
 from raftkv.repair import Ending, Repair
 from raftkv.replica import Replica
 from raftkv.router.router import Router
+from raftkv.sim.clock_checker import WatchedClock
 from raftkv.sim.disk import Crashed, Survival
 from raftkv.sim.host import Host
 from raftkv.sim.log import SimLog
@@ -292,7 +292,7 @@ class SimNode(Host):
     ) -> None:
         """Put the parts of a life together, as `server.node` does."""
         tuning = self.world.tuning
-        self.clock = LogClock(self.name)
+        self.clock = WatchedClock(self.name, lambda: self.world.schedule.now_us // 1_000)
         self.replica = Replica(
             raft=self.make_raft(stored),
             log=self.make_log(),
@@ -316,6 +316,7 @@ class SimNode(Host):
             after=self.after,
         )
         self.replica.attach(self.router)
+        self.world.watch.clocks.watch(self.replica, self.clock)
         self.turns = Turns(
             self.replica,
             self.router,
@@ -634,10 +635,11 @@ class SimNode(Host):
             committed=raft.committed,
             refusing_writes=self.replica.out_of_space or "",
             history=None if self.old_copy is None else self.old_copy.report(),
+            clocks=self.clock.report(self.now_ms),
         )
 
     def _heard(self, node: NodeId, health: Health) -> None:
-        self.clock.observe(node, health.wall_ms, self.now_ms)
+        self.clock.observe(node, health.wall_ms, self.now_ms, health.clocks)
         self.router.peer_refuses_writes(node, health.refusing_writes)
         if self.old_copy is not None:
             self.old_copy.heard(node, health.history)

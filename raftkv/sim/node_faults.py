@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Sequence
 
 from raftkv.kv.sessions import LIMITS
 from raftkv.sim.disk import Survival
+from raftkv.sim.node import SimNode
 from raftkv.sim.storm import Storm
-from raftkv.sim.swarm import MOST_BEHIND_MS
 
-MINUTE_MS = 60_000
-ALL_JUMP = 0.15
-"""How often a jump of wall clocks is one of all of them."""
+DOWN_JUMP = 0.15
+"""The share of clock steps that happen while the whole cluster is down."""
 YEAR_MS = 365 * 86_400_000
 
 
@@ -93,24 +93,40 @@ def diverge(storm: Storm, rng: random.Random) -> None:
 
 
 def clock_jump(storm: Storm, rng: random.Random) -> None:
-    """A wall clock jumps, forward or back, by up to a year, but never to far behind the others (see `swarm.MOST_BEHIND_MS`). The clocks of
-    a majority stay within a minute of each other: the time in the log is what they agree on. Now and then they all jump ahead together, by
-    more than the age of sessions: the next leader takes the log's clock along, and keys expire."""
-    node = storm.victim(rng)
-    jump_ms = rng.choice((-1, 1)) * rng.randint(1, rng.choice((1_000, 3_600_000, YEAR_MS)))
-    if rng.random() < ALL_JUMP:
-        ahead_ms = LIMITS.age_ms + rng.randint(1, 3_600_000)
-        storm.fired(node, "clock_jump", f"{ahead_ms} ms, all nodes")
-        for one in storm.nodes:
-            one.wall_offset_ms += ahead_ms
+    """Wall clocks step forward or back: one, a majority, all, or those of the nodes that do not vote. Some steps are corrected later."""
+    if rng.random() < DOWN_JUMP:
+        _restart_with_wrong_clocks(storm, rng)
         return
-    middle_ms = sorted(one.wall_offset_ms for one in storm.nodes)[len(storm.nodes) // 2]
-    wrong = {one.name for one in storm.nodes if abs(one.wall_offset_ms - middle_ms) > MINUTE_MS}
-    if abs(node.wall_offset_ms + jump_ms - middle_ms) > MINUTE_MS and len(wrong | {node.name}) > (len(storm.nodes) - 1) // 2:
-        jump_ms = rng.choice((-1, 1)) * rng.randint(1, 1_000)
-    jump_ms = max(jump_ms, middle_ms - MOST_BEHIND_MS - node.wall_offset_ms)
-    storm.fired(node, "clock_jump", f"{jump_ms} ms")
-    node.wall_offset_ms += jump_ms
+    voters = storm.machines[0].world.watch.decided[1].voters
+    others = [node for node in storm.machines if voters and node.name not in voters]
+    one, majority = [storm.victim(rng)], rng.sample(storm.nodes, len(storm.nodes) // 2 + 1)
+    _step(storm, rng, rng.choice((one, one, majority, storm.machines, others or one)), _draw_step_ms(rng))
+
+
+def _restart_with_wrong_clocks(storm: Storm, rng: random.Random) -> None:
+    """All processes die, and start again with one slow wall clock, or with all of them stepped. A forward step counts as downtime."""
+    for node in storm.nodes:
+        if node.alive:
+            node.kill()
+    if rng.random() < 0.5:
+        _step(storm, rng, [rng.choice(storm.nodes)], -abs(_draw_step_ms(rng)))
+    else:
+        _step(storm, rng, storm.machines, _draw_step_ms(rng))
+
+
+def _draw_step_ms(rng: random.Random) -> int:
+    return rng.choice((-1, 1)) * rng.randint(1, rng.choice((1_000, 2 * LIMITS.age_ms, YEAR_MS)))
+
+
+def _step(storm: Storm, rng: random.Random, nodes: Sequence[SimNode], step_ms: int) -> None:
+    def move(by_ms: int) -> None:
+        for node in nodes:
+            node.wall_offset_ms += by_ms
+
+    storm.fired(nodes[0], "clock_jump", f"{step_ms} ms at", *(node.name for node in nodes))
+    move(step_ms)
+    if rng.random() < 0.5:
+        storm.undo(rng, (50, 2_000), lambda: move(-step_ms))
 
 
 def clock_rate(storm: Storm, rng: random.Random) -> None:

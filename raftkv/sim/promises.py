@@ -22,12 +22,6 @@ from raftkv.sim.quorum import decides
 from raftkv.sim.trace import Violation
 from raftkv.storage.wal import Wal
 
-FASTEST = 1.6
-"""How much faster one node's clock may run than another's."""
-
-CLOCK_SLACK_MS = 120_000
-"""The clocks of a majority jump, but stay within a minute of each other."""
-
 
 class Promising(Protocol):
     """A node, as far as its promises are concerned."""
@@ -42,10 +36,6 @@ class Promising(Protocol):
     def wiped(self) -> bool: ...
     @property
     def torn(self) -> bool: ...
-    @property
-    def now_ms(self) -> int: ...
-    @property
-    def wall_ms(self) -> int: ...
 
 
 class Promises:
@@ -57,8 +47,6 @@ class Promises:
         self._acknowledged: dict[tuple[NodeId, Incarnation], tuple[Term, Index]] = {}
         self._leading: dict[NodeId, tuple[Term, Index, dict[NodeId, Index], Configuration]] = {}
         """Of each leader: its term, what it had committed when it was seen last, how far it believed each peer to be, and who decided."""
-
-        self._first_clock_ms = 0
 
     def started(self, node: Promising) -> None:
         """A process of `node` has opened its directory: what an earlier one acknowledged must be there."""
@@ -169,17 +157,6 @@ class Promises:
         holders = [other.name for other in known if self._holds(other.wal, index, term)]
         if not any(decides(holders, configuration) for configuration in deciding):
             raise Violation("majority", f"{node.name} commits {index}@{term}, which only {holders} have on their disks")
-
-    def clock_shows(self, node: Promising, clock_ms: int) -> None:
-        """`node` is the first to apply a batch, after which the log's clock shows `clock_ms`: it began anywhere, and since then goes as
-        fast as the nodes' clocks, or follows what a majority of them has reached."""
-        if not clock_ms:
-            return
-        self._first_clock_ms = self._first_clock_ms or clock_ms
-        walls = sorted((other.wall_ms for other in self._nodes.values()), reverse=True)
-        latest_ms = max(self._first_clock_ms + node.now_ms * FASTEST, walls[len(walls) // 2]) + CLOCK_SLACK_MS
-        if clock_ms > latest_ms:
-            raise Violation("log's clock", f"the log's clock shows {clock_ms}; it began at {self._first_clock_ms}, the nodes show {walls}")
 
     @staticmethod
     def _holds(wal: Wal, index: Index, term: Term) -> bool:

@@ -23,6 +23,7 @@ from raftkv.raft.types import Configuration, EntryKind, Incarnation, Index, Memb
 from raftkv.replica import Replica
 from raftkv.sim.astray import Astray
 from raftkv.sim.clock import Schedule
+from raftkv.sim.clock_checker import ClockChecker
 from raftkv.sim.model import Model
 from raftkv.sim.probes import Probes
 from raftkv.sim.promises import Promises
@@ -45,10 +46,6 @@ class Watched(Protocol):
     @property
     def torn(self) -> bool: ...
     @property
-    def now_ms(self) -> int: ...
-    @property
-    def wall_ms(self) -> int: ...
-    @property
     def wall_offset_ms(self) -> int: ...
 
 
@@ -61,6 +58,7 @@ class Watch:
         self.astray = Astray(self.probes)
         self.versions = VersionChecker()
         self.model = Model(self.probes.command_failed)
+        self.clocks = ClockChecker(lambda: schedule.now_us // 1_000)
         self.middle_ms: Callable[[], int] = lambda: 0
         """How far off the middle one of all wall clocks is."""
         self.newest: tuple[Index, Term, Term] = (0, 0, 0)
@@ -141,7 +139,8 @@ class Watch:
             elif payload is not None:
                 self.versions.check_batch(index, decode_batch(payload).machine_version)
             self.model.apply(index, payload if kind is EntryKind.BATCH else None)
-            self._promises.clock_shows(node, self.model.clock_ms)
+            if kind is EntryKind.BATCH and payload is not None:
+                self.clocks.committed(index, term, payload)
         elif known != about:
             raise Violation("state machine safety", f"{node.name} applies {index}@{term}, and another node applied {known}")
         if node.wal.term_at(index) != term:

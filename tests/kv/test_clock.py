@@ -1,131 +1,234 @@
-"""The log's clock at the leader: one bad clock moves nothing, and time never stands still or goes back."""
+"""The log's clock counts elapsed time and downtime; its offsets follow the wall clocks of the voters' majority."""
 
-from __future__ import annotations
+import pytest
 
-from hypothesis import given, settings
-from hypothesis import strategies as st
-
-from raftkv.kv.clock import LogClock
-from tests.scale import scaled
+from raftkv.kv.batch import NO_OFFSETS
+from raftkv.kv.clock import SLEW_PERIOD_MS, STEP_PAUSE_MS, TIE_WAIT_MS, LogClock
 
 HOUR = 3_600_000
 YEAR = 365 * 24 * HOUR
 NOW = 1_700_000_000_000
+VOTERS = ("n1", "n2", "n3")
 
 
-def clock(**walls: int) -> LogClock:
-    """The clock of n1, having seen these wall clocks at monotonic time 0."""
-    made = LogClock("n1")
-    for node, wall_ms in walls.items():
-        made.observe(node, wall_ms, 0)
-    return made
+class Cluster:
+    """The clocks of three voters and two standbys, and what their log holds. n1 leads at first."""
+
+    def __init__(self, **wrong_ms):
+        names = (*VOTERS, "s1", "s2")
+        self.true_ms = self.term = self.log_ms = 0
+        self.wrong_ms = dict.fromkeys(names, 0) | wrong_ms
+        self.boot_ms = {name: 1000 * number for number, name in enumerate(names)}
+        self.offsets = NO_OFFSETS
+        self.restart(*names)
+        assert self.elect("n1")
+        self.write()
+
+    def mono_ms(self, name):
+        return self.true_ms + self.boot_ms[name]
+
+    def restart(self, *names):
+        """All processes end, and these start."""
+        self.clocks = {}
+        self.start(*names)
+
+    def start(self, *names):
+        for name in names:
+            self.clocks[name] = LogClock(name)
+            self.clocks[name].keep(VOTERS)
+        self.exchange()
+
+    def exchange(self, delay_ms=0):
+        for name, clock in self.clocks.items():
+            clock.observe_own(NOW + self.true_ms + self.wrong_ms[name], self.mono_ms(name))
+        reports = {name: clock.report(self.mono_ms(name)) for name, clock in self.clocks.items()}
+        self.true_ms += delay_ms
+        for name, clock in self.clocks.items():
+            for sender in reports.keys() - {name}:
+                clock.observe(sender, 0, self.mono_ms(name), reports[sender])
+
+    def step(self, step_ms, *names):
+        for name in names or self.wrong_ms:
+            self.wrong_ms[name] += step_ms
+        self.exchange()
+
+    def elect(self, name, terms=1, *, log_is_applied=True):
+        self.leader, self.term = name, self.term + terms
+        return self.clocks[name].start(self.term, self.log_ms, self.offsets, self.mono_ms(name), log_is_applied=log_is_applied)
+
+    def write(self):
+        """Append a batch; the log's clock since the beginning."""
+        clock = self.clocks[self.leader]
+        self.log_ms = clock.stamp(self.log_ms, self.mono_ms(self.leader))
+        self.offsets = clock.new_offsets(self.offsets) or self.offsets
+        self.exchange()
+        return self.log_ms - NOW
+
+    @property
+    def error_ms(self):
+        """How far the wall clock according to the log is from the true time."""
+        return self.write() + self.offsets.cluster_ms - self.true_ms
 
 
-def test_time_passes_as_the_monotonic_clock_does() -> None:
-    """Between stamps of one leader the clock advances by monotonic time, whatever wall clocks say meanwhile."""
-    log = clock(n1=NOW, n2=NOW)
-    log.start(NOW, 0)
-    assert log.stamp(0, 2) == NOW
-    assert log.stamp(700, 2) == NOW + 700
-    log.observe("n1", NOW + YEAR, 800)
-    log.observe("n2", NOW + YEAR, 800)
-    assert log.stamp(800, 2) == NOW + 800
-    log.observe("n1", NOW - YEAR, 900)
-    assert log.stamp(900, 2) == NOW + 900
+STEPS = [(sign * HOUR, names) for sign in (1, -1) for names in (("n1",), ("n2",), ("n1", "n2"), ("n2", "n3"), VOTERS)]
 
 
-def test_a_leader_a_year_ahead_does_not_move_the_clock() -> None:
-    """One clock that is ahead is not a majority, and after that leader time goes on as before."""
-    bad = clock(n1=NOW + YEAR, n2=NOW, n3=NOW)
-    bad.start(NOW, 0)
-    assert bad.stamp(5, 2) == NOW + 5
-    good = clock(n1=NOW, n2=NOW + YEAR, n3=NOW)
-    good.start(bad.stamp(1000, 2), 0)
-    assert good.stamp(1, 2) == NOW + 1001
+def test_an_election_continues_the_clock_whatever_the_wall_clocks_did():
+    for step_ms, names in STEPS:
+        cluster = Cluster()
+        cluster.true_ms += 700
+        cluster.step(step_ms, *names)
+        assert cluster.elect("n2", log_is_applied=False)
+        assert cluster.write() == 700
 
 
-def test_a_cluster_that_was_down_catches_up_with_the_clocks_of_a_majority() -> None:
-    """A new leader moves the log's clock to what a majority has reached, once."""
-    log = clock(n1=NOW + 8 * HOUR, n2=NOW + 8 * HOUR + 40, n3=NOW)
-    log.start(NOW, 0)
-    assert log.stamp(3, 2) == NOW + 8 * HOUR + 3
-    assert log.stamp(10, 2) == NOW + 8 * HOUR + 10
+def test_a_restarted_node_learns_the_clock_from_a_follower():
+    cluster = Cluster()
+    del cluster.clocks["n1"]
+    cluster.step(HOUR)
+    cluster.true_ms += 5000
+    cluster.start("n2")
+    assert cluster.elect("n2")
+    assert cluster.write() == 5000
 
 
-def test_the_clock_waits_for_a_majority_of_clocks() -> None:
-    """Until a majority's clocks are known the log's time only passes, and the leader can tell."""
-    log = LogClock("n1")
-    log.observe("n1", NOW + 8 * HOUR, 0)
-    log.start(NOW, 0)
-    assert not log.settled(2)
-    assert log.stamp(5, 2) == NOW + 5
-    log.observe("n2", NOW + 7 * HOUR, 6)
-    assert log.settled(2)
-    assert log.stamp(6, 2) == NOW + 7 * HOUR
-    assert log.settled(2)
-    log.start(log.stamp(7, 2), 7)
-    assert log.settled(2)
-    log.keep(("n1", "n3"))
-    assert not log.settled(2)
+def test_an_election_after_a_split_vote_ignores_a_forward_step():
+    cluster = Cluster()
+    cluster.true_ms += 700
+    cluster.step(HOUR)
+    assert cluster.elect("n2", terms=2)
+    assert cluster.write() == 700
 
 
-def test_a_clock_that_is_behind_moves_nothing() -> None:
-    """A log that is ahead of every clock goes on from where it is: time neither goes back nor stands still."""
-    log = clock(n1=NOW - YEAR, n2=NOW - YEAR, n3=NOW - YEAR)
-    log.start(NOW, 100)
-    assert [log.stamp(mono_ms, 2) for mono_ms in (100, 150, 120, 5000)] == [NOW, NOW + 50, NOW + 50, NOW + 4900]
+def test_the_clock_of_an_older_term_does_not_make_up_for_uncounted_downtime():
+    cluster = Cluster()
+    cut_off = cluster.clocks["n3"]
+    cluster.true_ms += 60_000
+    cluster.wrong_ms["n2"] = -HOUR
+    cluster.restart("n1", "n2")
+    cluster.elect("n1")
+    cluster.true_ms += TIE_WAIT_MS
+    assert cluster.elect("n1", terms=0)
+    assert cluster.write() == 0
+    for name in ("n1", "n2"):
+        cut_off.observe(name, NOW + cluster.true_ms + cluster.wrong_ms[name], cluster.mono_ms("n3"))
+    cluster.clocks["n3"] = cut_off
+    cut_off.keep(("n1", "n2"))
+    assert cluster.elect("n3")
+    assert cluster.write() == 0
 
 
-def test_a_new_cluster_begins_with_its_leaders_clock() -> None:
-    """An empty log has nothing that could expire, so its first leader need not wait for others."""
-    log = clock(n1=NOW)
-    log.start(0, 50)
-    assert log.stamp(60, 2) == NOW + 60
-    unobserved = LogClock("n1")
-    unobserved.start(0, 50)
-    assert unobserved.stamp(60, 2) == 10
+def test_downtime_counts_and_a_recorded_step_does_not():
+    for step_ms, names in STEPS:
+        for running in (VOTERS, ("n1", "n2"), ("n2", "n3")):
+            cluster = Cluster()
+            cluster.step(step_ms, *names)
+            cluster.write()
+            cluster.true_ms += 10_000
+            cluster.restart(*running)
+            assert cluster.elect("n2")
+            assert cluster.write() == 10_000
 
 
-def test_a_single_node_is_its_own_majority() -> None:
-    """With one voter its own clock is a majority's."""
-    log = clock(n1=NOW + HOUR)
-    log.start(NOW, 0)
-    assert log.stamp(1, 1) == NOW + HOUR + 1
+def test_one_clock_that_steps_during_the_downtime_is_outvoted():
+    for step_ms in (YEAR, -YEAR):
+        cluster = Cluster()
+        cluster.true_ms += 10_000
+        cluster.wrong_ms["n2"] = step_ms
+        cluster.restart("n1", "n2")
+        assert not cluster.elect("n2")
+        cluster.start("n3")
+        assert cluster.elect("n2", terms=0)
+        assert cluster.write() == 10_000
 
 
-@settings(max_examples=scaled(200), deadline=None)
-@given(
-    walls=st.lists(st.integers(NOW - YEAR, NOW + YEAR), min_size=5, max_size=5),
-    bad=st.lists(st.integers(0, 2**62), min_size=2, max_size=2),
-    steps=st.lists(st.integers(0, HOUR), min_size=1, max_size=8),
-)
-def test_stamps_stay_within_what_good_clocks_say(walls: list[int], bad: list[int], steps: list[int]) -> None:
-    """With a minority of clocks saying anything, stamps never decrease, never outrun both the log's own time and the furthest good
-    clock, and advance at least as monotonic time does."""
-    log = clock(n1=bad[0], n2=walls[0], n3=walls[1], n4=bad[1], n5=walls[2])
-    log.start(NOW, 0)
-    mono_ms, last_ms = 0, NOW
-    for step in steps:
-        mono_ms += step
-        stamp_ms = log.stamp(mono_ms, 3)
-        assert stamp_ms >= last_ms + step
-        assert stamp_ms <= max(NOW, *walls[:3]) + mono_ms
-        last_ms = stamp_ms
+def test_downtime_that_was_not_counted_at_once_is_never_counted():
+    cluster = Cluster()
+    cluster.true_ms += 10_000
+    cluster.wrong_ms["n2"] = -HOUR
+    cluster.restart("n1", "n2")
+    assert not cluster.elect("n1")
+    cluster.true_ms += TIE_WAIT_MS
+    assert cluster.elect("n1", terms=0)
+    assert cluster.write() == 0
+    cluster.restart("n1", "n3")
+    cluster.elect("n3")
+    cluster.true_ms += TIE_WAIT_MS
+    assert cluster.elect("n3", terms=0)
+    assert cluster.write() == TIE_WAIT_MS
+    assert cluster.error_ms == 0
 
 
-def test_a_leader_that_has_not_seen_the_stamps_does_not_begin_with_its_own_clock() -> None:
-    """When a majority's clocks are known, a leader that is a year ahead and finds no stamp yet begins with what they agree on."""
-    bad = clock(n1=NOW + YEAR, n2=NOW, n3=NOW + 7)
-    bad.start(0, 0)
-    assert bad.stamp(5, 2) == NOW + 12
-    assert bad.stamp(9, 2) == NOW + 16
+def test_a_leader_without_the_clock_waits_for_a_majority_and_for_its_log():
+    cluster = Cluster()
+    cluster.restart("n1", "s1", "s2")
+    assert not cluster.elect("n1")
+    cluster.start("n2")
+    assert not cluster.elect("n1", terms=0, log_is_applied=False)
+    assert cluster.elect("n1", terms=0)
 
 
-def test_what_a_leader_has_stamped_is_not_taken_back() -> None:
-    """Once there is a stamp, the clock does not go back when the clocks of a majority become known."""
-    alone = LogClock("n1")
-    alone.observe("n1", NOW + HOUR, 0)
-    alone.start(0, 0)
-    assert alone.stamp(5, 2) == NOW + HOUR + 5
-    alone.observe("n2", NOW, 6)
-    assert alone.stamp(10, 2) == NOW + HOUR + 10
+def test_absolute_times_follow_a_majority_of_the_voters():
+    for step_ms, names in [*STEPS, (HOUR, ("n1", "s1", "s2")), (-HOUR, ("n1", "s1", "s2"))]:
+        cluster = Cluster()
+        cluster.step(step_ms, *names)
+        assert cluster.error_ms == (step_ms if len(set(names) & set(VOTERS)) > 1 else 0)
+        cluster.step(-step_ms, *names)
+        assert (cluster.error_ms, cluster.offsets.cluster_ms) == (0, 0)
+
+
+def test_a_clock_that_ran_ahead_keeps_running_and_absolute_times_recover():
+    cluster = Cluster(n1=YEAR, n2=YEAR, n3=YEAR)
+    cluster.wrong_ms = dict.fromkeys(cluster.wrong_ms, 0)
+    cluster.restart(*VOTERS)
+    assert cluster.elect("n2")
+    cluster.true_ms += 700
+    assert (cluster.write(), cluster.error_ms) == (YEAR + 700, 0)
+    assert [clock.drift_ms for clock in cluster.clocks.values()] == [-YEAR] * 3
+
+
+def test_a_new_cluster_begins_with_the_majority_and_skew_names_the_wrong_clock():
+    cluster = Cluster(n1=YEAR, n3=7)
+    assert cluster.write() == 7
+    assert [cluster.clocks[name].skew_ms for name in VOTERS] == [YEAR - 7, -7, 0]
+
+
+def test_delayed_reports_do_not_change_the_offsets():
+    cluster = Cluster()
+    cluster.exchange(delay_ms=5000)
+    assert cluster.clocks["n1"].new_offsets(NO_OFFSETS) is None
+    assert cluster.elect("n2")
+    assert cluster.write() == 5000
+
+
+def test_the_offset_survives_monotonic_clocks_of_another_rate():
+    cluster = Cluster()
+    for _ in range(1500):
+        cluster.true_ms += SLEW_PERIOD_MS
+        cluster.boot_ms["n1"] -= 1
+        cluster.exchange()
+        cluster.clocks["n1"].slew(cluster.offsets, cluster.mono_ms("n1") + cluster.true_ms // SLEW_PERIOD_MS)
+        assert abs(cluster.error_ms) < 20
+    assert cluster.offsets.cluster_ms == 0
+
+
+def test_a_leader_pauses_after_its_own_step_and_reports_it():
+    cluster = Cluster()
+    clock = cluster.clocks["n1"]
+    clock.has_news = False
+    cluster.step(-HOUR, "n1")
+    assert clock.has_news
+    assert [clock.is_paused(ms) for ms in (0, STEP_PAUSE_MS)] == [True, False]
+
+
+@pytest.mark.parametrize("boot_ms", [-10**9, 10**9])
+def test_a_peer_may_come_back_with_another_monotonic_clock(boot_ms):
+    cluster = Cluster()
+    cluster.boot_ms["n2"] = cluster.boot_ms["n3"] = boot_ms
+    cluster.start("n2", "n3")
+    assert (cluster.error_ms, cluster.offsets) == (0, NO_OFFSETS)
+
+
+def test_stamps_go_on_from_those_of_an_earlier_leader_that_are_applied_late():
+    clock = Cluster().clocks["n1"]
+    assert [clock.stamp(NOW + HOUR, ms) for ms in (100, 150, 120, 5000)] == [NOW + HOUR + ms for ms in (0, 50, 50, 4900)]

@@ -15,7 +15,7 @@ import pytest
 from raftkv.errors import InvariantBroken, UnknownFormat
 from raftkv.kv import counter_commands
 from raftkv.kv import machine as machine_module
-from raftkv.kv.batch import Batch, Group
+from raftkv.kv.batch import NO_OFFSETS, Batch, Group
 from raftkv.kv.clock import LogClock
 from raftkv.kv.command import Write
 from raftkv.kv.digest import Pair, Verdict, verdict
@@ -316,16 +316,15 @@ YEAR = 365 * 24 * 3_600_000
 class WallClock(LogClock):
     """Stamps with the leader's wall clock."""
 
-    def stamp(self, mono_ms: int, majority: int) -> int:
-        return self._offsets[self._node] + mono_ms
+    def stamp(self, log_ms: int, mono_ms: int) -> int:
+        return self.walls.own_base_ms + mono_ms
 
 
 class LargestClock(WallClock):
     """Stamps with the leader's wall clock, and never goes back."""
 
-    def stamp(self, mono_ms: int, majority: int) -> int:
-        self._last_ms = max(self._last_ms, super().stamp(mono_ms, majority))
-        return self._last_ms
+    def stamp(self, log_ms: int, mono_ms: int) -> int:
+        return max(log_ms, super().stamp(log_ms, mono_ms))
 
 
 def check_a_bad_clock_expires_nothing(kind: type[LogClock]) -> None:
@@ -333,10 +332,10 @@ def check_a_bad_clock_expires_nothing(kind: type[LogClock]) -> None:
     driver = Driver()
     driver.write("set a 1 px 60000")
     bad = stamps(kind, "n1", driver.machine.clock_ms)
-    driver.groups(stamp_ms=bad.stamp(1000, 2))
+    driver.groups(stamp_ms=bad.stamp(0, 1000))
     assert driver.read("get a") == b"1"
     good = stamps(kind, "n2", driver.machine.clock_ms)
-    driver.groups(stamp_ms=good.stamp(61_000, 2))
+    driver.groups(stamp_ms=good.stamp(0, 61_000))
     assert driver.read("get a") is None
 
 
@@ -345,7 +344,8 @@ def stamps(kind: type[LogClock], leader: str, log_ms: int) -> LogClock:
     clock = kind(leader)
     for node, wall_ms in (("n1", START_MS + YEAR), ("n2", START_MS), ("n3", START_MS)):
         clock.observe(node, wall_ms, 0)
-    clock.start(log_ms, 0)
+    clock.keep(("n1", "n2", "n3"))
+    assert clock.start(1, log_ms, NO_OFFSETS, 0, log_is_applied=True)
     return clock
 
 
@@ -360,17 +360,18 @@ def test_51_a_leader_a_year_ahead_is_noticed(kind: type[LogClock]) -> None:
 class StandingClock(LogClock):
     """Does not advance while the log is ahead of the leader's wall clock."""
 
-    def stamp(self, mono_ms: int, majority: int) -> int:
-        return max(self._base_ms, self._offsets[self._node] + mono_ms)
+    def stamp(self, log_ms: int, mono_ms: int) -> int:
+        self._last_ms = max(self._last_ms, log_ms, self.walls.own_base_ms + mono_ms)
+        return self._last_ms
 
 
 def check_time_goes_on(kind: type[LogClock]) -> None:
     """In a log that is a year ahead a key still expires after its minute."""
     clock = stamps(kind, "n2", START_MS + YEAR)
     driver = Driver()
-    driver.now_ms = clock.stamp(0, 2)
+    driver.now_ms = clock.stamp(0, 0)
     driver.write("set a 1 px 60000")
-    driver.groups(stamp_ms=clock.stamp(61_000, 2))
+    driver.groups(stamp_ms=clock.stamp(0, 61_000))
     assert driver.read("get a") is None
 
 

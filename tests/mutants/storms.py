@@ -87,8 +87,8 @@ CLOCKS = replace(ELECTIONS, wall_offsets_ms=(0, YEAR_MS, -30))
 PAST_CLOCKS = replace(ELECTIONS, wall_offsets_ms=(YEAR_MS, 2 * YEAR_MS, 0))
 """Wall clocks that agree in nothing: the log is often ahead of all of them."""
 
-JUMPS = storm(Rates(clock_jump=60, transfer=60, kill=150, pause=200), storm_ms=3_000)
-"""The wall clocks of all nodes jump ahead together, and new leaders take the log's clock along."""
+JUMPS = storm(Rates(clock_jump=150, transfer=100, kill=600), storm_ms=3_000)
+"""Wall clocks step, while nodes run and while all are down."""
 
 _DIVERGENCE = storm(Rates(diverge=150, partition=700, kill=1_200, transfer=500))
 DIVERGENCE = replace(_DIVERGENCE, load=replace(_DIVERGENCE.load, readonly=0.5))

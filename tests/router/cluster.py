@@ -116,7 +116,8 @@ class Node:
         self.slow.clear()
         self.appending = self.busy = self.deaf = self.full = False
         cluster = self.cluster
-        clock = LogClock(self.node)
+        clock = self.clock = LogClock(self.node)
+        clock.keep(NODES)
         for name in NODES:
             clock.observe(name, 1_700_000_000_000, 0)
         self.router = Router(
@@ -139,6 +140,11 @@ class Node:
             self.router.open(client.id, "")
             if client.local:
                 self.router.submit(client.id, client.request("READONLY"), cluster.now_ms)
+
+    def connected(self, peer: str) -> None:
+        """There is a new connection to `peer`, which reports its clock first."""
+        self.clock.observe(peer, 1_700_000_000_000, 0)
+        self.router.peer_connected(peer)
 
     @property
     def applied_index(self) -> int:
@@ -392,8 +398,8 @@ class Cluster:
         one, other = list(self.queues)[number % len(self.queues)]
         if frozenset((one, other)) in self.cut:
             self.cut.discard(frozenset((one, other)))
-            self.nodes[one].router.peer_connected(other)
-            self.nodes[other].router.peer_connected(one)
+            self.nodes[one].connected(other)
+            self.nodes[other].connected(one)
 
     def do_jump(self, number: int) -> None:
         """A node takes a snapshot."""
@@ -416,7 +422,7 @@ class Cluster:
         node.start()
         for other in NODES:
             if other != node.node and frozenset((node.node, other)) not in self.cut:
-                self.nodes[other].router.peer_connected(node.node)
+                self.nodes[other].connected(node.node)
 
     def do_leave(self, number: int) -> None:
         """A client disconnects, and another takes his place."""

@@ -106,6 +106,7 @@ class Stand:
         self.sockets: dict[int, SocketFacts] = {}
         self._sessions = (bytes([number]) * 16 for number in itertools.count(2))
         self.clock = LogClock("n1")
+        self.clock.keep(("n1", "n2", "n3"))
         for node in ("n1", "n2", "n3"):
             self.clock.observe(node, WALL_MS, 0)
         self.settings = RouterSettings(**({"gather_flushes": 1} | settings))

@@ -352,7 +352,8 @@ def test_what_is_nested_too_deeply_does_not_enter_the_log() -> None:
 def test_nothing_is_stamped_before_a_majority_of_clocks_is_known() -> None:
     """After a day in which all machines were off, the log's clock would jump over whatever was written with a time to live."""
     stand = Stand()
-    stand.clock.keep(["n1"])
+    stand.clock.forget("n2")
+    stand.clock.forget("n3")
     stand.lead()
     assert stand.do("set a 1 ex 100") == []
     assert not stand.replica.log

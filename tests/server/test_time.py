@@ -11,6 +11,7 @@ from unittest.mock import Mock, call
 import pytest
 
 from raftkv.codec.peer import Fence, Value
+from raftkv.kv.clock import LogClock
 from raftkv.raft import Role
 from raftkv.server import node as server
 from raftkv.server.node import Node
@@ -43,9 +44,12 @@ class Stage(Node):
         self._replica = self.replica
         self._router: Any = Mock(awaits_copies=0)
         self._reporter: Any = Mock()
+        self._old_copy: Any = Mock()
         others: Any = Mock()
+        self.replica.raft.membership.view.configuration.voters = ("n1",)
+        clock, wall = LogClock("n1"), lambda: self.now_ms
         self._turns = Turns(
-            self.replica, self._router, others, others, self, others, others, others, tick_ms=TICK_MS, heartbeat_ticks=HEARTBEAT_TICKS
+            self.replica, self._router, clock, others, self, wall, others, others, tick_ms=TICK_MS, heartbeat_ticks=HEARTBEAT_TICKS
         )
         self._turns.begin(self.now_ms)
         self.outbox = Mock()

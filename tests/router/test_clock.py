@@ -1,0 +1,74 @@
+"""When a leader writes the offsets of the wall clocks, and what waits for the log's clock."""
+
+import structlog
+from structlog.testing import capture_logs
+
+from raftkv.clock_drift import DriftLog
+from raftkv.kv.batch import FORMAT_VERSION, decode_batch
+from tests.router.stand import WALL_MS, Stand
+
+HOUR = 3_600_000
+
+
+def step(stand, step_ms, *nodes):
+    for node in nodes:
+        stand.clock.forget(node)
+        stand.clock.observe(node, WALL_MS + stand.now_ms + step_ms, stand.now_ms)
+
+
+def leading(**settings):
+    stand = Stand(**settings)
+    stand.lead()
+    stand.do("SET a 1")
+    stand.commit()
+    return stand
+
+
+def test_an_idle_leader_records_a_step_of_the_majority_once():
+    stand = leading()
+    step(stand, HOUR, "n2", "n3")
+    stand.pass_time(100)
+    stand.pass_time(100)
+    stand.do("SET a 1")
+    assert [batch.offsets and batch.offsets.cluster_ms for batch in stand.batches()] == [None, HOUR, None]
+
+
+def test_a_step_of_one_voter_is_recorded_with_the_next_write():
+    stand = leading()
+    step(stand, HOUR, "n2")
+    stand.pass_time(100)
+    stand.do("SET a 1 PX 5000")
+    [_, batch] = stand.batches()
+    assert (batch.offsets.cluster_ms, batch.offsets.of("n2")) == (0, HOUR)
+
+
+def test_version_1_batches_have_the_four_fields_of_the_release():
+    stand = leading(version=1)
+    step(stand, HOUR, "n2", "n3")
+    stand.pass_time(100)
+    stand.do("SET a 1")
+    assert [payload[:2] for payload in stand.replica.log] == [bytes([0x94, FORMAT_VERSION])] * 2
+    assert decode_batch(stand.replica.log[1]).stamp_ms == WALL_MS + stand.now_ms
+
+
+def test_a_read_waits_until_the_downtime_is_known():
+    stand = Stand()
+    stand.replica.versions.log_is_known = False
+    stand.lead()
+    stand.do("GET a")
+    assert not stand.replica.contexts
+    stand.replica.versions.log_is_known = True
+    stand.pass_time(1)
+    stand.confirm()
+    assert stand.answers() == [None]
+
+
+def test_skew_and_drift_are_logged_once():
+    stand = leading()
+    with capture_logs() as logs:
+        log = DriftLog(stand.clock, structlog.get_logger())
+        for step_ms in (0, HOUR, HOUR, 0):
+            step(stand, step_ms, "n2", "n3")
+            log.check()
+    expected = [("clock_skew", -3600), ("clock_drift", 3600), ("clock_skew_ended", None), ("clock_drift_ended", None)]
+    assert [(each["event"], each.get("seconds")) for each in logs] == expected
