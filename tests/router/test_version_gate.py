@@ -95,3 +95,11 @@ def test_a_pipeline_waits_for_the_version_only_once():
         stand.flush()
     assert [reply.code for reply in stand.replies[1]] == ["CLUSTERDOWN"] * 3
     assert stand.replica.log == []
+
+
+def test_an_idle_leader_raises_the_version():
+    """It proposes an empty batch."""
+    stand = leader(2)
+    stand.replica.versions.raise_is_due = True
+    stand.router.tick(stand.now_ms)
+    assert [(batch.machine_version, batch.groups) for batch in stand.batches()] == [(2, [])]

@@ -22,6 +22,7 @@ import structlog
 from msgspec import Struct
 
 from raftkv.errors import InvalidRequest, InvalidSettings, NotLeader, RaftkvError, ReplyError, Unavailable
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.objects.node import Node
 from raftkv.objects.syncobj.admin import Admin
 from raftkv.server.logging import log_to_program
@@ -40,16 +41,24 @@ _events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
 
 
 class SyncObjConf(pysyncobj.SyncObjConf):  # type: ignore[misc]  # pysyncobj has no types
-    """PySyncObj's configuration, with one argument more.
+    """PySyncObj's configuration, with two more arguments.
 
     Args:
         clientAddress: where the node takes clients, such as the command `raftkv`; nowhere, if it is not said.
+        maxMachineVersion: the setting `max_machine_version`, which keeps a rollback of raftkv possible; see docs/upgrading.md.
         kwargs: see PySyncObj.
     """
 
-    def __init__(self, *, clientAddress: str | None = None, **kwargs: Any) -> None:  # noqa: N803 - as the others are named
+    def __init__(
+        self,
+        *,
+        clientAddress: str | None = None,  # noqa: N803 - as the others are named
+        maxMachineVersion: int = MACHINE_VERSION,  # noqa: N803
+        **kwargs: Any,
+    ) -> None:
         super().__init__(**kwargs)
         self.clientAddress = clientAddress
+        self.maxMachineVersion = maxMachineVersion
 
 
 class Seen(Struct, frozen=True):
@@ -175,6 +184,7 @@ class Member:
             secret=self._secret,
             insecure=self._secret is None,
             election_timeout_ms=min(max(election_ms, _LEAST_ELECTION_MS), _MOST_ELECTION_MS),
+            max_machine_version=getattr(self._conf, "maxMachineVersion", MACHINE_VERSION),  # PySyncObj's own class has none
         )
         node.greet = self._admin.greet
         return node

@@ -1,0 +1,153 @@
+"""Mutants of the rules of a rolling upgrade."""
+
+from functools import partial
+
+from msgspec.structs import replace
+
+from raftkv.admission import Admission
+from raftkv.kv import commands, machine, transactions
+from raftkv.kv.commands import decode_applied
+from raftkv.kv.families import decode_members
+from raftkv.router import lone, runs, version_gate
+from raftkv.router.proposals import Proposals
+from raftkv.sim.swarm import Rates
+from raftkv.upgrade import Versions
+from tests.kv import test_command_versions
+from tests.mutants.cluster import found
+from tests.mutants.mutant import Checks, Shelf
+from tests.replica import test_upgrade
+from tests.router import test_version_gate
+from tests.sim.storms import storm
+from tests.sim.test_upgrades import OLD_JOINERS
+
+SHELF = Shelf()
+plant = SHELF.plant
+
+LAST_NODE = replace(storm(Rates(upgrade=500, kill=600), storm_ms=1_200), outdated=(0,))
+"""One node remains to be upgraded."""
+
+
+def _with_newer_commands(test, *arguments):
+    """`test` as a check, with what its module's fixture provides."""
+
+    def check(monkeypatch):
+        test_version_gate.add_newer_commands(monkeypatch)
+        test(*arguments)
+
+    check.__name__ = test.__name__
+    return Checks((check,))
+
+
+@plant("upgrade 1", by=found(LAST_NODE, "version supported", "version held"))
+def the_version_rises_without_silent_members(patch):
+    """The leader ignores members from which it has no report."""
+    reports = Versions._member_reports
+    patch.setattr(Versions, "_member_reports", lambda self: {node: report for node, report in reports(self).items() if report})
+
+
+@plant("upgrade 1", by=found(LAST_NODE, "version held"))
+def the_version_limit_is_not_reported(patch):
+    """A node that holds the version back tells the leader that it allows the newest."""
+    add = Versions.add_report
+    patch.setattr(Versions, "add_report", lambda self, health: replace(add(self, health), allowed_version=self.supported))
+
+
+@plant("upgrade 1", by=Checks((test_upgrade.test_a_standby_counts_from_the_moment_it_is_proposed,)))
+def only_voters_count_for_the_version(patch):
+    """The version rises although a standby may not support it."""
+    patch.setattr(Versions, "_member_reports", lambda self: {node: self._report_of(node) for node in self._raft.view.voting - {"n1"}})
+
+
+@plant("upgrade 2", by=Checks((test_upgrade.test_a_report_ends_with_its_connection,)))
+def a_version_report_outlives_its_connection(patch):
+    """A member that is being rolled back still counts as upgraded."""
+    patch.setattr(Versions, "forget", lambda self, node: None)
+
+
+@plant("upgrade 2", by=Checks((test_upgrade.test_a_report_expires,)))
+def a_version_report_never_expires(patch):
+    """A member behind a partition counts as upgraded for ever."""
+    patch.setattr("raftkv.upgrade.REPORT_LIFETIME_MS", 1 << 60)
+
+
+@plant("upgrade 2", by=Checks((test_upgrade.test_a_report_of_another_incarnation_does_not_count,)))
+def any_node_reports_for_a_member(patch):
+    """A node that only has a member's name reports the member's version."""
+    heard = Versions.heard
+    patch.setattr(Versions, "heard", lambda self, node, health: heard(self, node, replace(health, incarnation=0)))
+
+
+@plant("upgrade 3", by=Checks((test_upgrade.test_a_new_leader_waits_until_it_knows_the_version_of_its_log,)))
+def a_new_leader_trusts_its_applied_version(patch):
+    """A leader stamps version 1 after a raising entry that it has not applied."""
+    patch.setattr(Versions, "log_is_known", True)
+
+
+@plant("upgrade 3", "upgrade 4", by=Checks((test_upgrade.test_a_proposed_raise_binds_the_leader,)))
+def a_leader_forgets_its_proposed_raise(patch):
+    """Until the raising entry is applied, the leader acts as if it did not exist."""
+    patch.setattr(Versions, "proposed", lambda self, version: None)
+
+
+@plant("upgrade 4", by=found(OLD_JOINERS, "version supported"))
+def an_old_node_is_admitted(patch):
+    """A leader makes a node a member that cannot apply its log."""
+    patch.setattr(Admission, "_check_version", lambda self, node, announce: None)
+
+
+@plant("upgrade 5", by=Checks((test_version_gate.test_an_idle_leader_raises_the_version,)))
+def an_idle_cluster_keeps_its_version(patch):
+    """Only a client's write raises the version."""
+    patch.setattr(Proposals, "raise_version", lambda self, now_ms: None)
+
+
+@plant("upgrade 5", by=Checks((test_upgrade.test_a_new_cluster_delays_its_first_batch_for_missing_reports,)))
+def a_new_cluster_does_not_wait_for_reports(patch):
+    """The first request is applied by version 1 because a report was late."""
+    patch.setattr(Versions, "_awaits_reports", False)
+
+
+@plant("upgrade 6", by=_with_newer_commands(test_version_gate.test_a_single_newer_command_is_refused, "NEWSET k"))
+def the_fast_path_ignores_the_version(patch):
+    """A single request bypasses the version gate."""
+    patch.setattr(lone, "needed_version", lambda command: 1)
+
+
+@plant("upgrade 6", by=_with_newer_commands(test_version_gate.test_a_newer_command_in_a_pipeline_is_refused_alone))
+def a_pipeline_ignores_the_version(patch):
+    """Only the first command of a run is checked."""
+    patch.setattr(runs, "needed_version", lambda command: 1)
+
+
+@plant("upgrade 6", by=_with_newer_commands(test_version_gate.test_a_refusal_in_a_session_uses_its_sequence_number, "NEWSET k"))
+def nested_commands_ignore_the_version(patch):
+    """The version gate does not look inside RAFTKV.ONCE and RAFTKV.EXEC."""
+    patch.setattr(version_gate, "needed_version", lambda command: command.since_version)
+
+
+_REJECTS = test_command_versions.test_version_1_rejects_a_newer_command_like_an_unknown_tag
+
+
+@plant("upgrade 7", by=Checks((partial(_REJECTS, "alone"),)))
+def version_1_applies_newer_commands(patch):
+    """An upgraded node applies a command that release 0.1.0 rejects."""
+    patch.setattr(commands, "stop_at_unknown", lambda data, classes, version: None)
+    patch.setattr(machine, "decode_applied", lambda data, version: decode_applied(data, 2))
+
+
+@plant("upgrade 7", by=Checks((partial(_REJECTS, "in a transaction"),)))
+def version_1_applies_newer_commands_in_transactions(patch):
+    """An upgraded node applies a transaction that release 0.1.0 cannot read."""
+    patch.setattr(transactions, "decode_members", lambda data, version: decode_members(data, 2))
+
+
+@plant("upgrade 8", by=Checks((partial(test_command_versions.test_version_2_stops_at_an_unknown_tag, "alone"),)))
+def version_2_skips_unknown_commands(patch):
+    """A node skips a session batch that other replicas may apply."""
+    patch.setattr(commands, "stop_at_unknown", lambda data, classes, version: None)
+
+
+@plant("upgrade 9", by=Checks((test_command_versions.test_an_empty_store_starts_at_version_1,)))
+def an_empty_store_starts_at_the_newest_version(patch):
+    """A wiped, upgraded node computes other digests than release 0.1.0."""
+    patch.setattr(machine, "FIRST_VERSION", 2)

@@ -1,0 +1,46 @@
+"""Real nodes report their versions, hold the version back on request, and refuse an older release in the handshake."""
+
+import asyncio
+import json
+
+import pytest
+
+from raftkv import __version__
+from raftkv.errors import ProtocolError
+from raftkv.server import joining
+from raftkv.server.metrics import as_text
+from raftkv_cli.resp import Connection
+
+
+def versions(node):
+    """The cluster's version, and the node's release, supported version and allowed version, after a write."""
+    with Connection(str(node._settings.client), timeout_s=10) as connection:
+        connection.call("SET", "k", "v")
+        status = json.loads(connection.call("RAFTKV.STATUS"))
+        assert f"raft_machine_version:{status['machine_version']}\r\n".encode() in connection.call("INFO", "raft")
+    [own] = status["nodes"]
+    return status["machine_version"], own["release"], own["version"], own["max_version"]
+
+
+def inquire_as_release_1(node, monkeypatch):
+    monkeypatch.setattr(joining, "MACHINE_VERSION", 1)
+    settings = node._settings
+    return asyncio.run(joining.inquire(type(settings)(**{**vars(settings), "name": "old", "cluster": None}), settings.peer))
+
+
+def test_the_version_is_held_until_the_setting_is_removed(make_node, monkeypatch):
+    """An older node is welcome only until then, and the setting does not lower the version afterwards."""
+    with make_node(max_machine_version=1) as node:
+        assert versions(node) == (1, __version__, 2, 1)
+        assert inquire_as_release_1(node, monkeypatch).node == "n1"
+    with make_node() as node:
+        assert versions(node) == (2, __version__, 2, 2)
+        with pytest.raises(ProtocolError, match="upgrade raftkv on old"):
+            inquire_as_release_1(node, monkeypatch)
+    with make_node(max_machine_version=1) as node:
+        assert versions(node) == (2, __version__, 2, 1)
+
+
+def test_metrics_name_the_release():
+    """It is a label, as Prometheus exporters do it."""
+    assert f'raftkv_build_info{{release="{__version__}"}} 1.0'.encode() in as_text({})
