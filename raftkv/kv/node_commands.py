@@ -171,5 +171,5 @@ SPECS: Final = (
         "server",
         differs="Requests are shown as they arrive, with at most 64 arguments, and of each 1 KiB.",
     ),
-    node_spec("time", 1, "Return the wall clock of the node", "loading stale fast", "server", tips=NONDETERMINISTIC),
+    node_spec("time", 1, "Return the cluster's wall clock", "loading stale fast", "server", tips=NONDETERMINISTIC),
 )
