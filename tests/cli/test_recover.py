@@ -33,6 +33,7 @@ def test_an_entry_that_is_nowhere_here_is_looked_for_elsewhere(tmp_path: Path) -
     assert contents(tmp_path) == before
 
 
+@pytest.mark.usefixtures("own_logging")
 def test_what_is_said_about_the_state_is_no_part_of_the_answer(tmp_path: Path) -> None:
     """A program that reads the answer gets JSON and nothing else, also when the state was damaged; that goes to standard error."""
     written(tmp_path, 5).close()
