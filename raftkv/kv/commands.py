@@ -23,6 +23,7 @@ from raftkv.kv.command_codec import decoders_by_version, stop_at_unknown, unknow
 from raftkv.kv.families import decode_members
 from raftkv.kv.nesting import nested_deeper
 from raftkv.kv.replies import CommandError, fail
+from raftkv.kv.v1_admission import may_stall_version_1
 from raftkv.kv.versions import MACHINE_VERSION
 
 __all__ = [
@@ -234,13 +235,13 @@ def decode_applied(data: bytes, version: int) -> list[Read | Write] | None:
 
 
 def needed_version(command: Command) -> int:
-    """The lowest machine version that knows `command` and every command inside it."""
+    """The lowest machine version that accepts `command` and every command inside it."""
     if type(command) is transactions.Transaction:
         inner = decode_members(command.commands)
     elif type(command) is session_commands.Once and command.command:
         inner = decode_logged(command.command)
     else:
-        return command.since_version
+        return max(command.since_version, 2) if may_stall_version_1(command) else command.since_version
     return max(map(needed_version, inner), default=command.since_version)
 
 

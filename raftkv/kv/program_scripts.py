@@ -67,6 +67,12 @@ class RunScript(Write, frozen=True, array_like=True, gc=False, tag=183):
     keys: tuple[bytes, ...]
     arguments: tuple[bytes, ...]
 
+    @property
+    def loops(self) -> bool:
+        """Whether the script uses its arguments again for each element that it finds."""
+        program = PROGRAMS.get(self.script)
+        return program is not None and program.run in (_promote, _release_and_promote, _release_stale_and_promote, _sweep_bindings)
+
     def apply(self, changes: Changes) -> Reply:
         program = PROGRAMS.get(self.script)
         if program is None:

@@ -109,15 +109,20 @@ def _members(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
     return (row[PREFIX_BYTES:] for row, _ in keys.elements(collection.prefix, collection.end))
 
 
-def _has(keys: Keyspace, collection: Collection, suffix: bytes) -> bool:
-    keys.visit()
-    return keys.row(collection.prefix + suffix) is not None
+def _found_in(keys: Keyspace, sets: list[Collection], suffix: bytes) -> Iterator[bool]:
+    """Whether each of `sets` has the member. A set that is named repeatedly is searched once, since members may be long."""
+    found: dict[bytes, bool] = {}
+    for each in sets:
+        keys.visit()
+        if each.prefix not in found:
+            found[each.prefix] = keys.row(each.prefix + suffix) is not None
+        yield found[each.prefix]
 
 
 def _intersection(keys: Keyspace, sets: list[Collection]) -> Iterator[bytes]:
     smallest, *others = sorted(sets, key=lambda each: each.count)
     for suffix in _members(keys, smallest):
-        if all(_has(keys, other, suffix) for other in others):
+        if all(_found_in(keys, others, suffix)):
             yield suffix
 
 
@@ -138,7 +143,7 @@ def _union(keys: Keyspace, sets: list[Collection]) -> Iterator[bytes]:
 def _difference(keys: Keyspace, first: Collection, others: list[Collection]) -> Iterator[bytes]:
     if first.count * len(others) <= sum(other.count for other in others):
         for suffix in _members(keys, first):
-            if not any(_has(keys, other, suffix) for other in others):
+            if not any(_found_in(keys, others, suffix)):
                 yield suffix
         return
     without = _union(keys, others)

@@ -50,15 +50,18 @@ class _Source(NamedTuple):
             return elements_of(keys, found)
         return ((name[PREFIX_BYTES + HASH_BYTES :], 1.0) for name, _ in keys.elements(found.prefix, found.end))
 
-    def score(self, keys: Keyspace, member: bytes) -> float | None:
-        """The score of `member`, or None."""
+    def score(self, keys: Keyspace, member: bytes, known: dict[bytes, float | None]) -> float | None:
+        """The score of `member`, or None. `known` keeps it by collection, so that a key that is named repeatedly is searched once."""
         found = self.found
         if found is None:
             return None
         keys.visit()
-        if found.kind == SORTED_SET:
-            return score_of(keys, found, member)
-        return None if keys.row(found.hashed(member)) is None else 1.0
+        if found.prefix not in known:
+            if found.kind == SORTED_SET:
+                known[found.prefix] = score_of(keys, found, member)
+            else:
+                known[found.prefix] = None if keys.row(found.hashed(member)) is None else 1.0
+        return known[found.prefix]
 
 
 class Combination(Struct, frozen=True, array_like=True, gc=False):
@@ -137,8 +140,9 @@ def intersection(keys: Keyspace, sources: list[_Source], aggregate: int = _SUM) 
     first, *others = sorted(sources, key=_size)
     for member, number in first.elements(keys):
         total = _weighted(first.weight, number)
+        known: dict[bytes, float | None] = {}
         for source in others:
-            found = source.score(keys, member)
+            found = source.score(keys, member, known)
             if found is None:
                 break
             total = _aggregate(aggregate, total, found * source.weight)
@@ -149,7 +153,8 @@ def intersection(keys: Keyspace, sources: list[_Source], aggregate: int = _SUM) 
 def _difference(keys: Keyspace, sources: list[_Source]) -> Iterator[Element]:
     first, *others = sources
     for member, number in first.elements(keys):
-        if all(source.score(keys, member) is None for source in others):
+        known: dict[bytes, float | None] = {}
+        if all(source.score(keys, member, known) is None for source in others):
             yield member, number
 
 

@@ -150,7 +150,8 @@ def _remove_by_member(args: Sequence[bytes]) -> Command:
     return RemoveRange(args[1], by_member(args[2], args[3]))
 
 
-_REMOVES: Final = f"{_BOUNDED}, or removes all"
+_BY_RANK: Final = f"{_BOUNDED}, including those between the range and the nearer end of the set, or removes all"
+_REMOVES: Final = f"{_BOUNDED}, including up to 4 that it looks at to find the range, or removes all"
 
 SPECS: Final = (
     machine_spec("zrange", -4, _parse_zrange, "Return a part of a sorted set", GROUP, "readonly", differs=FROM_ENDS),
@@ -178,7 +179,7 @@ SPECS: Final = (
         "zrangestore", -5, _parse_zrangestore, "Store a part of a sorted set", GROUP, "write denyoom", keys=(1, 2, 1), differs=_BOUNDED
     ),
     machine_spec(
-        "zremrangebyrank", 4, _remove_by_rank, "Remove a part of a sorted set, by rank", GROUP, "write", differs=_REMOVES
+        "zremrangebyrank", 4, _remove_by_rank, "Remove a part of a sorted set, by rank", GROUP, "write", differs=_BY_RANK
     ),
     machine_spec(
         "zremrangebyscore", 4, _remove_by_score, "Remove a part of a sorted set, by score", GROUP, "write", differs=_REMOVES

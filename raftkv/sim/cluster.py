@@ -94,7 +94,7 @@ class Cluster:
         rng = stream(seed, "cluster")
         self.schedule = Schedule()
         self.trace = Trace(self.schedule, None if run.whole_trace else 250)
-        self.watch = Watch(self.trace, self.schedule)
+        self.watch = Watch(self.trace, self.schedule, self.swarm.tuning.entry_load)
         names = tuple(f"n{number}" for number in range(1, self.swarm.nodes + self.swarm.spares + 1))
         self.network = SimNetwork(self.schedule, Dice(rng.getrandbits(64)), names)
         self.world = World(

@@ -1,7 +1,8 @@
 """The committed log, understood a second time: what the state must be after each entry, and what each command must have answered.
 
 It knows only the commands that the workload uses, and does them in the plainest way, on dicts that keep every version. It shares with
-the product nothing but the decoding of a batch. What is checked against it was therefore computed twice.
+the product only the decoding of a batch and where an entry is full (`sim.deferrals`).
+What is checked against it was therefore computed twice.
 
 A command that changes something carries a *tag* that is never used twice: the value that it sets, or the second key that it deletes
 (which never exists). So it is known for each one where in the log it took effect, and that it did so once. A transaction has one tag, in
@@ -19,6 +20,7 @@ from raftkv.kv.blocking_commands import BlockingPop
 from raftkv.kv.command import Read, Write
 from raftkv.kv.commands import decode_logged
 from raftkv.kv.counter_commands import IncrementBy
+from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.kv.expiry_commands import Expire
 from raftkv.kv.hash_commands import DeleteFields, SetFields
 from raftkv.kv.hash_expiry_commands import ExpireFields
@@ -30,6 +32,7 @@ from raftkv.kv.sessions import LIMITS
 from raftkv.kv.sorted_set_commands import AddMembers, AddToScore, RemoveMembers
 from raftkv.kv.string_commands import Get, Set, SetWith
 from raftkv.kv.transactions import Transaction
+from raftkv.sim.deferrals import Deferrals
 from raftkv.sim.hashes_and_sets import WRITES, elements_of
 from raftkv.sim.trace import Violation
 from raftkv.sim.values import Elements, SortedSet, Value
@@ -53,7 +56,8 @@ class _Session:
 class Model:
     """The state after the newest entry that any node has applied, with its history."""
 
-    def __init__(self, command_failed: Callable[[bool], None] = lambda followed: None) -> None:
+    def __init__(self, command_failed: Callable[[bool], None] = lambda followed: None, entry_load: int = ENTRY_LOAD) -> None:
+        self._deferrals = Deferrals(entry_load) if entry_load < ENTRY_LOAD else None  # the workload never fills an ordinary entry
         self.index = 0
         self.clock_ms = 0
         self._sessions_ms = 0
@@ -121,6 +125,7 @@ class Model:
         if index != self.index + 1:
             raise Violation("log order", f"entry {index} is applied somewhere, and nobody has applied {self.index + 1}")
         self.index = index
+        applied = None if self._deferrals is None else self._deferrals.apply(index, payload)
         if payload is None:
             return
         batch = decode_batch(payload)
@@ -137,14 +142,15 @@ class Model:
             gone = [field for field, due_ms in fields.items() if due_ms < self.clock_ms]
             if gone:
                 self._put_fields(key, frozenset(item for item in elements_of(self.value(key)) if item[0] not in gone), gone)
-        for group in batch.groups:
-            self._apply_group(group)
+        for number, group in enumerate(batch.groups):
+            self._apply_group(group, group.count if applied is None else applied[number])
         limit_ms = self._sessions_ms - LIMITS.age_ms
         for table in (self._sessions, self._client_sessions):
             for name in [name for name, session in table.items() if session.used_ms < limit_ms]:
                 del table[name]
 
-    def _apply_group(self, group: Group) -> None:
+    def _apply_group(self, group: Group, applied: int) -> None:
+        """Commands after the first `applied` are deferred: they use up their numbers and do nothing."""
         session = self._sessions.get(group.session)
         if session is None:
             if group.first != 1:
@@ -159,6 +165,8 @@ class Model:
                 self.repeated += 1
                 continue
             session.last = sequence
+            if sequence >= group.first + applied:
+                continue
             self.commands += 1
             if isinstance(write, Read):
                 key = write.key  # type: ignore[attr-defined]

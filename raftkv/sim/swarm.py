@@ -187,6 +187,9 @@ def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:
         if random.Random(f"huge of {seed}").random() < HUGE:
             router = replace(router, huge_bytes=1_024, crowd=2)
         drawn = replace(drawn, tuning=replace(drawn.tuning, router=router))
+    entry_load = random.Random(f"entry load of {seed}").choice((None, None, 4, 32))
+    if entry_load is not None:
+        drawn = replace(drawn, tuning=replace(drawn.tuning, entry_load=entry_load))
     guarantees = random.Random(f"guarantees of {seed}")
     return _with_guarantees(drawn, guarantees) if guarantees.random() < RELAXED else drawn
 

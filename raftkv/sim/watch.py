@@ -15,6 +15,7 @@ from xxhash import xxh3_64_intdigest
 
 from raftkv.errors import InvariantBroken
 from raftkv.kv.batch import decode_batch
+from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.messages import AppendResponse, Message, Vote, VoteResponse
 from raftkv.raft.node import Raft
@@ -52,12 +53,12 @@ class Watched(Protocol):
 class Watch:
     """Watches one cluster."""
 
-    def __init__(self, trace: Trace, schedule: Schedule) -> None:
+    def __init__(self, trace: Trace, schedule: Schedule, entry_load: int = ENTRY_LOAD) -> None:
         self.leaders: dict[Term, NodeId] = {}
         self.probes = Probes(schedule, self.leaders)
         self.astray = Astray(self.probes)
         self.versions = VersionChecker()
-        self.model = Model(self.probes.command_failed)
+        self.model = Model(self.probes.command_failed, entry_load)
         self.clocks = ClockChecker(lambda: schedule.now_us // 1_000)
         self.middle_ms: Callable[[], int] = lambda: 0
         """How far off the middle one of all wall clocks is."""

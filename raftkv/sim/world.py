@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
 
+from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.kv.replies import Reply
 from raftkv.ports import ReplicaSettings
 from raftkv.raft.config import Config
@@ -40,6 +41,8 @@ class Tuning(Struct, frozen=True, kw_only=True):
     """How long an iteration of the event loop takes."""
     refusals: float = 0.0
     """The share of writes that the state store refuses."""
+    entry_load: int = ENTRY_LOAD
+    """The load that fills an entry. A small one has ordinary commands deferred."""
 
 
 class Replies(Protocol):

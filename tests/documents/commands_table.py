@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from raftkv.kv.budget import LONG_BYTES, MAX_ANSWERED_BYTES
+from raftkv.kv.budget import LONG_BYTES, MAX_ANSWERED_BYTES, MAX_HELD_BYTES, MAX_STEPS
 from raftkv.kv.command import MAX_KEY_BYTES, Kind, Spec
 from raftkv.kv.commands import SPECS
 from raftkv.server.settings import Limits
@@ -72,10 +72,19 @@ A pipeline of reads may be of any length, and its replies of any size: a node ma
 when he has sent all may send {Limits.max_bytes_in_flight >> 21} MiB of requests, or less while others do the same. A read that would take a
 node minutes, such as one that intersects many large sets, is refused.
 
-Writes that come together are applied together, and what they may cost is bounded: one beyond that is refused, had no effect, and can be
-sent again with fewer others. So is a whole transaction if that happens to one of its commands. A `GET`, `HGET`, `MGET` or `HMGET` between
-two writes of a pipeline is refused too if its answer has more than {LONG_BYTES >> 10} KiB, and had less when the pipeline came, and all
-such answers together have more than {MAX_ANSWERED_BYTES >> 20} MiB.
+No command is refused because of other commands: those that do not fit one log entry are applied in the next, in order. One write, or one
+whole transaction, has the limits below. Beyond them it fails with an error that names the limit, and has no effect.
+
+- {MAX_STEPS:,} steps on elements and long values. Visiting an element is one step, plus one for every 512 bytes of it; the tables count
+  elements in the same way. Reading or rewriting 4 KiB of a long value is one step.
+- About a second of other computation, such as looking up long names, compiling patterns and decoding HyperLogLogs.
+- {MAX_HELD_BYTES >> 20} MiB of existing values rewritten.
+- {MAX_ANSWERED_BYTES >> 20} MiB returned in values of more than {LONG_BYTES >> 10} KiB.
+
+While a cluster is at machine version 1, the commands of one entry share these limits, and a command beyond them is refused and can be sent
+again. Commands whose cost that version cannot limit are refused until the upgrade is complete: `SORT` and `SORT_RO` with a pattern of more
+than 4 KiB or more than 8 `GET`s without `*`, looping scripts with an argument of more than 4 KiB, and `XREADGROUP` whose names, repeated
+for each stream, exceed 16 MiB.
 
 This page is made from the table of commands by `python -m tests.documents.commands_table`.
 """

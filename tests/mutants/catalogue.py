@@ -2,7 +2,20 @@
 
 from __future__ import annotations
 
-from tests.mutants import cluster, core, directories, guarantees, members, objects, old_copies, order, overload, parts, transactions
+from tests.mutants import (
+    cluster,
+    core,
+    deferral,
+    directories,
+    guarantees,
+    members,
+    objects,
+    old_copies,
+    order,
+    overload,
+    parts,
+    transactions,
+)
 from tests.mutants.mutant import Mutant
 from tests.mutants.rules import RULES
 
@@ -12,6 +25,7 @@ MUTANTS: list[Mutant] = sorted(
     [
         *core.MUTANTS,
         *cluster.SHELF.mutants,
+        *deferral.SHELF.mutants,
         *directories.SHELF.mutants,
         *guarantees.SHELF.mutants,
         *members.SHELF.mutants,

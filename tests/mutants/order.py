@@ -13,7 +13,6 @@ from raftkv.kv.applying import read_one
 from raftkv.kv.command import Kind, Read, Write
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply
-from raftkv.kv.sessions import SessionChanges
 from raftkv.router.bulk import BulkWrites
 from raftkv.router.connection import Connection
 from raftkv.router.gate import Gate
@@ -38,8 +37,8 @@ def reads_between_writes_come_last(patch: pytest.MonkeyPatch) -> None:
     """What the log reads between the writes of a connection is read when all of them are done."""
     apply = machine_module._apply_commands
 
-    def last(commands: list[Read | Write], changes: Changes, clients: SessionChanges) -> Generator[Any, None, list[Reply]]:
-        replies = yield from apply(commands, changes, clients)
+    def last(commands: list[Read | Write], changes: Changes, *rest: Any) -> Generator[Any, None, list[Reply]]:
+        replies = yield from apply(commands, changes, *rest)
         return [read_one(each, changes) if each.kind is Kind.READ else reply for each, reply in zip(commands, replies, strict=True)]
 
     patch.setattr(machine_module, "_apply_commands", last)

@@ -393,10 +393,10 @@ def plain_sets_take_the_short_way_over_collections(patch: pytest.MonkeyPatch) ->
     """A group of plain SETs is applied as if there were no collections."""
     apply = machine._apply_commands
 
-    def short(commands: Any, changes: Changes, clients: SessionChanges) -> Generator[Any, None, list[Reply]]:
+    def short(commands: Any, changes: Changes, *rest: Any) -> Generator[Any, None, list[Reply]]:
         if {*map(type, commands)} == {Set}:
             return set_all(commands, changes)
-        return (yield from apply(commands, changes, clients))
+        return (yield from apply(commands, changes, *rest))
 
     patch.setattr(machine, "_apply_commands", short)
 

@@ -139,6 +139,10 @@ RULES: dict[str, str] = {
     "costs 3": "under overload who would wait long is refused as he comes, and nobody else",
     "costs 4": "who writes huge values leaves time to others",
     "costs 5": "nothing in a request that is passed over is taken for a command",
+    "deferral 1": "a deferred command keeps its place among those of its connection",
+    "deferral 2": "a deferred command is applied exactly once",
+    "deferral 3": "every session makes progress in a full entry, and every connection in its session",
+    "deferral 4": "a write is not acknowledged while it may still be deferred",
     "reply window": "pops are issued only as fast as their replies are read",
     "request nesting": "a nested request is refused before it is parsed",
     # What leaders do by themselves

@@ -1,0 +1,69 @@
+"""Mutants of deferral: commands that move from a full entry to a later one."""
+
+from msgspec.structs import replace
+
+from raftkv.kv import machine
+from raftkv.kv.deferral import EntryCapacity
+from raftkv.kv.sessions import SessionChanges
+from raftkv.router.resubmission import Resubmission
+from raftkv.router.writes import OwnWrites, Sealed
+from tests.mutants import storms
+from tests.mutants.cluster import found
+from tests.mutants.mutant import Checks, Shelf
+from tests.router import test_resubmission
+
+SHELF = Shelf()
+plant = SHELF.plant
+
+_TUNING = replace(storms.ELECTIONS.tuning, entry_load=4, router=replace(storms.ELECTIONS.tuning.router, group_commands=4))
+FULL_ENTRIES = replace(storms.ELECTIONS, tuning=_TUNING, load=replace(storms.ELECTIONS.load, pipeline=12))
+"""Failovers while entries hold only one or two writes."""
+
+_ORDER = ("order on a connection", "linearizable reads")
+_ONCE = ("exactly once", *_ORDER)
+
+
+@plant("deferral 1", by=found(FULL_ENTRIES, *_ORDER))
+def later_batches_overtake_deferred_commands(patch):
+    """The state machine applies session batches that were sent before their node knew of a deferral."""
+    patch.setattr(SessionChanges, "must_defer", lambda changes, group: False)
+
+
+@plant("deferral 1", by=found(FULL_ENTRIES, *_ORDER))
+def deferred_batches_return_in_reverse(patch):
+    """Each deferred session batch goes to the very front of the queue."""
+    deferred = Resubmission.deferred
+    patch.setattr(Resubmission, "deferred", lambda self, applied, returned, queue: deferred(self, applied, returned, []))
+
+
+@plant("deferral 2", by=found(FULL_ENTRIES, *_ONCE))
+def a_deferred_command_has_been_applied(patch):
+    """The command that does not fit keeps its effect, and is submitted again."""
+    apply = machine._apply_commands
+
+    def leaky(commands, changes, *rest):
+        replies = yield from apply(commands, changes, *rest)
+        if len(replies) < len(commands):
+            machine._execute(commands[len(replies)], changes)
+        return replies
+
+    patch.setattr(machine, "_apply_commands", leaky)
+
+
+@plant("deferral 2", by=Checks((test_resubmission.test_a_pipeline_keeps_its_order,)))
+def applied_commands_are_resubmitted(patch):
+    """The node submits again the last command that did fit, too."""
+    requeue = OwnWrites._requeue
+    patch.setattr(OwnWrites, "_requeue", lambda writes, sealed, applied, now_ms: requeue(writes, sealed, max(applied - 1, 0), now_ms))
+
+
+@plant("deferral 3", by=Checks((test_resubmission.test_a_session_progresses_in_entries_that_others_fill,)))
+def a_full_entry_takes_nothing(patch):
+    """Sessions have no share of a full entry."""
+    patch.setattr(EntryCapacity, "switch_to", lambda capacity, session: None)
+
+
+@plant("deferral 4", by=Checks((test_resubmission.test_a_write_that_may_be_deferred_is_not_acknowledged_by_the_leader_alone,)))
+def the_leader_acknowledges_what_may_be_deferred(patch):
+    """`RAFTKV.ACK leader` ignores the commands before a write."""
+    patch.setattr(Sealed, "count_undeferrable", lambda sealed: sealed.group.count)
