@@ -61,8 +61,8 @@ OF_REDIS: Final = {
 _HEAD: Final = f"""# Commands
 
 What a Redis client can ask of a raftkv node, in RESP2 and RESP3. Replies and errors are those of Redis 7.0.15 unless the last column says
-otherwise; the test suite compares them with a real `redis-server`. *Write* commands go through the replicated log and are acknowledged
-when a majority has them on disk; *read* commands are linearizable, or local on a connection that asked for `READONLY`; *node* commands
+otherwise; the test suite compares them with a real `redis-server`. *Write* commands go through the replicated log and *read* commands
+are answered from a node's state, with the guarantees of [reliability.md](reliability.md#what-is-promised); *node* commands
 concern the connection, or the node that holds it.
 
 A request has at most {Limits.max_request_arguments:,} arguments, where Redis takes 1,048,576: one with more ends its connection, so split

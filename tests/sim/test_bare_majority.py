@@ -7,6 +7,7 @@ from raftkv.sim.calm import unsettled
 from raftkv.sim.cluster import recorded
 from raftkv.sim.decay import groups_of_log
 from raftkv.sim.rot import Grid, Trial
+from raftkv.sim.trace import Violation
 
 CORRUPT_INDEX = 2
 
@@ -23,7 +24,10 @@ class Scenario(Trial):
         for node in nodes:
             node.start()
         for _ in range(200):
-            self._schedule.run_until(self._schedule.now_us + 100_000)
+            try:
+                self._schedule.run_until(self._schedule.now_us + 100_000)
+            except Violation as violation:
+                raise AssertionError(str(violation)) from violation
             if not unsettled(nodes):
                 return
         raise AssertionError(f"a healthy majority does not serve: {unsettled(nodes)}")
