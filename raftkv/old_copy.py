@@ -124,8 +124,10 @@ class OldCopyGuard:
             return ""
         if restored is None:
             return "the node has been caught up after a restore, and is saving that"
-        if raft.leader is not None:
-            awaited = f"for {raft.leader} to catch it up, and for the other voters to confirm that leader"
+        if raft.leader is not None and restored.is_term_current():
+            awaited = f"for {raft.leader} to catch it up"
+        elif raft.leader is not None:
+            awaited = f"for {', '.join(restored.silent())} to confirm that {raft.leader} still leads: start every voter"
         elif missing := restored.unanswered():
             awaited = f"for an answer from {', '.join(missing)}: start every voter"
         elif newer := restored.newer_than(raft.last_index, raft.log.last_term):

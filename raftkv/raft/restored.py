@@ -106,10 +106,12 @@ class Restored:
         log, (term, index) = self._raft.log, self._target
         return self.has_target and log.persisted >= index and log.term_at(log.persisted) == term
 
+    def silent(self) -> list[NodeId]:
+        """The other voters that have not reported their term."""
+        return sorted(self._raft.view.voting - {self._raft.node} - self._answered_at.keys())
+
     def is_term_current(self) -> bool:
         """Whether no forgotten vote can have elected the leader of a later term. This node adopts the term of every answer, so answers from
         all voters prove it. So do answers from a quorum of the others, once an election that was under way has timed out."""
         raft = self._raft
-        if raft.view.voting - {raft.node} <= self._answered_at.keys():
-            return True
-        return raft.view.agreed(self._answered_at) >= 2 * raft.config.election_ticks
+        return not self.silent() or raft.view.agreed(self._answered_at) >= 2 * raft.config.election_ticks

@@ -96,6 +96,13 @@ def test_copied_files_mark_the_node():
     assert "n2, n3" in node.guard.waiting
 
 
+def test_a_node_under_a_leader_names_the_silent_voter():
+    """The leader alone cannot end the mark."""
+    node = Member().start(restored=True)
+    hears(node.raft, PreVoteResponse("n2", "n1", 1, 102, POLL_TERM, False), Append("n2", "n1", 1, 102, 1, 1, (), 1))
+    assert "for n3 " in node.guard.waiting
+
+
 def test_a_peer_remembers_a_missed_start():
     """The copy has started as often as the original."""
     node, peer = rolled_back()
