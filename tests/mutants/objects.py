@@ -78,7 +78,7 @@ def two_commands_write_a_field(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Gathering, "_next", hurried)
 
 
-@plant("22", by=Checks((test_positions.test_a_checkpoint_within_one_millisecond_keeps_the_position,), "5000"))
+@plant("22", by=Checks((test_positions.test_a_checkpoint_within_one_millisecond_keeps_the_position,), "positions differ"))
 def a_checkpoint_omits_the_position(patch: pytest.MonkeyPatch) -> None:
     """A replica that loads a checkpoint gives the next call another position than the others do."""
     patch.setattr(state, "with_number", lambda pickled, number: pickled)

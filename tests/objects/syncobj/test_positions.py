@@ -81,7 +81,7 @@ def test_a_checkpoint_within_one_millisecond_keeps_the_position():
     restored.restore(live.snapshot())
     for state in (live, restored):
         state.apply(record, 5)
-    assert live.last_index == restored.last_index == 5001
+    assert live.last_index == restored.last_index == 5001, "positions differ"
     assert own(seal.open(live.snapshot())[1:]) == (0, {}, [])
 
 
