@@ -75,6 +75,15 @@ def addresses_of(host: str, seconds: float) -> list[str]:
         return _last_known(host, error)
 
 
+async def await_addresses(host: str, seconds: float) -> list[str]:
+    """`addresses_of` for asyncio."""
+    try:
+        async with asyncio.timeout(RESOLVER.patience_s(host, seconds)):
+            return await resolved(host)
+    except (TimeoutError, socket.gaierror) as error:
+        return _last_known(host, error)
+
+
 def connect(host: str, port: int, seconds: float) -> socket.socket:
     """A connection to the first address of `host` that accepts one: `reach` for threads.
 
@@ -106,11 +115,7 @@ async def reach(host: str, port: int, seconds: float, dial: Callable[[str, int],
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + seconds
-    try:
-        async with asyncio.timeout(RESOLVER.patience_s(host, seconds)):
-            addresses = await resolved(host)
-    except (TimeoutError, socket.gaierror) as failed:
-        addresses = _last_known(host, failed)
+    addresses = await await_addresses(host, seconds)
     error = OSError(f"{host} has no address")
     for number, address in enumerate(addresses):
         try:

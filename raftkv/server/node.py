@@ -59,7 +59,7 @@ from raftkv.server.peers import Facts, Greet, PeerNetwork
 from raftkv.server.readiness import Readiness
 from raftkv.server.repairing import RepairPhase
 from raftkv.server.settings import TICK_MS, Address, Limits, NodeSettings
-from raftkv.server.sockets import check_free, listen_at
+from raftkv.server.sockets import check_free, listen_at, resolve_own
 from raftkv.server.status import Reporter
 from raftkv.startup import (
     WAY_ON,
@@ -148,8 +148,9 @@ class Node:
         self._loop = asyncio.get_running_loop()
         self._loop.set_exception_handler(self._unhandled)
         self._pace = Pace(self._loop, monotonic_ms, self._guarded)
+        own = (self._settings.peer, self._settings.client, self._settings.admin)
         try:
-            if await self._open_log():
+            if await resolve_own(own, self._stop) and await self._open_log():
                 self._open()
                 await self._listen()
                 listening()

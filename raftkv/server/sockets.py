@@ -15,12 +15,34 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
 from raftkv.errors import CannotListen
-from raftkv.hosts import notice_loss, resolved, set_option
+from raftkv.hosts import await_addresses, is_numeric, notice_loss, resolved, set_option
 from raftkv.server.settings import Address, flag
 
 _LINUX_NOTSENT_LOWAT = 25  # from <linux/tcp.h>; Python's socket module has no name for it before 3.12
 
+LOOKUP_SECONDS = 120.0
+"""How long the lookup of an address to listen at may take."""
+
 _Result = TypeVar("_Result")
+
+
+async def resolve_own(addresses: Iterable[Address | None], stop: asyncio.Event) -> bool:
+    """Look up the names in the addresses that a node will listen at, so that listening does not wait. False if `stop` is set first.
+
+    A name that cannot be resolved is reported later, by `listen_at`.
+    """
+    names = {address.host for address in addresses if address is not None and not is_numeric(address.host)}
+    if not names:
+        return True
+    lookups = asyncio.ensure_future(asyncio.gather(*map(resolved, names), return_exceptions=True))
+    stopped = asyncio.ensure_future(stop.wait())
+    try:
+        await asyncio.wait([lookups, stopped], return_when=asyncio.FIRST_COMPLETED)
+        return lookups.done()
+    finally:
+        lookups.cancel()
+        stopped.cancel()
+        await asyncio.gather(lookups, stopped, return_exceptions=True)
 
 
 async def own_addresses(host: str) -> list[str]:
@@ -28,7 +50,7 @@ async def own_addresses(host: str) -> list[str]:
 
     localhost is often ::1 as well where IPv6 is switched off.
     """
-    found = await resolved(host)
+    found = await await_addresses(host, LOOKUP_SECONDS)
     return [one for one in found if _is_own(one)] or found
 
 
@@ -64,7 +86,7 @@ async def check_free(setting: str, address: Address) -> None:
     """
 
     async def bind(address: Address) -> None:
-        for host in await resolved(address.host):
+        for host in await await_addresses(address.host, LOOKUP_SECONDS):
             try:
                 socket.create_server((host, address.port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
             except OSError as error:

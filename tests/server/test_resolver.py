@@ -11,8 +11,11 @@ from raftkv import hosts, resolver
 from raftkv.client import aio, pool
 from raftkv.client.url import Address
 from raftkv.resolver import RESOLVER
+from raftkv.server import settings
+from raftkv.server.sockets import own_addresses, resolve_own
 from raftkv_cli import servers
 from raftkv_cli.resp import Connection, Unreachable
+from tests.server.parties import Node, close, facts
 
 
 class NameServer:
@@ -118,3 +121,30 @@ def test_the_command_line_asks_resolved_servers_first_and_waits_for_the_rest(nam
     assert next(order) == live
     names.released.set()
     assert list(order) == [slow]
+
+
+def test_peers_connect_while_every_lookup_is_slow(names):
+    async def main():
+        one, two = Node(facts("n1")), Node(facts("n2"))
+        places = {"n1": await one.listen(), "n2": settings.Address("slow.test", (await two.listen()).port)}
+        names.answer_once("slow.test")
+        one.network.set_peers(places | {"n3": settings.Address("slow-dead.test", 1)})
+        two.network.set_peers(places)
+        await one.up("n2")
+        await close(one, two)
+
+    asyncio.run(main())
+    assert names.asked["slow-dead.test"] == 1
+
+
+def test_a_node_can_stop_while_its_own_name_is_looked_up(names):
+    async def main():
+        own, stop = [settings.Address("slow.test", 1), None], asyncio.Event()
+        asyncio.get_running_loop().call_soon(stop.set)
+        assert not await resolve_own(own, stop)
+        names.released.set()
+        assert await resolve_own(own, asyncio.Event())
+        names.released.clear()
+        assert await own_addresses("slow.test") == ["127.0.0.1"]
+
+    asyncio.run(main())
