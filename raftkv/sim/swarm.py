@@ -33,8 +33,7 @@ MACHINES = 7
 """How many nodes there are at most in these, or one more than the cluster begins with."""
 
 MOST_BEHIND_MS = 7_200_000
-"""How far behind the others a wall clock may be: twice the age at which sessions are forgotten, which a log that begins as that clock
-makes up for in one jump when the others are known."""
+"""How far behind the others a wall clock may be at the start: twice the age at which sessions are forgotten."""
 
 AIMED_MS = 160
 """The mean time between two crashes at the point that a seed aims at."""
@@ -206,15 +205,13 @@ def _with_guarantees(swarm: Swarm, rng: random.Random) -> Swarm:
 
 
 def _with_changes(swarm: Swarm, rng: random.Random) -> Swarm:
-    """The same swarm, with operators who change the members. The wall clocks stay near one another: which of them are a majority would
-    change with the members."""
+    """The same swarm, with operators who change the members."""
 
     def often(*means_ms: int) -> int:
         return rng.choice(means_ms) if rng.random() < 0.75 else 0
 
     rates = replace(
         Rates(**{kind: 3 * mean_ms for kind, mean_ms in _means(swarm.rates).items()}),
-        clock_jump=0,
         wipe=0,
         restore=0,
         join=often(200, 600),

@@ -19,7 +19,6 @@ from raftkv.codec.peer import Fence, ReadPointFound, ReadPointWant
 from raftkv.kv import hash_commands, list_commands, set_commands, sorted_set
 from raftkv.kv import machine as machine_module
 from raftkv.kv.batch import Batch
-from raftkv.kv.clock import LogClock
 from raftkv.kv.collection import Collection
 from raftkv.kv.counter_commands import IncrementBy
 from raftkv.kv.digest import Pair, Verdict, verdict
@@ -56,6 +55,7 @@ from raftkv.storage.plan import LogWrite
 from raftkv.storage.recovery import TailAction, TailFacts, decide_tail
 from raftkv.storage.wal import Wal
 from tests.kv import test_client_sessions as client_sessions
+from tests.kv import test_machine, test_sessions
 from tests.mutants import storms
 from tests.mutants.mutant import Checks, Plant, Shelf, Storms, nothing
 from tests.router import test_waiting as waiting
@@ -464,7 +464,7 @@ def an_index_row_deletes_whatever_has_its_key(patch: pytest.MonkeyPatch) -> None
     patch.setattr(machine_module, "delete_due", delete_due)
 
 
-@plant("93", by=found(storms.JUMPS, "order on a connection", "acknowledged writes", "linearizable reads", "counters", "reply"))
+@plant("93", by=Checks((partial(test_sessions.test_a_jump_of_the_clock_makes_no_session_old, storms.YEAR_MS),)))
 def sessions_age_by_the_logs_clock(patch: pytest.MonkeyPatch) -> None:
     """When the log's clock jumps by more than the age of a session, what is sent again opens the session again."""
     patch.setattr(Sessions, "clock_after", lambda sessions, clock_ms, passed_ms: clock_ms + passed_ms)
@@ -509,18 +509,7 @@ def members_are_in_their_old_places_too(patch: pytest.MonkeyPatch) -> None:
 # The log's clock.
 
 
-@plant("51", by=found(storms.CLOCKS, "log's clock"))
-def the_leaders_wall_clock_stamps_the_log(patch: pytest.MonkeyPatch) -> None:
-    """A leader whose clock is a year ahead stamps the log with it."""
-
-    def stamp(clock: Any, mono_ms: int, majority: int) -> int:
-        clock._last_ms = max(clock._last_ms, clock._offsets.get(clock._node, 0) + mono_ms)
-        return int(clock._last_ms)
-
-    patch.setattr(LogClock, "stamp", stamp)
-
-
-@plant("71", by=found(storms.PAST_CLOCKS, "log's clock", "final state", "linearizable reads"))
+@plant("71", by=Checks((test_machine.test_the_clock_follows_the_largest_stamp,)))
 def the_machine_follows_a_stamp_that_goes_back(patch: pytest.MonkeyPatch) -> None:
     """The log's clock goes back when a new leader's stamp is older, and what has expired is there again."""
     decode = KvMachine._decode

@@ -25,7 +25,6 @@ from raftkv.codec.peer import Transfer
 from raftkv.codec.resp import RequestParser
 from raftkv.kv import commands, expiry, hash_commands, hashed_elements, list_elements, machine, set_commands, sorted_set
 from raftkv.kv.budget import Budget
-from raftkv.kv.clock import LogClock
 from raftkv.kv.collection import PREFIX_BYTES, Collection
 from raftkv.kv.commands import MAX_NESTING
 from raftkv.kv.draws import Draws
@@ -554,12 +553,6 @@ def who_reads_again_is_forgotten(patch: pytest.MonkeyPatch) -> None:
 def a_pattern_costs_nothing(patch: pytest.MonkeyPatch) -> None:
     """The steps that matching takes are not counted."""
     patch.setattr(Pattern, "cost", lambda pattern, key: 0)
-
-
-@plant("104", by=Checks((test_proposals.test_nothing_is_stamped_before_a_majority_of_clocks_is_known,)))
-def a_leader_believes_its_own_clock(patch: pytest.MonkeyPatch) -> None:
-    """What is written first may have the time of the day before, and has expired when other clocks are heard."""
-    patch.setattr(LogClock, "settled", lambda clock, majority: True)
 
 
 @plant("security 5", by=Checks((test_resp.test_no_text_ends_a_line_early,)))

@@ -84,9 +84,6 @@ YEAR_MS = 365 * 86_400_000
 CLOCKS = replace(ELECTIONS, wall_offsets_ms=(0, YEAR_MS, -30))
 """One wall clock is a year ahead."""
 
-PAST_CLOCKS = replace(ELECTIONS, wall_offsets_ms=(YEAR_MS, 2 * YEAR_MS, 0))
-"""Wall clocks that agree in nothing: the log is often ahead of all of them."""
-
 JUMPS = storm(Rates(clock_jump=150, transfer=100, kill=600), storm_ms=3_000)
 """Wall clocks step, while nodes run and while all are down."""
 
