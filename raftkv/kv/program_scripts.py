@@ -5,7 +5,7 @@ calls, and is applied as one command of the log. So it is atomic, as in Redis. U
 nothing at all, and a counter beyond 2^53 is answered as it is, where the scripts' numbers would round it.
 
 A script is called with as many keys and arguments as its program gives it, and with the kinds of numbers that its program gives; others are
-refused. What the scripts call may visit a great deal, so each call counts against what the commands of one entry may cost together.
+refused. What the scripts call may visit a great deal, so each call counts towards the limits of one command (`kv.budget`).
 """
 
 from __future__ import annotations

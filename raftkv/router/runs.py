@@ -4,7 +4,7 @@ A read waits for the writes before it, and a write for the reads, so a pipeline 
 other. Therefore a quick read between two writes goes into the log with them, and is answered there, at its place; the replies to it are
 kept for a retry like those to writes. It began before its entry did, so what it is told is never older than what was acknowledged by then.
 Reads behind the last write go the way of all reads, which costs no log. So do those that would answer with long values: each node would
-make these, and what an entry may answer is bounded (`kv/budget.py`).
+make these, and they would soon fill the entry (`kv/deferral.py`).
 
 A short command may change a part of a long string, which is then written anew as a whole. The writes of all clients are applied one after
 the other, so few of these are taken up at a time, and others have theirs applied in between.

@@ -579,9 +579,12 @@ class OwnWrites:
         self._commands[start:start] = commands
         self._sizes[start:start] = sizes
         self._runs = deque(runs[:place] + returned + runs[place:])
-        for run in self._runs:
+
+        def extend(run: Run) -> None:
             run.deadline_ms = max(run.deadline_ms, now_ms + self._settings.timeout_ms)
-        self._sift(lambda run: None)
+
+        self._sift(extend)
+        self._bulk.sift(extend)
         self._news = True
 
     def _expect_deferrals(self) -> None:

@@ -16,11 +16,11 @@ SHELF = Shelf()
 plant = SHELF.plant
 
 _TUNING = replace(storms.ELECTIONS.tuning, entry_load=4, router=replace(storms.ELECTIONS.tuning.router, group_commands=4))
-FULL_ENTRIES = replace(storms.ELECTIONS, tuning=_TUNING, load=replace(storms.ELECTIONS.load, pipeline=12))
+FULL_ENTRIES = replace(storms.ELECTIONS, storm_ms=1_000, tuning=_TUNING, load=replace(storms.ELECTIONS.load, pipeline=12))
 """Failovers while entries hold only one or two writes."""
 
 _ORDER = ("order on a connection", "linearizable reads")
-_ONCE = ("exactly once", *_ORDER)
+_ONCE = ("exactly once", "acknowledged writes", *_ORDER)
 
 
 @plant("deferral 1", by=found(FULL_ENTRIES, *_ORDER))

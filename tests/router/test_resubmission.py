@@ -99,6 +99,16 @@ def test_a_long_pipeline_outlasts_the_timeout_without_filling_the_log():
     assert sum(each.count for batch in stand.batches() for each in batch.groups) < 20 * 200
 
 
+def test_the_rest_of_a_pipeline_waits_before_the_log_without_timing_out():
+    """Admission control holds it back while the deferred commands are applied."""
+    stand = small_entries(load=1, bulk_weight=1024, bulk_window=2048)
+    stand.lead()
+    for _ in range(3):
+        stand.do(*pushes(20))
+    settle(stand, step_ms=500)
+    assert stand.answers() == list(range(1, 61))
+
+
 def test_a_session_progresses_in_entries_that_others_fill():
     """Another node's commands come first in every entry."""
     stand = small_entries()
