@@ -15,11 +15,11 @@ import click
 import msgspec
 
 from raftkv.server.stop_signals import take_for_ctrl_c
-from raftkv_bench.waiting import BenchmarkFailed
+from raftkv_bench.polling import BenchmarkFailed
 
 if TYPE_CHECKING:
-    from raftkv_bench.chapters import Chapter, System
     from raftkv_bench.results import Results
+    from raftkv_bench.scenarios import Chapter, System
 
 PACKAGES = {"hdrh": "hdrhistogram", "kazoo": "kazoo", "matplotlib": "matplotlib"}
 """The modules that the suite needs beyond what raftkv does, and the packages that have them."""
@@ -108,7 +108,7 @@ def against(python: str, rounds: int, output: Path | None, data_dir: Path | None
     from raftkv_bench import suites, terminal
     from raftkv_bench.compare import between
     from raftkv_bench.systems.raftkv import Raftkv, installed_for
-    from raftkv_bench.workloads.cost import CPU_UNIT
+    from raftkv_bench.workloads.cpu_cost import CPU_UNIT
 
     other = installed_for(python)
     run = _measure("against", suites.against(other, rounds), [Raftkv, other], output, data_dir)
@@ -186,7 +186,7 @@ class _Run(NamedTuple):
 def _measure(suite: str, chapters: Sequence[Chapter], systems: Sequence[System], output: Path | None, data_dir: Path | None) -> _Run:
     """Run, and write what came of it."""
     from raftkv_bench import terminal
-    from raftkv_bench.chapters import run
+    from raftkv_bench.scenarios import run
     from raftkv_bench.suites import LIMIT_S
 
     take_for_ctrl_c()  # the servers are ended, and what was measured is written

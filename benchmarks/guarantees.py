@@ -19,11 +19,11 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from raftkv_bench.machine import fsync_ms
-from raftkv_bench.pictures import pyplot, save
+from raftkv_bench.plot_backend import pyplot, save
+from raftkv_bench.polling import BenchmarkFailed, wait_for
 from raftkv_bench.resp import ask, encode
 from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.systems.servers import HOST, Node, in_new_directory
-from raftkv_bench.waiting import BenchmarkFailed, wait_for
 
 SECONDS = 3.0
 WRITERS = 32

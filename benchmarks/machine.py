@@ -14,8 +14,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from raftkv_bench.interpreter import optimizations
+from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.results import Machine
-from raftkv_bench.waiting import BenchmarkFailed
 
 BLOCK_BYTES = 4096
 FSYNC_SECONDS = 0.3

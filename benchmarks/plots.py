@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from raftkv_bench.histogram import percentiles_ms
-from raftkv_bench.pictures import pyplot, save
+from raftkv_bench.plot_backend import pyplot, save
 from raftkv_bench.report import file_name
 from raftkv_bench.results import Curve, Distribution, Figure, Results
 

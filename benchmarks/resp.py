@@ -6,7 +6,7 @@ import random
 import socket
 
 from raftkv.loopback import HOST
-from raftkv_bench.waiting import BenchmarkFailed
+from raftkv_bench.polling import BenchmarkFailed
 
 BATCH = 1_000
 

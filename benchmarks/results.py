@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from raftkv_bench.waiting import BenchmarkFailed
+from raftkv_bench.polling import BenchmarkFailed
 
 FORMAT = 1
 SATURATED_CORES = 0.9

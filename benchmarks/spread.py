@@ -19,7 +19,7 @@ from pathlib import Path
 from raftkv import connect
 from raftkv.client import Client
 from raftkv.errors import RaftkvError
-from raftkv_bench.pictures import pyplot, save
+from raftkv_bench.plot_backend import pyplot, save
 from raftkv_bench.resp import ask
 from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.systems.servers import HOST, Node, in_new_directory

@@ -6,26 +6,26 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from raftkv_bench.chapters import Chapter, System, on
 from raftkv_bench.loads.etcd_tools import CHECK_PERF_LIMIT
 from raftkv_bench.results import Notebook
+from raftkv_bench.scenarios import Chapter, System, on
+from raftkv_bench.systems.baseline import Sketch
 from raftkv_bench.systems.etcd import Etcd, ImpatientEtcd
-from raftkv_bench.systems.nothing import Nothing
+from raftkv_bench.systems.null import Nothing
 from raftkv_bench.systems.raftkv import ImpatientRaftkv, Raftkv
 from raftkv_bench.systems.redis import Redis
-from raftkv_bench.systems.sketch import Sketch
 from raftkv_bench.systems.zookeeper import ZooKeeper
 from raftkv_bench.targets import BESIDE_REDIS
 from raftkv_bench.workloads import (
-    bounds,
-    checkpoint,
     commands,
-    cost,
+    compaction,
+    cpu_cost,
     embedded,
     failover,
     growth,
     idle,
     instructions,
+    isolation,
     latency,
     overload,
     restart,
@@ -72,8 +72,8 @@ def full() -> list[Chapter]:
         }),
         Chapter("Leader stopped", on(partial(failover.leader_stopped, times=10), Raftkv, Etcd)),
         Chapter("Leader frozen", on(partial(failover.leader_frozen, times=4), Raftkv, Etcd, ImpatientRaftkv, ImpatientEtcd)),
-        Chapter("Checkpoints", {Raftkv.name: partial(checkpoint.checkpoints, keys=MILLION, seconds=10.0)}),
-        Chapter(bounds.TITLE, {Raftkv.name: partial(bounds.neighbours, seconds=5.0)}),
+        Chapter("Checkpoints", {Raftkv.name: partial(compaction.checkpoints, keys=MILLION, seconds=10.0)}),
+        Chapter(isolation.TITLE, {Raftkv.name: partial(isolation.neighbours, seconds=5.0)}),
         Chapter(overload.TITLE, on(partial(overload.beyond_capacity, seconds=3.0, settled_s=7.0), Raftkv)),
         Chapter("An empty follower", on(partial(restart.with_nothing, megabytes=300), Raftkv)),
         Chapter("Idle", {
@@ -94,7 +94,7 @@ def full() -> list[Chapter]:
             **on(partial(commands.all_kinds, seconds=1.0), Raftkv, Redis, Nothing),
             **on(partial(commands.of_etcd, seconds=1.0), Etcd),
         }, rounds=2),
-        Chapter("Cost of a request", on(partial(cost.of_a_request, seconds=1.5), Raftkv, Etcd, Redis), rounds=2),
+        Chapter("Cost of a request", on(partial(cpu_cost.of_a_request, seconds=1.5), Raftkv, Etcd, Redis), rounds=2),
         Chapter("What the leader's processor time goes to", {Raftkv.name: stages.of_the_leader}),
         Chapter("Instructions for a request, without sockets and threads", {Raftkv.name: instructions.of_a_request}),
         Chapter(
@@ -110,7 +110,7 @@ def against(other: type[Raftkv], rounds: int) -> list[Chapter]:
     def measure(servers: Raftkv, notebook: Notebook) -> None:
         throughput.by_clients(servers, notebook, clients=(1, 64), seconds=0.5)
         throughput.pipelined(servers, notebook, clients=64, pipeline=32, seconds=0.5)
-        cost.of_a_request(servers, notebook, seconds=1.0)
+        cpu_cost.of_a_request(servers, notebook, seconds=1.0)
 
     return [Chapter("Two versions", on(measure, Raftkv, other), rounds)]
 

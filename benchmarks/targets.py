@@ -12,7 +12,7 @@ from typing import Final, Literal, NamedTuple
 from raftkv.server.settings import Limits
 from raftkv_bench.results import Figure, Results
 from raftkv_bench.tables import REFERENCE, Table, number
-from raftkv_bench.workloads import bounds, embedded
+from raftkv_bench.workloads import embedded, isolation
 
 SKETCH: Final = "sketch"
 BESIDE_REDIS: Final = "What consensus costs"
@@ -73,7 +73,7 @@ TARGETS: Final = (
     ),
     Target("memory, a million keys", Row("Growth", "most memory of a server, 1,000,000 keys"), "at most", 250),
     Target("memory, ten million keys", Row("Growth", "most memory of a server, 10,000,000 keys"), "at most", 250),
-    Target("memory beside any neighbour", Row(bounds.TITLE, bounds.ALL), "at most", 250 + round(2 * Limits().max_bytes_in_flight / 1e6)),
+    Target("memory beside any neighbour", Row(isolation.TITLE, isolation.ALL), "at most", 250 + round(2 * Limits().max_bytes_in_flight / 1e6)),
     Target("idle: memory", Row("Idle", "largest server"), "at most", 60),
     Target("idle: processor", Row("Idle", "busiest server"), "at most", 1),
 )  # fmt: skip

@@ -12,10 +12,10 @@ from rich.progress import BarColumn, MofNCompleteColumn, TextColumn, TimeElapsed
 from rich.progress import Progress as Bar
 from rich.table import Table
 
-from raftkv_bench.chapters import Progress
 from raftkv_bench.compare import Change
 from raftkv_bench.report import client_cost, facts
 from raftkv_bench.results import Results
+from raftkv_bench.scenarios import Progress
 from raftkv_bench.tables import NOTES, number, tables
 from raftkv_bench.targets import target_tables
 

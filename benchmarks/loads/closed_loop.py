@@ -15,7 +15,7 @@ from typing import Literal, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from raftkv_bench.waiting import BenchmarkFailed
+from raftkv_bench.polling import BenchmarkFailed
 
 KEYS = 10_000
 VALUE_BYTES = 100

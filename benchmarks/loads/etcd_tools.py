@@ -10,7 +10,7 @@ import shutil
 from functools import partial
 
 from raftkv_bench.loads.closed_loop import FEWEST, VALUE_BYTES, WARM_UP_SHARE, Load, Measured, run_tool, timed
-from raftkv_bench.waiting import BenchmarkFailed, NotMeasured
+from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 
 MAX_CONNECTIONS = 100
 """More clients share these, as in the measurements that etcd publishes."""

@@ -27,7 +27,7 @@ from msgspec import Struct
 from raftkv.loopback import HOST
 from raftkv_bench.histogram import encoded
 from raftkv_bench.loads.closed_loop import run_tool
-from raftkv_bench.waiting import BenchmarkFailed
+from raftkv_bench.polling import BenchmarkFailed
 
 GRACE_S = 30.0
 """How long answers may take that are missing when the last request has been sent."""

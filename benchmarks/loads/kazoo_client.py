@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from raftkv.loopback import HOST
 from raftkv_bench.loads.closed_loop import WARM_UP_SHARE, Load, Measured, run_tool
-from raftkv_bench.waiting import BenchmarkFailed
+from raftkv_bench.polling import BenchmarkFailed
 
 ZNODES = 100
 

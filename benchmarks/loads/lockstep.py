@@ -38,7 +38,7 @@ from raftkv.storage.plan import LogWrite
 from raftkv.storage.store import RocksEngine
 from raftkv.storage.wal import Wal, WalSettings
 from raftkv.turns import Turns
-from raftkv_bench.waiting import BenchmarkFailed
+from raftkv_bench.polling import BenchmarkFailed
 
 MEMBERS: Final = tuple(Member(name, 0, f"{name}:1") for name in ("n1", "n2", "n3"))
 SETTINGS: Final = ReplicaSettings()

@@ -7,7 +7,7 @@ import shutil
 
 from raftkv.loopback import HOST
 from raftkv_bench.loads.closed_loop import Load, Measured, Output, run_tool, timed
-from raftkv_bench.waiting import BenchmarkFailed, NotMeasured
+from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 
 
 def redis_benchmark(port: int, load: Load) -> Measured:

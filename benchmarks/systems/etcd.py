@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load, Measured
 from raftkv_bench.loads.etcd_tools import READ_KEY, WRITING_CLIENTS, etcd_benchmark, put_all
+from raftkv_bench.polling import NotMeasured
 from raftkv_bench.systems.servers import HOST, Node, ReplicatedServers, first_line
-from raftkv_bench.waiting import NotMeasured
 
 
 class Etcd(ReplicatedServers):

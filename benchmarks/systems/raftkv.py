@@ -16,9 +16,9 @@ from typing import ClassVar
 
 import raftkv
 from raftkv_bench.interpreter import named, optimizations
+from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import ask, encode
 from raftkv_bench.systems.servers import HOST, Node, ReplicatedServers, first_line
-from raftkv_bench.waiting import BenchmarkFailed
 
 NOT_FROM_HERE = {"PYTHONSAFEPATH": "1"}
 """Else Python takes a package from the current directory first, which is often a checkout of raftkv."""

@@ -23,8 +23,8 @@ from typing import ClassVar, NamedTuple, Self, TypeVar
 from raftkv.loopback import HOST, Ports
 from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load, Measured
 from raftkv_bench.loads.redis_benchmark import redis_benchmark
+from raftkv_bench.polling import WAIT_SECONDS, BenchmarkFailed, NotMeasured, wait_for
 from raftkv_bench.resp import fill
-from raftkv_bench.waiting import WAIT_SECONDS, BenchmarkFailed, NotMeasured, wait_for
 
 __all__ = ["HOST", "Node", "ReplicatedServers", "Servers", "Usage", "in_new_directory"]
 

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from raftkv_bench.loads.closed_loop import Load, Measured
 from raftkv_bench.loads.kazoo_client import kazoo_load
+from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 from raftkv_bench.systems.servers import HOST, Node, Servers, first_line
-from raftkv_bench.waiting import BenchmarkFailed, NotMeasured
 
 MOST_UNDER_WAY = 256
 """Behind some more than these, kazoo holds up whoever asks for another."""

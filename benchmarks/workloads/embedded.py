@@ -21,10 +21,10 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from raftkv.loopback import HOST, Ports
-from raftkv_bench.chapters import Measure
 from raftkv_bench.loads.closed_loop import TOOL_SECONDS
+from raftkv_bench.polling import BenchmarkFailed, wait_for
 from raftkv_bench.results import Notebook
-from raftkv_bench.waiting import BenchmarkFailed, wait_for
+from raftkv_bench.scenarios import Measure
 
 SECONDS: Final = 2.0
 OUTSTANDING: Final = 1_000
@@ -143,7 +143,7 @@ class Sketch:
     def __init__(self, number: int, ports: list[int], directory: Path) -> None:
         import uvloop  # Windows has none
 
-        from raftkv_bench.loads.sketch import Disk, follow, lead
+        from raftkv_bench.loads.baseline_server import Disk, follow, lead
 
         self._leads = number == 0
         self._loop = uvloop.new_event_loop()

@@ -16,9 +16,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import pairwise
 
+from raftkv_bench.polling import BenchmarkFailed, NotMeasured, wait_for
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.servers import Node, ReplicatedServers
-from raftkv_bench.waiting import BenchmarkFailed, NotMeasured, wait_for
 
 WRITERS = 4
 TIMEOUT_S = 0.1

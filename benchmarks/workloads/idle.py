@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 
+from raftkv_bench.polling import NotMeasured
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.servers import Servers, Usage
-from raftkv_bench.waiting import NotMeasured
 
 AT_REST = 0.1
 """A server that uses less of a processor has nothing left to do."""

@@ -18,9 +18,9 @@ from msgspec.structs import replace
 
 from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load
 from raftkv_bench.loads.lockstep import Lockstep
+from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import encode, key
 from raftkv_bench.results import Notebook
-from raftkv_bench.waiting import BenchmarkFailed
 from raftkv_bench.workloads.stages import LOADS
 
 VALUE: Final = b"x" * VALUE_BYTES

@@ -12,7 +12,7 @@ from raftkv_bench.loads.generator import Plan, generate
 from raftkv_bench.resp import encode, key
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.servers import Servers
-from raftkv_bench.workloads.bounds import LARGE, VALUE
+from raftkv_bench.workloads.isolation import LARGE, VALUE
 
 TITLE: Final = "Overload"
 TIMES: Final = (0.5, 3, 6)

@@ -6,10 +6,10 @@ import shutil
 import time
 from collections.abc import Callable
 
+from raftkv_bench.polling import wait_for
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.systems.servers import Node, ReplicatedServers
-from raftkv_bench.waiting import wait_for
 from raftkv_bench.workloads.failover import writing
 
 

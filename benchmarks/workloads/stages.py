@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Final
 
 from raftkv_bench.loads.closed_loop import Load
-from raftkv_bench.loads.sampled import OTHERS
+from raftkv_bench.loads.profiler import OTHERS
 from raftkv_bench.machine import processors_at_work
+from raftkv_bench.polling import NotMeasured, wait_for
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.systems.servers import Node
-from raftkv_bench.waiting import NotMeasured, wait_for
 from raftkv_bench.workloads.idle import usages
 
 SECONDS: Final = 3.0
@@ -43,7 +43,7 @@ class _Sampled(Raftkv):
     def command(self, node: Node) -> list[str]:
         """`raftkv node`, which notes what is at work."""
         python, _, _, *arguments = super().command(node)
-        return [python, "-m", "raftkv_bench.loads.sampled", str(_samples(node)), *arguments]
+        return [python, "-m", "raftkv_bench.loads.profiler", str(_samples(node)), *arguments]
 
 
 def of_the_leader(directory: Path, notebook: Notebook) -> None:

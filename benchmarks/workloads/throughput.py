@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 from raftkv_bench.loads.closed_loop import KEYS, Load, Measured
 from raftkv_bench.loads.etcd_tools import CHECK_PERF_CLIENTS, CHECK_PERF_KEY_BYTES, CHECK_PERF_VALUE_BYTES, check_perf
+from raftkv_bench.polling import NotMeasured
 from raftkv_bench.resp import key
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.etcd import Etcd
 from raftkv_bench.systems.servers import Servers
-from raftkv_bench.waiting import NotMeasured
 
 USUAL_CLIENTS = 50
 DATA_BYTES = 64 << 20

@@ -9,7 +9,7 @@ import pytest
 from raftkv_bench.loads.closed_loop import Load, Measured, Output, run_tool, timed
 from raftkv_bench.loads.etcd_tools import parse_benchmark, parse_check_perf
 from raftkv_bench.loads.redis_benchmark import parse
-from raftkv_bench.waiting import BenchmarkFailed
+from raftkv_bench.polling import BenchmarkFailed
 
 REDIS = """"test","rps","avg_latency_ms","min_latency_ms","p50_latency_ms","p95_latency_ms","p99_latency_ms","max_latency_ms"
 "SET","1215.95","6.501","0.504","7.823","8.151","11.919","15.927"

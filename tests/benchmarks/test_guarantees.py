@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from raftkv_bench.guarantees import ask_for
+from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.systems.servers import Node
-from raftkv_bench.waiting import BenchmarkFailed
-from tests.bench.test_generator import answering
+from tests.benchmarks.loads.test_generator import answering
 
 
 @pytest.mark.parametrize(("reply", "lost"), [(b":0\r\n", True), (b":1\r\n", False)])

@@ -1,6 +1,6 @@
 """A server that answers OK to everything and does nothing: what a load generator measures there is its own.
 
-`python -m raftkv_bench.loads.responder PORT` serves until its input ends.
+`python -m raftkv_bench.loads.null_server PORT` serves until its input ends.
 """
 
 from __future__ import annotations

@@ -15,10 +15,10 @@ from raftkv.storage.store import RocksStore
 from raftkv_bench.histogram import percentiles_ms
 from raftkv_bench.loads.generator import Plan, generate
 from raftkv_bench.machine import fsyncs_beside
+from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import encode, key
 from raftkv_bench.results import Notebook
 from raftkv_bench.systems.raftkv import Raftkv
-from raftkv_bench.waiting import BenchmarkFailed
 from raftkv_bench.workloads.idle import rest
 
 RATE = 1_000

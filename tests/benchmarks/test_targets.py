@@ -8,7 +8,7 @@ import pytest
 
 from raftkv_bench.results import Notebook, read
 from raftkv_bench.targets import TARGETS, target_tables
-from tests.bench.test_results import results
+from tests.benchmarks.test_results import results
 
 
 @pytest.mark.parametrize(

@@ -18,14 +18,14 @@ from typing import Final
 from raftkv_bench.histogram import percentiles_ms
 from raftkv_bench.loads.closed_loop import KEYS, VALUE_BYTES
 from raftkv_bench.loads.generator import Plan, generate
-from raftkv_bench.loads.neighbour import NO_ERROR, Beside, Came, Neighbour
+from raftkv_bench.loads.noisy_neighbour import NO_ERROR, Beside, Came, Neighbour
 from raftkv_bench.machine import fsync_ms
+from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import ask, encode, fill, key
 from raftkv_bench.results import Notebook
-from raftkv_bench.systems.nothing import Nothing
+from raftkv_bench.systems.null import Nothing
 from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.systems.servers import Node
-from raftkv_bench.waiting import BenchmarkFailed
 from raftkv_bench.workloads.idle import rest
 
 RATE: Final = 500

@@ -13,8 +13,8 @@ import pytest
 from raftkv.loopback import HOST
 from raftkv_bench.histogram import encoded, percentiles_ms
 from raftkv_bench.loads.generator import Plan, carry_out
+from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import encode
-from raftkv_bench.waiting import BenchmarkFailed
 
 PING = encode(b"PING")
 

@@ -1,5 +1,5 @@
 """Clients that others have to live with: so many connections, each of which asks for a whole pipeline, and again when it is answered, or
-without end when it reads no answers. `python -m raftkv_bench.loads.neighbour` reads a plan, goes on until its input ends, and prints what
+without end when it reads no answers. `python -m raftkv_bench.loads.noisy_neighbour` reads a plan, goes on until its input ends, and prints what
 came.
 
 Errors are counted and end nothing: some of these clients are there to be refused. Whoever is disconnected comes again.
@@ -24,7 +24,7 @@ from msgspec import Struct
 
 from raftkv.loopback import HOST
 from raftkv.server.open_files import raise_limit
-from raftkv_bench.waiting import WAIT_SECONDS, BenchmarkFailed
+from raftkv_bench.polling import WAIT_SECONDS, BenchmarkFailed
 
 RECEIVE_BYTES = 1 << 18
 NO_ERROR = ""
@@ -56,7 +56,7 @@ class Beside:
         self._plan = msgspec.json.encode(plan) + b"\n"
 
     def __enter__(self) -> Self:
-        command = [sys.executable, "-m", "raftkv_bench.loads.neighbour"]
+        command = [sys.executable, "-m", "raftkv_bench.loads.noisy_neighbour"]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         if self._process.stdin is not None:  # it is not, and mypy does not know it
             self._process.stdin.write(self._plan)

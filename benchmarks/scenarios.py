@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Protocol, TypeVar
 
 from raftkv_bench.machine import describe, fsync_ms
+from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 from raftkv_bench.results import Notebook, Results, SystemFacts
 from raftkv_bench.systems.servers import Servers
-from raftkv_bench.waiting import BenchmarkFailed, NotMeasured
 
 Measure = Callable[[Path, Notebook], None]
 """One turn of a system: its data goes into an empty directory, what it comes to into the notebook."""

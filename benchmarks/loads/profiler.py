@@ -1,4 +1,4 @@
-"""`raftkv node` that notes what its processor time goes to: `python -m raftkv_bench.loads.sampled FILE node …`.
+"""`raftkv node` that notes what its processor time goes to: `python -m raftkv_bench.loads.profiler FILE node …`.
 
 Whenever the process has used a little more of it, that counts for the function at work, or for the other threads. SIGUSR2 writes the
 counts into FILE, and begins anew.

@@ -14,11 +14,11 @@ from raftkv_bench.compare import compare
 from raftkv_bench.histogram import encoded
 from raftkv_bench.interpreter import ADVICE, optimizations
 from raftkv_bench.plots import draw
+from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.report import facts, markdown
 from raftkv_bench.results import Machine, Notebook, Results, SystemFacts, read, write
 from raftkv_bench.tables import tables
 from raftkv_bench.terminal import print_changes
-from raftkv_bench.waiting import BenchmarkFailed
 
 
 def results(*rates: float, redis: float = 100.0, ms: float = 1.0) -> Results:

@@ -22,7 +22,7 @@ class Nothing(Servers):
 
     def command(self, node: Node) -> list[str]:
         """`loads.responder`, which ends with its input."""
-        return [sys.executable, "-m", "raftkv_bench.loads.responder", str(node.client_port)]
+        return [sys.executable, "-m", "raftkv_bench.loads.null_server", str(node.client_port)]
 
     def wait_for_leader(self, but_not: Node | None = None) -> Node:
         """The process, once it answers."""

@@ -12,18 +12,18 @@ import pytest
 from click.testing import CliRunner
 
 from raftkv_bench import command, suites
-from raftkv_bench.chapters import Chapter, Measure, on, run
 from raftkv_bench.machine import fsyncs_beside
+from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 from raftkv_bench.resp import ask
 from raftkv_bench.results import Notebook, Results
+from raftkv_bench.scenarios import Chapter, Measure, on, run
 from raftkv_bench.systems import zookeeper
 from raftkv_bench.systems.etcd import Etcd
-from raftkv_bench.systems.nothing import Nothing
+from raftkv_bench.systems.null import Nothing
 from raftkv_bench.systems.raftkv import ImpatientRaftkv, Raftkv, installed_for
 from raftkv_bench.systems.redis import Redis
 from raftkv_bench.systems.servers import Node, Servers, in_new_directory
 from raftkv_bench.systems.zookeeper import ZooKeeper
-from raftkv_bench.waiting import BenchmarkFailed, NotMeasured
 from raftkv_bench.workloads import failover, latency, throughput
 from raftkv_bench.workloads.restart import with_nothing
 from raftkv_bench.workloads.soak import soak

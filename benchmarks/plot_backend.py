@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from raftkv_bench.waiting import BenchmarkFailed
+from raftkv_bench.polling import BenchmarkFailed
 
 
 def pyplot() -> Any:

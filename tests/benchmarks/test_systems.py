@@ -9,22 +9,22 @@ from unittest.mock import Mock
 import pytest
 
 from raftkv_bench import machine
-from raftkv_bench.chapters import Chapter, on, run
 from raftkv_bench.loads.closed_loop import Load
 from raftkv_bench.loads.kazoo_client import kazoo_load
+from raftkv_bench.polling import NotMeasured, wait_for
 from raftkv_bench.results import Notebook
+from raftkv_bench.scenarios import Chapter, on, run
 from raftkv_bench.systems import etcd
+from raftkv_bench.systems.baseline import Sketch
 from raftkv_bench.systems.etcd import Etcd
-from raftkv_bench.systems.nothing import Nothing
+from raftkv_bench.systems.null import Nothing
 from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.systems.redis import Redis
 from raftkv_bench.systems.servers import Node, ReplicatedServers, Servers
-from raftkv_bench.systems.sketch import Sketch
 from raftkv_bench.systems.zookeeper import ZooKeeper
-from raftkv_bench.waiting import NotMeasured, wait_for
 from raftkv_bench.workloads import commands, latency
-from tests.bench.test_generator import answering
-from tests.bench.test_run import Silent
+from tests.benchmarks.loads.test_generator import answering
+from tests.benchmarks.test_scenarios import Silent
 
 
 def test_etcd_is_credited_with_all_that_it_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

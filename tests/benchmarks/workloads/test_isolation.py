@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 
 from raftkv.loopback import HOST
-from raftkv_bench.chapters import Chapter, on, run
 from raftkv_bench.loads.generator import Plan, carry_out
-from raftkv_bench.loads.neighbour import NO_ERROR, Beside, Neighbour
+from raftkv_bench.loads.noisy_neighbour import NO_ERROR, Beside, Neighbour
 from raftkv_bench.resp import encode
+from raftkv_bench.scenarios import Chapter, on, run
 from raftkv_bench.systems.raftkv import Raftkv
-from raftkv_bench.workloads import bounds, overload
-from tests.bench.test_generator import answering
-from tests.bench.test_run import Silent
+from raftkv_bench.workloads import isolation, overload
+from tests.benchmarks.loads.test_generator import answering
+from tests.benchmarks.test_scenarios import Silent
 
 PING = encode(b"PING")
 DEADLINE_S = 30.0
@@ -84,17 +84,17 @@ def test_what_is_answered_after_the_end_is_no_throughput() -> None:
 @pytest.mark.long
 def test_a_tiny_run_beside_one_neighbour(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Real nodes, one of which is stopped for a while, and a neighbour of theirs."""
-    monkeypatch.setattr(bounds, "NEIGHBOURS", {"one": lambda port: Neighbour(port, PING, replies=1, connections=1)})
-    monkeypatch.setattr(bounds, "SETTLED_S", 0.1)
-    monkeypatch.setattr(bounds, "MISSED_MB", 1)
-    monkeypatch.setattr(bounds, "rest", lambda servers: None)
-    chapter = Chapter("Neighbours", {"raftkv": lambda directory, notebook: bounds.neighbours(directory, notebook, seconds=0.2)})
+    monkeypatch.setattr(isolation, "NEIGHBOURS", {"one": lambda port: Neighbour(port, PING, replies=1, connections=1)})
+    monkeypatch.setattr(isolation, "SETTLED_S", 0.1)
+    monkeypatch.setattr(isolation, "MISSED_MB", 1)
+    monkeypatch.setattr(isolation, "rest", lambda servers: None)
+    chapter = Chapter("Neighbours", {"raftkv": lambda directory, notebook: isolation.neighbours(directory, notebook, seconds=0.2)})
     results = run("test", [chapter], [], tmp_path, Silent())
     assert results.failed == []
     found = {figure.name: figure.median for figure in results.figures}
     assert {"alone: p99", "a follower that is stopped, and has missed 1 MB: it catches up in"} <= found.keys()
     assert (found["one: failed"], found["one: they are answered"] > 0) == (0, True)
-    assert found[bounds.ALL] == max(value for name, value in found.items() if name.endswith("largest node") and "another" not in name)
+    assert found[isolation.ALL] == max(value for name, value in found.items() if name.endswith("largest node") and "another" not in name)
 
 
 @pytest.mark.long
