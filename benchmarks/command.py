@@ -34,9 +34,14 @@ data_dir_option = click.option(
     type=click.Path(file_okay=False, exists=True, path_type=Path),
     help="The servers keep their data below this directory, so its disk is measured; that of temporary files if not given.",
 )
-system_option = click.option("--system", "systems", multiple=True, help="Measure only this one, such as raftkv or etcd; repeatable.")
+system_option = click.option(
+    "--system", "systems", multiple=True, help="Measure only this one, such as raftkv or etcd; repeatable."
+)
 chapter_option = click.option(
-    "--chapter", "titles", multiple=True, help="Measure only the chapters with this in their title, such as neighbours; repeatable."
+    "--chapter",
+    "titles",
+    multiple=True,
+    help="Measure only the chapters with this in their title, such as neighbours; repeatable.",
 )
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 
@@ -56,7 +61,9 @@ def bench() -> None:
 @output_option
 @data_dir_option
 @json_option
-def quick(systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool) -> None:
+def quick(
+    systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
+) -> None:
     """Measure the most telling figures, in less than two minutes."""
     _check_packages()
     from raftkv_bench import suites
@@ -70,7 +77,9 @@ def quick(systems: Sequence[str], titles: Sequence[str], output: Path | None, da
 @output_option
 @data_dir_option
 @json_option
-def full(systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool) -> None:
+def full(
+    systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
+) -> None:
     """Measure everything, in less than forty minutes."""
     _check_packages()
     from raftkv_bench import suites
@@ -79,8 +88,16 @@ def full(systems: Sequence[str], titles: Sequence[str], output: Path | None, dat
 
 
 @bench.command()
-@click.option("--minutes", type=click.FloatRange(min=0, min_open=True), default=60.0, show_default=True, help="How long.")
-@click.option("--rate", type=click.IntRange(min=0), default=1_000, show_default=True, help="Requests a second; 0 for all it can take.")
+@click.option(
+    "--minutes", type=click.FloatRange(min=0, min_open=True), default=60.0, show_default=True, help="How long."
+)
+@click.option(
+    "--rate",
+    type=click.IntRange(min=0),
+    default=1_000,
+    show_default=True,
+    help="Requests a second; 0 for all it can take.",
+)
 @output_option
 @data_dir_option
 @json_option
@@ -159,7 +176,9 @@ def _print_json(value: object) -> None:
     click.echo(msgspec.json.format(msgspec.json.encode(value), indent=2).decode())
 
 
-def _chosen(planned: list[Chapter], names: Sequence[str], titles: Sequence[str] = ()) -> tuple[list[Chapter], list[System]]:
+def _chosen(
+    planned: list[Chapter], names: Sequence[str], titles: Sequence[str] = ()
+) -> tuple[list[Chapter], list[System]]:
     """The chapters that have one of `titles` in theirs, with the systems that are called `names`, and these systems; all where none is
     named."""
     from raftkv_bench.suites import only, taking_part
@@ -167,7 +186,9 @@ def _chosen(planned: list[Chapter], names: Sequence[str], titles: Sequence[str] 
     if titles:
         wanted = [chapter for chapter in planned if any(title.lower() in chapter.title.lower() for title in titles)]
         if not wanted:
-            raise click.UsageError(f"no chapter has that in its title; there are {'; '.join(chapter.title for chapter in planned)}")
+            raise click.UsageError(
+                f"no chapter has that in its title; there are {'; '.join(chapter.title for chapter in planned)}"
+            )
         planned = wanted
     known = {system.name for system in taking_part(planned)}
     if unknown := sorted(set(names) - known):
@@ -183,7 +204,9 @@ class _Run(NamedTuple):
     place: Path
 
 
-def _measure(suite: str, chapters: Sequence[Chapter], systems: Sequence[System], output: Path | None, data_dir: Path | None) -> _Run:
+def _measure(
+    suite: str, chapters: Sequence[Chapter], systems: Sequence[System], output: Path | None, data_dir: Path | None
+) -> _Run:
     """Run, and write what came of it."""
     from raftkv_bench import terminal
     from raftkv_bench.scenarios import run
@@ -196,7 +219,9 @@ def _measure(suite: str, chapters: Sequence[Chapter], systems: Sequence[System],
     try:
         with terminal.progress(sum(len(chapter.turns) * chapter.rounds for chapter in chapters)) as progress:
             results = run(suite, chapters, systems, parent, progress, LIMIT_S.get(suite, float("inf")))
-            return _Run(results, _write(results, place))  # before the progress ends, which a terminal that is closed does not take
+            return _Run(
+                results, _write(results, place)
+            )  # before the progress ends, which a terminal that is closed does not take
     except BenchmarkFailed as error:
         raise click.ClickException(str(error)) from error
     finally:
@@ -214,7 +239,9 @@ def _show(run: _Run, as_json: bool) -> NoReturn:
         _print_json(run.results)
     else:
         terminal.print_results(run.results)
-        click.echo(f"\n{run.place / 'report.md'} has this with plots; raftkv bench compare takes {run.place / 'results.json'}")
+        click.echo(
+            f"\n{run.place / 'report.md'} has this with plots; raftkv bench compare takes {run.place / 'results.json'}"
+        )
     sys.exit(1 if run.results.failed else 0)
 
 

@@ -39,22 +39,30 @@ class Change(Struct, frozen=True):
 def compare(before: Results, after: Results) -> list[Change]:
     """All figures of raftkv that both runs have, in the order of the first."""
     found = {(figure.system, figure.key): figure for figure in after.figures}
-    pairs = [(figure, found[figure.system, figure.key]) for figure in before.figures if (figure.system, figure.key) in found]
+    pairs = [
+        (figure, found[figure.system, figure.key]) for figure in before.figures if (figure.system, figure.key) in found
+    ]
     changes = []
     for old, new in pairs:
         if old.system == REFERENCE:
             others = _of_others([pair for pair in pairs if pair[0].key == old.key])
             verdict = _verdict(old, new, others)
-            changes.append(Change(old.chapter, old.label, old.unit, old.median, new.median, _ratio(old, new), others, verdict))
+            changes.append(
+                Change(old.chapter, old.label, old.unit, old.median, new.median, _ratio(old, new), others, verdict)
+            )
     return changes
 
 
 def between(results: Results, before: str, after: str) -> list[Change]:
     """How the system `after` differs from `before`, which took turns in one run."""
     found = {figure.key: figure for figure in results.figures if figure.system == before}
-    pairs = [(found[figure.key], figure) for figure in results.figures if figure.system == after and figure.key in found]
+    pairs = [
+        (found[figure.key], figure) for figure in results.figures if figure.system == after and figure.key in found
+    ]
     return [
-        Change(old.chapter, old.label, old.unit, old.median, new.median, _ratio(old, new), None, _verdict(old, new, None))
+        Change(
+            old.chapter, old.label, old.unit, old.median, new.median, _ratio(old, new), None, _verdict(old, new, None)
+        )
         for old, new in pairs
     ]
 

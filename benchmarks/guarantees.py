@@ -35,7 +35,9 @@ READS = ("local", "session 0", "bounded 1000", "lease", "linearizable")
 
 def main() -> None:
     """Measure, print a table, draw a plot if asked to."""
-    parser = argparse.ArgumentParser(prog="raftkv_bench.guarantees", description="What the guarantees of writes and reads cost.")
+    parser = argparse.ArgumentParser(
+        prog="raftkv_bench.guarantees", description="What the guarantees of writes and reads cost."
+    )
     parser.add_argument("--json", action="store_true", help="print JSON instead of a table")
     parser.add_argument("--plot", type=Path, help="draw the latencies into this file (SVG, PNG)")
     arguments = parser.parse_args()
@@ -45,13 +47,17 @@ def main() -> None:
     if arguments.json:
         print(json.dumps(asdict(results), indent=2))
         return
-    print(f"{platform.system()} {platform.machine()}, {os.cpu_count()} CPUs; one request after the other, for {SECONDS:g} s each")
+    print(
+        f"{platform.system()} {platform.machine()}, {os.cpu_count()} CPUs; one request after the other, for {SECONDS:g} s each"
+    )
     print(f"An fsync of the disk takes {results.fsync_ms:.2f} ms.\n")
     print("| | at the leader: p50, p99 | at another node: p50, p99 |\n|---|---|---|")
     for name, places in results.latency_ms.items():
         cells = " | ".join(f"{place['p50']:.2f} ms, {place['p99']:.2f} ms" for place in places.values())
         print(f"| {name} | {cells} |")
-    print(f"\n| acknowledged by | writes lost in {KILLS} kills of the leader | of so many acknowledged |\n|---|---|---|")
+    print(
+        f"\n| acknowledged by | writes lost in {KILLS} kills of the leader | of so many acknowledged |\n|---|---|---|"
+    )
     for name, row in results.lost.items():
         print(f"| {name} | {row['lost']:,} | {row['acknowledged']:,} |")
 
@@ -81,7 +87,9 @@ def measure(directory: Path) -> Results:
                 place: latency(node, f"RAFTKV.ACK {ack}", (b"SET", b"key", VALUE)) for place, node in places.items()
             }
         for level in READS:
-            latencies[f"GET, {level}"] = {place: latency(node, f"RAFTKV.READ {level}", (b"GET", b"key")) for place, node in places.items()}
+            latencies[f"GET, {level}"] = {
+                place: latency(node, f"RAFTKV.READ {level}", (b"GET", b"key")) for place, node in places.items()
+            }
         return Results(fsync_ms(directory), latencies, {ack: losses(cluster, ack) for ack in ACKS})
 
 
@@ -97,7 +105,10 @@ def latency(node: Node, setting: str, request: Sequence[bytes]) -> dict[str, flo
     """The latencies of `request` at `node`, asked again and again on one connection that said `setting`, in ms."""
     data = encode(*request)
     taken = []
-    with socket.create_connection((HOST, node.client_port), timeout=30) as connection, connection.makefile("rb") as stream:
+    with (
+        socket.create_connection((HOST, node.client_port), timeout=30) as connection,
+        connection.makefile("rb") as stream,
+    ):
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection.sendall(encode(*setting.encode().split()))
         expect(stream.readline(), b"+OK")
@@ -126,7 +137,9 @@ def losses(cluster: Raftkv, ack: str) -> dict[str, int]:
         leader = cluster.wait_for_leader()
         keys: list[bytes] = []
         writers = [
-            threading.Thread(target=write_until_it_breaks, args=(leader, ack, b"%s:%d:%d:" % (ack.encode(), kill, number), keys))
+            threading.Thread(
+                target=write_until_it_breaks, args=(leader, ack, b"%s:%d:%d:" % (ack.encode(), kill, number), keys)
+            )
             for number in range(WRITERS)
         ]
         for writer in writers:
@@ -146,7 +159,10 @@ def losses(cluster: Raftkv, ack: str) -> dict[str, int]:
 def write_until_it_breaks(node: Node, ack: str, prefix: bytes, keys: list[bytes]) -> None:
     """Write keys of its own at `node`, and note those that it acknowledges."""
     try:
-        with socket.create_connection((HOST, node.client_port), timeout=30) as connection, connection.makefile("rb") as stream:
+        with (
+            socket.create_connection((HOST, node.client_port), timeout=30) as connection,
+            connection.makefile("rb") as stream,
+        ):
             connection.sendall(encode(b"RAFTKV.ACK", ack.encode()))
             stream.readline()
             number = 0
@@ -168,7 +184,10 @@ def ask_for(node: Node, keys: Sequence[bytes]) -> list[bool]:
         BenchmarkFailed: it does not say. A write that it tells nothing of is not counted as kept.
     """
     lost = []
-    with socket.create_connection((HOST, node.client_port), timeout=60) as connection, connection.makefile("rb") as stream:
+    with (
+        socket.create_connection((HOST, node.client_port), timeout=60) as connection,
+        connection.makefile("rb") as stream,
+    ):
         connection.sendall(b"".join(encode(b"EXISTS", key) for key in keys))
         for _ in keys:
             if (line := stream.readline()) not in (b":0\r\n", b":1\r\n"):
@@ -185,7 +204,9 @@ def draw(results: Results, path: Path) -> None:
         heights = [row[place]["p50"] for row in rows.values()]
         tops = [row[place]["p99"] for row in rows.values()]
         places = [number + (offset - 0.5) * 0.38 for number in range(len(rows))]
-        axes.barh(places, heights, height=0.36, color=colour, label=f"asked at {'the ' if place == 'leader' else ''}{place}")
+        axes.barh(
+            places, heights, height=0.36, color=colour, label=f"asked at {'the ' if place == 'leader' else ''}{place}"
+        )
         axes.hlines(places, heights, tops, colors=colour, linewidth=1.2)
         axes.plot(tops, places, "|", color=colour, markersize=6)
     axes.set_yticks(range(len(rows)), list(rows))

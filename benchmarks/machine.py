@@ -91,7 +91,9 @@ def _fsyncs_ms(directory: Path, again: Callable[[], bool], size_bytes: int = BLO
     except OSError as error:
         with suppress(OSError):
             path.unlink()
-        raise BenchmarkFailed(f"the disk of {directory} does not take {size_bytes >> 10:,} KiB more: {error.strerror}") from error
+        raise BenchmarkFailed(
+            f"the disk of {directory} does not take {size_bytes >> 10:,} KiB more: {error.strerror}"
+        ) from error
     return taken
 
 

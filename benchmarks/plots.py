@@ -15,7 +15,25 @@ COLOURS: Final = {
     "raftkv": "#2b6cb0", "etcd": "#dd6b20", "Redis": "#c53030", "ZooKeeper": "#2f855a", "PySyncObj": "#805ad5",
     "sketch": "#d69e2e", "nothing": "#a0aec0",
 }  # fmt: skip
-PERCENTILES: Final = (0.0, 10.0, 25.0, 40.0, 50.0, 60.0, 75.0, 85.0, 90.0, 95.0, 97.5, 99.0, 99.5, 99.75, 99.9, 99.95, 99.99)
+PERCENTILES: Final = (
+    0.0,
+    10.0,
+    25.0,
+    40.0,
+    50.0,
+    60.0,
+    75.0,
+    85.0,
+    90.0,
+    95.0,
+    97.5,
+    99.0,
+    99.5,
+    99.75,
+    99.9,
+    99.95,
+    99.99,
+)
 MARKED: Final = (50.0, 90.0, 99.0, 99.9, 99.99)
 COLUMNS = 2
 Drawn = TypeVar("Drawn", Figure, Distribution, Curve)
@@ -25,10 +43,16 @@ def draw(results: Results, directory: Path) -> list[Path]:
     """Everything that is worth a picture, as PNG files whose names begin with the `file_name` of the chapter."""
     paths: list[Path] = []
 
-    def page(chapter: str, kind: str, parts: dict[str, list[Drawn]], draw_part: Callable[[Any, list[Drawn]], None]) -> None:
+    def page(
+        chapter: str, kind: str, parts: dict[str, list[Drawn]], draw_part: Callable[[Any, list[Drawn]], None]
+    ) -> None:
         rows = -(-len(parts) // COLUMNS)
         figure, grid = pyplot().subplots(
-            rows, min(COLUMNS, len(parts)), figsize=(5.2 * min(COLUMNS, len(parts)), 3.6 * rows), layout="constrained", squeeze=False
+            rows,
+            min(COLUMNS, len(parts)),
+            figsize=(5.2 * min(COLUMNS, len(parts)), 3.6 * rows),
+            layout="constrained",
+            squeeze=False,
         )
         every = grid.flatten()
         for axes in every[len(parts) :]:
@@ -42,9 +66,15 @@ def draw(results: Results, directory: Path) -> list[Path]:
         paths.append(directory / f"{file_name(chapter)}.{kind}.png")
         save(figure, paths[-1])
 
-    for chapter, figures in _by(lambda one: one.chapter, (one for one in results.figures if one.at is not None)).items():
+    for chapter, figures in _by(
+        lambda one: one.chapter, (one for one in results.figures if one.at is not None)
+    ).items():
         for unit, own in _by(lambda one: one.unit, figures).items():
-            series = {name: found for name, found in _by(lambda one: one.name, own).items() if len({one.at for one in found}) > 1}
+            series = {
+                name: found
+                for name, found in _by(lambda one: one.name, own).items()
+                if len({one.at for one in found}) > 1
+            }
             if series:
                 page(chapter, {"/s": "throughput", "ms": "latency"}.get(unit, file_name(unit)), series, _by_at)
     for chapter, distributions in _by(lambda one: one.chapter, results.distributions).items():
@@ -69,7 +99,9 @@ def _by_at(axes: Any, figures: Sequence[Figure]) -> None:
         x, medians = [one.at for one in own], [one.median for one in own]
         colour = COLOURS.get(system)
         axes.plot(x, medians, "o-", color=colour, label=system, markersize=3.5)
-        axes.fill_between(x, [min(one.values) for one in own], [max(one.values) for one in own], color=colour, alpha=0.15, linewidth=0)
+        axes.fill_between(
+            x, [min(one.values) for one in own], [max(one.values) for one in own], color=colour, alpha=0.15, linewidth=0
+        )
     ticks = sorted({one.at for one in figures if one.at is not None})
     axes.set_xscale("log")
     axes.set_xticks(ticks, [f"{tick:,.0f}" for tick in ticks], fontsize=8)
@@ -91,7 +123,9 @@ def _percentiles(axes: Any, distributions: Sequence[Distribution]) -> None:
     axes.set_xscale("log")
     axes.set_yscale("log")
     axes.yaxis.set_major_formatter("{x:g}")
-    axes.set_xticks([1 / (1 - percentile / 100) for percentile in MARKED], [f"{percentile:g} %" for percentile in MARKED])
+    axes.set_xticks(
+        [1 / (1 - percentile / 100) for percentile in MARKED], [f"{percentile:g} %" for percentile in MARKED]
+    )
     axes.minorticks_off()
     axes.set_xlabel("of the requests")
     axes.set_ylabel("took at most so many ms")

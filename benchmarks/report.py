@@ -20,9 +20,16 @@ def markdown(results: Results, plots: Sequence[Path]) -> str:
     lines += ["", *(f"{note}  " for note in NOTES)]
     for table in (*target_tables(results), *tables(results)):
         lines += _table(table, "##")
-        lines += [f"\n![{plot.stem}]({plot.name})" for plot in plots if plot.stem.startswith(f"{file_name(table.title)}.")]
+        lines += [
+            f"\n![{plot.stem}]({plot.name})" for plot in plots if plot.stem.startswith(f"{file_name(table.title)}.")
+        ]
     if clients := client_tables(results):
-        lines += ["", "## What the load generators used", "", "Processors, on average. etcd's tools use all that there are, others one."]
+        lines += [
+            "",
+            "## What the load generators used",
+            "",
+            "Processors, on average. etcd's tools use all that there are, others one.",
+        ]
         for table in clients:
             lines += _table(table, "###")
     for title, found in (("Not measured", results.skipped), ("Failed", results.failed)):
@@ -43,10 +50,14 @@ def facts(results: Results) -> list[str]:
         low, median, high = min(results.fsync_ms), statistics.median(results.fsync_ms), max(results.fsync_ms)
         found.append(f"4 KiB are on disk after {median:.2f} ms ({low:.2f} to {high:.2f} during the run)")
         if median < NO_DISK_MS:
-            found.append(f"**that is no disk: {machine.directory} keeps nothing, so no figure here says what durable writes cost**")
+            found.append(
+                f"**that is no disk: {machine.directory} keeps nothing, so no figure here says what durable writes cost**"
+            )
     if machine.python_built_with is not None and "PGO" not in machine.python_built_with:
         found.append(interpreter.ADVICE)
-    return found + [f"{' '.join(filter(None, (system.name, system.version)))}: {system.settings}" for system in results.systems]
+    return found + [
+        f"{' '.join(filter(None, (system.name, system.version)))}: {system.settings}" for system in results.systems
+    ]
 
 
 def client_cost(results: Results) -> str:
@@ -65,5 +76,11 @@ def file_name(title: str) -> str:
 
 def _table(table: Table, level: str) -> list[str]:
     head = ["", "", *table.systems]
-    lines = ["", f"{level} {table.title}", "", "| " + " | ".join(head) + " |", "|---|---|" + "---:|" * len(table.systems)]
+    lines = [
+        "",
+        f"{level} {table.title}",
+        "",
+        "| " + " | ".join(head) + " |",
+        "|---|---|" + "---:|" * len(table.systems),
+    ]
     return lines + ["| " + " | ".join(row) + " |" for row in table.rows]

@@ -19,7 +19,10 @@ def encode(*arguments: bytes) -> bytes:
 def ask(port: int, *arguments: bytes, timeout_s: float = 10.0) -> bytes | None:
     """The answer to one request on a connection of its own: a line as it is, the content of a bulk string, None without an answer."""
     try:
-        with socket.create_connection((HOST, port), timeout=timeout_s) as connection, connection.makefile("rb") as stream:
+        with (
+            socket.create_connection((HOST, port), timeout=timeout_s) as connection,
+            connection.makefile("rb") as stream,
+        ):
             connection.sendall(encode(*arguments))
             line = stream.readline().rstrip()
             if line.startswith(b"$") and line != b"$-1":

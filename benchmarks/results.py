@@ -154,10 +154,25 @@ class Notebook:
         self.say = say
 
     def figure(
-        self, name: str, value: float, unit: str, at: float | None = None, at_unit: str = "", client_cores: float | None = None
+        self,
+        name: str,
+        value: float,
+        unit: str,
+        at: float | None = None,
+        at_unit: str = "",
+        client_cores: float | None = None,
     ) -> None:
         """Note a figure; see `Figure`."""
-        new = Figure(chapter=self._chapter, name=name, system=self._system, unit=unit, values=[], at=at, at_unit=at_unit, client_cores=[])
+        new = Figure(
+            chapter=self._chapter,
+            name=name,
+            system=self._system,
+            unit=unit,
+            values=[],
+            at=at,
+            at_unit=at_unit,
+            client_cores=[],
+        )
         same = (one for one in self._results.figures if one.key == new.key and one.system == new.system)
         if (figure := next(same, None)) is None:
             self._results.figures.append(figure := new)
@@ -167,14 +182,22 @@ class Notebook:
 
     def latencies(self, name: str, histogram: str) -> None:
         """Note a histogram."""
-        found = (one for one in self._results.distributions if (one.chapter, one.name, one.system) == (self._chapter, name, self._system))
+        found = (
+            one
+            for one in self._results.distributions
+            if (one.chapter, one.name, one.system) == (self._chapter, name, self._system)
+        )
         if (distribution := next(found, None)) is None:
             self._results.distributions.append(distribution := Distribution(self._chapter, name, self._system, []))
         distribution.histograms.append(histogram)
 
     def point(self, name: str, x_unit: str, unit: str, x: float, y: float) -> None:
         """Note the next point of a curve."""
-        found = (one for one in self._results.curves if (one.chapter, one.name, one.system) == (self._chapter, name, self._system))
+        found = (
+            one
+            for one in self._results.curves
+            if (one.chapter, one.name, one.system) == (self._chapter, name, self._system)
+        )
         if (curve := next(found, None)) is None:
             self._results.curves.append(curve := Curve(self._chapter, name, self._system, x_unit, unit, [], []))
         curve.x.append(x)

@@ -70,7 +70,12 @@ def on(workload: Callable[[Kind, Notebook], None], *systems: type[Kind]) -> dict
 
 
 def run(
-    suite: str, chapters: Sequence[Chapter], systems: Sequence[System], parent: Path, progress: Progress, limit_s: float = float("inf")
+    suite: str,
+    chapters: Sequence[Chapter],
+    systems: Sequence[System],
+    parent: Path,
+    progress: Progress,
+    limit_s: float = float("inf"),
 ) -> Results:
     """Measure all `chapters`. A turn that fails is noted with the place of its logs, and the others go on. An interrupt (Ctrl-C), or a
     disk that is full, ends the run, and is noted; what was measured before is in the results.
@@ -88,8 +93,12 @@ def run(
     """
     began = time.monotonic()
     missing = {system.name: why for system in systems if (why := system.missing()) is not None}
-    facts = [SystemFacts(system.name, system.version(), system.settings) for system in systems if system.name not in missing]
-    results = Results(suite=suite, began=datetime.now(UTC).isoformat(timespec="seconds"), machine=describe(parent), systems=facts)
+    facts = [
+        SystemFacts(system.name, system.version(), system.settings) for system in systems if system.name not in missing
+    ]
+    results = Results(
+        suite=suite, began=datetime.now(UTC).isoformat(timespec="seconds"), machine=describe(parent), systems=facts
+    )
     results.skipped += [f"{name}: {why}" for name, why in missing.items()]
     try:
         for chapter in chapters:

@@ -35,7 +35,9 @@ END_S = 25.0
 
 def main() -> None:
     """Measure, print what each node served, draw it if asked to."""
-    parser = argparse.ArgumentParser(prog="raftkv_bench.spread", description="Where reads go when a node dies and comes back.")
+    parser = argparse.ArgumentParser(
+        prog="raftkv_bench.spread", description="Where reads go when a node dies and comes back."
+    )
     parser.add_argument("--policy", default="round-robin", help="how the client spreads its reads (docs/client.md)")
     parser.add_argument("--json", action="store_true", help="print JSON instead of a table")
     parser.add_argument("--plot", type=Path, help="draw the reads of each node over time into this file (SVG, PNG)")
@@ -51,7 +53,9 @@ def main() -> None:
     for name, begin_s, end_s in phases:
         rates = "  ".join(f"{node} {results.rate(node, begin_s, end_s):4.0f}" for node in results.served)
         print(f"{name:18} {rates}")
-    print(f"\n{results.answered:,} reads were answered, {results.failed} failed; the slowest took {results.slowest_ms:.0f} ms")
+    print(
+        f"\n{results.answered:,} reads were answered, {results.failed} failed; the slowest took {results.slowest_ms:.0f} ms"
+    )
 
 
 @dataclass
@@ -68,7 +72,9 @@ class Results:
 
     def rate(self, node: str, begin_s: float, end_s: float) -> float:
         """Reads a second that `node` served from `begin_s` to `end_s`."""
-        found = [count for when_s, count in zip(self.times_s, self.served[node], strict=True) if begin_s < when_s <= end_s]
+        found = [
+            count for when_s, count in zip(self.times_s, self.served[node], strict=True) if begin_s < when_s <= end_s
+        ]
         return sum(found) / (end_s - begin_s)
 
 
@@ -144,6 +150,7 @@ def reading(client: Client[bytes], results: Results) -> Iterator[None]:
 
 def draw(results: Results, path: Path) -> None:
     """One band a node, as high as the reads a second that it served."""
+
     def rates(counts: Sequence[int]) -> list[float]:
         return [count / STEP_S for count in (*counts, counts[-1])]
 

@@ -34,7 +34,17 @@ from raftkv_bench.workloads import (
 )
 from raftkv_bench.workloads import soak as long_load
 
-SYSTEMS: tuple[System, ...] = (Raftkv, Etcd, Redis, ZooKeeper, embedded.PySyncObjFacts, Sketch, Nothing, ImpatientRaftkv, ImpatientEtcd)
+SYSTEMS: tuple[System, ...] = (
+    Raftkv,
+    Etcd,
+    Redis,
+    ZooKeeper,
+    embedded.PySyncObjFacts,
+    Sketch,
+    Nothing,
+    ImpatientRaftkv,
+    ImpatientEtcd,
+)
 CLIENTS = (1, 8, 64, 256, 1_000)
 RATES = (1_000, 5_000)
 MILLION = 1_000_000
@@ -50,7 +60,11 @@ def quick() -> list[Chapter]:
     return [
         Chapter("SET and GET", on(by_clients, Raftkv, Etcd, Redis), rounds=2),
         Chapter("Pipelined", on(pipelined, Raftkv, Redis)),
-        Chapter("Latency at a fixed rate", on(partial(latency.at_rates, rates=(1_000,), seconds=1.0), Raftkv, Redis, Nothing), rounds=2),
+        Chapter(
+            "Latency at a fixed rate",
+            on(partial(latency.at_rates, rates=(1_000,), seconds=1.0), Raftkv, Redis, Nothing),
+            rounds=2,
+        ),
         Chapter("Leader killed", on(partial(failover.leader_killed, times=2), Raftkv, Etcd)),
     ]
 

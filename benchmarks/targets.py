@@ -65,18 +65,32 @@ TARGETS: Final = (
     Target("restart, a million keys", Row("Growth", "restart, 1,000,000 keys"), "at most", 1),
     Target("restart, ten million keys", Row("Growth", "restart, 10,000,000 keys"), "at most", 1),
     Target("checkpoint, a million keys", Row("Checkpoints", "one checkpoint takes, 1,000,000 keys"), "at most", 100),
-    Target("slowest request beside checkpoints", Row("Checkpoints", "a checkpoint a second: slowest, 1,000,000 keys"), "at most", 20),
+    Target(
+        "slowest request beside checkpoints",
+        Row("Checkpoints", "a checkpoint a second: slowest, 1,000,000 keys"),
+        "at most",
+        20,
+    ),
     Target("an empty follower catches up", Row("An empty follower", "an empty follower catches up"), "at least", 50),
     Target(
-        "SET, ten million keys, beside ten thousand", Row("Growth", "SET, 64 clients, 10,000,000 keys"), "at least", 0.7,
-        REFERENCE, Row("Growth", "SET, 64 clients, 10,000 keys"),
+        "SET, ten million keys, beside ten thousand",
+        Row("Growth", "SET, 64 clients, 10,000,000 keys"),
+        "at least",
+        0.7,
+        REFERENCE,
+        Row("Growth", "SET, 64 clients, 10,000 keys"),
     ),
     Target("memory, a million keys", Row("Growth", "most memory of a server, 1,000,000 keys"), "at most", 250),
     Target("memory, ten million keys", Row("Growth", "most memory of a server, 10,000,000 keys"), "at most", 250),
-    Target("memory beside any neighbour", Row(isolation.TITLE, isolation.ALL), "at most", 250 + round(2 * Limits().max_bytes_in_flight / 1e6)),
+    Target(
+        "memory beside any neighbour",
+        Row(isolation.TITLE, isolation.ALL),
+        "at most",
+        250 + round(2 * Limits().max_bytes_in_flight / 1e6),
+    ),
     Target("idle: memory", Row("Idle", "largest server"), "at most", 60),
     Target("idle: processor", Row("Idle", "busiest server"), "at most", 1),
-)  # fmt: skip
+)
 
 
 def target_tables(results: Results) -> list[Table]:

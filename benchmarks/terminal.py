@@ -63,7 +63,12 @@ def progress(turns: int) -> Iterator[Progress]:
     if not console.is_terminal:
         yield _Told()
         return
-    columns = BarColumn(20), MofNCompleteColumn(), TimeElapsedColumn(), TextColumn("{task.description}  [dim]{task.fields[now]}")
+    columns = (
+        BarColumn(20),
+        MofNCompleteColumn(),
+        TimeElapsedColumn(),
+        TextColumn("{task.description}  [dim]{task.fields[now]}"),
+    )
     with Bar(*columns, console=console, refresh_per_second=2, transient=True) as bar:
         yield _Shown(bar, turns)
 
@@ -118,4 +123,6 @@ def print_changes(changes: Sequence[Change]) -> None:
         verdict = f"[{COLOURS[change.verdict]}]{change.verdict}[/]"
         shown.add_row(f"{change.chapter}: {change.label}", change.unit, *cells, verdict)
     console.print(shown)
-    console.print("times: after by before; others: the same of the other systems; unclear: those changed too, so it may be the machine")
+    console.print(
+        "times: after by before; others: the same of the other systems; unclear: those changed too, so it may be the machine"
+    )

@@ -71,7 +71,8 @@ def main(number: int, base: int = 7001) -> None:
     """Run worker `number` of three. Clients find the nodes from port `base` on, they each other 100 above, and browsers 200 above."""
     host, me = "127.0.0.1", base + number - 1
     members = {f"n{other + 1}": f"{host}:{base + other + 100}" for other in range(3)}
-    with raftkv.Node(f"worker-{number}", name=f"n{number}", client=f"{host}:{me}", peer=f"{host}:{me + 100}", cluster=members) as node:
+    name, client = f"n{number}", f"{host}:{me}"
+    with raftkv.Node(f"worker-{number}", name=name, client=client, peer=members[name], cluster=members) as node:
         make_app(node).run(host, me + 200)
 
 

@@ -1,8 +1,8 @@
 """A class in PySyncObj's manner. Start it three times, and each process has all votes:
 
-    python examples/votes.py 127.0.0.1:4321 127.0.0.1:4322 127.0.0.1:4323
-    python examples/votes.py 127.0.0.1:4322 127.0.0.1:4321 127.0.0.1:4323
-    python examples/votes.py 127.0.0.1:4323 127.0.0.1:4321 127.0.0.1:4322
+python examples/votes.py 127.0.0.1:4321 127.0.0.1:4322 127.0.0.1:4323
+python examples/votes.py 127.0.0.1:4322 127.0.0.1:4321 127.0.0.1:4323
+python examples/votes.py 127.0.0.1:4323 127.0.0.1:4321 127.0.0.1:4322
 """
 
 from __future__ import annotations

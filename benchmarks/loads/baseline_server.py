@@ -5,7 +5,8 @@ is one entry, which it sends to the others and writes to its file; when that and
 answered. An entry of reads alone is empty, and goes to no disk: it only asks the others whether they still follow.
 Each process has the state on its disk, as raftkv does: a dict would be quicker, but neither bounded nor there after a restart.
 
-`python -m raftkv_bench.loads.baseline_server CLIENT_PORT DIRECTORY PEER_PORT…` leads those on PEER_PORT…; `… 0 DIRECTORY PEER_PORT` follows.
+`python -m raftkv_bench.loads.baseline_server CLIENT_PORT DIRECTORY PEER_PORT…` leads those on PEER_PORT…;
+`… 0 DIRECTORY PEER_PORT` follows.
 """
 
 from __future__ import annotations

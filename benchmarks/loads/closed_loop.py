@@ -42,7 +42,9 @@ class Load(Struct, frozen=True):
     @property
     def label(self) -> str:
         """Who asks for what."""
-        return f"{self.operation}, {self.clients:,} client{'s' * (self.clients > 1)}" + f" x {self.pipeline}" * (self.pipeline > 1)
+        return f"{self.operation}, {self.clients:,} client{'s' * (self.clients > 1)}" + f" x {self.pipeline}" * (
+            self.pipeline > 1
+        )
 
 
 class Measured(Struct, frozen=True):

@@ -37,7 +37,9 @@ def etcd_benchmark(endpoints: str, load: Load) -> Measured:
 
 def transactions(endpoints: str, load: Load, puts: int) -> Measured:
     """The same for transactions, each of which is so many `puts` of `load`."""
-    return timed(load, partial(_run, [*_benchmark(endpoints, load.clients), "txn-put", "--txn-ops", str(puts), *_written(load)]))
+    return timed(
+        load, partial(_run, [*_benchmark(endpoints, load.clients), "txn-put", "--txn-ops", str(puts), *_written(load)])
+    )
 
 
 def paced(endpoints: str, load: Load, rate: int) -> Measured:
@@ -49,7 +51,14 @@ def paced(endpoints: str, load: Load, rate: int) -> Measured:
 
 
 def _written(load: Load) -> list[str]:
-    return ["--key-size", str(16 + load.prefix_bytes), "--val-size", str(load.value_bytes), "--key-space-size", str(load.keys)]
+    return [
+        "--key-size",
+        str(16 + load.prefix_bytes),
+        "--val-size",
+        str(load.value_bytes),
+        "--key-space-size",
+        str(load.keys),
+    ]
 
 
 def _run(command: list[str], count: int) -> Measured:
@@ -72,9 +81,21 @@ def put_all(endpoints: str, keys: int) -> None:
 def _benchmark(endpoints: str, clients: int) -> list[str]:
     """How its command line begins."""
     if shutil.which("benchmark") is None:
-        raise NotMeasured("etcd's load generator `benchmark` is not on the path; it comes with etcd's sources, in tools/benchmark")
+        raise NotMeasured(
+            "etcd's load generator `benchmark` is not on the path; it comes with etcd's sources, in tools/benchmark"
+        )
     connections = min(clients, MAX_CONNECTIONS)
-    return ["benchmark", "--endpoints", endpoints, "--target-leader", "--precise", "--clients", str(clients), "--conns", str(connections)]
+    return [
+        "benchmark",
+        "--endpoints",
+        endpoints,
+        "--target-leader",
+        "--precise",
+        "--clients",
+        str(clients),
+        "--conns",
+        str(connections),
+    ]
 
 
 def parse_benchmark(text: str, cores: float) -> Measured:

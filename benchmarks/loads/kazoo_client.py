@@ -33,7 +33,9 @@ class Task(Struct, frozen=True):
 def kazoo_load(port: int, load: Load, rate: int | None = None) -> Measured:
     """What kazoo measures at the server on `port`. With a `rate`, so many requests are due in each second; the time of each counts from
     then, also if it had to wait for one of the `load.clients` that may be under way."""
-    output = run_tool([sys.executable, "-m", "raftkv_bench.loads.kazoo_client"], said=msgspec.json.encode(Task(port, load, rate)))
+    output = run_tool(
+        [sys.executable, "-m", "raftkv_bench.loads.kazoo_client"], said=msgspec.json.encode(Task(port, load, rate))
+    )
     return msgspec.json.decode(output.text, type=Measured)
 
 

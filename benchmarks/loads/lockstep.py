@@ -75,7 +75,9 @@ class Lockstep:
             self._settle()
             for node in self.nodes.values():
                 raft = node.replica.raft
-                if raft.role is Role.LEADER and all(one.replica.applied_index == raft.last_index for one in self.nodes.values()):
+                if raft.role is Role.LEADER and all(
+                    one.replica.applied_index == raft.last_index for one in self.nodes.values()
+                ):
                     return node
         raise BenchmarkFailed(f"nobody leads after {MOST_TICKS} ticks")
 
@@ -123,7 +125,9 @@ class Node:
             heard=lambda node, health: clock.observe(node, health.wall_ms, cluster.now_ms),
         )
         session = partial(rng.randbytes, 16)
-        self._router = Router(self.replica, RouterSettings(), session(), self.send, self._reply, clock, session, self.wake)
+        self._router = Router(
+            self.replica, RouterSettings(), session(), self.send, self._reply, clock, session, self.wake
+        )
         self.replica.attach(self._router)
         self._turns = Turns(
             self.replica,

@@ -1,6 +1,6 @@
 """Clients that others have to live with: so many connections, each of which asks for a whole pipeline, and again when it is answered, or
-without end when it reads no answers. `python -m raftkv_bench.loads.noisy_neighbour` reads a plan, goes on until its input ends, and prints what
-came.
+without end when it reads no answers. `python -m raftkv_bench.loads.noisy_neighbour` reads a plan, goes on until its input ends, and
+prints what came.
 
 Errors are counted and end nothing: some of these clients are there to be refused. Whoever is disconnected comes again.
 """
@@ -63,7 +63,9 @@ class Beside:
             self._process.stdin.flush()
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self._process.kill()
         self._process.communicate()
 
@@ -75,7 +77,9 @@ class Beside:
         """
         output, errors = self._process.communicate(timeout=WAIT_SECONDS)
         if self._process.returncode:
-            raise BenchmarkFailed(f"the neighbour ended with exit code {self._process.returncode}: {errors.decode()[-500:]}")
+            raise BenchmarkFailed(
+                f"the neighbour ended with exit code {self._process.returncode}: {errors.decode()[-500:]}"
+            )
         return msgspec.json.decode(output, type=Came)
 
 
@@ -113,7 +117,9 @@ class _Connection:
         self._reader.feed(data)
         now = time.perf_counter()
         while (reply := self._reader.gets()) is not False:
-            waited[str(reply).partition(" ")[0] if isinstance(reply, hiredis.ReplyError) else NO_ERROR].append(now - self._began)
+            waited[str(reply).partition(" ")[0] if isinstance(reply, hiredis.ReplyError) else NO_ERROR].append(
+                now - self._began
+            )
             self._missing -= 1
             if not self._missing:
                 self._begin()

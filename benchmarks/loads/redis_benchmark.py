@@ -18,7 +18,19 @@ def redis_benchmark(port: int, load: Load) -> Measured:
     """
     if shutil.which("redis-benchmark") is None:
         raise NotMeasured("redis-benchmark not found; on Debian: apt-get install redis-tools")
-    command = ["redis-benchmark", "-h", HOST, "-p", str(port), "-c", str(load.clients), "-P", str(load.pipeline), "-r", str(load.keys)]
+    command = [
+        "redis-benchmark",
+        "-h",
+        HOST,
+        "-p",
+        str(port),
+        "-c",
+        str(load.clients),
+        "-P",
+        str(load.pipeline),
+        "-r",
+        str(load.keys),
+    ]
     asked = ["-t", load.operation.lower(), "-d", str(load.value_bytes)]
     if load.prefix_bytes:
         asked = ["SET", "k" * load.prefix_bytes + "key:__rand_int__", "x" * load.value_bytes]

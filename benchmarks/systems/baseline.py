@@ -24,7 +24,14 @@ class Sketch(Servers):
         leads = node is self.nodes[0]
         ports = [other.peer_port for other in self.nodes[1:]] if leads else [node.peer_port]
         client_port = node.client_port if leads else 0
-        return [sys.executable, "-m", "raftkv_bench.loads.baseline_server", str(client_port), str(node.directory), *map(str, ports)]
+        return [
+            sys.executable,
+            "-m",
+            "raftkv_bench.loads.baseline_server",
+            str(client_port),
+            str(node.directory),
+            *map(str, ports),
+        ]
 
     def wait_for_leader(self, but_not: Node | None = None) -> Node:
         """The first node, once it takes writes."""

@@ -155,6 +155,8 @@ def installed_for(interpreter: str) -> type[Raftkv]:
         def environment(self) -> dict[str, str]:
             """The nodes run the raftkv that this interpreter has installed."""
             inherited = ReplicatedServers.environment(self) | NOT_FROM_HERE
-            return {name: value for name, value in inherited.items() if name != "PYTHONPATH"}  # that may lead to this raftkv
+            return {
+                name: value for name, value in inherited.items() if name != "PYTHONPATH"
+            }  # that may lead to this raftkv
 
     return Other

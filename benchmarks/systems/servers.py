@@ -178,7 +178,9 @@ class Servers(ABC):
             raise
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self.end()
 
     def end(self) -> None:
@@ -253,7 +255,11 @@ class Servers(ABC):
 
     def _memory_bytes(self, node: Node, field: str) -> int:
         try:
-            line = next(line for line in (self._told_of(node) / "status").read_text().splitlines() if line.startswith(f"{field}:"))
+            line = next(
+                line
+                for line in (self._told_of(node) / "status").read_text().splitlines()
+                if line.startswith(f"{field}:")
+            )
         except (OSError, StopIteration) as error:
             raise NotMeasured(f"this system has no /proc that tells the {field} of a process") from error
         return int(line.split()[1]) * 1024

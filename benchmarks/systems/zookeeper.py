@@ -47,7 +47,9 @@ class ZooKeeper(Servers):
 
     def command(self, node: Node) -> list[str]:
         """A member of the ensemble, which logs nothing."""
-        members = [f"server.{number}={HOST}:{one.peer_port}:{one.third_port}" for number, one in enumerate(self.nodes, 1)]
+        members = [
+            f"server.{number}={HOST}:{one.peer_port}:{one.third_port}" for number, one in enumerate(self.nodes, 1)
+        ]
         settings = [
             "tickTime=2000", "initLimit=10", "syncLimit=5", f"dataDir={node.directory}", f"clientPort={node.client_port}",
             f"clientPortAddress={HOST}", "admin.enableServer=false", "4lw.commands.whitelist=srvr", *members,
@@ -85,7 +87,10 @@ def _class_path() -> str:
 def _srvr(node: Node) -> bytes:
     """What `node` answers to the command srvr; nothing when it does not."""
     try:
-        with socket.create_connection((HOST, node.client_port), timeout=1.0) as connection, connection.makefile("rb") as stream:
+        with (
+            socket.create_connection((HOST, node.client_port), timeout=1.0) as connection,
+            connection.makefile("rb") as stream,
+        ):
             connection.sendall(b"srvr")
             return stream.read()
     except OSError:

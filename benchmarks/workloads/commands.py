@@ -47,9 +47,15 @@ KINDS: Final = {
     "MULTI, SET, INCR, EXEC": Kind(_transaction, replies=4),
     BATCH_NAME: Kind(_batch),
     "HSET": Kind(lambda n: encode(b"HSET", b"hash:%d" % (n % 10), b"field:%d" % n, VALUE)),
-    "LPUSH and RPOP, half each": Kind(lambda n: encode(b"LPUSH", b"list", VALUE) if n % 2 else encode(b"RPOP", b"list")),
-    "SADD and SREM, half each": Kind(lambda n: encode(b"SADD" if n < HALF else b"SREM", b"set:%d" % (n % 10), b"member:%d" % (n % HALF))),
-    "ZADD, with another score": Kind(lambda n: encode(b"ZADD", b"sorted:%d" % (n % 10), b"%d" % n, b"member:%d" % (n % HALF))),
+    "LPUSH and RPOP, half each": Kind(
+        lambda n: encode(b"LPUSH", b"list", VALUE) if n % 2 else encode(b"RPOP", b"list")
+    ),
+    "SADD and SREM, half each": Kind(
+        lambda n: encode(b"SADD" if n < HALF else b"SREM", b"set:%d" % (n % 10), b"member:%d" % (n % HALF))
+    ),
+    "ZADD, with another score": Kind(
+        lambda n: encode(b"ZADD", b"sorted:%d" % (n % 10), b"%d" % n, b"member:%d" % (n % HALF))
+    ),
     "XADD": Kind(lambda n: encode(b"XADD", b"stream", b"MAXLEN", b"~", b"10000", b"*", b"field", VALUE)),
 }
 

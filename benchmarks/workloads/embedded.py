@@ -91,7 +91,11 @@ class Native:
 
         members = {f"n{each + 1}": f"{HOST}:{port}" for each, port in enumerate(ports[:3])}
         self._node = raftkv.Node(
-            directory, name=f"n{number + 1}", cluster=members, peer=f"{HOST}:{ports[number]}", client=f"{HOST}:{ports[3 + number]}"
+            directory,
+            name=f"n{number + 1}",
+            cluster=members,
+            peer=f"{HOST}:{ports[number]}",
+            client=f"{HOST}:{ports[3 + number]}",
         ).start()
         self.dict: Any = raftkv.ReplicatedDict(self._node, "bench", str)
         self.of_tasks: Any = raftkv.aio.ReplicatedDict(self._node, "bench", str)
@@ -108,7 +112,11 @@ class PySyncObj:
     def __init__(self, number: int, ports: list[int], directory: Path, engine: str) -> None:
         package: Any = __import__("raftkv.objects.syncobj" if engine == "raftkv" else "pysyncobj", fromlist=["SyncObj"])
         batteries: Any = package if engine == "raftkv" else __import__("pysyncobj.batteries", fromlist=["ReplDict"])
-        options = {"journalFile": str(directory / "journal")} if engine == "raftkv" else {"connectionRetryTime": 0.1, **MODES[engine]}
+        options = (
+            {"journalFile": str(directory / "journal")}
+            if engine == "raftkv"
+            else {"connectionRetryTime": 0.1, **MODES[engine]}
+        )
         addresses = [f"{HOST}:{port}" for port in ports[:3]]
         own = addresses.pop(number)
         self._dict = batteries.ReplDict()
@@ -186,7 +194,9 @@ def measure(engine: Any) -> dict[str, float]:
     """All that the engine can do of `FIGURES`."""
     figures = {"write_ms": write_ms(engine)}
     of_tasks = isinstance(engine, Native)
-    figures["writes_per_second"] = asyncio.run(task_writes_per_second(engine.of_tasks)) if of_tasks else writes_per_second(engine)
+    figures["writes_per_second"] = (
+        asyncio.run(task_writes_per_second(engine.of_tasks)) if of_tasks else writes_per_second(engine)
+    )
     if isinstance(engine, PySyncObj) and engine.failure:
         raise BenchmarkFailed(f"a write failed for the reason {engine.failure}")
     if isinstance(engine, Sketch):
@@ -282,9 +292,19 @@ def in_processes(name: str, directory: Path) -> dict[str, float]:
     processes = []
     for number in range(3):
         (directory / str(number)).mkdir()
-        command = [sys.executable, "-m", "raftkv_bench.workloads.embedded", name, str(number), ports, str(directory / str(number))]
+        command = [
+            sys.executable,
+            "-m",
+            "raftkv_bench.workloads.embedded",
+            name,
+            str(number),
+            ports,
+            str(directory / str(number)),
+        ]
         with (directory / f"{number}.log").open("wb") as output:
-            processes.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=output, text=True))
+            processes.append(
+                subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=output, text=True)
+            )
 
     def ask(process: subprocess.Popen[str], question: str = "") -> Any:
         if process.stdin is None or process.stdout is None:

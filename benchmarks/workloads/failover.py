@@ -62,7 +62,9 @@ def writing(servers: ReplicatedServers, nodes: list[Node]) -> Iterator[Written]:
                 began = now
         written.took.append(time.perf_counter() - began)  # he may never have been answered
 
-    threads = [threading.Thread(target=write, args=(servers.writer(nodes[i % len(nodes)], TIMEOUT_S),)) for i in range(WRITERS)]
+    threads = [
+        threading.Thread(target=write, args=(servers.writer(nodes[i % len(nodes)], TIMEOUT_S),)) for i in range(WRITERS)
+    ]
     for thread in threads:
         thread.start()
     try:
@@ -136,4 +138,10 @@ def _leader_ends(
         notebook.figure("leaders", deposed, "deposed before")
     for step, count in enumerate(steps):
         middle = (step + 0.5) * STEP_S - BEFORE_S
-        notebook.point("writes, mean of all times", f"seconds after the leader was {how}", "writes/s", middle, count / STEP_S / times)
+        notebook.point(
+            "writes, mean of all times",
+            f"seconds after the leader was {how}",
+            "writes/s",
+            middle,
+            count / STEP_S / times,
+        )

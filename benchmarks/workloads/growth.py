@@ -18,7 +18,13 @@ PATIENCE_S = 300.0
 
 
 def by_keys(
-    servers: ReplicatedServers, notebook: Notebook, *, sizes: Sequence[int], seconds: float, long_s: float, restarts: int = 1
+    servers: ReplicatedServers,
+    notebook: Notebook,
+    *,
+    sizes: Sequence[int],
+    seconds: float,
+    long_s: float,
+    restarts: int = 1,
 ) -> None:
     """The same with each number of keys of `sizes`, which grow, as long as it takes no more than `PATIENCE_S` to write them. Each load
     takes `seconds`; that of the first and of the last size, once the servers are at rest, `long_s`: enough for what they put off. Right
@@ -43,7 +49,9 @@ def by_keys(
         measured = servers.closed_loop(replace(load, seconds=long_s) if keys in (sizes[0], sizes[-1]) else load)
         notebook.figure("SET, 64 clients", measured.per_second, "/s", *at, client_cores=measured.client_cores)
         notebook.figure("most memory of a server", max(map(servers.peak_bytes, servers.nodes)) / 1e6, "MB", *at)
-        notebook.figure("memory in the end, without mapped files", max(map(servers.anonymous_bytes, servers.nodes)) / 1e6, "MB", *at)
+        notebook.figure(
+            "memory in the end, without mapped files", max(map(servers.anonymous_bytes, servers.nodes)) / 1e6, "MB", *at
+        )
         notebook.figure("disk of the largest server", max(_disk_bytes(node) for node in servers.nodes) / 1e6, "MB", *at)
         for number in range(restarts):
             if number:

@@ -87,12 +87,16 @@ def _counting(account: Callable[[], Executed]) -> Iterator[None]:
         if frame.f_globals.get("__name__", "").partition(".")[0] != "raftkv":
             return None
         account().calls += frame.f_code.co_name not in _INLINED
-        frame.f_trace = step  # newer Pythons report the bytecodes of a frame only if it has a tracer when they are asked for
+        frame.f_trace = (
+            step  # newer Pythons report the bytecodes of a frame only if it has a tracer when they are asked for
+        )
         frame.f_trace_lines, frame.f_trace_opcodes = False, True
         return step
 
     before = sys.gettrace()
-    sys._getframe().f_trace_opcodes = True  # Python 3.12 tells of bytecodes only if some frame has asked for them before
+    sys._getframe().f_trace_opcodes = (
+        True  # Python 3.12 tells of bytecodes only if some frame has asked for them before
+    )
     sys.settrace(call)
     try:
         yield

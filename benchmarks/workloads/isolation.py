@@ -67,12 +67,17 @@ def neighbours(directory: Path, notebook: Notebook, *, seconds: float) -> None:
     """`RATE` requests a second, half of them SET and half GET: alone, beside a follower that is stopped and then catches up, and beside
     each of `NEIGHBOURS`."""
     with _filled(directory / "alone") as servers:
-        peaks_mb = [_measure(servers, notebook, "alone", seconds), _beside_a_stopped_follower(servers, notebook, seconds)]
+        peaks_mb = [
+            _measure(servers, notebook, "alone", seconds),
+            _beside_a_stopped_follower(servers, notebook, seconds),
+        ]
     each_log = f"the disk alone: {len(LARGEST) >> 20} MiB for each of {Raftkv.count} logs"
     notebook.figure(each_log, fsync_ms(directory, Raftkv.count * len(LARGEST)), "ms")
     with Nothing(directory / "nothing") as nothing:
         for number, (who, neighbour) in enumerate(NEIGHBOURS.items()):
-            with _filled(directory / f"beside{number}") as servers:  # new ones, which hold nothing for the neighbour before
+            with _filled(
+                directory / f"beside{number}"
+            ) as servers:  # new ones, which hold nothing for the neighbour before
                 elsewhere = neighbour(nothing.nodes[0].client_port)
                 if elsewhere.reads:  # that server would wait for who does not
                     with _there(elsewhere) as process:
@@ -133,7 +138,9 @@ def _beside_a_stopped_follower(servers: Raftkv, notebook: Notebook, seconds: flo
 def _measure(servers: Raftkv, notebook: Notebook, beside: str, seconds: float, leader: Node | None = None) -> float:
     """Note what the ordinary clients see, and the most memory that a node has held since this was done last, which is returned, in MB."""
     notebook.say(beside)
-    requests = [encode(b"SET", key(number), VALUE) if number % 2 else encode(b"GET", key(number)) for number in range(KEYS)]
+    requests = [
+        encode(b"SET", key(number), VALUE) if number % 2 else encode(b"GET", key(number)) for number in range(KEYS)
+    ]
     port = (leader or servers.wait_for_leader()).client_port
     outcome = generate(Plan(port, requests, CONNECTIONS, seconds, RATE, may_fail=True))
     for shown, value in zip(SHOWN, percentiles_ms([outcome.histogram], SHOWN.values()), strict=True):

@@ -23,7 +23,9 @@ SHOWN: Final = {"p50": 50.0, "p99": 99.0}
 
 REQUESTS: Final[Mapping[str, Callable[[int], bytes]]] = {
     "SET of 1 MiB": lambda number: encode(b"SET", key(number), LARGE),
-    "MSET of 1,000 keys": lambda number: encode(b"MSET", *(part for one in range(1_000) for part in (key(1_000 * number + one), VALUE))),
+    "MSET of 1,000 keys": lambda number: encode(
+        b"MSET", *(part for one in range(1_000) for part in (key(1_000 * number + one), VALUE))
+    ),
 }
 
 
@@ -38,7 +40,9 @@ def beyond_capacity(servers: Servers, notebook: Notebook, *, seconds: float, set
         notebook.figure(f"{name}: 8 clients", capacity, "/s")
         for times in TIMES:
             plan = replace(closed, connections=CONNECTIONS, rate=times * capacity, may_fail=True)
-            _note(notebook, f"{name}, {times:g} times as many", replace(plan, warm_up_s=settled_s) if times > 1 else plan)
+            _note(
+                notebook, f"{name}, {times:g} times as many", replace(plan, warm_up_s=settled_s) if times > 1 else plan
+            )
 
 
 def _note(notebook: Notebook, name: str, plan: Plan) -> None:

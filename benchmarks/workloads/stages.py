@@ -64,7 +64,9 @@ def of_the_leader(directory: Path, notebook: Notebook) -> None:
             before, after = spans.pop(leader)
             samples = _take_samples(servers, leader)
             requests = servers.answered(leader) - answered  # those of the warm-up too, as in what was used
-            all_us, kernel_us = (1e6 * used / requests for used in (after.cpu_s - before.cpu_s, after.kernel_s - before.kernel_s))
+            all_us, kernel_us = (
+                1e6 * used / requests for used in (after.cpu_s - before.cpu_s, after.kernel_s - before.kernel_s)
+            )
             for part in PARTS.values():
                 notebook.figure(f"{asked}: {part}", samples[part] / max(samples.total(), 1) * all_us, "us")
             notebook.figure(f"{asked}: all", all_us, "us")

@@ -54,12 +54,21 @@ def like_check_perf(servers: Servers, notebook: Notebook, *, seconds: float) -> 
         notebook.figure(name, per_second, "/s", client_cores=cores)
     else:
         prefix_bytes = CHECK_PERF_KEY_BYTES - len(key(0))
-        load = Load("SET", CHECK_PERF_CLIENTS, seconds, value_bytes=CHECK_PERF_VALUE_BYTES, keys=10**9, prefix_bytes=prefix_bytes)
+        load = Load(
+            "SET",
+            CHECK_PERF_CLIENTS,
+            seconds,
+            value_bytes=CHECK_PERF_VALUE_BYTES,
+            keys=10**9,
+            prefix_bytes=prefix_bytes,
+        )
         measured = servers.closed_loop(load)
         notebook.figure(name, measured.per_second, "/s", client_cores=measured.client_cores)
 
 
-def _note(servers: Servers, notebook: Notebook, name: str, load: Load, at: int | None = None, at_unit: str = "") -> None:
+def _note(
+    servers: Servers, notebook: Notebook, name: str, load: Load, at: int | None = None, at_unit: str = ""
+) -> None:
     """Note what comes of `load`, or that there is no tool for it."""
     notebook.say(name if at is None else f"{name}, {at:,} {at_unit}")
     try:

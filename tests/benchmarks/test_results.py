@@ -24,13 +24,20 @@ from raftkv_bench.terminal import print_changes
 def results(*rates: float, redis: float = 100.0, ms: float = 1.0) -> Results:
     """Of raftkv with `rates` in its rounds and a latency of `ms`, and of Redis with one round, each by a client and by eight."""
     machine = Machine("Linux", "a processor", 2, 8.0, "3.11", "/tmp")
-    made = Results(suite="quick", began="2026-01-02T03:04:05+00:00", machine=machine, systems=[SystemFacts("raftkv", "1", "durable")])
+    made = Results(
+        suite="quick",
+        began="2026-01-02T03:04:05+00:00",
+        machine=machine,
+        systems=[SystemFacts("raftkv", "1", "durable")],
+    )
     made.fsync_ms.append(0.2)
     for system, values in (("raftkv", rates), ("Redis", (redis,))):
         notebook = Notebook(made, "SET and GET", system, lambda _: None)
         for value in values:
             for clients in (1, 8):
-                notebook.figure("SET", value * clients, "/s", clients, "clients", client_cores=0.95 if system == "Redis" else 0.1)
+                notebook.figure(
+                    "SET", value * clients, "/s", clients, "clients", client_cores=0.95 if system == "Redis" else 0.1
+                )
                 notebook.figure("SET: p50", 1.0 if system == "Redis" else ms, "ms", clients, "clients")
             notebook.latencies("SET", encoded([0.001, 0.002]))
         notebook.point("writes", "seconds", "writes/s", 0.0, 1.0)
@@ -57,7 +64,13 @@ def test_results_are_read_as_they_were_written(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("rates", "verdict"),
-    [((118.0, 126.0), "same"), ((105.0, 106.0), "same"), ((220.0, 221.0), "better"), ((50.0, 51.0), "worse"), ((190.0,), "same")],
+    [
+        ((118.0, 126.0), "same"),
+        ((105.0, 106.0), "same"),
+        ((220.0, 221.0), "better"),
+        ((50.0, 51.0), "worse"),
+        ((190.0,), "same"),
+    ],
 )
 def test_a_change_within_the_spread_is_none(rates: tuple[float, ...], verdict: str) -> None:
     """It must be larger than the rounds were apart, and than a tenth; twice as much where there was only one. More requests a second are
@@ -72,8 +85,12 @@ def test_a_change_that_others_have_too_may_be_the_machines() -> None:
     assert (latency.ratio, latency.others, latency.verdict) == (3.0, 1.0, "worse")
 
 
-@pytest.mark.parametrize(("before", "after", "ratio", "verdict"), [(0, 3, None, "worse"), (3, 0, 0.0, "better"), (0, 0, None, "same")])
-def test_what_was_not_there_before_is_compared_too(before: float, after: float, ratio: float | None, verdict: str) -> None:
+@pytest.mark.parametrize(
+    ("before", "after", "ratio", "verdict"), [(0, 3, None, "worse"), (3, 0, 0.0, "better"), (0, 0, None, "same")]
+)
+def test_what_was_not_there_before_is_compared_too(
+    before: float, after: float, ratio: float | None, verdict: str
+) -> None:
     """Such as elections, or requests that failed: whoever compares two runs wants to know of the first ones."""
     runs = [results(100.0), results(100.0)]
     for run, elections in zip(runs, (before, after), strict=True):
@@ -103,7 +120,9 @@ def test_a_report_shows_its_plots_and_what_is_missing(tmp_path: Path) -> None:
     found.failed.append("Growth, raftkv: no leader")
     plots = draw(found, tmp_path)
     page = markdown(found, plots)
-    assert {plot.name for plot in plots} == {f"set-and-get.{kind}.png" for kind in ("throughput", "latency", "percentiles", "time")}
+    assert {plot.name for plot in plots} == {
+        f"set-and-get.{kind}.png" for kind in ("throughput", "latency", "percentiles", "time")
+    }
     assert all(plot.stat().st_size > 1_000 and f"]({plot.name})" in page for plot in plots)
     assert "- etcd: etcd not found; on Debian: apt-get install etcd-server\n" in page
     assert "- Growth, raftkv: no leader\n" in page
@@ -118,7 +137,15 @@ FEDORA = "'--prefix=/usr' '--enable-optimizations' '--with-lto=no'"
 
 @pytest.mark.parametrize(
     ("arguments", "found"),
-    [(CONDA, ["PGO", "LTO"]), (STANDALONE, ["PGO", "LTO"]), (PYENV, []), (DEBIAN, None), (FEDORA, ["PGO"]), ("", None), (None, None)],
+    [
+        (CONDA, ["PGO", "LTO"]),
+        (STANDALONE, ["PGO", "LTO"]),
+        (PYENV, []),
+        (DEBIAN, None),
+        (FEDORA, ["PGO"]),
+        ("", None),
+        (None, None),
+    ],
 )
 def test_an_interpreter_tells_how_it_was_built(arguments: str | None, found: list[str] | None) -> None:
     """By what it was configured with. Debian's arguments are not those of the interpreter, and Windows has none."""

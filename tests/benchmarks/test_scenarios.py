@@ -98,7 +98,13 @@ def test_no_turn_begins_when_the_time_is_over(tmp_path: Path) -> None:
 
 def test_an_interrupted_run_has_what_was_measured_before(tmp_path: Path) -> None:
     """Ctrl-C ends the run, not its results."""
-    results = run("test", [Chapter("one", {"A": noting(), "B": noting(KeyboardInterrupt()), "C": noting()})], [], tmp_path, Silent())
+    results = run(
+        "test",
+        [Chapter("one", {"A": noting(), "B": noting(KeyboardInterrupt()), "C": noting()})],
+        [],
+        tmp_path,
+        Silent(),
+    )
     assert counted(results) == {"A": 1, "B": 1}
     assert results.failed == ["interrupted"]
     assert list(tmp_path.iterdir()) == []
@@ -138,7 +144,8 @@ def test_who_waits_for_the_disk_beside_the_nodes_tells_how_long(tmp_path: Path) 
 
 
 @pytest.mark.parametrize(
-    ("system", "package"), [(Etcd, "etcd-server etcd-client"), (Redis, "redis-server redis-tools"), (ZooKeeper, "zookeeper")]
+    ("system", "package"),
+    [(Etcd, "etcd-server etcd-client"), (Redis, "redis-server redis-tools"), (ZooKeeper, "zookeeper")],
 )
 def test_what_is_not_installed_is_skipped_with_how_to_install_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, system: type[Servers], package: str
@@ -207,20 +214,28 @@ def test_a_place_for_the_results_that_cannot_be_is_refused_before_anything_is_me
 ) -> None:
     """Else all would be lost in the end."""
     measured: list[Path] = []
-    monkeypatch.setattr(suites, "quick", lambda: [Chapter("one", {"A": lambda directory, notebook: measured.append(directory)})])
+    monkeypatch.setattr(
+        suites, "quick", lambda: [Chapter("one", {"A": lambda directory, notebook: measured.append(directory)})]
+    )
     monkeypatch.setattr("signal.signal", lambda *_: None)
     (tmp_path / "file").touch()
-    done = CliRunner().invoke(command.bench, ["quick", "--output", str(tmp_path / "file" / "out"), "--data-dir", str(tmp_path)])
+    done = CliRunner().invoke(
+        command.bench, ["quick", "--output", str(tmp_path / "file" / "out"), "--data-dir", str(tmp_path)]
+    )
     assert isinstance(done.exception, OSError)
     assert (measured, [path.name for path in tmp_path.iterdir()]) == ([], ["file"])
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGHUP")
 @pytest.mark.parametrize("nohup", [False, True])
-def test_a_run_ends_in_order_when_its_terminal_is_closed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nohup: bool) -> None:
+def test_a_run_ends_in_order_when_its_terminal_is_closed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nohup: bool
+) -> None:
     """Else redis-server, which ignores that signal, would go on for ever. Under nohup the run goes on."""
     handled: list[int] = []
-    monkeypatch.setattr("signal.getsignal", lambda number: signal.SIG_IGN if nohup and number == signal.SIGHUP else signal.SIG_DFL)
+    monkeypatch.setattr(
+        "signal.getsignal", lambda number: signal.SIG_IGN if nohup and number == signal.SIGHUP else signal.SIG_DFL
+    )
     monkeypatch.setattr("signal.signal", lambda number, _: handled.append(number))
     monkeypatch.setattr(suites, "quick", lambda: [Chapter("one", {"A": noting()})])
     CliRunner().invoke(command.bench, ["quick", "--output", str(tmp_path / "out"), "--data-dir", str(tmp_path)])
@@ -334,7 +349,11 @@ def test_a_follower_that_lost_everything_comes_back(tmp_path: Path) -> None:
     chapter = Chapter("An empty follower", on(partial(with_nothing, megabytes=1), Raftkv))
     results = run("test", [chapter], [], tmp_path, Silent())
     assert results.failed == []
-    assert {figure.name for figure in results.figures} == {"an empty follower catches up", "writes meanwhile", "slowest write meanwhile"}
+    assert {figure.name for figure in results.figures} == {
+        "an empty follower catches up",
+        "writes meanwhile",
+        "slowest write meanwhile",
+    }
 
 
 @pytest.mark.long
@@ -349,7 +368,9 @@ def test_a_frozen_leader_is_replaced_when_it_was_silent_for_long_enough(tmp_path
 
 
 @pytest.mark.long
-def test_another_version_is_not_taken_from_the_current_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_another_version_is_not_taken_from_the_current_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Whoever measures a checkout stands in it, or has PYTHONPATH lead to it, and Python looks there first: both versions would be the same
     one."""
     decoy = tmp_path / "raftkv"

@@ -70,7 +70,9 @@ def test_output_without_a_result_is_no_figure() -> None:
     with pytest.raises(BenchmarkFailed, match="no result"):
         parse_benchmark(ETCD + "\nError distribution:\n  [3]	etcdserver: request timed out\n", 0.5)
     with pytest.raises(BenchmarkFailed, match="no result"):
-        parse_check_perf("FAIL: too many errors\nFAIL: ERROR(etcdserver: too many requests) -> 9\nFAIL: Throughput too low: 3 writes/s\n")
+        parse_check_perf(
+            "FAIL: too many errors\nFAIL: ERROR(etcdserver: too many requests) -> 9\nFAIL: Throughput too low: 3 writes/s\n"
+        )
 
 
 @pytest.mark.parametrize("rate", [50.0, 400.0, 90_000.0])

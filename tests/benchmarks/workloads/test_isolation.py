@@ -88,13 +88,17 @@ def test_a_tiny_run_beside_one_neighbour(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr(isolation, "SETTLED_S", 0.1)
     monkeypatch.setattr(isolation, "MISSED_MB", 1)
     monkeypatch.setattr(isolation, "rest", lambda servers: None)
-    chapter = Chapter("Neighbours", {"raftkv": lambda directory, notebook: isolation.neighbours(directory, notebook, seconds=0.2)})
+    chapter = Chapter(
+        "Neighbours", {"raftkv": lambda directory, notebook: isolation.neighbours(directory, notebook, seconds=0.2)}
+    )
     results = run("test", [chapter], [], tmp_path, Silent())
     assert results.failed == []
     found = {figure.name: figure.median for figure in results.figures}
     assert {"alone: p99", "a follower that is stopped, and has missed 1 MB: it catches up in"} <= found.keys()
     assert (found["one: failed"], found["one: they are answered"] > 0) == (0, True)
-    assert found[isolation.ALL] == max(value for name, value in found.items() if name.endswith("largest node") and "another" not in name)
+    assert found[isolation.ALL] == max(
+        value for name, value in found.items() if name.endswith("largest node") and "another" not in name
+    )
 
 
 @pytest.mark.long
