@@ -15,6 +15,7 @@ from tests.mutants import (
     overload,
     parts,
     transactions,
+    upgrades,
 )
 from tests.mutants.mutant import Mutant
 from tests.mutants.rules import RULES
@@ -35,6 +36,7 @@ MUTANTS: list[Mutant] = sorted(
         *overload.SHELF.mutants,
         *parts.MUTANTS,
         *transactions.SHELF.mutants,
+        *upgrades.SHELF.mutants,
     ],
     key=lambda mutant: _ORDER[mutant.rows[0]],
 )

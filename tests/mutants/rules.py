@@ -169,6 +169,16 @@ RULES: dict[str, str] = {
     "storage 10": "a bad state is fetched from another node",
     "storage 11": "the only copy of a state is never set aside",
     "storage 12": "a data directory is locked until the last work in it has ended",
+    # Upgrades
+    "upgrade 1": "the machine version rises only when every member supports and allows it",
+    "upgrade 2": "a version report counts only while it is recent, connected, and from the member's own incarnation",
+    "upgrade 3": "machine versions never fall along the log",
+    "upgrade 4": "a node that cannot apply the log does not become a member",
+    "upgrade 5": "the version rises promptly, also in an idle or new cluster",
+    "upgrade 6": "a command enters the log only at a version that knows it",
+    "upgrade 7": "a version 1 entry treats a newer command as an unknown tag",
+    "upgrade 8": "from version 2 on, an unknown command stops the node",
+    "upgrade 9": "an empty store starts at version 1",
     # Security
     "security 1": "nothing from a network is unpickled",
     "security 2": "lengths and counts are bounded before memory is taken",

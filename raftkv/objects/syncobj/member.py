@@ -22,11 +22,10 @@ import structlog
 from msgspec import Struct
 
 from raftkv.errors import InvalidRequest, InvalidSettings, NotLeader, RaftkvError, ReplyError, Unavailable
-from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.objects.node import Node
 from raftkv.objects.syncobj.admin import Admin
 from raftkv.server.logging import log_to_program
-from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.settings import Address, NodeSettings, Tuning
 
 _PAUSE_SECONDS: Final = 0.1
 _CHANGE_SECONDS: Final = 30.0
@@ -53,7 +52,7 @@ class SyncObjConf(pysyncobj.SyncObjConf):  # type: ignore[misc]  # pysyncobj has
         self,
         *,
         clientAddress: str | None = None,  # noqa: N803 - as the others are named
-        maxMachineVersion: int = MACHINE_VERSION,  # noqa: N803
+        maxMachineVersion: int = Tuning.max_machine_version,  # noqa: N803
         **kwargs: Any,
     ) -> None:
         super().__init__(**kwargs)
@@ -184,7 +183,7 @@ class Member:
             secret=self._secret,
             insecure=self._secret is None,
             election_timeout_ms=min(max(election_ms, _LEAST_ELECTION_MS), _MOST_ELECTION_MS),
-            max_machine_version=getattr(self._conf, "maxMachineVersion", MACHINE_VERSION),  # PySyncObj's own class has none
+            max_machine_version=getattr(self._conf, "maxMachineVersion", Tuning.max_machine_version),
         )
         node.greet = self._admin.greet
         return node
