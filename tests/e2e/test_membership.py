@@ -344,7 +344,7 @@ def test_all_members_move_at_once(begin: Begin) -> None:
 @pytest.mark.long
 def test_a_founder_that_lost_its_data_begins_no_second_cluster_of_the_same_id(begin: Begin) -> None:
     """n1 began the cluster alone, and others joined. Its disk is lost, and it is started as at first while nobody else is up: what it
-    begins then is another cluster, whose writes never meet those of the first."""
+    begins then is another cluster, which stops as soon as the first one dials it."""
     cluster = begin(1, 3)
     cluster.join()
     cluster.join()
@@ -363,7 +363,8 @@ def test_a_founder_that_lost_its_data_begins_no_second_cluster_of_the_same_id(be
     with cluster.redis("n2") as client:
         cluster.wait("n2 and n3 to go on", lambda: cluster.leader_at("n2") in ("n2", "n3"))
         assert client.get("k") == "v"
-    assert "belongs to cluster" in cluster.log("n2")
+    assert cluster.process("n1").wait(30) == 1
+    assert "member replace n1" in cluster.log("n1")
 
 
 @pytest.mark.long
