@@ -3,7 +3,6 @@
 import asyncio
 import socket
 import threading
-import time
 
 import pytest
 
@@ -22,6 +21,7 @@ APPEND = write(as_integer, "APPEND", "k", bytes(SIZE))
 
 @pytest.mark.parametrize("applied", [True, False])
 def test_a_large_uncertain_write_is_settled_by_a_placeholder(applied):
+    """The write is applied once and in order, whether or not its first copy was."""
     stand = Stand()
     stand.do(INCR)
     stand.asked.clear()
@@ -67,6 +67,7 @@ def exchange_async(connection, exchange):
 @pytest.mark.parametrize("do", [exchange_blocking, exchange_async])
 @pytest.mark.parametrize("limit_s", [30, 0])
 def test_a_reply_that_keeps_arriving_may_take_until_the_limit(do, limit_s):
+    """Without a limit above it, the timeout is for the whole exchange."""
     here, there = socket.socketpair()
     done = threading.Event()
 
@@ -74,8 +75,7 @@ def test_a_reply_that_keeps_arriving_may_take_until_the_limit(do, limit_s):
         there.recv(100)
         there.send(b"$60\r\n")
         for _ in range(60):
-            time.sleep(0.02)
-            if done.is_set():
+            if done.wait(0.02):
                 return
             there.send(b"x")
         there.send(b"\r\n")

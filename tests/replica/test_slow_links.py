@@ -12,6 +12,7 @@ from tests.router.stand import Stand
 
 
 def test_a_large_forwarded_write_is_sent_once():
+    """The stall timer grows with the bytes in flight, and still fires in the end."""
     stand = Stand()
     stand.follow()
     stand.do([b"SET", b"k", bytes(2 << 20)])
@@ -24,6 +25,7 @@ def test_a_large_forwarded_write_is_sent_once():
 
 
 def test_a_large_probe_is_repeated_without_its_entries():
+    """An answered heartbeat does not show that the probe was lost; the reply to the empty probe does."""
     raft = leading()
     before = raft.last_index
     raft.propose(bytes(100_000))
@@ -39,6 +41,7 @@ def test_a_large_probe_is_repeated_without_its_entries():
 
 
 def test_slow_snapshot_chunks_are_sent_once():
+    """The receiver probes every second, and no chunk is requested twice."""
     pair = Pair()
     pair.start()
     pair.deliver(1)
@@ -55,6 +58,7 @@ def test_slow_snapshot_chunks_are_sent_once():
 
 
 def test_slow_entries_for_a_repair_are_requested_once():
+    """Probes follow the request while its answer is on its way."""
     party = Party()
     party.add("n1", FOUR, [2])
     party.add("n2", FOUR)

@@ -77,6 +77,7 @@ class Mesh:
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize(("subscribe", "publish"), [("SUBSCRIBE", "PUBLISH"), ("PSUBSCRIBE", "PUBLISH"), ("SSUBSCRIBE", "SPUBLISH")])
 def test_a_message_lost_with_a_connection_closes_subscribers(subscribe, publish, protocol):
+    """This holds for channels, patterns and shard channels, in both protocols."""
     mesh = Mesh(f"{subscribe} news", protocol)
     mesh.publish("n2", f"{publish} news m")
     mesh.stands["n2"].take_sent()
@@ -88,6 +89,7 @@ def test_a_message_lost_with_a_connection_closes_subscribers(subscribe, publish,
 
 @pytest.mark.parametrize("restart", [False, True])
 def test_a_break_or_restart_that_lost_nothing_closes_nobody(restart):
+    """The other node may be away for long, and third nodes may publish meanwhile."""
     mesh = Mesh()
     mesh.publish("n2")
     mesh.run(100)
@@ -104,6 +106,7 @@ def test_a_break_or_restart_that_lost_nothing_closes_nobody(restart):
 
 
 def test_a_message_dropped_from_a_full_queue_closes_subscribers():
+    """A marker reveals the drop although no later message follows."""
     mesh = Mesh()
     mesh.stands["n2"].reachable = set()
     mesh.publish("n2")
@@ -114,6 +117,7 @@ def test_a_message_dropped_from_a_full_queue_closes_subscribers():
 
 
 def test_no_message_is_delivered_after_a_gap():
+    """The connection is closed before the message that reveals the gap."""
     mesh = Mesh()
     mesh.publish("n2", "PUBLISH news lost")
     mesh.publish("n2", "PUBLISH news late")
@@ -126,6 +130,7 @@ def test_no_message_is_delivered_after_a_gap():
 
 
 def test_a_third_node_reveals_what_a_partial_partition_loses():
+    """The subscriber is closed during the partition, and not again for the same message when it heals."""
     mesh = Mesh()
     mesh.disconnect("n1", "n2")
     assert mesh.run(3000) == 0
@@ -137,6 +142,7 @@ def test_a_third_node_reveals_what_a_partial_partition_loses():
 
 
 def test_a_member_that_vanishes_closes_subscribers_once():
+    """Subscribers that come back stay connected while the member is down."""
     mesh = Mesh()
     mesh.partition("n2", "n1", "n3")
     mesh.publish("n3")
@@ -144,6 +150,7 @@ def test_a_member_that_vanishes_closes_subscribers_once():
 
 
 def test_a_node_that_restarts_while_cut_off_may_have_published():
+    """Its new process cannot say what the old one published."""
     mesh = Mesh()
     mesh.partition("n2", "n1", "n3")
     assert mesh.run(100) == 1
@@ -154,6 +161,7 @@ def test_a_node_that_restarts_while_cut_off_may_have_published():
 
 
 def test_a_cut_off_node_keeps_closing_its_subscribers():
+    """Subscribers that return to it are closed once per request timeout."""
     mesh = Mesh()
     mesh.partition("n1", "n2", "n3")
     assert mesh.run(100) == 1
@@ -161,6 +169,7 @@ def test_a_cut_off_node_keeps_closing_its_subscribers():
 
 
 def test_the_last_survivor_closes_its_subscribers_once():
+    """The other processes ended, so nothing is published there."""
     mesh = Mesh()
     mesh.disconnect("n1", "n2")
     mesh.disconnect("n1", "n3")
@@ -168,6 +177,7 @@ def test_the_last_survivor_closes_its_subscribers_once():
 
 
 def test_a_pause_of_this_node_is_not_silence_of_the_others():
+    """A peer that stops just after the pause was not unreachable."""
     mesh = Mesh()
     mesh.stands["n1"].pass_time(60_000)
     mesh.disconnect("n1", "n2")
@@ -176,6 +186,7 @@ def test_a_pause_of_this_node_is_not_silence_of_the_others():
 
 @pytest.mark.parametrize("publishes", [False, True])
 def test_a_peer_without_markers_is_assumed_to_have_published(publishes):
+    """The previous release cannot report what was missed before it connected."""
     stand = Stand()
     stand.do("SUBSCRIBE news")
     stand.router.peer_connected("n2")
@@ -187,6 +198,7 @@ def test_a_peer_without_markers_is_assumed_to_have_published(publishes):
 
 
 def test_writes_are_not_forwarded_again_to_a_leader_that_was_only_slow():
+    """They are if the connection changed while no leader was known."""
     stand = Stand()
     stand.follow()
     stand.do("INCR a")

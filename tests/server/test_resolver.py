@@ -64,6 +64,7 @@ async def dial(host, port):
 
 
 def test_slow_lookups_are_shared_and_starve_nothing(names):
+    """Neither another name, nor the default executor, nor the end of the loop waits for them."""
     async def main():
         slow = [hosts.reach(f"slow{number % 40}.test", 1, 0.01, dial) for number in range(200)]
         for error in await asyncio.gather(*slow, return_exceptions=True):
@@ -92,6 +93,7 @@ async def connect_async(address, timeout_s):
     ids=["blocking", "asyncio", "cli"],
 )
 def test_a_lookup_that_outlasts_one_attempt_serves_the_next(names, connect):
+    """The second attempt connects although its own lookup is slow too."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         address = Address("slow.test", server.getsockname()[1])
         with pytest.raises((TimeoutError, Unreachable), match="lookup"):
@@ -104,6 +106,7 @@ def test_a_lookup_that_outlasts_one_attempt_serves_the_next(names, connect):
     "find", [lambda host: hosts.addresses_of(host, 30)[0], lambda host: asyncio.run(hosts.reach(host, 1, 30, dial))], ids=["sync", "async"]
 )
 def test_the_last_known_address_is_only_a_fallback(names, find, monkeypatch):
+    """A quick lookup wins, a name server's failure keeps the address, and an unknown name discards it."""
     monkeypatch.setattr(resolver, "GRACE_SECONDS", 30)
     assert find("node.test") == "127.0.0.1"
     names.address = "127.0.0.2"
@@ -116,6 +119,7 @@ def test_the_last_known_address_is_only_a_fallback(names, find, monkeypatch):
 
 
 def test_the_command_line_asks_resolved_servers_first_and_waits_for_the_rest(names):
+    """A slow name neither delays the other servers nor is skipped."""
     slow, live = Address("slow.test", 1), Address("live.test", 1)
     order = servers.as_resolved([slow, live])
     assert next(order) == live
@@ -124,6 +128,7 @@ def test_the_command_line_asks_resolved_servers_first_and_waits_for_the_rest(nam
 
 
 def test_peers_connect_while_every_lookup_is_slow(names):
+    """The last known address is dialed, and the dead member's name has one lookup."""
     async def main():
         one, two = Node(facts("n1")), Node(facts("n2"))
         places = {"n1": await one.listen(), "n2": settings.Address("slow.test", (await two.listen()).port)}
@@ -138,6 +143,7 @@ def test_peers_connect_while_every_lookup_is_slow(names):
 
 
 def test_a_node_can_stop_while_its_own_name_is_looked_up(names):
+    """After one lookup has succeeded, listening does not wait for another."""
     async def main():
         own, stop = [settings.Address("slow.test", 1), None], asyncio.Event()
         asyncio.get_running_loop().call_soon(stop.set)
