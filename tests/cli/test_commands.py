@@ -64,6 +64,7 @@ STATUS = {
     "configuration": 1,
     "changing": False,
     "machine_version": 1,
+    "restored": {},
     "autopilot": {"paused": False, "steps": [{"action": "remove", "node": "n1", "reason": "silent", "in_ms": 90_061_999}], "last": None},
 }
 

@@ -38,7 +38,8 @@ def test_the_module_is_the_command(module: str) -> None:
 
 def test_asking_for_a_key_loads_no_server_and_no_simulator() -> None:
     """What `raftkv get` loads is the client: a script that asks for a key does not wait for the rest."""
-    heavy = ("raftkv.kv", "raftkv.server.node", "raftkv.sim", "rich", "rocksdict", "structlog", "uvloop")
+    machine = [f"raftkv.kv.{path.stem}" for path in Path(raftkv.__file__).parent.glob("kv/*.py") if path.stem != "versions"]
+    heavy = (*machine, "raftkv.server.node", "raftkv.sim", "rich", "rocksdict", "structlog", "uvloop")
     code = f"import sys, raftkv_cli.main as m; m.main.commands['get']; print(*(n for n in {heavy!r} if n in sys.modules))"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True)
     assert done.stdout.strip() == ""
