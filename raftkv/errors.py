@@ -1,33 +1,33 @@
-"""Every error that raftkv raises.
+"""The exceptions that raftkv raises.
 
 ::
 
     RaftkvError
-    ├── Refused                 the request surely did not happen; it is safe to try again
-    │   ├── NotLeader           this node does not lead; `leader` names who does, if known
-    │   ├── Busy                too much is in flight; wait and try again
-    │   ├── WatchFailed         a key that a transaction watched has changed; begin the transaction again
-    │   └── Unavailable         no leader, no quorum, or this node cannot serve now
-    ├── UnderReplicated         the write has happened and stays; some nodes were not known to have it in time
-    ├── Undecodable             a value is not of the type that was asked for; `stored` holds all of it
-    ├── Uncertain               the request may or may not have happened
-    ├── InvalidRequest          the request is wrong and did not happen; trying again will not help
-    │   └── ReplyError          a node answered with an error of the command; `code` is its first word
-    ├── InvalidSettings         a setting is out of range or contradicts another
-    │   └── CannotListen        the address in it is in use, or is none of this machine
-    ├── ProtocolError           bytes from a connection that are not the protocol; the connection is closed
-    ├── StorageError            the disk did not do what it must; the node stops
-    │   ├── DiskFull            no space left; writes are refused, reads go on
-    │   ├── Unreadable          the disk cannot read a part of a file
-    │   ├── UnknownFormat       data was written by a newer program
-    │   ├── Corrupt             a file does not hold what was written
-    │   │   ├── StateDamaged    it is the state store, which is set aside and fetched from another node
-    │   │   └── Rotten          it is entries in the middle of the log, which another node may still have
-    │   └── DirectoryInUse      another process holds the data directory
-    └── InvariantBroken         a bug: the node stops with a dump rather than go on
+    ├── Refused                 the request did not take effect; it is safe to retry
+    │   ├── NotLeader           this node is not the leader; `leader` names the leader, if known
+    │   ├── Busy                the node is overloaded; wait and retry
+    │   ├── WatchFailed         a watched key changed; restart the transaction
+    │   └── Unavailable         there is no leader or no quorum, or this node cannot serve yet
+    ├── UnderReplicated         the write is committed, but some nodes did not confirm it in time
+    ├── Undecodable             the request took effect, but its result could not be decoded; see `stored`
+    ├── Uncertain               the request may or may not have taken effect
+    ├── InvalidRequest          the request is invalid and did not take effect; retrying will not help
+    │   └── ReplyError          the node sent an error reply; `code` is its first word
+    ├── InvalidSettings         a setting is out of range or conflicts with another
+    │   └── CannotListen        a configured address is in use or does not belong to this machine
+    ├── ProtocolError           the other end violated the protocol; the connection is closed
+    ├── StorageError            a disk operation failed; the node stops
+    │   ├── DiskFull            no space is left; writes are refused and reads continue
+    │   ├── Unreadable          the disk cannot read part of a file
+    │   ├── UnknownFormat       the data was written by a newer release
+    │   ├── Corrupt             a file does not contain what was written to it
+    │   │   ├── StateDamaged    the state store is corrupt; it is set aside and rebuilt
+    │   │   └── LogCorrupt      entries inside the log are corrupt; another node may still have them
+    │   └── DirectoryInUse      another process has locked the data directory
+    └── InvariantBroken         a bug; the node writes a crash dump and stops
 
-`definite` tells whether the outcome of what was asked for is known when the error is raised: true says that it did not happen, and of
-`UnderReplicated` and `Undecodable` alone that it did.
+An exception's `definite` attribute is true if the outcome of the request is known. For `UnderReplicated` and
+`Undecodable` the request took effect; for every other definite error it did not.
 """
 
 from __future__ import annotations
@@ -36,33 +36,33 @@ from typing import Any, Self
 
 
 class RaftkvError(Exception):
-    """The root of the tree."""
+    """Base class of all raftkv exceptions."""
 
     definite = True
 
 
 class Refused(RaftkvError):
-    """The request surely did not happen."""
+    """The request did not take effect and is safe to retry."""
 
 
 class NotLeader(Refused):
-    """Only the leader does this. `leader` is the node that leads, as far as this one knows."""
+    """Only the leader can serve the request. `leader` is the last leader known to this node, or None."""
 
     def __init__(self, leader: str | None) -> None:
         super().__init__(f"this node is not the leader; the leader is {leader or 'not known'}")
         self.leader = leader
 
     def __reduce__(self) -> tuple[type[Self], tuple[str | None]]:
-        """How a copy is made, also in another process."""
+        """Support pickling and copying."""
         return type(self), (self.leader,)
 
 
 class Busy(Refused):
-    """A bound on what may be in flight is reached, or leadership is being handed over."""
+    """A limit on requests in flight was reached, or a leadership transfer is in progress."""
 
 
 class WatchFailed(Refused):
-    """Somebody changed a key that the transaction watched, so nothing of it happened."""
+    """A key that the transaction watched was modified, so none of its commands ran."""
 
 
 class Unavailable(Refused):
@@ -70,36 +70,40 @@ class Unavailable(Refused):
 
 
 class UnderReplicated(RaftkvError):
-    """The write has happened, and a majority has it. All nodes were to have it, and not all were known to in time; the message names
-    them."""
+    """The write is committed on a majority, but was to be confirmed by all nodes and some did not confirm it in time.
+
+    The message names those nodes.
+    """
 
 
 class Undecodable(RaftkvError):
-    """The request has happened, and what came of it is no value of the type that was asked for: something else has written it. `stored`
-    holds all of it, in bytes: a list of them where several were asked for. What was to be taken out has been taken out, and is nowhere
-    else."""
+    """The request took effect, but its result cannot be decoded as the requested type.
+
+    Usually another program wrote the value. `stored` holds the raw bytes, or a list of them if several values were
+    requested. If the request removed the values, `stored` is their only remaining copy.
+    """
 
     def __init__(self, message: str, stored: Any) -> None:
         super().__init__(message)
         self.stored = stored
 
     def __reduce__(self) -> tuple[type[Self], tuple[str, Any]]:
-        """How a copy is made, also in another process."""
+        """Support pickling and copying."""
         return type(self), (str(self), self.stored)
 
 
 class Uncertain(RaftkvError):
-    """The request may have happened, may happen later, or may never happen."""
+    """The request may have taken effect, may take effect later, or may never take effect."""
 
     definite = False
 
 
 class InvalidRequest(RaftkvError):
-    """The request can never succeed as it is."""
+    """The request is invalid and cannot succeed unchanged."""
 
 
 class ReplyError(InvalidRequest):
-    """A node refused the command in words of its own, such as ``WRONGTYPE …``. `code` is the first of them."""
+    """The node answered with an error reply, such as ``WRONGTYPE …``. `code` is its first word."""
 
     @property
     def code(self) -> str:
@@ -108,56 +112,56 @@ class ReplyError(InvalidRequest):
 
 
 class InvalidSettings(RaftkvError, ValueError):
-    """A setting cannot be used. The message names it, its value and the rule."""
+    """A setting is invalid. The message names the setting, its value and the rule that it breaks."""
 
 
 class CannotListen(InvalidSettings):
-    """Nobody can be heard at an address that a setting names: it is in use, or none of this machine. The message says why."""
+    """The node cannot listen on a configured address: it is in use, or does not belong to this machine."""
 
 
 class ProtocolError(RaftkvError):
-    """A peer or client sent bytes that are not the protocol."""
+    """A peer or client sent bytes that violate the protocol."""
 
 
 class StorageError(RaftkvError):
-    """A disk operation failed. What was being written may or may not be durable, so the node stops."""
+    """A disk operation failed. The data being written may or may not be durable, so the node stops."""
 
     definite = False
 
 
 class DiskFull(StorageError):
-    """No space is left. Raised before anything was written, so the request did not happen."""
+    """No disk space is left. Raised before anything is written, so the request did not take effect."""
 
     definite = True
 
 
 class Unreadable(StorageError):
-    """The disk cannot read a part of a file. So do disks tell of most rot; the rest of them may serve for long."""
+    """The disk cannot read part of a file. Disks report most corruption this way; the rest may stay usable."""
 
 
 class Corrupt(StorageError):
-    """A file does not hold what was written to it. The message names the file, the offset and the way back."""
+    """A file does not contain what was written to it. The message names the file, the offset and how to recover."""
 
 
 class UnknownFormat(StorageError):
-    """Data is in a format, or an entry names rules, that this program does not know: a newer one wrote it. The node stops."""
+    """A file or log entry has a version that only a newer release understands. The node stops."""
 
 
 class StateDamaged(Corrupt):
-    """The state store does not hold what was written. It can be had again: from the log, or from another node."""
+    """The state store is corrupt. It can be rebuilt from the log or from another node."""
 
 
 class Rotten(Corrupt):
-    """Entries that the log needs are not as they were written, all around them is. They can be had again from a node that has them."""
+    """Live log entries are corrupt, but the log around them is intact. They can be fetched from another node."""
 
 
 class DirectoryInUse(StorageError):
-    """Another process holds the data directory."""
+    """Another process has locked the data directory."""
 
     definite = True
 
 
 class InvariantBroken(RaftkvError):
-    """Something that always holds does not: a bug. The node stops rather than go on with a state that cannot be trusted."""
+    """An internal invariant was violated, which is a bug. The node stops because its state cannot be trusted."""
 
     definite = False

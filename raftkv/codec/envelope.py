@@ -1,16 +1,16 @@
-"""The envelope of small files that are written whole: a magic, a format version, a length and a CRC around a payload.
+"""The envelope of small files that are written whole: a magic number, version, length and CRC before the payload.
 
 ::
 
     offset  size
-    0       8     magic: which kind of file this is
-    8       2     format version, little-endian like all numbers
+    0       8     magic: identifies the kind of file
+    8       2     format version (all numbers are little-endian)
     10      2     zero
     12      4     length of the payload
-    16      4     CRC32C of bytes 0 to 16 and of the payload
+    16      4     CRC-32C of the first 16 bytes and the payload
     20      …     payload
 
-The envelope itself is the same in every version, so a file of a newer version is told apart from a damaged one. Pure.
+The envelope is the same in every format version, so a newer file can be distinguished from a corrupt one.
 """
 
 from __future__ import annotations
@@ -25,25 +25,25 @@ ENVELOPE_BYTES = _HEADER.size + _CRC.size
 
 
 class Damaged(Exception):
-    """The bytes are not an envelope of this kind, or not as they were written. The message says how that is known."""
+    """The envelope is truncated, corrupt, or of another kind of file. The message says which."""
 
 
 class UnknownVersion(Exception):
-    """The bytes are as they were written, by a program that knows a format which this one does not."""
+    """The envelope is intact, but has a format version that this release does not support."""
 
 
 def wrap(magic: bytes, version: int, payload: bytes) -> bytes:
-    """`payload` in an envelope. `magic` has 8 bytes."""
+    """Return `payload` in an envelope. `magic` must be 8 bytes long."""
     header = _HEADER.pack(magic, version, 0, len(payload))
     return header + _CRC.pack(crc32c(payload, crc32c(header))) + payload
 
 
 def unwrap(magic: bytes, version: int, data: bytes) -> bytes:
-    """The payload of the envelope at the start of `data`; what follows it is not looked at.
+    """Return the payload of the envelope at the start of `data`. Trailing bytes are ignored.
 
     Raises:
-        Damaged: short, of another kind, or the checksum does not match.
-        UnknownVersion: sound, but not of `version`.
+        Damaged: the data is truncated, has another magic number, or fails its checksum.
+        UnknownVersion: the envelope is intact, but its version is not `version`.
     """
     if len(data) < ENVELOPE_BYTES:
         raise Damaged(f"it has {len(data)} bytes, fewer than the {ENVELOPE_BYTES} of a header")

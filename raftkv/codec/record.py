@@ -1,23 +1,24 @@
-"""The bytes of the write-ahead log: segment header, record, group, seal. Pure: bytes in, values out.
+"""The on-disk format of the write-ahead log (WAL): segment headers, records, batches and seals. Does no I/O.
 
-A segment file is a header and then *groups*, back to back, each beginning at a multiple of 64. A group is everything that one write
-made durable with one fsync. It is a group record, then the records of the write, then zero padding and an 8-byte trailer::
+A segment file is a header followed by *batches*, back to back, each aligned to 64 bytes. A batch is the unit of group
+commit: everything made durable by one write and one fsync::
 
-    | group record (64) | record | record | … | padding | trailer (8) |        length: a multiple of 64
+    | batch header (64) | record | record | … | zero padding | trailer (8) |     length: a multiple of 64
 
-A *seal* is a group record alone, of another type: it says that the group before it is durable. All numbers are little-endian.
+The batch header is itself a record. A *seal* is a batch header of a different type with no body; it states that the
+preceding batch is durable. All numbers are little-endian.
 
-What always holds:
+Invariants:
 
-- A record's checksum covers the segment's id and the record's offset too, so bytes that are in the wrong file or at the wrong place
-  (a misdirected or stale write) never pass for a record, and zeroes never do (a type is never 0).
-- A payload has its own checksum, so a record with a rotten payload still says which entry it is.
-- A group record, having 64 bytes at a multiple of 64, never lies across two sectors of 512 bytes.
-- No sector-sized piece of a group is all zeroes, unless the group's record says that one may be (`SPARSE`). So a piece of zeroes
-  where a group should be was never written, and the fsync of that group never returned. `missing_piece` looks for one.
-- Every length is compared with what is there before anything is taken for it.
+- A record's checksum also covers the segment id and the record's offset, so a misdirected or stale write never passes
+  as a record. Zeroes never do either, because no record type is 0.
+- The payload has a separate checksum, so a record with a corrupt payload still identifies its entry.
+- A batch header is 64 bytes long and 64-byte aligned, so it never spans two 512-byte sectors.
+- No sector's part of a batch is all zeroes, unless the header has the `sparse` flag. A zeroed sector inside a batch was
+  therefore never written, and the batch's fsync never returned. See `has_unwritten_sector`.
+- Every length is checked against the available bytes before memory is allocated for it.
 
-What the bytes mean for a log is told in `raftkv.storage`.
+`raftkv.storage` describes how these structures make up a log.
 """
 
 from __future__ import annotations
@@ -36,11 +37,11 @@ from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, Snapshot
 FORMAT_VERSION = 1
 SEGMENT_MAGIC = b"raftkvWL"
 DATA_OFFSET = 4096
-"""Where the first group of a segment begins: the header has a page of its own, so that no later write touches it."""
+"""Offset of a segment's first batch. The header has its own page so that no later write touches it."""
 ALIGNMENT = 64
 SECTOR_BYTES = 512
 MAX_PAYLOAD_BYTES = (1 << 30) - 1
-"""The largest payload of a record. Entries are bounded far lower by settings; this bounds what a length may say."""
+"""Upper bound of a record's length field. Settings limit entries to far less."""
 
 _SEGMENT = struct.Struct("<8sHHIQQQQQI")
 _CRC = struct.Struct("<I")
@@ -70,20 +71,24 @@ _configuration_decoder = msgspec.msgpack.Decoder(Configuration)
 
 
 class RecordType(enum.IntEnum):
-    """What a record is. Zero is never a type: a record of zeroes is no record."""
+    """The type of a record. 0 is not a type, so zeroed space is never mistaken for a record."""
 
     GROUP = 1
     SEAL = 2
     ENTRY = 3
     RESET = 4
-    """A snapshot was installed that the log did not reach: the log before this is void and begins after the snapshot."""
+    """Records the installation of a snapshot that the log does not contain. The log restarts after the snapshot."""
 
 
 class SegmentHeader(Struct, frozen=True):
-    """The first bytes of a segment file.
+    """The header at the start of a segment file.
 
-    `copy`: that group is a copy of one in an older segment, which ends before it. `first_number` is the number that the segment's
-    first group has, `checksum` the checksum of the group before it, and `last` the last entry of the log before it.
+    Attributes:
+        group: the Raft group that owns the log.
+        first_number: the number of the segment's first batch.
+        checksum: the checksum of the batch before that one.
+        last: the last log entry before this segment.
+        copy: the first batch was copied from the preceding segment, which now ends before the original.
     """
 
     group: int
@@ -97,7 +102,7 @@ class SegmentHeader(Struct, frozen=True):
 
 
 class Record(Struct, frozen=True, gc=False):
-    """One record as it goes in: `kind` is the entry's kind, or 0 if it is no entry."""
+    """A record's content. `kind` is the `EntryKind` for an entry record and 0 otherwise."""
 
     type: int
     kind: int
@@ -107,7 +112,7 @@ class Record(Struct, frozen=True, gc=False):
 
 
 class RecordHeader(Struct, frozen=True, gc=False):
-    """The legible header of a record."""
+    """A record header that passed its checksum."""
 
     payload_crc: int
     length: int
@@ -118,18 +123,23 @@ class RecordHeader(Struct, frozen=True, gc=False):
 
 
 class Located(Struct, frozen=True, gc=False):
-    """A sound record and the offset at which it was found."""
+    """A valid record and its offset in the segment."""
 
     offset: int
     record: Record
 
 
 class GroupHead(Struct, frozen=True, gc=False):
-    """A group record or, with `seal` set, a seal.
+    """The header of a batch, or a seal if `seal` is set.
 
-    `number` counts the groups of the log; a seal has the number of the group that it seals. `previous` is the checksum of the group
-    before (for a seal: of the group that it seals). `last` is the log's last entry once this group is in it. `body_bytes` is the
-    length of what follows the 64 bytes of the record, `count` how many records that is.
+    Attributes:
+        number: the batch's sequence number in the log. A seal has the number of the batch that it seals.
+        commit: the commit index known when the batch was written.
+        previous: the checksum of the preceding batch; for a seal, of the sealed batch.
+        last: the last entry of the log, including this batch.
+        body_bytes: the length of the batch after its 64-byte header.
+        count: the number of records in the body.
+        sparse: the body contains a sector's worth of consecutive zeroes.
     """
 
     number: int
@@ -143,7 +153,7 @@ class GroupHead(Struct, frozen=True, gc=False):
 
 
 class EncodedGroup(Struct, frozen=True, gc=False):
-    """The bytes of a group, its checksum, and the offset in the file of each of its records."""
+    """An encoded batch, its checksum, and the file offset of each of its records."""
 
     data: bytes
     checksum: int
@@ -151,7 +161,10 @@ class EncodedGroup(Struct, frozen=True, gc=False):
 
 
 class Damage(Struct, frozen=True):
-    """Why a group is not sound: what is wrong, where, and which entry that is or follows, if any record before it said so."""
+    """The first defect found in a batch.
+
+    `entry` is the affected entry if its record header is valid. `after` is the last valid entry before it, if known.
+    """
 
     offset: int
     what: str
@@ -160,10 +173,11 @@ class Damage(Struct, frozen=True):
 
 
 class Surveyed(Struct, frozen=True, gc=False):
-    """What is known of one record of a group that is not sound.
+    """What could be recovered of one record in a corrupt batch.
 
-    `record` is the record if it is sound. Else it is rotten: `header` is its header if that is sound, and if not, `index` is what the
-    records around it leave for it, `term` the term if they leave but one, and `offset` only an offset of its own where it may lie.
+    `record` is set if the record is intact, and `header` if at least its header is. If the header is lost too, `index`
+    is inferred from the neighboring records, `term` is set only if they allow a single value, and `offset` is
+    approximate but unique.
     """
 
     offset: int
@@ -174,7 +188,7 @@ class Surveyed(Struct, frozen=True, gc=False):
 
 
 def encode_segment_header(header: SegmentHeader) -> bytes:
-    """The first `SEGMENT_HEADER_BYTES` of a segment file."""
+    """Encode the first `SEGMENT_HEADER_BYTES` of a segment file."""
     data = _SEGMENT.pack(
         SEGMENT_MAGIC,
         header.version,
@@ -191,7 +205,7 @@ def encode_segment_header(header: SegmentHeader) -> bytes:
 
 
 def decode_segment_header(data: bytes) -> SegmentHeader | None:
-    """The header at the start of `data`, or None if it is not sound. The version is the reader's to check."""
+    """Decode the header at the start of `data`, or return None if it is invalid. The caller checks the version."""
     if len(data) < SEGMENT_HEADER_BYTES:
         return None
     magic, version, flags, group, id_, capacity, first_number, index, term, checksum = _SEGMENT.unpack_from(data)
@@ -202,24 +216,24 @@ def decode_segment_header(data: bytes) -> SegmentHeader | None:
 
 
 def entry_record(entry: Entry) -> Record:
-    """The record of a log entry."""
+    """Convert a log entry to a record."""
     return Record(RecordType.ENTRY, entry.kind, entry.index, entry.term, entry.payload)
 
 
 def record_entry(record: Record) -> Entry:
-    """The entry of an `ENTRY` record. Raises `ValueError` if it cannot be one."""
+    """Convert an `ENTRY` record to a log entry. Raises `ValueError` if its fields are out of range."""
     if max(record.index, record.term) > _MAX_COUNTER:
         raise ValueError("no log is that long")
     return Entry(record.index, record.term, EntryKind(record.kind), record.payload)
 
 
 def reset_record(snapshot: SnapshotMeta) -> Record:
-    """The record that makes the log begin after `snapshot`."""
+    """Return the record that restarts the log after `snapshot`."""
     return Record(RecordType.RESET, 0, snapshot.index, snapshot.term, _encoder.encode(snapshot))
 
 
 def record_snapshot(record: Record) -> SnapshotMeta:
-    """The snapshot of a `RESET` record. Raises `ValueError` if the payload is none, or stands for another entry than the record."""
+    """Decode a `RESET` record. Raises `ValueError` if the payload is invalid or disagrees with the header."""
     snapshot = _decoded(_snapshot_decoder, record)
     if (snapshot.index, snapshot.term) != (record.index, record.term):
         raise ValueError(f"it holds a snapshot of entry {snapshot.index} (term {snapshot.term})")
@@ -227,18 +241,21 @@ def record_snapshot(record: Record) -> SnapshotMeta:
 
 
 def record_configuration(record: Record) -> Configuration:
-    """The configuration of a `CONFIGURATION` entry's record. Raises `ValueError` if the payload is none."""
+    """Decode the payload of a `CONFIGURATION` entry's record. Raises `ValueError` if it is invalid."""
     return _decoded(_configuration_decoder, record)
 
 
 def group_bytes(records: Sequence[Record]) -> int:
-    """How long the group of these records is."""
+    """Return the encoded length of a batch of `records`."""
     body = sum([RECORD_BYTES + _padded(len(record.payload)) for record in records]) + TRAILER_BYTES
     return GROUP_BYTES + body + -body % ALIGNMENT
 
 
 def encode_group(segment: int, offset: int, head: GroupHead, records: Sequence[Record]) -> EncodedGroup:
-    """The group of `records` for `offset` in segment `segment`. Of `head`, what describes the body is filled in here."""
+    """Encode `records` as a batch at `offset` in `segment`.
+
+    The header's `body_bytes`, `count` and `sparse` are computed here; the values in `head` are ignored.
+    """
     parts: list[bytes] = []
     offsets: list[int] = []
     position = offset + GROUP_BYTES
@@ -255,12 +272,12 @@ def encode_group(segment: int, offset: int, head: GroupHead, records: Sequence[R
 
 
 def encode_seal(segment: int, offset: int, head: GroupHead) -> bytes:
-    """The seal for `offset` in segment `segment`; `GROUP_BYTES` long."""
+    """Encode a seal at `offset` in `segment`. The result is `BATCH_HEADER_BYTES` long."""
     return _encode_head(segment, offset, head, 0, 0, False)
 
 
 def encode_record_header(segment: int, offset: int, record: Record) -> bytes:
-    """The `RECORD_BYTES` before the payload of `record` at this place."""
+    """Encode the `RECORD_HEADER_BYTES` that precede the payload of `record` at `offset` in `segment`."""
     payload = record.payload
     salted = _SALTED.pack(
         segment, offset, crc32c(payload), len(payload), record.type, record.kind, 0, record.index, record.term
@@ -269,7 +286,7 @@ def encode_record_header(segment: int, offset: int, record: Record) -> bytes:
 
 
 def decode_record_header(segment: int, offset: int, data: bytes) -> RecordHeader | None:
-    """The header in the `RECORD_BYTES` of `data`, or None if it is not one for this place."""
+    """Decode the record header at the start of `data`, or return None if it is not valid at this location."""
     if len(data) < RECORD_BYTES:
         return None
     crc, payload_crc, length, type_, kind, _, index, term = _RECORD.unpack_from(data)
@@ -279,7 +296,7 @@ def decode_record_header(segment: int, offset: int, data: bytes) -> RecordHeader
 
 
 def decode_head(segment: int, offset: int, data: bytes) -> GroupHead | None:
-    """The group record or seal in the first `GROUP_BYTES` of `data`, or None if there is no sound one."""
+    """Decode the batch header or seal at the start of `data`, or return None if it is invalid."""
     header = decode_record_header(segment, offset, data)
     if header is None or header.type not in (RecordType.GROUP, RecordType.SEAL) or header.length != _GROUP.size:
         return None
@@ -300,9 +317,11 @@ def decode_head(segment: int, offset: int, data: bytes) -> GroupHead | None:
 
 
 def decode_group(segment: int, offset: int, head: GroupHead, data: bytes) -> tuple[list[Located], int, Damage | None]:
-    """The records of the group whose bytes from its group record to its trailer are `data`, with its checksum.
+    """Decode the batch in `data`, which runs from its header through its trailer.
 
-    The first thing that is wrong is told as a `Damage`; the records before it are sound.
+    Returns:
+        The records, the batch's checksum and None. For a corrupt batch: the valid records before the first defect, 0
+        and the defect.
     """
     located: list[Located] = []
     position = GROUP_BYTES
@@ -334,17 +353,17 @@ def decode_group(segment: int, offset: int, head: GroupHead, data: bytes) -> tup
 
 
 def survey_group(segment: int, offset: int, head: GroupHead, data: bytes) -> list[Surveyed] | None:
-    """What is known of each record of the group whose bytes are `data` and which `decode_group` found not to be sound.
+    """Recover what can be known about each record of a batch that `decode_wal_batch` found corrupt.
 
-    None if it cannot be told which entry each record is. Where headers are lost, the records around them, the number of records and
-    the last entry must leave exactly one row of indices for them.
+    Returns None unless every record's index can be determined. Where record headers are lost, the surviving records,
+    the record count and the batch's last entry must allow exactly one sequence of indices.
     """
     end = len(data) - TRAILER_BYTES
     if head.body_bytes % ALIGNMENT or len(data) != GROUP_BYTES + head.body_bytes or end < GROUP_BYTES:
         return None
     found = _sound_headers(segment, offset, head.count, data, end)
     lost = head.count - len(found)
-    gaps = [0]  # how many records are lost before each of those that were found, and after them
+    gaps = [0]  # the number of lost records before each surviving header, and after the last one
     ends = [GROUP_BYTES, *(position + RECORD_BYTES + _padded(header.length) for position, header in found)]
     for (_, header), (position, later), stop in zip(found, found[1:], ends[1:], strict=False):
         gaps.append(later.index - header.index - 1 if position > stop else 0)
@@ -374,18 +393,20 @@ def survey_group(segment: int, offset: int, head: GroupHead, data: bytes) -> lis
 
 
 def largest_index(segment: int, offset: int, data: bytes) -> int:
-    """The largest index of a record in `data`, which begins with a group at `offset` whose own record is lost; 0 if none is found."""
-    written = data.rstrip(b"\0") + bytes(RECORD_BYTES)  # what follows in a segment is zeroes, and to go through them would take seconds
+    """Return the largest entry index in `data`, or 0. `data` starts at a batch whose header is lost."""
+    written = data.rstrip(b"\0") + bytes(RECORD_BYTES)  # scanning the segment's zeroed remainder would take seconds
     return max([header.index for _, header in _sound_headers(segment, offset, len(data), written, len(data))], default=0)
 
 
 def _sound_headers(segment: int, offset: int, count: int, data: bytes, end: int) -> list[tuple[int, RecordHeader]]:
-    """The sound headers of records in a group that ends at `end`, with their places in `data`, which may lack zeroes at its end. After one
-    that is not sound the next may begin at any multiple of 8."""
+    """Return the valid record headers of a batch that ends at `end`, with their positions in `data`.
+
+    Trailing zeroes may have been stripped from `data`. After an invalid header, the search tries every multiple of 8.
+    """
     found: list[tuple[int, RecordHeader]] = []
     position = GROUP_BYTES
     while len(found) < count and position + RECORD_BYTES <= min(end, len(data)):
-        if data[position + _TYPE_AT] in (RecordType.ENTRY, RecordType.RESET):  # worth a checksum
+        if data[position + _TYPE_AT] in (RecordType.ENTRY, RecordType.RESET):  # cheap test before the checksum
             header = decode_record_header(segment, offset + position, data[position : position + RECORD_BYTES])
             if header is not None and _padded(header.length) <= end - position - RECORD_BYTES:
                 found.append((position, header))
@@ -396,9 +417,9 @@ def _sound_headers(segment: int, offset: int, count: int, data: bytes, end: int)
 
 
 def missing_piece(offset: int, head: GroupHead, data: bytes) -> bool:
-    """Whether some sector's share of the group's bytes `data` is all zeroes although no such share was written.
+    """Return whether a sector of the batch in `data` is all zeroes, which proves that it never reached the disk.
 
-    Then that sector never reached the disk. `data` may end early, as where a file ends.
+    A sparse batch gives no such proof. `data` may be shorter than the batch, for example at the end of the file.
     """
     if head.sparse:
         return False
@@ -412,9 +433,12 @@ def missing_piece(offset: int, head: GroupHead, data: bytes) -> bool:
 
 
 def find_head(segment: int, offset: int, data: bytes, least_number: int) -> int | None:
-    """The offset of the first group record or seal in `data`, which begins at `offset`, whose number is at least `least_number`."""
+    """Return the file offset of the first batch header or seal numbered `least_number` or higher, if any.
+
+    `data` is the content of the segment from `offset` on.
+    """
     for begin in range(-offset % ALIGNMENT, len(data) - GROUP_BYTES + 1, ALIGNMENT):
-        if data[begin + _TYPE_AT]:  # not zero: worth a checksum
+        if data[begin + _TYPE_AT]:  # cheap test before the checksum
             head = decode_head(segment, offset + begin, data[begin : begin + GROUP_BYTES])
             if head is not None and head.number >= least_number:
                 return offset + begin

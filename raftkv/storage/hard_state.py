@@ -1,17 +1,17 @@
-"""Term and vote: two slots in one file, each with a sequence number and a CRC.
+"""The durable term and vote: one file with two slots, each with a sequence number and a CRC.
 
-A change is written to one slot, synced, written to the other, synced; only then may anybody be told. So whatever happens to one
-slot, the other holds every state that was ever revealed:
+A change is written and synced to the first slot, then to the second, and only then revealed to other nodes. So if one
+slot is damaged, the other still holds the last revealed state:
 
-- a crash during the first write leaves the state before in the other slot, and the new one was not revealed;
-- a crash during the second write leaves the new state in the first;
-- rot in one slot at any later time leaves the same state in the other. (Were the slots written in turn, one for each change, a
-  rotten newest slot would be indistinguishable from a torn one, and the vote in it would be forgotten: two leaders of one term.)
+- A crash during the first write leaves the old state in the second slot, and the new state was never revealed.
+- A crash during the second write leaves the new state in the first slot.
+- Later corruption of one slot leaves the same state in the other.
 
-When the file is opened, the newest state is written to both slots again before anything else happens: what is seen then may be a
-page that a failed fsync never brought to the disk.
+Alternating between the slots would save an fsync, but a corrupt newest slot would then look like a torn one. Its vote
+would be forgotten, which allows two leaders in one term.
 
-The file has its full length from the beginning, so that a change needs no space.
+Opening the file first rewrites the newest state to both slots, because after a failed fsync the page cache may show a
+state that is not on the disk. The file is preallocated, so a change never needs free space.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ FILE_BYTES = 2 * SLOT_BYTES
 
 
 class HardStateSlot(Struct, frozen=True, array_like=True):
-    """What a slot holds."""
+    """The content of a slot."""
 
     sequence: Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
     state: HardState
@@ -46,7 +46,7 @@ _decoder = msgspec.msgpack.Decoder(HardStateSlot)
 
 
 class HardStateFile:
-    """The open file. `current` is what both slots hold."""
+    """The open hard state file. Both slots hold `current`."""
 
     def __init__(self, file: File, current: HardStateSlot) -> None:
         self._file = file
@@ -59,15 +59,15 @@ class HardStateFile:
 
     @property
     def sequence(self) -> int:
-        """How many states were written, the first empty one included."""
+        """The number of states written so far, including the initial empty one."""
         return self._current.sequence
 
     def write(self, state: HardState) -> None:
-        """Make `state` durable; it is when this returns.
+        """Write `state` to both slots, and return when it is durable.
 
         Raises:
-            InvalidRequest: the name in the vote does not fit in a slot.
-            StorageError: it may or may not be durable; the file must not be used again.
+            InvalidRequest: the node id in the vote does not fit in a slot.
+            StorageError: the state may or may not be durable. The file must not be used again.
         """
         slot = HardStateSlot(self._current.sequence + 1, state)
         data = encode_slot(slot)
@@ -82,10 +82,10 @@ class HardStateFile:
 
 
 def encode_slot(slot: HardStateSlot) -> bytes:
-    """All bytes of a slot: a part of one that the disk cannot read could not be written.
+    """Encode a slot, padded to its full length: a disk can overwrite an unreadable block only as a whole.
 
     Raises:
-        InvalidRequest: they do not fit.
+        InvalidRequest: the state does not fit in a slot.
     """
     payload = _encoder.encode(slot)
     if len(payload) > SLOT_BYTES - ENVELOPE_BYTES:
@@ -94,7 +94,7 @@ def encode_slot(slot: HardStateSlot) -> bytes:
 
 
 def create_hard_state(disk: Disk) -> HardStateFile:
-    """A new file with term 0 and no vote, durable. An unfinished one that is in the way is replaced."""
+    """Durably create the file with term 0 and no vote, replacing one left by an interrupted creation."""
     if disk.exists(HARD_STATE_PATH):
         disk.unlink(HARD_STATE_PATH)
     file = disk.create(HARD_STATE_PATH)
@@ -106,7 +106,7 @@ def create_hard_state(disk: Disk) -> HardStateFile:
 
 
 def inspect_hard_state(disk: Disk) -> HardStateSlot | Copy:
-    """The newest sound slot, or that the file is missing, or that no slot in it is sound. Writes nothing."""
+    """Return the newest valid slot, `FileStatus.MISSING`, or `FileStatus.BAD` if no slot is valid. Writes nothing."""
     if not disk.exists(HARD_STATE_PATH):
         return Copy.MISSING
     file = disk.open(HARD_STATE_PATH)
@@ -118,11 +118,11 @@ def inspect_hard_state(disk: Disk) -> HardStateSlot | Copy:
 
 
 def open_hard_state(disk: Disk) -> HardStateFile:
-    """The existing file, with both slots holding the newest state.
+    """Open the existing file and rewrite the newest state to both slots.
 
     Raises:
-        Corrupt: no slot is sound, or two states claim to be the same one.
-        StorageError: a newer program wrote it, or the disk failed.
+        Corrupt: no slot is valid, or the slots hold different states under the same sequence number.
+        StorageError: a newer release wrote the file, or the disk failed.
     """
     file = disk.open(HARD_STATE_PATH)
     try:
@@ -133,7 +133,7 @@ def open_hard_state(disk: Disk) -> HardStateFile:
 
 
 def _written_again(file: File) -> HardStateSlot:
-    """The newest state, once it stands in both slots of `file`."""
+    """Write the newest state to both slots of `file` and return it."""
     first, second = _read_slot(file, 0), _read_slot(file, 1)
     newest, action = _choose(first, second)
     if newest is None or action is SlotsAction.CORRUPT:
@@ -142,8 +142,8 @@ def _written_again(file: File) -> HardStateSlot:
             for number, slot in enumerate((first, second))
         )
         raise Corrupt(f"{HARD_STATE_PATH}: the node's term and vote cannot be known ({reasons}). {WAY_BACK}")
-    # The state gets a new number: the two slots never hold different states under the same one. A sound slot is written last, so
-    # that one slot is sound at every moment.
+    # Use a new sequence number, so that the slots never hold different states under the same number. Overwrite the
+    # newest valid slot last, so that one slot is valid at every moment.
     slot = HardStateSlot(newest.sequence + 1, newest.state)
     if file.size() < FILE_BYTES:
         file.preallocate(FILE_BYTES)
@@ -161,7 +161,7 @@ def _choose(first: HardStateSlot | str, second: HardStateSlot | str) -> tuple[Ha
 
 
 def _read_slot(file: File, number: int) -> HardStateSlot | str:
-    """The slot, or why there is none."""
+    """Return the content of slot `number`, or a description of its defect."""
     try:
         payload = unwrap(HARD_STATE_MAGIC, HARD_STATE_VERSION, Salvaged(file).read_at(number * SLOT_BYTES, SLOT_BYTES))
         return _decoder.decode(payload)

@@ -1,8 +1,8 @@
-"""The file `history`: what a node records in order to notice that its directory, or a peer's, has gone back in time.
+"""The `history` file, which lets a node detect that its own or a peer's data directory is an old copy.
 
-Every write first creates an empty *stamp* file under a new name, and records its fingerprint. No tool can copy a fingerprint, so a
-directory whose stamp does not match was copied. A new stamp for each write also exposes a copy made over the existing files, and one
-made by a tool that skips unchanged files.
+Every write first creates an empty *stamp* file under a new name, and records its fingerprint. No tool can copy a
+fingerprint, so a directory whose stamp does not match was copied. A new stamp for each write also exposes a copy made
+over the existing files, and one made by a tool that skips unchanged files.
 
 Releases of format version 1 ignore both files. A directory without them has no history, which is no evidence of a copy.
 """
@@ -29,23 +29,23 @@ STAMP_PREFIX: Final = "stamp."
 
 
 class Mark(Struct, frozen=True, array_like=True):
-    """Why the directory may be an old copy. An operator overrides this alarm, and no other, by its `code`."""
+    """An alarm that the directory may be an old copy. An operator overrides this specific alarm by its `code`."""
 
     code: str
     reason: str
 
 
 class History(Struct, frozen=True, array_like=True):
-    """The content of the file.
+    """The content of the `history` file.
 
     Attributes:
-        starts: the numbers of the node's latest starts, ascending. Nothing is known of the time before the first.
+        starts: the numbers of the node's most recent starts, ascending. Earlier starts are unknown.
         index: a committed index that the node's own log had reached.
-        peers: what the node remembers of the other members.
-        mark: set until a leader has caught the node up.
-        stopped: the node wrote this while stopping, so its log has not changed since.
+        peers: what the node remembers about the other members.
+        mark: the pending alarm. It stays set until a leader has caught the node up.
+        stopped: the node wrote this file while stopping, so its log has not changed since.
         stamp: the number in the name of the stamp file.
-        fingerprint: of the stamp file.
+        fingerprint: the fingerprint of the stamp file.
     """
 
     starts: Starts = (0,)
@@ -61,7 +61,7 @@ _decoder = msgspec.msgpack.Decoder(History)
 
 
 def load_history(disk: Disk) -> tuple[History, str | None]:
-    """Return the history, and the evidence in the files that the directory is a copy, if there is any.
+    """Return the history and, if the files show that the directory is a copy, a description of the evidence.
 
     Raises:
         StorageError: a newer release wrote the file, or the disk failed.
@@ -78,23 +78,23 @@ def load_history(disk: Disk) -> tuple[History, str | None]:
 
 
 def was_copied(disk: Disk, history: History) -> bool:
-    """Whether the stamp file is not the one that `history` describes."""
+    """Return whether the stamp file differs from the one that `history` describes."""
     path, recorded = f"{STAMP_PREFIX}{history.stamp}", history.fingerprint
     if recorded is None or not disk.exists(path):
         return True
     found = disk.fingerprint(path)
     if found.changed_ns == recorded.changed_ns:
         return False
-    # chown and chmod move the change time too, and look like a copy of the file over itself. If the node made this very file while it
-    # stopped, such a copy is current.
+    # chown and chmod also update the change time, and look like copying the file over itself. If the node created this
+    # same inode while stopping, such a copy is up to date.
     return not (history.stopped and recorded.inode is not None and found.inode == recorded.inode)
 
 
 def store_history(disk: Disk, history: History) -> None:
-    """Make `history` durable with a new stamp. After a crash the old or the new history is there, with its stamp.
+    """Durably store `history` with a new stamp. A crash leaves the old or the new history, each with its stamp.
 
     Raises:
-        DiskFull: the old history is still in force.
+        DiskFull: the old history is still in effect.
         StorageError: the disk failed.
     """
     old = [name for name in disk.list("") if name.startswith(STAMP_PREFIX) and name.removeprefix(STAMP_PREFIX).isdecimal()]

@@ -1,14 +1,15 @@
-"""Where every entry of the log is, and which term it has: the log without its payloads.
+"""The in-memory index of the WAL: the location and term of every entry, without payloads. Does no I/O.
 
-What always holds:
+Invariants:
 
-- The entries are `begin.index + 1` to `last.index`, without a hole, with terms that never fall.
-- An entry costs eight bytes here (its offset); a term costs two numbers for each run of entries that have it.
-- Appending at an index that exists cuts off the entries from there on, as in the log itself: the last record of an index counts.
+- The live entries are `begin.index + 1` to `last.index`, with no gaps and with non-decreasing terms.
+- Each entry costs 8 bytes (its offset). Terms are run-length encoded.
+- Appending at an existing index truncates the entries from that index on. As in the log itself, the last record of an
+  index is the live one.
 
-While a log is read back, entries behind the recorded beginning are taken in too, as far as their segments are still there; an entry
-may then be overwritten of which the first record is gone. `settle` at last hides what is behind the beginning and checks that the
-rest is what the manifest promises. There is no I/O here.
+During replay the index also accepts entries before the start of the log, as far as their segments still exist, and so
+may see an entry overwritten whose first record is gone. `finish_replay` then hides the compacted entries and checks the
+rest against the manifest.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ from raftkv.raft.types import Configuration, EntryId, Index, SnapshotMeta, Term
 
 
 class Hole(Exception):
-    """Entries are missing. The message says which."""
+    """Entries are missing or out of order. The message says which."""
 
 
 class SegmentView:
-    """The entries of one segment that still count: `first` and those after it, one offset each."""
+    """The live entries of one segment: the index of the first, and the offset of each."""
 
     def __init__(self, id_: int) -> None:
         self.id = id_
@@ -36,12 +37,12 @@ class SegmentView:
 
     @property
     def last(self) -> Index:
-        """The last entry that counts, or 0."""
+        """The index of the last live entry, or 0."""
         return self.first + len(self.offsets) - 1 if self.offsets else 0
 
 
 class Stretch(Struct, frozen=True):
-    """Entries that follow one another in one segment: the index of the first, and the offset of each."""
+    """Consecutive entries in one segment: the index of the first, and the offset of each."""
 
     segment: int
     first: Index
@@ -59,11 +60,11 @@ class LogIndex:
         self._run_first: list[Index] = []
         self._run_term: list[Term] = []
         self._unknown: set[Index] = set()
-        """Entries whose terms are not known."""
+        """Indices of corrupt entries whose terms are unknown."""
 
     @property
     def first(self) -> Index:
-        """The index of the first entry, or where it would be."""
+        """The index of the first entry, or of the next entry if the log is empty."""
         return self.begin.index + 1
 
     @property
@@ -72,14 +73,14 @@ class LogIndex:
         return tuple(map(EntryId, self._run_first, self._run_term))
 
     def add_segment(self, id_: int) -> None:
-        """From now on entries go to segment `id_`."""
+        """Direct later appends to segment `id_`."""
         self._views.append(SegmentView(id_))
 
     def append(self, index: Index, term: Term, offset: int) -> None:
-        """Entry `index` is at `offset` of the newest segment. Entries from `index` on that were there before no longer count.
+        """Record that entry `index` is at `offset` in the newest segment, truncating any entries from `index` on.
 
         Raises:
-            Hole: the entries before it are missing, or its term is below that of the entry before it.
+            LogGap: preceding entries are missing, or `term` is lower than the preceding entry's.
         """
         if index != self.last.index + 1:
             self._cut(index)
@@ -95,14 +96,14 @@ class LogIndex:
         self.last = EntryId(index, term)
 
     def append_unknown(self, index: Index, offset: int) -> None:
-        """As `append`, for an entry whose term is not known: it is taken for that of the entry before it."""
+        """Like `append`, for an entry whose term is unknown. It provisionally gets the preceding entry's term."""
         if index != self.last.index + 1:
             self._cut(index)
         self.append(index, self.last.term, offset)
         self._unknown.add(index)
 
     def reset(self, snapshot: SnapshotMeta) -> None:
-        """Forget all entries; the log begins after `snapshot`."""
+        """Discard all entries and restart the log after `snapshot`."""
         for view in self._views:
             del view.offsets[:]
         self._run_first.clear()
@@ -113,18 +114,18 @@ class LogIndex:
         self.last = EntryId(snapshot.index, snapshot.term)
 
     def configure(self, index: Index, configuration: Configuration) -> None:
-        """The entry at `index`, just appended, is a configuration."""
+        """Record that the entry just appended at `index` is a configuration."""
         self.configurations.append((index, configuration))
 
     def dead_segments(self, index: Index) -> list[int]:
-        """The oldest segments that hold nothing that counts once the entries up to `index` are forgotten."""
+        """Return the ids of the oldest segments that have no live entries after compacting up to `index`."""
         dead = 0
         while dead < len(self._views) - 1 and self._views[dead].last <= index:
             dead += 1
         return [view.id for view in self._views[:dead]]
 
     def compact(self, begin: SnapshotMeta) -> None:
-        """Forget the entries up to `begin`, which is in the log."""
+        """Discard the entries up to and including `begin`, which must be in the log."""
         index = begin.index
         keep = max(bisect_right(self._run_first, index + 1) - 1, 0) if index < self.last.index else len(self._run_first)
         del self._run_first[:keep]
@@ -135,8 +136,10 @@ class LogIndex:
         self.begin = begin
 
     def move_tail(self, offset: int, moved: dict[int, int]) -> None:
-        """The entries of the segment before the newest that are at `offset` or behind it are now in the newest, where `moved`
-        says."""
+        """Move the entries at or after `offset` from the second newest segment to the newest.
+
+        `moved` maps their old offsets to their new ones.
+        """
         old, new = self._views[-2], self._views[-1]
         kept = bisect_left(old.offsets, offset)
         new.first = old.first + kept
@@ -144,11 +147,11 @@ class LogIndex:
         del old.offsets[kept:]
 
     def drop_segments(self, ids: list[int]) -> None:
-        """Forget segments that hold nothing that counts."""
+        """Remove segments that have no live entries."""
         self._views = [view for view in self._views if view.id not in ids]
 
     def term_at(self, index: Index) -> Term | None:
-        """The term of the entry at `index`, also of the position where the log begins; None if the log does not hold it."""
+        """Return the term at `index`, which may be `begin.index`, or None if the log does not contain it."""
         if index == self.begin.index:
             return self.begin.term
         if not self.begin.index < index <= self.last.index:
@@ -156,7 +159,7 @@ class LogIndex:
         return self._run_term[bisect_right(self._run_first, index) - 1]
 
     def locate(self, first: Index, last: Index) -> list[Stretch]:
-        """Where the entries `first` to `last` are, which the log holds."""
+        """Return the locations of the entries `first` to `last`, which must be in the log."""
         found: list[Stretch] = []
         following = first
         for view in self._views:
@@ -169,17 +172,17 @@ class LogIndex:
         return found
 
     def counts(self, index: Index, segment: int, offset: int) -> bool:
-        """Whether the record of entry `index` at this place is part of the log: not forgotten, and not overwritten later."""
+        """Return whether the record of entry `index` at this location is neither compacted nor overwritten."""
         if not self.begin.index < index <= self.last.index:
             return False
         (stretch,) = self.locate(index, index)
         return (stretch.segment, stretch.offsets[0]) == (segment, offset)
 
     def settle(self, begin: SnapshotMeta) -> None:
-        """End of reading back: the log begins after `begin`, or after the last installed snapshot if that is newer.
+        """End the replay: start the log after `begin`, or after the last installed snapshot if that is newer.
 
         Raises:
-            Hole: entries after the beginning are missing.
+            LogGap: entries after the start of the log are missing.
         """
         if self.begin.index > begin.index:
             begin = self.begin
@@ -198,7 +201,7 @@ class LogIndex:
         self.compact(begin)
 
     def _cut(self, index: Index) -> None:
-        """Entries from `index` on no longer count."""
+        """Discard the entries from `index` on."""
         if not self.begin.index < index <= self.last.index:
             raise Hole(f"entry {index} follows entry {self.last.index}")
         self._unknown = {at for at in self._unknown if at < index}

@@ -1,13 +1,14 @@
-"""The manifest: which segments the log consists of, where it begins, and whether the node is suspect.
+"""The WAL manifest: the list of segments, the start of the log, and whether the log tail is uncertain.
 
-What always holds:
+Invariants:
 
-- It is replaced as a whole, atomically and durably (`disk.replace_file`), so a damaged one is rot and never a crash.
-- A segment is listed before the first group is written to it, and delisted before its file is removed. So a listed file that is
-  missing is lost, and an unlisted one holds nothing that matters.
-- For every segment but the last it says where the sound groups end and what the checksum of the last one is. What stands in the
-  file after that is dead: the remains of a group that recovery has given up, for example.
-- `suspect` outlives restarts: it is cleared only when the node is told that it knows again what it may have promised.
+- The manifest is replaced atomically and durably (`replace_file`), so an invalid one means corruption, never a crash.
+- A segment is listed before its first batch is written, and delisted before its file is removed. So a missing listed
+  file is data loss, and an unlisted file holds nothing of value.
+- For every segment but the last, the manifest records where the valid batches end and the checksum of the last one.
+  Bytes after that are dead, such as the remains of a batch that recovery dropped.
+- `uncertain_through` survives restarts. It is cleared only once the node again has every entry that it may have
+  acknowledged.
 """
 
 from __future__ import annotations
@@ -32,8 +33,11 @@ _Number = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
 
 
 class SegmentEntry(Struct, frozen=True, array_like=True):
-    """One segment. `capacity` is the length it was created with. `end` is the offset where its sound groups end, `number` and
-    `checksum` those of the last of them; all three are 0 for the last segment, which is still written to."""
+    """The manifest's record of one segment.
+
+    `capacity` is the length that it was created with. `end` is the offset where its valid batches end, and `number` and
+    `checksum` are those of its last batch. These three are 0 for the last segment, which is still being written.
+    """
 
     id: _Number
     capacity: _Number
@@ -43,8 +47,14 @@ class SegmentEntry(Struct, frozen=True, array_like=True):
 
 
 class Manifest(Struct, frozen=True, array_like=True):
-    """The log of one group: `begin` is the position after which it begins, `segments` its files, oldest first, never none.
-    `suspect` is the largest index that may have been acknowledged and lost, or None."""
+    """The content of the manifest.
+
+    Attributes:
+        group: the Raft group that owns the log.
+        begin: the snapshot position after which the log begins.
+        segments: the segments, oldest first. Never empty.
+        uncertain_through: the largest index that may have been acknowledged and then lost, or None.
+    """
 
     group: int
     begin: SnapshotMeta
@@ -57,16 +67,16 @@ _decoder = msgspec.msgpack.Decoder(Manifest)
 
 
 def store_manifest(disk: Disk, path: str, manifest: Manifest) -> None:
-    """Make `manifest` the durable one. Errors as `disk.replace_file`."""
+    """Durably replace the manifest. Raises the same errors as `replace_file`."""
     replace_file(disk, path, wrap(MANIFEST_MAGIC, MANIFEST_VERSION, _encoder.encode(manifest)))
 
 
 def load_manifest(disk: Disk, path: str) -> Manifest:
-    """The manifest at `path`, which exists.
+    """Read the manifest at `path`, which must exist.
 
     Raises:
-        Corrupt: it is damaged.
-        StorageError: a newer program wrote it, or the disk failed.
+        Corrupt: the manifest is corrupt.
+        StorageError: a newer release wrote it, or the disk failed.
     """
     try:
         manifest = _decoder.decode(unwrap(MANIFEST_MAGIC, MANIFEST_VERSION, read_file(disk, path, MAX_MANIFEST_BYTES)))

@@ -1,7 +1,7 @@
-"""What a write asks of the log, checked against the log before anything is written.
+"""Validates writes against the log and plans the batch that will hold them. Does no I/O.
 
-What is refused here would otherwise be found when the log is read back, as a log that cannot be opened. So a bug above the log
-stops the node while its disk is still sound. Pure.
+An invalid write would otherwise be discovered at the next start, as a log that cannot be opened. Checking first means
+that a bug in a higher layer stops the node while its disk is still intact.
 """
 
 from __future__ import annotations
@@ -17,11 +17,14 @@ from raftkv.storage.log_index import LogIndex
 
 
 class LogWrite(Struct, frozen=True):
-    """What one Ready asks to be made durable. `number` is the Ready's and means nothing to the log.
+    """The data that one Ready requires to be durable.
 
-    `snapshot` is one that was installed. If the log holds its entry nothing is cut; else the log becomes empty and begins after it.
-    `entries` have consecutive indices; from the first of them on, what the log held is overwritten. `commit` is the commit index
-    known.
+    Attributes:
+        number: the Ready's number. The log does not interpret it.
+        snapshot: a snapshot that was installed. If the log contains its entry, the log is unchanged. Otherwise the log
+            is emptied and begins after the snapshot.
+        entries: consecutive entries. They replace any existing entries from their first index on.
+        commit: the known commit index.
     """
 
     number: int
@@ -32,7 +35,10 @@ class LogWrite(Struct, frozen=True):
 
 
 class Plan(Struct, frozen=True):
-    """What one group will hold, and the log after it. `configurations` are those in `records`, by position there."""
+    """The content of one batch, and the log's last entry and commit index after it.
+
+    `configurations` maps positions in `records` to their decoded configurations.
+    """
 
     hard_state: HardState | None
     reset: SnapshotMeta | None
@@ -43,13 +49,14 @@ class Plan(Struct, frozen=True):
 
 
 def plan_group(index: LogIndex, commit: Index, writes: Sequence[LogWrite], max_entry_bytes: int) -> Plan:
-    """One group for all of `writes`. `commit` is the largest commit index known to the log.
+    """Plan one batch for all of `writes`. `commit` is the largest commit index known to the log.
 
-    A snapshot that the log does not hold makes void what was planned before it, so its record is always the first.
+    A snapshot that the log does not contain discards everything planned before it, so a `RESET` record is always the
+    first in its batch.
 
     Raises:
-        InvalidRequest: an entry is larger than `max_entry_bytes`.
-        InvariantBroken: the entries do not follow the log, their terms fall, or they overwrite what is committed.
+        InvalidRequest: an entry exceeds `max_entry_bytes`.
+        InvariantBroken: the entries do not follow the log, have decreasing terms, or overwrite committed entries.
     """
     planner = _Planner(index, max_entry_bytes, index.begin.index, index.last, commit)
     hard_state = None
@@ -65,8 +72,10 @@ def plan_group(index: LogIndex, commit: Index, writes: Sequence[LogWrite], max_e
 
 
 class _Planner(Struct):
-    """The log as it will be, as far as the checks need it. `terms` are those of what is planned; entries from the smallest index there
-    on are no longer the log's."""
+    """Tracks the log as it will be after the planned writes, in enough detail to validate them.
+
+    `terms` holds the terms of the planned entries, which supersede those in `index`.
+    """
 
     index: LogIndex
     max_entry_bytes: int

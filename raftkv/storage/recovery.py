@@ -1,26 +1,29 @@
-"""What to do about what is found on the disk: decision tables, pure, from facts to actions.
+"""The rules of WAL recovery, as pure decision tables from facts to actions.
 
-`raftkv.storage.replay` gathers the facts and carries the actions out; nothing is decided there. Each table is a total function: the
-tests go through every combination of facts.
+`raftkv.storage.replay` gathers the facts and performs the actions; it makes no decisions. Each table is a total
+function, and the tests enumerate every combination of facts.
 
-The rules behind the tables:
+The tables follow from six rules:
 
-1. *One group at a time.* A group is written only after the fsync of the group before it has returned, and a file that is listed in
-   the manifest, or an end of a segment that is recorded there, was durable before that. So whatever is bad and has something after
-   it is rot. It is never cut off. If it is known which entries are rotten, other nodes are asked for them, and the node takes part
-   in nothing until it has them (`raftkv.repair`); else it stops and says what is lost and what to do.
-2. *The last group is ambiguous.* It may be torn (its fsync never returned, nobody was told) or rotten (it was acknowledged). It is
-   taken for torn only on proof: a sector that was written holds zeroes, which is what it held before, so it never reached the disk.
-   The proof rests on one assumption, that a sector of zeroes was never written; every preallocated log rests on it to find its end
-   at all. Without proof the group is dropped and the node is *suspect*: it may have promised what it no longer knows.
-3. *A seal ends the ambiguity.* An idle or closing writer puts one after the last group, once that is durable. A bad group before a
-   seal is rot by rule 1. A bad seal takes nothing with it.
-4. *What is seen is not trusted to be on the disk.* After a failed fsync the page cache may show a group that the disk does not
-   hold, and no fsync will tell. So the last group, sound but unsealed, is written again in a new segment, and the old segment ends
-   before it. A seal is written again in place, as is the last group when the disk is full.
-5. *Nothing is made up.* What is missing in a directory that belongs to a node is lost, not new.
-6. *What no longer counts may rot.* Records up to the beginning of the log, or overwritten later, are of no use to anybody, as long as
-   all that counts is sound and in its place. That a group is in its place is told by its own record and by what follows it.
+1. *One batch at a time.* A batch is written only after the previous batch's fsync has returned. Likewise, a segment is
+   durable before the manifest lists it, and its content before the manifest records its end. So a bad batch with
+   anything after it is corrupt, not torn, and recovery never truncates it. If the corrupt entries can be identified,
+   the node fetches them from its peers and takes no part in Raft until it has them (`raftkv.repair`). Otherwise it
+   stops and reports what is lost and how to recover.
+2. *The last batch is ambiguous.* It may be torn (its fsync never returned, so it was never acknowledged) or corrupt (it
+   was acknowledged). It is treated as torn only on proof: one of its sectors still holds the zeroes of preallocation.
+   This assumes that a zeroed sector was never written, as every preallocated log must in order to find its end. Without
+   proof, the batch is dropped and the log tail is marked *uncertain*: the node may have acknowledged entries that it no
+   longer has.
+3. *A seal removes the ambiguity.* When the writer is idle or closing, it appends a seal after the last durable batch. A
+   bad batch before a seal is corrupt by rule 1. A bad seal loses no data.
+4. *Readable does not mean durable.* After a failed fsync, the page cache may show a batch that is not on the disk, and
+   a later fsync will not report that. So a valid but unsealed last batch is copied to a new segment, and the old
+   segment is ended before it. A seal is rewritten in place, and so is the last batch if the disk is full.
+5. *Missing data gets no default.* A file that is missing from a node's data directory is lost, not new.
+6. *Corruption of dead records is harmless.* Records that were compacted or overwritten are not needed, provided that
+   all live records are intact and in place. A batch's own header and whatever follows the batch prove that it is in
+   place.
 """
 
 from __future__ import annotations
@@ -34,11 +37,11 @@ WAY_BACK = (
     "stopped and that has missed no write since, or else move the directory away and start the node with an empty one: it then "
     "gets all data from the other nodes, and counts again once it has been replaced as a member"
 )
-"""What an operator can do about a `Corrupt` that the node cannot repair."""
+"""Advice for the operator, appended to the message of a `Corrupt` error that the node cannot repair."""
 
 
 class Copy(enum.Enum):
-    """A small file that is written whole."""
+    """The condition of a small file that is written whole."""
 
     MISSING = "missing"
     BAD = "bad"
@@ -46,7 +49,7 @@ class Copy(enum.Enum):
 
 
 class CopiesAction(enum.Enum):
-    """What to do about the two copies of the identity."""
+    """What to do about the two copies of the identity file."""
 
     NONE = "there is no identity yet"
     USE = "use it"
@@ -55,9 +58,9 @@ class CopiesAction(enum.Enum):
 
 
 def decide_copies(first: Copy, second: Copy, *, differ: bool) -> CopiesAction:
-    """Two copies of something that never changes. `differ` says that both are sound and not equal.
+    """Decide on the two copies of an immutable file. `differ` means that both are valid but not equal.
 
-    The first is durable before the second is begun, and each appears complete or not at all.
+    The first copy is durable before the second is written, and each is created atomically.
     """
     found = (first, second)
     if found == (Copy.MISSING, Copy.MISSING):
@@ -77,9 +80,10 @@ class SlotsAction(enum.Enum):
 
 
 def decide_slots(first_sound: bool, second_sound: bool, *, contradict: bool) -> SlotsAction:
-    """Two slots that are written one after the other. `contradict`: both are sound, with one sequence number and two states.
+    """Decide on the two slots of the hard state, which are written one after the other.
 
-    Also two equal slots are written again, because rule 4 is true of them too.
+    `contradict` means that both are valid and hold different states under the same sequence number. Even identical
+    slots are rewritten, because readable does not mean durable (rule 4).
     """
     if not first_sound and not second_sound:
         return SlotsAction.CORRUPT
@@ -100,10 +104,14 @@ class DirectoryAction(enum.Enum):
 
 
 def decide_directory(*, identity: bool, manifest: Copy, hard_state: Copy, used: bool) -> DirectoryAction:
-    """A data directory is created in the order hard state, first segment, manifest, identity, each durable before the next.
+    """Decide whether to create, open or refuse a data directory.
 
-    `identity` says that a copy of one exists. `used` says that something was promised here: a term or vote, or anything in a
-    segment. Nothing is promised before the identity is durable.
+    The files are created in this order, each durable before the next: hard state, first segment, manifest, identity.
+    The node acknowledges nothing before the identity is durable.
+
+    Args:
+        identity: at least one copy of the identity file exists.
+        used: the directory holds a term, a vote or any log data.
     """
     if not identity and used:
         return DirectoryAction.IDENTITY_LOST
@@ -121,7 +129,7 @@ def decide_directory(*, identity: bool, manifest: Copy, hard_state: Copy, used: 
 
 
 class HeaderFound(enum.Enum):
-    """The header of a segment that the manifest lists."""
+    """The condition of the header of a segment that the manifest lists."""
 
     SOUND = "sound, and what the manifest and the segment before it say"
     ILLEGIBLE = "does not match its checksum"
@@ -141,7 +149,7 @@ class SegmentAction(enum.Enum):
 
 
 def decide_segment(*, exists: bool, long_enough: bool, header: HeaderFound) -> SegmentAction:
-    """A listed segment was durable, with its full length and its header, before the manifest listed it."""
+    """Decide on a listed segment. Its header and full length were durable before the manifest listed it."""
     if not exists:
         return SegmentAction.MISSING
     match header:
@@ -156,10 +164,13 @@ def decide_segment(*, exists: bool, long_enough: bool, header: HeaderFound) -> S
 
 
 class UnlistedFacts(Struct, frozen=True):
-    """A segment file that the manifest does not list.
+    """Facts about a segment file that the manifest does not list.
 
-    `older` than the newest listed one; `blank`: nothing but zeroes after its header; `copy`: a sound header says that the segment
-    was begun with a copy of a group in an older segment; `beyond`: it holds another group than that, or has no sound header.
+    Attributes:
+        older: its id is lower than that of the newest listed segment.
+        blank: it contains only zeroes after its header.
+        copy: its header is valid and says that it starts with a batch copied from an older segment.
+        beyond: it contains a batch after the first, or its header is invalid.
     """
 
     older: bool
@@ -169,16 +180,19 @@ class UnlistedFacts(Struct, frozen=True):
 
 
 class UnlistedAction(enum.Enum):
-    """What to do with such a file."""
+    """What to do with a segment file that the manifest does not list."""
 
     REMOVE = "remove it: it holds nothing that is not elsewhere or given up"
     CORRUPT = "stop: the manifest is older than the file"
 
 
 def decide_unlisted(facts: UnlistedFacts) -> UnlistedAction:
-    """An older file was forgotten by a compaction that did not come to removing it. A newer one was created and not yet listed:
-    then it is blank, or it holds a copy of the last group (rule 4), because groups go only into listed segments. (The group itself
-    may be gone: it was seen, and not durable.) Anything else shows that the manifest went back in time."""
+    """Decide on a segment file that the manifest does not list.
+
+    An older file is left over from an interrupted compaction. A newer file was created but not yet listed. Since new
+    batches go only into listed segments, it must be blank or hold just a copy of the last batch (rule 4); the original
+    may have vanished if it was never durable. Anything else means that the manifest has reverted to an older version.
+    """
     if facts.older or facts.blank:
         return UnlistedAction.REMOVE
     if facts.copy and not facts.beyond:
@@ -187,11 +201,14 @@ def decide_unlisted(facts: UnlistedFacts) -> UnlistedAction:
 
 
 class RotFacts(Struct, frozen=True):
-    """A group whose record is sound, belongs where it is, and has a bad body.
+    """Facts about a batch whose header is valid and in sequence, but whose body is corrupt.
 
-    `checksum_known`: what stands right after it tells its checksum: the record of the next group, its seal, or the recorded end of
-    the segment. `accounted`: it is known which entry each of its records is. `reset`: a rotten record is a reset, which other nodes
-    do not have. `counts`: a rotten record is of an entry that is part of the log: after its beginning, and not overwritten later.
+    Attributes:
+        checksum_known: the batch's checksum is recorded right after it: in the next batch header, in its seal, or in
+            the manifest if it is the last batch of a closed segment.
+        identified: the index of every record in the batch is known.
+        reset: one of the corrupt records is a `RESET` record, which peers cannot supply.
+        live: one of the corrupt records is a live entry, neither compacted nor overwritten.
     """
 
     checksum_known: bool
@@ -201,7 +218,7 @@ class RotFacts(Struct, frozen=True):
 
 
 class RotAction(enum.Enum):
-    """What to do about such a group."""
+    """What to do about a batch with a corrupt body."""
 
     NOTE = "go on behind it: nothing that counts is rotten"
     REPAIR = "ask the other nodes for the entries, and write the group again at its place"
@@ -209,10 +226,10 @@ class RotAction(enum.Enum):
 
 
 def decide_rot(facts: RotFacts) -> RotAction:
-    """Whether a bad group can be passed over. Whether it counts matters last: that is known only when all of the log has been read.
+    """Decide whether replay can continue past a corrupt batch, and whether the batch needs repair.
 
-    Without the checksum nobody could tell whether the group that is written again is the one that was written, nor that this one was
-    ever durable.
+    `live` is tested last because it is known only after the whole log has been read. Without the checksum, there is no
+    proof that the batch was ever durable, and no way to verify a repaired batch against the original.
     """
     if not facts.checksum_known or not facts.accounted or facts.reset:
         return RotAction.CORRUPT
@@ -220,7 +237,7 @@ def decide_rot(facts: RotFacts) -> RotAction:
 
 
 class Next(enum.Enum):
-    """What stands in the open segment where the group after the last sound group or seal would begin."""
+    """What the open segment contains where the next batch header would be, after the last valid batch or seal."""
 
     ZERO = "64 zero bytes, or the end of the segment"
     ILLEGIBLE = "bytes that are no group record"
@@ -229,7 +246,7 @@ class Next(enum.Enum):
 
 
 class Beyond(enum.Enum):
-    """What comes after that: after the group's end if its record is sound, else after the 64 bytes."""
+    """What follows `Next`: from the end of the batch if its header is valid, otherwise from the end of the header."""
 
     ZERO = "zeroes to the end of the segment"
     BYTES = "bytes, but no sound record of a later group"
@@ -237,12 +254,13 @@ class Beyond(enum.Enum):
 
 
 class TailFacts(Struct, frozen=True):
-    """How the open segment ends.
+    """Facts about the end of the open segment.
 
-    `missing_piece`: a sector's share of the bad group that was not written as zeroes holds zeroes; if its record is zeroes or
-    illegible, that from there to the end of the sector there are only zeroes. `sealed`: the last sound thing is a seal, or the
-    segment holds no group. `vouched`: the manifest vouches for an entry after the last sound one (the log was compacted up to
-    there, so it was durable).
+    Attributes:
+        unwritten_sector: a sector of the bad batch holds zeroes although other data was written to it. If the batch
+            header is zeroed or invalid: only zeroes follow from its start to the end of its sector.
+        sealed: the last valid item is a seal, or the segment contains no batch.
+        compacted_past_end: the log was compacted beyond the last valid entry, so later entries were once durable.
     """
 
     next: Next
@@ -263,17 +281,17 @@ class TailAction(enum.Enum):
 
 
 def decide_tail(facts: TailFacts) -> TailAction:
-    """The end of the log. See the rules at the top."""
+    """Decide on the end of the log, by rules 1 to 4 of this module."""
     if facts.vouched or facts.next is Next.FOREIGN or facts.beyond is Beyond.GROUP:
         return TailAction.CORRUPT
     match facts.next, facts.beyond:
         case Next.ZERO, Beyond.ZERO:
             return TailAction.APPEND if facts.sealed else TailAction.REWRITE
         case Next.ILLEGIBLE, Beyond.ZERO:
-            # A group would have left bytes after its record, so this was a seal, or a group most of which never reached the disk.
+            # A complete batch would have left bytes after its header, so this was a seal or a torn batch.
             return TailAction.DROP
         case Next.GROUP, Beyond.BYTES:
-            return TailAction.CORRUPT  # something was begun after it, so its fsync had returned
+            return TailAction.CORRUPT  # a later write was started, so this batch's fsync had returned
         case Next.ILLEGIBLE, _:
             return TailAction.SUSPECT
         case _:

@@ -1,17 +1,17 @@
-"""Opening a log: gather what is on the disk, let `raftkv.storage.recovery` decide, do what it says.
+"""Opens the WAL: reads what is on disk, lets `raftkv.storage.recovery` decide, and performs the chosen actions.
 
-What always holds:
+Invariants:
 
-- Until everything has been read and judged nothing is changed, except that an unfinished creation is begun again and a spare file
-  is removed. A log that is refused is left as it was found.
-- What is seen is not trusted to be durable: after the death of the program, or a failed fsync, names and pages may be there that
-  the disk does not hold. Directories are synced; the hard state and the seal are written again, or the last group if it is not
-  sealed.
-- When `open_log` returns, everything in the log is durable, and no later crash can make the node forget that it is suspect.
-- Every segment is read and every checksum compared, so rot is found at the start and not when a peer needs the entry. A log with
-  rot that counts is not opened; `survey_log` tells what is known of it, for `raftkv.storage.rotten`.
+- Nothing is modified until the whole log has been read and checked, so a log that is refused is left as it was found.
+  The exceptions are that an interrupted creation is restarted and the spare file is removed.
+- Readable does not mean durable: after a process crash or a failed fsync, the page cache may show names and pages that
+  are not on the disk. So directories are synced, and the hard state and the seal (or the unsealed last batch) are
+  rewritten.
+- When `open_log` returns, the whole log is durable, and so is the mark of an uncertain log tail.
+- Every checksum of every segment is verified, so corruption is found at startup rather than when a peer needs the
+  entry. A log with corrupt live entries is not opened; `survey_log` describes it for `raftkv.storage.rotten`.
 
-A crash at any point of this leaves a directory that the next attempt opens the same way.
+A crash at any point leaves a directory that the next attempt recovers to the same result.
 """
 
 from __future__ import annotations
@@ -89,22 +89,22 @@ SPARE_PATH = "wal/spare"
 
 
 class WalSettings(Struct, frozen=True, kw_only=True):
-    """Settings of the log.
+    """Settings of the WAL.
 
     Raises:
-        InvalidSettings: a value is out of range; the message names it, its value and the rule.
+        InvalidSettings: a value is out of range. The message names the setting, its value and the rule.
     """
 
     segment_bytes: int = 64 << 20
-    """Length of a segment file. A group that does not fit in one gets a longer one."""
+    """Length of a segment file. A batch that does not fit gets a longer segment."""
     max_entry_bytes: int = 64 << 20
-    """The largest payload of an entry."""
+    """Maximum payload of an entry."""
     tail_bytes: int = 16 << 20
-    """Payload bytes of the newest entries handed out by recovery."""
+    """Maximum total payload of the newest entries that recovery returns in memory."""
     tail_entries: int = 8192
-    """The same bound as a count of entries."""
+    """Maximum number of those entries."""
     group: int = 0
-    """The Raft group whose log this is."""
+    """The Raft group that owns the log."""
 
     def __post_init__(self) -> None:
         if self.segment_bytes < MIN_SEGMENT_BYTES or self.segment_bytes % DATA_OFFSET:
@@ -121,7 +121,10 @@ class WalSettings(Struct, frozen=True, kw_only=True):
 
 
 class Position(Struct, frozen=True):
-    """Where the next group goes in the newest segment, and what it follows. `sealed`: nothing unsealed stands before it."""
+    """The write position in the newest segment.
+
+    `number`, `checksum` and `commit` are those of the preceding batch. `sealed` means that it needs no seal.
+    """
 
     offset: int
     number: int
@@ -131,7 +134,7 @@ class Position(Struct, frozen=True):
 
 
 class RottenGroup(Struct, frozen=True):
-    """A group that is not sound, in the segment `segment`."""
+    """A corrupt batch and the id of its segment."""
 
     segment: int
     group: ScannedGroup
@@ -139,8 +142,11 @@ class RottenGroup(Struct, frozen=True):
 
 
 class Survey(Struct):
-    """A log of which all has been read: what is listed, where everything is, and the groups in which something that counts is
-    rotten. `last` is the largest index that it may ever have held. Its files are open."""
+    """The result of reading a whole log without modifying it.
+
+    `files` are open. `corrupt` lists the batches with corrupt live entries. `last` is the largest index that the log
+    may have held, including a dropped last batch.
+    """
 
     manifest: Manifest
     files: dict[int, File]
@@ -150,8 +156,10 @@ class Survey(Struct):
 
 
 class OpenedLog(Struct):
-    """A log that is ready to be written: everything that `Wal` goes on from. `passed` says which rot was passed over, because it
-    does not count."""
+    """A recovered log, ready for `Wal` to append to.
+
+    `skipped_corruption` describes the corruption that was ignored because it affects no live entry.
+    """
 
     hard_state: HardStateFile
     manifest: Manifest
@@ -164,13 +172,13 @@ class OpenedLog(Struct):
 
 
 def open_log(disk: Disk, settings: WalSettings) -> OpenedLog:
-    """Open the log of the data directory, or create one in a directory that belongs to no node yet.
+    """Open the log of the data directory, or create one if the directory does not belong to a node yet.
 
     Raises:
-        Rotten: entries are not as they were written, and can be had again from other nodes. Nothing was changed.
-        Corrupt: something that was durable is not there or not as it was written. The message says what, where, and the way back.
-        DiskFull: there is no space to create or go on with the log.
-        StorageError: a newer program wrote it, or the disk failed.
+        LogCorrupt: live entries are corrupt and can be fetched from peers. The log was not modified.
+        Corrupt: durable data is missing or corrupt. The message says what, where, and how to recover.
+        DiskFull: there is no space to create or continue the log.
+        StorageError: a newer release wrote the log, or the disk failed.
     """
     action = decide_directory(
         identity=identity_exists(disk), manifest=_manifest_copy(disk), hard_state=_hard_state_copy(disk), used=_is_used(disk)
@@ -182,7 +190,7 @@ def open_log(disk: Disk, settings: WalSettings) -> OpenedLog:
     disk.sync_directory("")
     disk.sync_directory(LOG_DIRECTORY)
     if disk.exists(SPARE_PATH):
-        disk.unlink(SPARE_PATH)  # whether it is blank on the disk too is not known any more
+        disk.unlink(SPARE_PATH)  # after a crash it may not be blank on the disk
     files: dict[int, File] = {}
     try:
         return _Replay(disk, settings, files, created=action is DirectoryAction.OPEN_NEW).run()
@@ -193,7 +201,7 @@ def open_log(disk: Disk, settings: WalSettings) -> OpenedLog:
 
 
 def survey_log(disk: Disk, settings: WalSettings) -> Survey:
-    """Read all of a log that `open_log` called `Rotten`, and change nothing. Raises as that does."""
+    """Read a log for which `open_log` raised `LogCorrupt`, without modifying it. Other errors are as there."""
     files: dict[int, File] = {}
     try:
         return _Replay(disk, settings, files, created=False).survey()
@@ -204,7 +212,7 @@ def survey_log(disk: Disk, settings: WalSettings) -> Survey:
 
 
 def _create(disk: Disk, settings: WalSettings) -> OpenedLog:
-    """The order matters: see `recovery.decide_directory`."""
+    """Create an empty log. The order of the steps matters: see `decide_directory`."""
     disk.remove_tree(LOG_DIRECTORY)
     disk.mkdir(LOG_DIRECTORY)
     hard_state = create_hard_state(disk)
@@ -234,7 +242,7 @@ def _hard_state_copy(disk: Disk) -> Copy:
 
 
 def _is_used(disk: Disk) -> bool:
-    """Whether anything was promised in this directory: a term, a vote, or anything in a segment."""
+    """Return whether the directory holds a term, a vote or any log data."""
     slot = inspect_hard_state(disk)
     if isinstance(slot, HardStateSlot) and slot.state != HardState():
         return True
@@ -249,7 +257,7 @@ def _is_used(disk: Disk) -> bool:
 
 
 def segment_ids(disk: Disk) -> list[int]:
-    """The ids of all segment files, listed or not."""
+    """Return the ids of all segment files, whether or not the manifest lists them."""
     names = disk.list(LOG_DIRECTORY) if disk.exists(LOG_DIRECTORY) else []
     return [id_ for id_ in map(segment_id, names) if id_ is not None]
 
@@ -263,15 +271,18 @@ def _refuse_directory(disk: Disk, action: DirectoryAction) -> None:
         case DirectoryAction.HARD_STATE_LOST:
             raise Corrupt(f"{HARD_STATE_PATH} is missing: the node's term and vote are lost. {WAY_BACK}")
         case DirectoryAction.HARD_STATE_BAD:
-            open_hard_state(disk)  # says which slot is damaged in which way
+            open_hard_state(disk)  # raises an error that describes each slot
         case _:
             load_manifest(disk, MANIFEST_PATH)
     raise Corrupt(f"the data directory is not whole: {action.value}. {WAY_BACK}")
 
 
 class _Read(Struct):
-    """What reading has come to: the scan of the open segment and its end, what to do there, the last group of that segment, and the
-    segment files that may go."""
+    """The result of reading all segments.
+
+    `scan`, `tail`, `action` and `last_batch` refer to the open segment. `unlisted` are the ids of the segment files
+    that can be removed.
+    """
 
     scan: Scan
     tail: Tail
@@ -296,15 +307,15 @@ class _Replay:
         self._rot: list[RottenGroup] = []
 
     def run(self) -> OpenedLog:
-        """Open the log."""
+        """Recover and open the log."""
         read = self._read()
         rotten = self._judge_rot()
         if rotten:
             raise self._refuse_rot(rotten[0])
         for file in self._files.values():
-            file.sync()  # a process may have died while it wrote a rotten group again: its bytes are seen, and not yet on the disk
+            file.sync()  # a repair may have crashed between rewriting a batch and syncing it
         hard_state = open_hard_state(self._disk)
-        with suppress(DiskFull):  # as in `_next_segment`: they harm nobody
+        with suppress(DiskFull):  # leftover files are harmless; see `_next_segment`
             for id_ in read.unlisted:
                 self._disk.unlink(segment_path(LOG_DIRECTORY, id_))
             if read.unlisted:
@@ -315,13 +326,13 @@ class _Replay:
         return OpenedLog(hard_state, self._manifest, self._files, self._index, position, tuple(self._window), self._created, passed)
 
     def survey(self) -> Survey:
-        """Only read the log."""
+        """Read the log without modifying it."""
         read = self._read()
         last = _doubtful(read.scan, read.tail) if read.action is TailAction.SUSPECT else self._index.last.index
         return Survey(self._manifest, self._files, self._index, self._judge_rot(), last)
 
     def _read(self) -> _Read:
-        """Read everything, and judge all but rot that was passed. Changes nothing."""
+        """Read and check every segment, without modifying anything. Skipped corrupt batches are evaluated later."""
         if self._manifest.group != self._settings.group:
             raise Corrupt(
                 f"{MANIFEST_PATH} is of Raft group {self._manifest.group} and group {self._settings.group} was asked for: "
@@ -350,7 +361,7 @@ class _Replay:
         return _Read(scan, tail, action, last_group, self._judge_unlisted(scan))
 
     def _judge_rot(self) -> list[RottenGroup]:
-        """The groups that must be repaired."""
+        """Return the corrupt batches that contain corrupt live entries."""
         rotten: list[RottenGroup] = []
         for bad in self._rot:
             counts = any(
@@ -364,7 +375,7 @@ class _Replay:
         return Rotten(_describe_rot(segment_path(LOG_DIRECTORY, bad.segment), bad.rot.damage, bad.group.before, bad.group.head))
 
     def _open_segment(self, entry: SegmentEntry, before: Scan | None) -> Scan:
-        """Open a listed segment and check that it is what the manifest and the segment before it say."""
+        """Open a listed segment and check it against the manifest and the preceding segment."""
         path = segment_path(LOG_DIRECTORY, entry.id)
         exists = self._disk.exists(path)
         if exists:
@@ -391,7 +402,7 @@ class _Replay:
         )
 
     def _apply(self, entry: SegmentEntry, group: ScannedGroup) -> None:
-        """Take the records of a group into the index."""
+        """Add the records of a batch to the index."""
         for located in group.records:
             self._take(entry.id, located.offset, located.record.index, located.record.term, located.record)
         if group.rot is not None:
@@ -400,7 +411,7 @@ class _Replay:
                 self._take(entry.id, found.offset, found.index, found.term, found.record)
 
     def _take(self, segment: int, offset: int, index: Index, term: Term | None, record: Record | None) -> None:
-        """Take one record into the index; without `record` all that is known is its place."""
+        """Add one record to the index. `record` is None if the record is corrupt and only its position is known."""
         try:
             if record is not None and record.type == RecordType.RESET:
                 self._index.reset(record_snapshot(record))
@@ -423,7 +434,7 @@ class _Replay:
             ) from error
 
     def _remember(self, entry: Entry) -> None:
-        """Keep the newest entries, within the bounds."""
+        """Add `entry` to the in-memory tail, and evict the oldest entries that exceed its limits."""
         window = self._window
         while window and window[-1].index >= entry.index:
             self._window_bytes -= len(window.pop().payload)
@@ -451,7 +462,7 @@ class _Replay:
             self._window_bytes -= len(self._window.popleft().payload)
 
     def _judge_unlisted(self, scan: Scan) -> list[int]:
-        """The segment files that the manifest does not list and that may go."""
+        """Return the ids of the unlisted segment files, after checking that each is safe to remove."""
         listed = {entry.id for entry in self._manifest.segments}
         newest = self._manifest.segments[-1].id
         unlisted = [id_ for id_ in segment_ids(self._disk) if id_ not in listed]
@@ -477,10 +488,11 @@ class _Replay:
         return unlisted
 
     def _continue(self, scan: Scan, tail: Tail, action: TailAction, last_group: ScannedGroup | None) -> Position:
-        """Make the tail one that new groups can follow."""
+        """Perform `action` on the tail so that new batches can be appended. Return the write position."""
         if action is TailAction.APPEND:
             if scan.position > DATA_OFFSET:
-                # The seal is seen and may not be durable; were the disk without it, the next group would follow zeroes.
+                # The seal is readable but may not be durable. If it were lost, the next batch would follow a gap of
+                # zeroes.
                 file = self._files[self._manifest.segments[-1].id]
                 file.write_at(scan.position - GROUP_BYTES, file.read_at(scan.position - GROUP_BYTES, GROUP_BYTES))
                 file.sync()
@@ -499,8 +511,11 @@ class _Replay:
     def _next_segment(
         self, end: int, number: int, checksum: int, last: EntryId, *, copy: ScannedGroup | None, suspect: Index | None
     ) -> Position:
-        """End the open segment at `end`, after group `number`, and go on in a new one, with a copy of the group after that if there
-        is one. The manifest that says so is the last step and makes all of it true at once."""
+        """Close the open segment at `end`, after batch `number`, and continue in a new segment.
+
+        If `copy` is given, the new segment starts with a copy of that batch. Storing the manifest is the atomic commit
+        point.
+        """
         old = self._manifest.segments[-1]
         records = [located.record for located in copy.records] if copy else []
         needed = DATA_OFFSET + (copy.end - copy.offset if copy else 0) + ALIGNMENT
@@ -530,34 +545,38 @@ class _Replay:
         if end == DATA_OFFSET:
             self._index.drop_segments([old.id])
             self._files.pop(old.id).close()
-        with suppress(DiskFull):  # what gives space back may need some; the log is as the manifest says, and the next start tries again
+        # freeing space can itself need space; the manifest is already correct, so leftovers are harmless
+        with suppress(DiskFull):
             if end == DATA_OFFSET:
                 self._disk.unlink(segment_path(LOG_DIRECTORY, old.id))
                 self._disk.sync_directory(LOG_DIRECTORY)
             elif copy is not None:
-                self._files[old.id].truncate(end)  # whether it is durable does not matter
+                self._files[old.id].truncate(end)  # only frees space, so it need not be durable
         return position
 
     def _rewrite_in_place(self, scan: Scan, last_group: ScannedGroup) -> Position:
-        """Without space for a new segment: the same bytes at the same place make the kernel write them again, and the sync then
-        tells whether the disk has them. Being the same bytes, they cannot harm what the disk may hold already."""
+        """Rewrite the last batch in place, because there is no space for a new segment.
+
+        Writing marks the pages dirty again, so the fsync reports whether they really reached the disk. The bytes are
+        identical, so a torn write cannot damage what the disk already holds.
+        """
         file = self._files[self._manifest.segments[-1].id]
         file.write_at(last_group.offset, file.read_at(last_group.offset, last_group.end - last_group.offset))
         file.sync()
         return Position(scan.position, scan.number, scan.checksum, self._committed(), False)
 
     def _committed(self) -> Index:
-        """What is known to be committed, of what is in the log."""
+        """Return the largest index in the log that is known to be committed."""
         return min(max(self._commit, self._index.begin.index), self._index.last.index)
 
 
 def _doubtful(scan: Scan, tail: Tail) -> Index:
-    """The largest index that a bad last group may have held."""
+    """Return the largest index that the bad last batch may have held."""
     return tail.head.last.index if tail.head else max(scan.last.index + 1, tail.last)
 
 
 def _describe_rot(path: str, damage: Damage, before: EntryId, head: GroupHead | None) -> str:
-    """What is wrong where, in a group after entry `before`."""
+    """Return the error message for `damage` in the batch that follows entry `before`."""
     if damage.entry is not None:
         which = f"this is entry {damage.entry.index} (term {damage.entry.term})"
     else:

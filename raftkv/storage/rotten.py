@@ -1,17 +1,18 @@
-"""A log with rotten entries that count: what is known of them, what is intact, and the ways to make it whole.
+"""A WAL with corrupt live entries: reading its intact parts, and the operations that repair it.
 
-There are four, each durable in one step or harmless when it is interrupted:
+There are four repairs. Each is atomic or safe to interrupt:
 
-- `mend`: the entries have been had from other nodes. The group is encoded again with them, and must then have the checksum that it
-  had when it was written, which is known from elsewhere in the log; only then is it written, at its place. A crash in the middle
-  leaves a group that is as rotten as before or less.
-- `begin_after`: the state, or that of another voter, holds the rotten entries. The log begins after that state, as after a compaction.
-- `begin_anew`: that state is newer than the log, or contradicts it. The log begins anew after the state, as one that is whole does.
-- `end_before_rot`: a leader holds all that is committed, and cannot give the entries. The log ends before the first rotten group, and
-  the node is suspect up to where the log ended.
+- `repair`: peers supplied the entries. The batch is re-encoded with them, and is written in place only if it has its
+  original checksum, which is recorded elsewhere in the log. A crash leaves the batch no more corrupt than before.
+- `compact_to`: the local state, or one received from another voter, already includes the corrupt entries. The log is
+  compacted up to that state.
+- `reset_to`: that state is ahead of the log or conflicts with it. The log is emptied and restarts after the state, as
+  on any snapshot installation.
+- `truncate_at_corruption`: a leader has every committed entry but cannot supply these. The log is truncated before the
+  first corrupt batch, and its tail is marked uncertain up to its former end.
 
-What always holds: nothing else of the log is touched; what has become whole is taken for that only when the log is opened again
-(`Wal.open`), which reads all of it. Nothing here decides which way is taken: see `raftkv.repair`.
+No other part of the log is modified. The log counts as repaired only after `Wal.open` has verified all of it again.
+`raftkv.repair` chooses among the repairs.
 """
 
 from __future__ import annotations
@@ -37,10 +38,13 @@ _READ_BYTES = 256 << 10
 
 
 class RottenEntry(Struct, frozen=True):
-    """An entry that is not as it was written.
+    """A corrupt log entry.
 
-    `anchor` is the last entry of its group, which is known soundly: a log that holds the anchor holds this entry (paper, section 5.3).
-    `term` is None where it is not known. `file` and `offset` say where the entry is, or nearly is.
+    Attributes:
+        term: the entry's term, or None if it is unknown.
+        anchor: the last entry of its batch, taken from the valid batch header. By Log Matching (Raft paper, section
+            5.3), a log that contains the anchor also contains this entry.
+        file, offset: the entry's location. The offset is approximate if the record header is lost.
     """
 
     index: Index
@@ -51,7 +55,7 @@ class RottenEntry(Struct, frozen=True):
 
 
 class _Group:
-    """A group with rotten entries that count. `places` are its rotten records."""
+    """A batch with corrupt live entries. `corrupt_records` maps each corrupt entry to its record."""
 
     def __init__(self, bad: RottenGroup) -> None:
         self.bad = bad
@@ -63,7 +67,7 @@ class _Group:
                 self.places[RottenEntry(found.index, found.term, last, path, found.offset)] = found
 
     def records(self, entries: Mapping[RottenEntry, Entry]) -> list[Record] | None:
-        """The records of the group with `entries` in their places, or None if one is missing."""
+        """Return the batch's records with the corrupt ones replaced from `entries`, or None if one is missing."""
         replaced = {found.offset: entries.get(rotten) for rotten, found in self.places.items()}
         records: list[Record] = []
         for found in self.bad.rot.records:
@@ -76,7 +80,7 @@ class _Group:
 
 
 class RottenLog:
-    """A log that `Wal.open` called `Rotten`. Use `RottenLog.open`. One thread at a time."""
+    """A log for which `Wal.open` raised `LogCorrupt`. Create it with `CorruptLog.open`. Not thread-safe."""
 
     def __init__(self, disk: Disk, settings: WalSettings, survey: Survey, term: Term, lock: DirectoryLock) -> None:
         self._disk = disk
@@ -84,13 +88,14 @@ class RottenLog:
         self._lock = lock
         self._take(survey)
         self.term = term
-        """The durable term of the node."""
+        """The node's durable term."""
 
     @classmethod
     def open(cls, disk: Disk, settings: WalSettings) -> RottenLog:
-        """Read the log again, and take the directory's lock. Raises as `Wal.open` does, but not `Rotten`.
+        """Lock the directory and read the log. Raises the errors of `Wal.open`, except `LogCorrupt`.
 
-        Both slots of the hard state are written again, as at every start: a repair may last long, and rot must not gather in it.
+        As at every start, both hard state slots are rewritten: a repair can take long, and corruption must not
+        accumulate in the meantime.
         """
         with contextlib.ExitStack() as held:
             lock = disk.lock(LOCK_PATH)
@@ -106,12 +111,12 @@ class RottenLog:
 
     @property
     def needed(self) -> tuple[RottenEntry, ...]:
-        """The rotten entries of all groups that must be written again, in the log's order. Empty: the log is whole."""
+        """The corrupt entries of all batches that need repair, in log order. Empty once the log is intact."""
         return self._needed
 
     @property
     def begin(self) -> SnapshotMeta:
-        """The position after which the log begins."""
+        """The snapshot position after which the log begins."""
         return self._survey.index.begin
 
     @property
@@ -121,17 +126,16 @@ class RottenLog:
 
     @property
     def configuration(self) -> Configuration:
-        """The newest configuration that is intact; without members if there is none."""
+        """The newest intact configuration. It has no members if none survives."""
         configurations = self._survey.index.configurations
         return configurations[-1][1] if configurations else self.begin.configuration
 
     def term_at(self, index: Index) -> Term | None:
-        """The term of the entry at `index`, also of the position where the log begins; None if the log does not hold it, or it is
-        not known for certain."""
+        """Return the term at `index`, which may be `begin.index`, or None if it is outside the log or unknown."""
         return None if index in self._unknown else self._survey.index.term_at(index)
 
     def read(self, first: Index, last: Index, max_bytes: int) -> list[Entry]:
-        """Those of the entries from `first` to `last` that are intact, as many as fit in `max_bytes` of payload but at least one."""
+        """Return the intact entries from `first` to `last`, up to `max_bytes` of payload but at least one entry."""
         entries: list[Entry] = []
         index_ = self._survey.index
         first, last = max(first, index_.first), min(last, index_.last.index)
@@ -150,7 +154,7 @@ class RottenLog:
         return entries
 
     def accepts(self, rotten: RottenEntry, entry: Entry) -> bool:
-        """Whether `entry` is what is known of `rotten`, as far as anything is. All of it is judged by `mend`."""
+        """Return whether `entry` matches everything still known about `corrupt`. `repair` does the full check."""
         if entry.index != rotten.index or rotten.term not in (None, entry.term):
             return False
         header = next((group.places[rotten].header for group in self._groups if rotten in group.places), None)
@@ -160,13 +164,14 @@ class RottenLog:
         return known == (entry.kind, len(entry.payload), crc32c(entry.payload))
 
     def mend(self, entries: Mapping[RottenEntry, Entry]) -> list[RottenEntry]:
-        """Write every group again of which all rotten entries are in `entries`, durably.
+        """Durably rewrite every batch for which `entries` supplies all corrupt entries.
 
         Returns:
-            Those of `entries` that are useless: with them a group would not be the one that was written, and it was not touched.
+            The entries of the batches that failed verification against the original checksum. Those batches were not
+            modified.
 
         Raises:
-            StorageError: it may or may not be durable; open the log again, in another process.
+            StorageError: the data may or may not be durable. Reopen the log in a new process.
         """
         useless: list[RottenEntry] = []
         mended = False
@@ -183,7 +188,7 @@ class RottenLog:
         return useless
 
     def _write(self, bad: RottenGroup, records: list[Record]) -> bool:
-        """Write the group of `records` over `bad`, if that is what stood there."""
+        """Overwrite `bad` with `records` if they reproduce the original batch. Return whether they did."""
         group = bad.group
         encoded = encode_group(bad.segment, group.offset, group.head, records)
         if encoded.checksum != group.checksum or len(encoded.data) != group.end - group.offset:
@@ -194,7 +199,10 @@ class RottenLog:
         return True
 
     def _rest_of_block(self, bad: RottenGroup, file: File) -> bytes:
-        """What has to be written behind the last group of a segment: of a block that it cannot read, a disk takes nothing less than all."""
+        """Return the padding to write after `bad` if it is the last batch of a closed segment.
+
+        A disk can overwrite an unreadable block only as a whole.
+        """
         end = bad.group.end
         last = Salvaged(file)
         last.read_at(end - 1, 1)
@@ -202,12 +210,13 @@ class RottenLog:
         return bytes(-end % BLOCK_BYTES) if recorded and not last.is_whole else b""
 
     def begin_after(self, meta: SnapshotMeta) -> None:
-        """Let the log begin after `meta`, up to which the state holds it. Does nothing if it begins there or later already, or does not
-        hold that entry.
+        """Compact the log up to `meta`, which the state must already include.
+
+        Does nothing if the log already begins there or later, or does not contain that entry.
 
         Raises:
             DiskFull: there is no space for the manifest. Nothing has changed.
-            StorageError: whether it is durable is not known.
+            StorageError: the change may or may not be durable.
         """
         if meta.index <= self.begin.index or self.term_at(meta.index) != meta.term:
             return
@@ -216,11 +225,11 @@ class RottenLog:
         self._read_again()
 
     def end_before_rot(self) -> None:
-        """Give up everything from the first rotten group on, and be suspect up to where the log ended.
+        """Truncate the log before the first corrupt batch, and mark its tail uncertain up to its former end.
 
         Raises:
-            DiskFull: there is no space for even a small segment and the manifest. Nothing has changed.
-            StorageError: whether it is durable is not known.
+            DiskFull: there is no space for a small segment and the manifest. Nothing has changed.
+            StorageError: the change may or may not be durable.
         """
         if not self._groups:
             raise InvariantBroken("the log is whole: nothing of it may be given up")
@@ -232,16 +241,17 @@ class RottenLog:
         if group.offset > DATA_OFFSET:
             kept += (SegmentEntry(ended.id, ended.capacity, group.offset, group.head.number - 1, group.head.previous),)
         first = min([found.index for found in bad.rot.records], default=last.index + 1)
-        if first <= begin.index + 1 or not kept:  # what the group wrote over has gone with its segments, or contradicts the beginning
+        # the entries that this batch overwrote were removed with their segments, or conflict with `begin`
+        if first <= begin.index + 1 or not kept:
             kept, last = (), EntryId(begin.index, begin.term)
         self._go_on(kept, begin, last, max(manifest.suspect or 0, self.last_index, self._survey.last))
 
     def begin_anew(self, meta: SnapshotMeta) -> None:
-        """Give up everything, and let the log begin after `meta`, where the state stands. What was in doubt before stays so.
+        """Discard all entries and restart the log after `meta`, the state's position. An uncertain tail stays so.
 
         Raises:
-            DiskFull: there is no space for even a small segment and the manifest. Nothing has changed.
-            StorageError: whether it is durable is not known.
+            DiskFull: there is no space for a small segment and the manifest. Nothing has changed.
+            StorageError: the change may or may not be durable.
         """
         if not self._groups:
             raise InvariantBroken("the log is whole: it is not begun anew here")
@@ -251,8 +261,7 @@ class RottenLog:
         self._go_on((), meta, EntryId(meta.index, meta.term), suspect)
 
     def _go_on(self, kept: tuple[SegmentEntry, ...], begin: SnapshotMeta, last: EntryId, suspect: Index | None) -> None:
-        """Go on after entry `last` in a new segment behind those that are `kept`. The manifest that says so is the last step and makes
-        all of it true at once."""
+        """Continue after entry `last` in a new segment that follows `kept`. Storing the manifest commits this."""
         manifest, first = self._survey.manifest, self._groups[0].bad.group
         header = SegmentHeader(
             manifest.group,
@@ -270,15 +279,15 @@ class RottenLog:
         self._read_again()
 
     def give_up_damaged(self) -> bool:
-        """Remove a damaged state that was set aside, for its space. Returns whether there was one.
+        """Delete a damaged state that was set aside, to free its space. Return whether there was one.
 
         Raises:
-            StorageError: not all of it could be removed.
+            StorageError: it could not be removed completely.
         """
         return give_up_aside(self._disk)
 
     def close(self) -> None:
-        """Let go of the directory. Closing twice is harmless."""
+        """Close the files and unlock the directory. Idempotent."""
         for file in self._survey.files.values():
             file.close()
         self._lock.release()

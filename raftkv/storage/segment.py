@@ -1,11 +1,11 @@
-"""Segment files: creating one, checking its header, and reading its groups in order until something is not sound.
+"""WAL segment files: creating them, checking their headers and scanning their batches.
 
-A segment is created with all of its space reserved and reading as zeroes, durably with its name, before anything is written to it.
-It is never used again for another part of the log: old bytes cannot come back as records (and would not pass, see
-`raftkv.codec.record`).
+A segment is preallocated, reads as zeroes and has a durable directory entry before any batch is written to it. Segments
+are never recycled, so stale bytes cannot reappear as records. (They would also fail their checksums; see
+`raftkv.codec.record`.)
 
-Reading takes memory for one group and a window of the file, never for a file. What to do about a place that is not sound is decided
-in `raftkv.storage.recovery`; here it is only described.
+A scan holds one batch and one read buffer in memory, never the whole file. It only describes the damage that it finds;
+`raftkv.storage.recovery` decides what to do about it.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ from raftkv.storage.disk import Disk, File, Salvaged
 from raftkv.storage.recovery import Beyond, HeaderFound, Next, RotAction, RotFacts, decide_rot
 
 MIN_SEGMENT_BYTES = 2 * DATA_OFFSET
-"""The length of the smallest segment."""
+"""The minimum length of a segment."""
 
 _CHUNK_BYTES = 1 << 20
 _ZEROES = bytes(_CHUNK_BYTES)
@@ -55,21 +55,21 @@ _SUFFIX = ".log"
 
 
 def segment_path(directory: str, id_: int) -> str:
-    """Where segment `id_` is."""
+    """Return the path of segment `id_`."""
     return f"{directory}/{id_:012d}{_SUFFIX}"
 
 
 def segment_id(name: str) -> int | None:
-    """The id in the name of a segment file, or None if it is not such a name."""
+    """Return the id in a segment's file name, or None if `name` is not a segment's."""
     stem = name.removesuffix(_SUFFIX)
     return int(stem) if stem != name and len(stem) >= 12 and stem.isascii() and stem.isdigit() else None
 
 
 def create_segment(disk: Disk, directory: str, header: SegmentHeader) -> File:
-    """A new segment file with its header and its space, durable.
+    """Durably create a preallocated segment file with `header`.
 
     Raises:
-        DiskFull: there is no space for it. Nothing is left of it.
+        DiskFull: there is no space. The partial file was removed.
         StorageError: the disk failed.
     """
     path = segment_path(directory, header.id)
@@ -82,14 +82,16 @@ def create_segment(disk: Disk, directory: str, header: SegmentHeader) -> File:
 
 
 def create_segment_or_small(disk: Disk, directory: str, header: SegmentHeader, least_bytes: int) -> tuple[SegmentHeader, File]:
-    """The same, or a segment of only `least_bytes` where there is no space for that of `header`: a node with a full disk should start
-    and serve reads, so its recovery takes what it needs and no more. The next segment has its usual length.
+    """Like `create_segment`, but fall back to a capacity of `least_bytes` if the disk is too full.
+
+    A node with a full disk should still start and serve reads, so recovery takes only the space that it needs. The next
+    segment has the usual length again.
 
     Returns:
-        The header of the segment, with the capacity that it has got, and its file.
+        The header, with the actual capacity, and the file.
 
     Raises:
-        DiskFull: there is no space for either. Nothing is left of them.
+        DiskFull: there is no space even for the small segment. The partial file was removed.
         StorageError: the disk failed.
     """
     try:
@@ -100,10 +102,10 @@ def create_segment_or_small(disk: Disk, directory: str, header: SegmentHeader, l
 
 
 def create_spare(disk: Disk, path: str, capacity: int) -> None:
-    """A blank file at `path` that can become a segment (`adopt_spare`). It is nothing until then, and need not survive a crash.
+    """Preallocate a blank file that `adopt_spare` can later turn into a segment. It need not survive a crash.
 
     Raises:
-        DiskFull: there is no space for it. Nothing is left of it.
+        DiskFull: there is no space. The partial file was removed.
         StorageError: the disk failed.
     """
     file = _create_blank(disk, path, capacity)
@@ -113,7 +115,7 @@ def create_spare(disk: Disk, path: str, capacity: int) -> None:
 
 
 def adopt_spare(disk: Disk, path: str, directory: str, header: SegmentHeader) -> File:
-    """Make the spare at `path` the segment of `header`, durable, without a need for space.
+    """Durably turn the spare file at `path` into the segment that `header` describes. Needs no free space.
 
     Raises:
         StorageError: the disk failed.
@@ -130,8 +132,7 @@ def adopt_spare(disk: Disk, path: str, directory: str, header: SegmentHeader) ->
 
 @contextlib.contextmanager
 def giving_up(disk: Disk, path: str, file: File) -> Iterator[None]:
-    """For what is done with a new file that nothing refers to yet: when that fails the file is closed, and if there was no space for it
-    removed as well, so that it can be done again."""
+    """Close a new, still unreferenced file if the block fails. On `DiskFull`, also remove it to allow a retry."""
     try:
         yield
     except DiskFull:
@@ -154,13 +155,15 @@ def _create_blank(disk: Disk, path: str, capacity: int) -> File:
 
 
 def read_header(file: File | Salvaged) -> SegmentHeader | None:
-    """The header of a segment file, or None if it is not sound."""
+    """Return the header of a segment file, or None if it is invalid."""
     return decode_segment_header(file.read_at(0, SEGMENT_HEADER_BYTES))
 
 
 def check_header(found: SegmentHeader | None, expected: SegmentHeader, *, first: bool) -> HeaderFound:
-    """Compare a header with what the manifest and the segment before it call for. Before the `first` segment there is none that
-    could say which numbers it begins with."""
+    """Compare a segment header with what the manifest and the preceding segment predict.
+
+    The `first` segment has no predecessor, so its position in the log is not checked.
+    """
     if found is None:
         return HeaderFound.ILLEGIBLE
     if found.version != FORMAT_VERSION:
@@ -174,7 +177,7 @@ def _place(header: SegmentHeader) -> tuple[int, int, EntryId]:
 
 
 def is_blank(file: File | Salvaged, offset: int, end: int) -> bool:
-    """Whether the file holds nothing but zeroes from `offset` to `end`."""
+    """Return whether the file contains only zeroes from `offset` to `end`."""
     while offset < end:
         chunk = file.read_at(offset, min(_CHUNK_BYTES, end - offset))
         if not chunk:
@@ -186,7 +189,7 @@ def is_blank(file: File | Salvaged, offset: int, end: int) -> bool:
 
 
 def holds_group(file: File | Salvaged, segment: int, offset: int, end: int, least_number: int) -> bool:
-    """Whether between `offset` and `end` there is a sound group record or seal numbered `least_number` or higher."""
+    """Return whether a valid batch header or seal numbered `least_number` or higher lies in `offset` to `end`."""
     offset += -offset % ALIGNMENT
     while offset < end:
         chunk = file.read_at(offset, min(_CHUNK_BYTES, end - offset))
@@ -199,7 +202,7 @@ def holds_group(file: File | Salvaged, segment: int, offset: int, end: int, leas
 
 
 class Window:
-    """Reads of a file that go forward, served from one chunk at a time."""
+    """A read-ahead buffer for sequential reads of a file. Unreadable blocks read as invalid data."""
 
     def __init__(self, file: File, chunk_bytes: int = _CHUNK_BYTES) -> None:
         self._file = Salvaged(file)
@@ -208,7 +211,7 @@ class Window:
         self._chunk = b""
 
     def read(self, offset: int, length: int) -> bytes:
-        """`length` bytes from `offset`, fewer where the file ends."""
+        """Return `length` bytes from `offset`, or fewer at the end of the file."""
         begin = offset - self._offset
         if begin < 0 or begin + length > len(self._chunk):
             self._chunk = self._file.read_at(offset, max(length, self._chunk_bytes))
@@ -218,7 +221,10 @@ class Window:
 
 
 def read_entry(window: Window, segment: int, offset: int, index: Index, max_bytes: int) -> Entry | str:
-    """The entry `index`, whose record is at `offset`, or what is wrong with it. Its payload has at most `max_bytes`."""
+    """Return entry `index` from the record at `offset`, or a description of its defect.
+
+    A payload longer than `max_bytes` counts as a defect.
+    """
     header = decode_record_header(segment, offset, window.read(offset, RECORD_BYTES))
     if header is None or header.index != index or header.length > max_bytes:
         return "the record does not match its checksum"
@@ -229,15 +235,17 @@ def read_entry(window: Window, segment: int, offset: int, index: Index, max_byte
 
 
 class Rot(Struct, frozen=True):
-    """The first thing that is wrong in a group, and what is known of each of its records."""
+    """The first defect of a corrupt batch, and what could be recovered of each of its records."""
 
     damage: Damage
     records: list[Surveyed]
 
 
 class ScannedGroup(Struct, frozen=True):
-    """A group at `offset`, up to `end`. `before` is the last entry of the log before it. If `rot` is set it is not sound, but known
-    well enough to go on behind it; `records` are then empty."""
+    """A batch that occupies `offset` to `end`. `before` is the last log entry before it.
+
+    If `corruption` is set, the batch is corrupt but the scan could continue past it, and `records` is empty.
+    """
 
     offset: int
     end: int
@@ -249,8 +257,11 @@ class ScannedGroup(Struct, frozen=True):
 
 
 class Tail(Struct, frozen=True):
-    """What stands after the last sound group of a segment. `head` is the group's record if that is sound; if not, `last` is the largest
-    index that is found behind it, or 0."""
+    """What follows the last valid batch of a segment.
+
+    `head` is the header of the bad batch, if that header is valid. Otherwise `last` is the largest entry index found in
+    the remaining bytes, or 0.
+    """
 
     next: Next
     beyond: Beyond
@@ -261,12 +272,17 @@ class Tail(Struct, frozen=True):
 
 
 class Scan:
-    """Reads the groups of one segment in order, up to `end` or to the first that cannot be passed, and keeps where it is.
+    """Reads the batches of one segment in order, up to `end` or to the first batch that cannot be skipped.
 
-    `position` is the offset behind the last group or seal, `number` and `checksum` those of the last group, `last` the log's last
-    entry after it, `commit` the largest commit index seen, `sealed` whether nothing unsealed stands before `position`, `rotten` what is
-    wrong with the first group that was passed although it is not sound. `recorded` are the number and the checksum of the group that
-    ends at `end`, if they are on record.
+    `recorded` is the number and checksum of the batch that ends at `end`, if the manifest records them.
+
+    Attributes:
+        position: the offset after the last batch or seal.
+        number, checksum: those of the last batch.
+        last: the last log entry so far.
+        commit: the largest commit index so far.
+        sealed: no unsealed batch precedes `position`.
+        first_damage: the defect of the first corrupt batch that was skipped.
     """
 
     def __init__(self, file: File, header: SegmentHeader, end: int, recorded: tuple[int, int] | None = None) -> None:
@@ -287,7 +303,7 @@ class Scan:
         self._foreign = False
 
     def groups(self) -> Iterator[ScannedGroup]:
-        """The groups. When this ends, `position` and the rest say where, and `tail` why."""
+        """Yield the batches. Afterwards, `position` shows where the scan stopped and `tail` shows why."""
         while self.position + GROUP_BYTES <= self._end:
             head = decode_head(self._id, self.position, self._window.read(self.position, GROUP_BYTES))
             if head is None:
@@ -321,7 +337,7 @@ class Scan:
             yield ScannedGroup(offset, self.position, head, checksum, records, before, rot)
 
     def tail(self) -> Tail:
-        """What stands at `position`, after `groups` has ended."""
+        """Describe the bytes at `position`. Call this after `batches` is exhausted."""
         head = self._stopped_at
         if head is not None:
             if self._foreign:
@@ -345,7 +361,7 @@ class Scan:
         return largest_index(self._id, self.position, Salvaged(self._file).read_at(self.position, self._end - self.position))
 
     def _pass(self, head: GroupHead, data: bytes, damage: Damage) -> tuple[Rot, int] | None:
-        """What is known of the bad group at `position`, and its checksum, if reading can go on behind it."""
+        """Return what is known of the corrupt batch at `position` and its checksum, or None if it cannot be skipped."""
         checksum = self._checksum_told(self.position + len(data), head.number)
         records = survey_group(self._id, self.position, head, data)
         rotten = [found.header for found in records or () if found.record is None]
@@ -356,7 +372,7 @@ class Scan:
         return Rot(damage, records), checksum
 
     def _checksum_told(self, offset: int, number: int) -> int | None:
-        """The checksum of group `number`, as told by what stands at `offset`, right after it."""
+        """Return the checksum of batch `number`, which ends at `offset`, from the next header or the manifest."""
         if offset + GROUP_BYTES <= self._end:
             head = decode_head(self._id, offset, self._window.read(offset, GROUP_BYTES))
             if head is not None and head.number == number + (0 if head.seal else 1):

@@ -1,7 +1,7 @@
-"""The disk of a node that keeps nothing: a directory in memory where the system has such a place, which is gone when the node is.
+"""The data directory of an ephemeral node: a temporary directory, in memory if possible, deleted on close.
 
-The node holds the directory's lock from before it has its name until it is removed. So a directory of that name that nobody holds was left
-by a process that was killed, and whoever makes another removes it.
+The node locks the directory before giving it its final name, and holds the lock until it deletes the directory. So an
+unlocked directory with such a name was left by a killed process, and the next ephemeral node deletes it.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from raftkv.storage.wal import LOCK_PATH
 
 IN_MEMORY: Final = Path("/dev/shm")
 LEAST_BYTES: Final = 1 << 30
-"""With less room a node is not well: then its directory is where temporary files are, on whatever disk."""
+"""The free space required of `IN_MEMORY`. With less, the system's temporary directory is used instead."""
 PREFIX: Final = "raftkv-in-memory-"
 _NAMELESS: Final = "raftkv-new-"
 
 
 class VanishingDisk(OsDisk):
-    """A new, empty directory that only this user can read.
+    """A new, empty directory that only the current user can read.
 
     Raises:
-        StorageError: there is no place for it.
+        StorageError: the directory cannot be created.
     """
 
     def __init__(self) -> None:
@@ -39,8 +39,7 @@ class VanishingDisk(OsDisk):
         self.root = place.root / name
 
     def vanish(self) -> None:
-        """Remove the directory and all that is in it. What cannot be removed yet, because it is open where that matters, is removed by the
-        next one that is made."""
+        """Delete the directory. Files that cannot be deleted while open are left to the next ephemeral node."""
         self._held.release()
         with suppress(StorageError):
             self.remove_tree("")
@@ -56,7 +55,7 @@ def _place() -> OsDisk:
 
 
 def _remove_left(place: OsDisk) -> None:
-    """Remove what killed processes have left. What another user has left is for him."""
+    """Delete the directories left by killed processes. Those of other users are inaccessible and are skipped."""
     for name in place.list(""):
         if name.startswith(PREFIX):
             with suppress(StorageError):

@@ -1,20 +1,22 @@
-"""The write-ahead log of one node: term and vote, the entries, and where the log begins, durable.
+"""The write-ahead log of one node: durable term and vote, log entries, and the start of the log.
 
-What always holds:
+Invariants:
 
-- When `write` returns, all it was given is durable; nobody may be told of it before. The hard state is durable before the entries
-  of the same call, and what one call wrote before anything of the next call is begun.
-- `write` makes one group with one write and one fsync at the end of the newest segment. Only a full segment, a change of hard state
-  or an installed snapshot adds to that.
-- After an error of the disk the log is poisoned: what was being written may or may not be durable, so everything later is refused
-  and the node must stop. Nothing is tried again on the same file. The exception is space for a new segment, which is reserved
-  before anything is written: without it `DiskFull` is raised, nothing has happened, and the same call may be made again later.
-- `reserve` takes the space of the next segment ahead, so that a filling disk is noticed while there is room for what is under way.
-- A node whose last group is unreadable is suspect until `clear_suspect`, across restarts.
+- When `write` returns, everything passed to it is durable; none of it may be acknowledged earlier. The hard state is
+  durable before the entries of the same call, and each call is durable before the next one starts.
+- `write` appends one batch to the newest segment with one write and one fsync. Only a full segment, a change of hard
+  state or an installed snapshot costs more.
+- A disk error poisons the log. The data being written may or may not be durable, so every later write is refused and
+  the node must stop; nothing is retried on the same file. The exception is `DiskFull` while allocating a new segment,
+  which happens before anything is written, so the call can be repeated.
+- `reserve` preallocates the next segment, so a full disk is noticed while the writes in flight still fit.
+- If recovery dropped a last batch that may have been acknowledged, the log tail stays uncertain across restarts until
+  `clear_uncertain_tail`.
 
-How a crash is recovered from is in `raftkv.storage.recovery` and `replay`; the bytes are in `raftkv.codec.record` and
-docs/formats.md. One thread writes (`write`, `compact`, `seal`, `reserve`, `clear_suspect`, `close`); any number may read. A read keeps
-nobody waiting but who would remove or close what is being read; the questions that are properties wait for no disk.
+Threads: one thread writes (`write`, `compact`, `seal`, `reserve`, `clear_uncertain_tail`, `close`) and any number may
+read. A read delays only the removal or closing of the segments that it uses. Properties never wait for the disk.
+
+Crash recovery is in `raftkv.storage.recovery` and `raftkv.storage.replay`, and the format in `raftkv.codec.record`.
 """
 
 from __future__ import annotations
@@ -56,10 +58,12 @@ _READ_BYTES = 256 << 10
 
 
 class RecoveredLog(Struct, frozen=True):
-    """What was found when the log was opened, in the terms of `raft.types.Stored`.
+    """The state of the log when it was opened, in the terms of `raft.types.Stored`.
 
-    `created`: the directory belongs to no node yet; `snapshot` is then the empty one, and the caller puts the bootstrap
-    configuration in. `suspect`: the largest index that may have been acknowledged and lost.
+    Attributes:
+        uncertain_through: the largest index that may have been acknowledged and then lost, or None.
+        created: the directory does not belong to a node yet. `snapshot` is then empty, and the caller adds the
+            bootstrap configuration.
     """
 
     hard_state: HardState
@@ -74,7 +78,7 @@ class RecoveredLog(Struct, frozen=True):
 
 
 class Wal:
-    """An open log. Use `Wal.open`."""
+    """An open write-ahead log. Create it with `Wal.open`."""
 
     def __init__(self, disk: Disk, settings: WalSettings, opened: OpenedLog, lock: DirectoryLock) -> None:
         self._disk = disk
@@ -88,26 +92,27 @@ class Wal:
         self._spare = False
         self._poison: str | None = None
         self._closed = False
-        # For the index, the files and the manifest. Nobody holds it while he waits for the disk, so the event loop may ask as well.
+        # Guards the index, the files and the manifest. It is never held during disk I/O, so the event loop may take it.
         self._looking = threading.Lock()
         self._read_ended = threading.Condition(self._looking)
         self._readers: Counter[int] = Counter()
-        """How many reads of each segment are under way: for so long it is neither closed nor removed."""
+        """The number of reads in progress for each segment. A segment is not closed or removed while it is read."""
         self._created = opened.created
         self.passed = opened.passed
-        """Which rot was passed over when the log was opened, because it does not count."""
+        """Descriptions of the corruption that recovery ignored because it affects no live entry."""
         self.recovered = self._describe(opened.tail)
 
     @classmethod
     def open(cls, disk: Disk, settings: WalSettings) -> Wal:
-        """Open the log in the data directory `disk`, or create one in a directory without an identity. Takes the directory's lock.
+        """Lock the data directory and open its log, or create one if the directory has no identity.
 
         Raises:
-            DirectoryInUse: another process, or another `Disk`, has it open.
-            Rotten: entries are damaged that other nodes may still have; `raftkv.storage.rotten.RottenLog` can repair it with them.
-            Corrupt: something durable is lost or damaged; the message names file, offset and entry, and the way back.
-            DiskFull: there is not even space for what recovery needs.
-            StorageError: a newer program wrote it, or the disk failed.
+            DirectoryInUse: another process or another `Disk` has locked the directory.
+            LogCorrupt: live entries are corrupt. `CorruptLog` can repair them with copies from peers.
+            Corrupt: durable data is missing or corrupt. The message names the file, offset and entry, and says how to
+                recover.
+            DiskFull: there is not enough space even for recovery.
+            StorageError: a newer release wrote the log, or the disk failed.
         """
         lock = disk.lock(LOCK_PATH)
         try:
@@ -123,57 +128,58 @@ class Wal:
 
     @property
     def first_index(self) -> Index:
-        """The index of the first entry, or where it would be."""
+        """The index of the first entry, or of the next entry if the log is empty."""
         return self._index.first
 
     @property
     def last_index(self) -> Index:
-        """The index of the last durable entry, or of the position where the log begins."""
+        """The index of the last durable entry, or `begin.index` if the log is empty."""
         return self._index.last.index
 
     @property
     def begin(self) -> SnapshotMeta:
-        """The position after which the log begins."""
+        """The snapshot position after which the log begins."""
         return self._index.begin
 
     @property
     def suspect(self) -> Index | None:
-        """The largest index that may have been acknowledged and lost."""
+        """The largest index that may have been acknowledged and then lost, or None."""
         return self._manifest.suspect
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of log that segments hold; compaction makes it fall."""
+        """The total size of the batches in all segments. Compaction reduces it."""
         with self._looking:
             closed = sum([segment.end - DATA_OFFSET for segment in self._manifest.segments[:-1]])
             return closed + self._position.offset - DATA_OFFSET
 
     @property
     def is_sealed(self) -> bool:
-        """Whether `seal` has nothing to do."""
+        """Whether the last batch is sealed, so that `seal` would do nothing."""
         return self._position.sealed
 
     @property
     def has_reserve(self) -> bool:
-        """Whether the space of the next segment is taken."""
+        """Whether the next segment is preallocated."""
         return self._spare
 
     def write(self, writes: Sequence[LogWrite]) -> None:
-        """Make everything in `writes`, in order, durable; it is when this returns.
+        """Write `writes` in order, and return when they are durable.
 
         Raises:
-            DiskFull: there is no space for a new segment. Nothing was written; the same call may be made again.
-            InvalidRequest: an entry is larger than the settings allow. Nothing was written.
-            InvariantBroken: the entries do not follow the log, or overwrite what is committed. Nothing was written.
-            StorageError: it may or may not be durable; the log is poisoned.
+            DiskFull: there is no space for a new segment. Nothing was written, and the call can be repeated.
+            InvalidRequest: an entry exceeds `max_entry_bytes`. Nothing was written.
+            InvariantBroken: the entries do not follow the log, or overwrite committed ones. Nothing was written.
+            StorageError: the data may or may not be durable. The log is poisoned.
         """
         self._check_usable()
         plan = plan_group(self._index, self._position.commit, writes, self._settings.max_entry_bytes)
         if plan.hard_state is not None:
-            encode_slot(HardStateSlot(0, plan.hard_state))  # too long a name is refused before anything is written
+            encode_slot(HardStateSlot(0, plan.hard_state))  # reject an oversized node id before anything is written
         if plan.records:
             size = group_bytes(plan.records)
-            if self._position.offset + size + GROUP_BYTES > self._manifest.segments[-1].capacity:  # a seal has to fit in, too
+            # leave room for a seal
+            if self._position.offset + size + GROUP_BYTES > self._manifest.segments[-1].capacity:
                 self._begin_segment(size)
         try:
             if plan.hard_state is not None and plan.hard_state != self._hard_state.current:
@@ -185,11 +191,12 @@ class Wal:
             raise
 
     def read(self, first: Index, last: Index, max_bytes: int) -> list[Entry]:
-        """The entries from `first` to `last`, as many as fit in `max_bytes` of payload but at least one; none if the log does not
-        hold `first`.
+        """Return the entries from `first` to `last`, up to `max_bytes` of payload but at least one entry.
+
+        The result is empty if the log does not contain `first`.
 
         Raises:
-            Corrupt: an entry is not as it was written.
+            Corrupt: an entry is corrupt.
             StorageError: the disk failed, or the log is closed.
         """
         entries: list[Entry] = []
@@ -206,8 +213,7 @@ class Wal:
         return entries
 
     def recovered_now(self) -> RecoveredLog:
-        """What a recovery would find if it happened now: `recovered` as it was, brought up to date by all that was written
-        since."""
+        """Return what recovery would find now: `recovered`, updated with everything written since."""
         tail: list[Entry] = []
         taken = 0
         for index in range(self.last_index, max(self.begin.index, self.last_index - self._settings.tail_entries), -1):
@@ -219,17 +225,19 @@ class Wal:
         return self._describe(tuple(reversed(tail)))
 
     def term_at(self, index: Index) -> Term | None:
-        """The term of the entry at `index`, also of the position where the log begins; None if the log does not hold it."""
+        """Return the term at `index`, which may be `begin.index`, or None if the log does not contain it."""
         with self._looking:
             return self._index.term_at(index)
 
     def compact(self, meta: SnapshotMeta) -> None:
-        """Let the log begin after `meta`, which stands for an entry in it. Whole segments before that are removed, after the new
-        beginning is durable. Going back is ignored.
+        """Discard the entries up to and including `meta`, which must identify an entry of the log.
+
+        Segments with no live entries are removed after the new start is durable. A position at or before the current
+        start is ignored.
 
         Raises:
             DiskFull: there is no space for the manifest. Nothing has changed.
-            InvariantBroken: the log does not hold that entry.
+            InvariantBroken: the log does not contain that entry.
             StorageError: the log is poisoned.
         """
         self._check_usable()
@@ -249,7 +257,7 @@ class Wal:
             except DiskFull:
                 if not self._take_spare():
                     raise
-                # What gives space back must not fail for want of it.
+                # Compaction frees space, so it must not fail for lack of space: sacrifice the spare.
                 self._disk.unlink(SPARE_PATH)
                 self._store(manifest)
             with self._looking:
@@ -257,8 +265,9 @@ class Wal:
             self._remove_segments(dead)
 
     def seal(self) -> None:
-        """Put on record that the last group is durable, so that damage to it is never taken for an interrupted write. Does nothing
-        if that is on record already.
+        """Append a seal, so that corruption of the last batch is never mistaken for a torn write.
+
+        Does nothing if the log is already sealed.
 
         Raises:
             StorageError: the log is poisoned.
@@ -280,10 +289,10 @@ class Wal:
         self._position = Position(position.offset + len(data), position.number, position.checksum, position.commit, True)
 
     def reserve(self) -> None:
-        """Take the space of the next segment now. Does nothing if it is taken.
+        """Preallocate the next segment, unless that is already done.
 
         Raises:
-            DiskFull: there is no such space. What is written from now on may find none either, once the newest segment is full.
+            DiskFull: there is no space. Writes may fail too once the newest segment is full.
             StorageError: the log is poisoned.
         """
         self._check_usable()
@@ -293,7 +302,7 @@ class Wal:
             self._spare = True
 
     def clear_suspect(self) -> None:
-        """The node knows again all it may have promised: make that durable.
+        """Durably record that the node again has every entry that it may have acknowledged.
 
         Raises:
             DiskFull: there is no space for the manifest. Nothing has changed.
@@ -306,7 +315,7 @@ class Wal:
                 self._store(Manifest(manifest.group, manifest.begin, manifest.segments, None))
 
     def close(self) -> None:
-        """Seal the log if it can be and let go of the directory. Closing twice is harmless."""
+        """Seal the log unless it is poisoned, and unlock the directory. Idempotent."""
         if self._closed:
             return
         try:
@@ -351,7 +360,7 @@ class Wal:
             self._position = Position(position.offset + len(group.data), head.number, group.checksum, plan.commit, False)
 
     def _begin_segment(self, size: int) -> None:
-        """Begin another segment, in which a group of `size` bytes and a seal after it fit."""
+        """Start a new segment with room for a batch of `size` bytes and a seal."""
         segments = self._manifest.segments
         full = segments[-1]
         position = self._position
@@ -371,28 +380,28 @@ class Wal:
                 self._index.add_segment(header.id)
                 self._position = Position(DATA_OFFSET, position.number, position.checksum, position.commit, True)
             if position.offset > DATA_OFFSET:
-                self._files[full.id].truncate(position.offset)  # gives space back; whether it is durable does not matter
+                self._files[full.id].truncate(position.offset)  # only frees space, so it need not be durable
             else:
                 self._remove_segments([full.id])
 
     def _next_file(self, header: SegmentHeader) -> File:
-        """The file of a new segment: the spare, if there is one and it is large enough."""
+        """Return the file for a new segment, using the spare if there is one of the right size."""
         if header.capacity != self._settings.segment_bytes or not self._take_spare():
             return create_segment(self._disk, LOG_DIRECTORY, header)
         return adopt_spare(self._disk, SPARE_PATH, LOG_DIRECTORY, header)
 
     def _take_spare(self) -> bool:
-        """Whether there is a spare, which is the caller's from now on. Who looks for space may have removed it: it holds nothing."""
+        """Claim the spare and return whether it still exists. An operator may have deleted it to free space."""
         taken, self._spare = self._spare, False
         return taken and self._disk.exists(SPARE_PATH)
 
     def _remove_segments(self, ids: list[int]) -> None:
-        """Remove the files of segments that are no longer listed."""
+        """Remove the files of segments that the manifest no longer lists."""
         with self._looking:
             self._index.drop_segments(ids)
         self._close_segments(ids)
         paths = [segment_path(LOG_DIRECTORY, id_) for id_ in ids]
-        with self._disk.freeing_later(paths if self._spare else ()):  # without a spare the space is needed now
+        with self._disk.freeing_later(paths if self._spare else ()):  # without a spare, the space is needed immediately
             for path in paths:
                 self._disk.unlink(path)
             if paths:
@@ -405,8 +414,10 @@ class Wal:
 
     @contextlib.contextmanager
     def _held(self, first: Index, last: Index) -> Iterator[list[tuple[Stretch, File]]]:
-        """Where the entries from `first` are at this moment, as far as the log holds them, and their files, which stay open meanwhile.
-        What is appended or cut off later changes nothing of what is there."""
+        """Yield the locations and files of the entries `first` to `last`, and keep the files open meanwhile.
+
+        The range is clipped to the log. Later appends and truncations do not affect the bytes at these locations.
+        """
         with self._looking:
             if self._closed:
                 raise StorageError("the log is closed")
@@ -424,7 +435,7 @@ class Wal:
                 self._read_ended.notify_all()
 
     def _close_segments(self, ids: Collection[int]) -> None:
-        """Close the files of segments that no new read finds, when those that are under way have ended."""
+        """Close segments that are no longer in the index, after waiting for their reads in progress."""
         with self._looking:
             self._read_ended.wait_for(lambda: not any(self._readers[id_] for id_ in ids))
             files = [self._files.pop(id_) for id_ in ids]
@@ -449,15 +460,17 @@ class Wal:
             raise StorageError("the log is closed")
 
     def _poison_with(self, error: BaseException, action: str) -> None:
-        """After `error` it is unknown what is durable."""
+        """Poison the log: after `error`, it is unknown what is durable."""
         self._poison = f"while {action}: {error}"
         if isinstance(error, DiskFull):
             raise StorageError(f"the disk was full while {action}, although the space was reserved: {error}") from error
 
     @contextlib.contextmanager
     def _reserving(self, action: str) -> Iterator[None]:
-        """Any failure in here poisons the log, but that a `DiskFull` means that nothing has happened: what needs space in here needs it
-        for a new file."""
+        """Poison the log on any error in the block except `DiskFull`.
+
+        The block must need space only for new files, so that `DiskFull` means that nothing has changed.
+        """
         try:
             yield
         except DiskFull:

@@ -1,21 +1,19 @@
-"""The thread that writes the log: group commit, sealing when idle, and waiting for space.
+"""The thread that writes the WAL: group commit, sealing when idle, and waiting for disk space.
 
-What always holds:
+- Group commit: when the thread becomes free, it passes all queued writes to one `Wal.write`, in submission order and up
+  to a size limit. One fsync thus serves everything that arrived during the previous one, and batches grow with the
+  load.
+- `on_persisted(number)` is called in order, after the write's fsync has returned. It covers all earlier writes too.
+- `submit` does not wake the thread, which would only compete with the caller for the GIL. The caller calls `wake` or
+  `wait_inline` when it has nothing else to do. On a fast disk, waiting inline costs less than a callback.
+- Any error but `DiskFull` ends the thread. `on_error` is called once, and no further write is reported as durable.
+- The next segment is preallocated. If that fails, `on_full(True)` is called while the writes in flight still fit, and
+  the caller refuses new writes. Preallocation is retried periodically and on `retry`, and `on_full(False)` reports
+  success. If the newest segment fills up first, writes stay queued in order, but a compaction may overtake them because
+  it frees space.
 
-- Everything queued when the thread becomes free goes into one `Wal.write`, in the order it was submitted, up to a bound of bytes.
-  So one fsync serves all that arrived while the one before it ran, and under load groups grow by themselves.
-- `on_persisted(number)` is called after the fsync that made the write durable has returned, in order. A number stands for all
-  before it.
-- A write is begun when whoever submitted it has nothing else to do and says so (`stay`, `begin`): a thread that is woken earlier only
-  takes the interpreter from him. He may stay for it a moment: on a fast disk that costs less than to be called back.
-- After any error but `DiskFull` the thread ends: `on_error` is called once, and nothing that was not reported is ever reported.
-- The space of the next segment is taken ahead. When there is none, `on_full(True)` is called while what is under way can still be
-  written: the caller refuses new writes. It is tried again when told (`retry`) or at an interval, and `on_full(False)` is called
-  when there is space. Should the newest segment fill up before, the writes stay queued, in order; a compaction, which gives space
-  back, waits behind nothing that finds none.
-
-Callbacks are called from the thread; the caller brings them to where they belong. They must not raise and must not wait for the
-thread.
+Callbacks run on the writer thread, and the caller must hand them over to its own. They must not raise or wait for the
+writer thread.
 """
 
 from __future__ import annotations
@@ -34,28 +32,28 @@ from raftkv.storage.wal import Wal
 
 _ENTRY_OVERHEAD_BYTES = 64
 STAY_SECONDS = 0.002
-"""The longest that `stay` takes."""
+"""The longest time that `wait_inline` blocks."""
 _QUICK_SECONDS = 0.001
-"""How long a write usually takes at most if it is worth staying for."""
+"""Wait inline only if the median write takes at most this long."""
 _USUAL_OF = 15
-"""Of so many writes the one in the middle tells how long a write usually takes: a few that were held up do not count."""
+"""The number of recent writes whose median is the usual fsync time. The median ignores occasional stalls."""
 
 
 class WriterSettings(Struct, frozen=True, kw_only=True):
-    """Settings of the thread.
+    """Settings of the writer thread.
 
     Raises:
-        InvalidSettings: a value is not positive, or the bounds contradict each other.
+        InvalidSettings: a value is not positive, or the batch limit exceeds the backlog limit.
     """
 
     max_group_bytes: int = 8 << 20
-    """At most this much is written with one fsync (a single larger write goes alone)."""
+    """Maximum bytes per fsync. A single larger write gets a batch of its own."""
     max_backlog_bytes: int = 512 << 20
-    """At most this much may wait; beyond it `submit` refuses."""
+    """Maximum queued bytes. Beyond this, `submit` raises `Busy`."""
     idle_seconds: float = 0.05
-    """Silence after which the log is sealed."""
+    """Idle time after which the log is sealed."""
     retry_seconds: float = 1.0
-    """How often a full disk is tried again."""
+    """Interval between retries while the disk is full."""
 
     def __post_init__(self) -> None:
         for name in self.__struct_fields__:
@@ -68,7 +66,7 @@ class WriterSettings(Struct, frozen=True, kw_only=True):
 
 
 class _Order(Struct, frozen=True):
-    """One thing to do: a write, or something between writes."""
+    """One queued operation: a write, a compaction, or clearing the uncertain tail."""
 
     size: int
     write: LogWrite | None = None
@@ -77,18 +75,18 @@ class _Order(Struct, frozen=True):
 
 
 _LAST = _Order(0)
-"""Behind it nothing is queued: the thread ends when it comes to it."""
+"""Sentinel that ends the thread. Nothing is queued after it."""
 
 
 class LogThread:
-    """Writes `wal` in a thread of its own, which the constructor starts.
+    """Writes to `wal` on a dedicated thread, which the constructor starts.
 
     Args:
-        wal: the open log. From now on only this object writes to it or closes it; anybody may read from it.
-        on_persisted: told the number of a `LogWrite` that is durable, with all before it.
-        on_error: told of the error that ended the thread.
-        on_full: told when the disk is full and when it no longer is.
-        clock: monotonic seconds.
+        wal: the open log. From now on only this object writes to it or closes it. Any thread may read it.
+        on_persisted: called with the number of a `LogWrite` once it and all earlier writes are durable.
+        on_error: called with the error that ended the thread.
+        on_full: called with True when the disk becomes full, and with False when it has space again.
+        clock: returns monotonic seconds.
     """
 
     def __init__(
@@ -106,20 +104,20 @@ class LogThread:
         self._on_full = on_full
         self._settings = settings or WriterSettings()
         self._clock = clock
-        self._lock = threading.Lock()  # for what the thread and its callers both change; nobody waits while he holds it
+        self._lock = threading.Lock()  # guards state shared with callers; never held while blocking
         self._called = threading.Lock()
-        self._called.acquire()  # held until the thread is to look again at what there is to do
-        self._queue: deque[_Order] = deque()  # only the thread takes from it
-        self._backlog_bytes = 0  # of what is queued or being carried out
-        self._fresh_bytes = 0  # the size of the newest order if it is a write for which nobody has stayed, else 0
-        self._stays = False  # somebody stays for the write
+        self._called.acquire()  # used as a signal: released to wake the thread
+        self._queue: deque[_Order] = deque()  # only the writer thread removes tasks
+        self._backlog_bytes = 0  # size of the tasks that are queued or in progress
+        self._fresh_bytes = 0  # size of the newest task if it is a write that `wait_inline` has not seen, else 0
+        self._stays = False  # a caller is blocked in `wait_inline`
         self._written = 0
         self._done = threading.Lock()
-        self._done.acquire()  # held until the write for which somebody stays is durable
+        self._done.acquire()  # used as a signal: released when the awaited write is durable
         self._closing = False
         self._retry = False
         self._full = False
-        self._waited = False  # the round before this one found no space
+        self._waited = False  # the previous step failed with `DiskFull`
         self._retry_at = 0.0
         self._failed: StorageError | None = None
         self._busy_since: float | None = None
@@ -130,45 +128,45 @@ class LogThread:
 
     @property
     def backlog_bytes(self) -> int:
-        """Roughly the bytes that wait to be written."""
+        """The approximate number of bytes waiting to be written."""
         return self._backlog_bytes
 
     @property
     def size_bytes(self) -> int:
-        """What the log takes on disk."""
+        """The size of the log on disk."""
         return self._wal.size_bytes
 
     @property
     def is_full(self) -> bool:
-        """Whether there is no space for the next segment, or not even for what is queued."""
+        """Whether there is no space for the next segment or for the queued writes."""
         return self._full
 
     @property
     def last_fsync_seconds(self) -> float:
-        """How long the last finished `Wal.write` took, which is its fsync and little else."""
+        """The duration of the last completed `Wal.write`, which is mostly its fsync."""
         return self._writes_seconds[-1] if self._writes_seconds else 0.0
 
     @property
     def usual_fsync_seconds(self) -> float:
-        """How long a `Wal.write` has usually taken of late; 0 before the first."""
+        """The median duration of recent `Wal.write` calls, or 0 before the first."""
         return self._usual_seconds
 
     @property
     def fsync_age_seconds(self) -> float:
-        """For how long the disk has been at what the log asks of it; 0 when that is nothing. A disk that hangs shows here."""
+        """How long the current disk operation has been running, or 0 if there is none. Reveals a hung disk."""
         since = self._busy_since
         return 0.0 if since is None else self._clock() - since
 
     def read(self, first: Index, last: Index, max_bytes: int) -> Sequence[Entry]:
-        """`Wal.read`, in the caller's thread."""
+        """Call `Wal.read` on the caller's thread."""
         return self._wal.read(first, last, max_bytes)
 
     def submit(self, write: LogWrite) -> None:
-        """Queue a write. Call `stay` or `begin` after it, or after several.
+        """Queue a write. Call `wake` or `wait_inline` after one or more submissions.
 
         Raises:
-            Busy: too much waits already; nothing was queued.
-            StorageError: the thread has ended; nothing was queued.
+            Busy: the backlog is full. Nothing was queued.
+            StorageError: the thread has ended. Nothing was queued.
         """
         size = sum([len(entry.payload) + _ENTRY_OVERHEAD_BYTES for entry in write.entries]) + _ENTRY_OVERHEAD_BYTES
         if self._backlog_bytes and self._backlog_bytes + size > self._settings.max_backlog_bytes:
@@ -176,18 +174,19 @@ class LogThread:
         self._put(_Order(size, write))
 
     def begin(self) -> None:
-        """Begin with what was submitted."""
+        """Wake the thread to process the queue."""
         with self._lock:
             if self._called.locked():
                 self._called.release()
 
     def stay(self) -> int | None:
-        """Begin with what was submitted, and wait a moment for it if writes are usually quick and nothing else is under way.
+        """Wake the thread, and briefly wait for the newest write if it is the only one and fsync is usually fast.
 
-        Waiting is tried once for each write: whoever calls this again and again would be held up each time by a disk that hangs.
+        Each write is awaited at most once. Otherwise a hung disk would delay every call.
 
         Returns:
-            The number of the write if it is durable now: `on_persisted` is not called for it. Else None: it will be.
+            The write's number if it is now durable; `on_persisted` is then not called for it. Otherwise None, and
+            `on_persisted` will be called.
         """
         if not self._fresh_bytes:
             return None
@@ -202,27 +201,29 @@ class LogThread:
                 if self._stays:
                     self._stays = False
                     return None
-            self._done.acquire()  # it has become durable just now
+            self._done.acquire()  # the write became durable just after the timeout
         return self._written
 
     def compact(self, meta: SnapshotMeta) -> None:
-        """Let the log begin after `meta`, after all writes queued before. See `Wal.compact`."""
+        """Queue a compaction up to `meta`. See `Wal.compact`."""
         self._put(_Order(_ENTRY_OVERHEAD_BYTES, compact=meta))
         self.begin()
 
     def clear_suspect(self) -> None:
-        """Record that the node is not suspect any more. See `Wal.clear_suspect`."""
+        """Queue clearing the mark of an uncertain log tail. See `Wal.clear_uncertain_tail`."""
         self._put(_Order(_ENTRY_OVERHEAD_BYTES, clear_suspect=True))
         self.begin()
 
     def retry(self) -> None:
-        """There may be disk space again: try now."""
+        """Retry immediately, because disk space may have been freed."""
         self._retry = True
         self.begin()
 
     def close(self, timeout_seconds: float | None = None) -> bool:
-        """Write what is queued (not if the disk is full), seal and close the log, and wait for the thread to end. Returns whether
-        it has ended; a disk that hangs may keep it longer than `timeout_seconds`."""
+        """Write what is queued unless the disk is full, seal and close the log, and wait for the thread to end.
+
+        Returns whether it ended within `timeout_seconds`; a hung disk can prevent that.
+        """
         with self._lock:
             self._closing = True
             self._queue.append(_LAST)
@@ -254,7 +255,7 @@ class LogThread:
             self._close_wal()
 
     def _step(self) -> bool:
-        """Do one round of work; false when the thread is to end."""
+        """Do one round of work. Return False if the thread should end."""
         orders = self._take()
         try:
             if not orders:
@@ -273,7 +274,7 @@ class LogThread:
         return True
 
     def _take(self) -> list[_Order]:
-        """The orders to carry out next; none when it is time for what is done in idle moments."""
+        """Wait for the next tasks and return them. An empty list means that idle work is due."""
         queue = self._queue
         while not queue:
             if not self._called.acquire(timeout=self._idle_timeout()) or self._retry:
@@ -288,7 +289,7 @@ class LogThread:
         return orders
 
     def _idle_timeout(self) -> float:
-        """How long to wait for orders before there is something to do without any; -1 is for ever."""
+        """Return the seconds until idle work (sealing or a retry) is due, or -1 if there is none."""
         settings = self._settings
         if self._wal.is_sealed:
             return settings.retry_seconds if self._full else -1
@@ -317,7 +318,7 @@ class LogThread:
             self._on_persisted(self._written)
 
     def _timed(self, work: Callable[..., None], *arguments: object) -> float:
-        """Have the disk do something, and let others see for how long it does; how many seconds it took."""
+        """Run a disk operation, exposing its age in `fsync_age_seconds`. Return its duration in seconds."""
         self._busy_since = begun = self._clock()
         try:
             work(*arguments)
@@ -326,8 +327,10 @@ class LogThread:
         return self._clock() - begun
 
     def _reserve(self, *, due: bool) -> None:
-        """See that the space of the next segment is taken, and tell when that changes. While there was none it is tried again only
-        when that is `due`, or the interval is over."""
+        """Preallocate the next segment, and report a change of the disk-full state.
+
+        While the disk is full, this does nothing until the retry interval has passed, unless `due` is set.
+        """
         if self._full and not due and self._clock() < self._retry_at:
             return
         try:
@@ -344,7 +347,7 @@ class LogThread:
             self._on_full(full)
 
     def _wait_for_space(self, orders: list[_Order]) -> bool:
-        """Put the orders back and wait until there is reason to try again; false when the thread is to end."""
+        """Requeue the tasks and wait until a retry is worthwhile. Return False if the thread should end."""
         self._queue.extendleft(reversed(orders))
         until = self._clock() + self._settings.retry_seconds
         while not (self._retry or self._closing or (orders[0].compact is None and self._advance_compaction())):
@@ -354,8 +357,10 @@ class LogThread:
         return not self._closing
 
     def _advance_compaction(self) -> bool:
-        """Put first a queued compaction that does not depend on the writes before it, because the log holds what it asks for. Returns
-        whether there is one."""
+        """Move a queued compaction to the front of the queue, and return whether there was one.
+
+        A compaction qualifies only if its entry is already in the log, so that it does not depend on queued writes.
+        """
         with self._lock:
             for order in self._queue:
                 meta = order.compact
