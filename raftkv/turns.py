@@ -100,6 +100,7 @@ class Turns:
         """Ticks since the last heartbeat."""
         self._copy_news = CopyNews(replica.raft, replica.known_copies, shell.send, heartbeat_ticks)
         self._ticked_ms = 0
+        self._observed_ms = 0
         self._news: Index = 0
         """What was committed when the timer was set that tells the others; 0 while it is not set."""
 
@@ -133,7 +134,8 @@ class Turns:
     def work(self, now_ms: int) -> None:
         """Do what there is to do, all of it at once for whatever came in this iteration of the loop; but if `replica.applies_last` is true
         then, `finish` does the rest."""
-        if self._replica.raft.role is Role.LEADER:  # a batch must not be stamped between a step and the heartbeat that notices it
+        if now_ms != self._observed_ms and self._replica.raft.role is Role.LEADER:
+            self._observed_ms = now_ms  # a batch must not be stamped between a step and the heartbeat that notices it
             self._clock.observe_own(self._wall_ms(), now_ms)
         self.pass_time(now_ms)
         self._replica.pump(now_ms)

@@ -74,6 +74,7 @@ STEPS = [(sign * HOUR, names) for sign in (1, -1) for names in (("n1",), ("n2",)
 
 
 def test_an_election_continues_the_clock_whatever_the_wall_clocks_did():
+    """The new leader needs neither its log nor a wall clock."""
     for step_ms, names in STEPS:
         cluster = Cluster()
         cluster.true_ms += 700
@@ -83,6 +84,7 @@ def test_an_election_continues_the_clock_whatever_the_wall_clocks_did():
 
 
 def test_a_restarted_node_learns_the_clock_from_a_follower():
+    """The leader is gone, and the clocks have stepped since its last batch."""
     cluster = Cluster()
     del cluster.clocks["n1"]
     cluster.step(HOUR)
@@ -93,6 +95,7 @@ def test_a_restarted_node_learns_the_clock_from_a_follower():
 
 
 def test_an_election_after_a_split_vote_ignores_a_forward_step():
+    """The known clock is two terms old, and it is earlier than the wall clocks."""
     cluster = Cluster()
     cluster.true_ms += 700
     cluster.step(HOUR)
@@ -101,6 +104,7 @@ def test_an_election_after_a_split_vote_ignores_a_forward_step():
 
 
 def test_the_clock_of_an_older_term_does_not_make_up_for_uncounted_downtime():
+    """A node that was cut off during a restart is ahead of the log when it comes to lead."""
     cluster = Cluster()
     cut_off = cluster.clocks["n3"]
     cluster.true_ms += 60_000
@@ -119,6 +123,7 @@ def test_the_clock_of_an_older_term_does_not_make_up_for_uncounted_downtime():
 
 
 def test_downtime_counts_and_a_recorded_step_does_not():
+    """Whichever clocks stepped, and whichever majority restarts."""
     for step_ms, names in STEPS:
         for running in (VOTERS, ("n1", "n2"), ("n2", "n3")):
             cluster = Cluster()
@@ -131,6 +136,7 @@ def test_downtime_counts_and_a_recorded_step_does_not():
 
 
 def test_one_clock_that_steps_during_the_downtime_is_outvoted():
+    """The leader waits for the third voter to break the tie."""
     for step_ms in (YEAR, -YEAR):
         cluster = Cluster()
         cluster.true_ms += 10_000
@@ -143,6 +149,7 @@ def test_one_clock_that_steps_during_the_downtime_is_outvoted():
 
 
 def test_downtime_that_was_not_counted_at_once_is_never_counted():
+    """Counting it at a later restart would shorten the durations set in between."""
     cluster = Cluster()
     cluster.true_ms += 10_000
     cluster.wrong_ms["n2"] = -HOUR
@@ -160,6 +167,7 @@ def test_downtime_that_was_not_counted_at_once_is_never_counted():
 
 
 def test_a_leader_without_the_clock_waits_for_a_majority_and_for_its_log():
+    """Standbys do not make up the majority."""
     cluster = Cluster()
     cluster.restart("n1", "s1", "s2")
     assert not cluster.elect("n1")
@@ -169,6 +177,7 @@ def test_a_leader_without_the_clock_waits_for_a_majority_and_for_its_log():
 
 
 def test_absolute_times_follow_a_majority_of_the_voters():
+    """One voter and two standbys move nothing, and an undone step leaves an offset of 0."""
     for step_ms, names in [*STEPS, (HOUR, ("n1", "s1", "s2")), (-HOUR, ("n1", "s1", "s2"))]:
         cluster = Cluster()
         cluster.step(step_ms, *names)
@@ -178,6 +187,7 @@ def test_absolute_times_follow_a_majority_of_the_voters():
 
 
 def test_a_clock_that_ran_ahead_keeps_running_and_absolute_times_recover():
+    """The cluster began a year ahead, and restarts with correct clocks."""
     cluster = Cluster(n1=YEAR, n2=YEAR, n3=YEAR)
     cluster.wrong_ms = dict.fromkeys(cluster.wrong_ms, 0)
     cluster.restart(*VOTERS)
@@ -188,12 +198,14 @@ def test_a_clock_that_ran_ahead_keeps_running_and_absolute_times_recover():
 
 
 def test_a_new_cluster_begins_with_the_majority_and_skew_names_the_wrong_clock():
+    """The first leader's own clock is a year ahead."""
     cluster = Cluster(n1=YEAR, n3=7)
     assert cluster.write() == 7
     assert [cluster.clocks[name].skew_ms for name in VOTERS] == [YEAR - 7, -7, 0]
 
 
 def test_delayed_reports_do_not_change_the_offsets():
+    """Nor does the next leader lose the delay."""
     cluster = Cluster()
     cluster.exchange(delay_ms=5000)
     assert cluster.clocks["n1"].new_offsets(NO_OFFSETS) is None
@@ -202,6 +214,7 @@ def test_delayed_reports_do_not_change_the_offsets():
 
 
 def test_the_offset_survives_monotonic_clocks_of_another_rate():
+    """Slewing makes up for a leader whose monotonic clock is 500 ppm slow."""
     cluster = Cluster()
     for _ in range(1500):
         cluster.true_ms += SLEW_PERIOD_MS
@@ -213,6 +226,7 @@ def test_the_offset_survives_monotonic_clocks_of_another_rate():
 
 
 def test_a_leader_pauses_after_its_own_step_and_reports_it():
+    """The others may have stepped too, and their reports are on the way."""
     cluster = Cluster()
     clock = cluster.clocks["n1"]
     clock.has_news = False
@@ -223,6 +237,7 @@ def test_a_leader_pauses_after_its_own_step_and_reports_it():
 
 @pytest.mark.parametrize("boot_ms", [-10**9, 10**9])
 def test_a_peer_may_come_back_with_another_monotonic_clock(boot_ms):
+    """A reboot is not a step of its wall clock."""
     cluster = Cluster()
     cluster.boot_ms["n2"] = cluster.boot_ms["n3"] = boot_ms
     cluster.start("n2", "n3")
@@ -230,5 +245,6 @@ def test_a_peer_may_come_back_with_another_monotonic_clock(boot_ms):
 
 
 def test_stamps_go_on_from_those_of_an_earlier_leader_that_are_applied_late():
+    """The clock neither stands still nor goes back."""
     clock = Cluster().clocks["n1"]
     assert [clock.stamp(NOW + HOUR, ms) for ms in (100, 150, 120, 5000)] == [NOW + HOUR + ms for ms in (0, 50, 50, 4900)]

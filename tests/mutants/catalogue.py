@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.mutants import (
+    clocks,
     cluster,
     core,
     deferral,
@@ -25,6 +26,7 @@ _ORDER = {row: place for place, row in enumerate(RULES)}
 MUTANTS: list[Mutant] = sorted(
     [
         *core.MUTANTS,
+        *clocks.SHELF.mutants,
         *cluster.SHELF.mutants,
         *deferral.SHELF.mutants,
         *directories.SHELF.mutants,

@@ -179,6 +179,11 @@ RULES: dict[str, str] = {
     "upgrade 7": "a version 1 entry treats a newer command as an unknown tag",
     "upgrade 8": "from version 2 on, an unknown command stops the node",
     "upgrade 9": "an empty store starts at version 1",
+    # Clocks
+    "clock 1": "an election does not move the log's clock",
+    "clock 2": "downtime counts, and a step that the log has recorded is not downtime",
+    "clock 3": "an absolute time means the wall clock of the voters' majority",
+    "clock 4": "the offset is constant while the wall clocks are steady",
     # Security
     "security 1": "nothing from a network is unpickled",
     "security 2": "lengths and counts are bounded before memory is taken",

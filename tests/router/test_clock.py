@@ -25,6 +25,7 @@ def leading(**settings):
 
 
 def test_an_idle_leader_records_a_step_of_the_majority_once():
+    """One empty batch carries the new offset."""
     stand = leading()
     step(stand, HOUR, "n2", "n3")
     stand.pass_time(100)
@@ -34,6 +35,7 @@ def test_an_idle_leader_records_a_step_of_the_majority_once():
 
 
 def test_a_step_of_one_voter_is_recorded_with_the_next_write():
+    """While nothing expires, it needs no batch of its own."""
     stand = leading()
     step(stand, HOUR, "n2")
     stand.pass_time(100)
@@ -43,6 +45,7 @@ def test_a_step_of_one_voter_is_recorded_with_the_next_write():
 
 
 def test_version_1_batches_have_the_four_fields_of_the_release():
+    """They carry no offsets, and their stamps ignore the step."""
     stand = leading(version=1)
     step(stand, HOUR, "n2", "n3")
     stand.pass_time(100)
@@ -52,6 +55,7 @@ def test_version_1_batches_have_the_four_fields_of_the_release():
 
 
 def test_a_read_waits_until_the_downtime_is_known():
+    """Otherwise it could see a key that expired during the downtime."""
     stand = Stand()
     stand.replica.versions.log_is_known = False
     stand.lead()
@@ -64,6 +68,7 @@ def test_a_read_waits_until_the_downtime_is_known():
 
 
 def test_skew_and_drift_are_logged_once():
+    """Each change is one event, and so is its end."""
     stand = leading()
     with capture_logs() as logs:
         log = DriftLog(stand.clock, structlog.get_logger())

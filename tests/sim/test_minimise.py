@@ -14,7 +14,7 @@ from raftkv.sim.swarm import Rates
 from raftkv.sim.trace import Violation
 from tests.sim.storms import COMPACTING, storm
 
-BUSY = Rates(kill=400, pause=600, reset=300, partition=700, transfer=500, clock_jump=300, slow_disk=600)
+BUSY = Rates(kill=400, pause=600, reset=300, partition=700, transfer=500, clock_rate=300, slow_disk=600)
 
 
 @pytest.mark.long

@@ -120,7 +120,7 @@ def test_a_full_disk_moves_the_leadership_or_stops_writes(raftkv_cluster: Cluste
 @pytest.mark.long
 @pytest.mark.parametrize(("wrong", "expired"), [(1, False), (3, True)])
 def test_time_is_what_a_majority_of_the_clocks_says(raftkv_cluster: Cluster, wrong: int, expired: bool) -> None:
-    """One clock that is a day ahead expires nothing, whoever leads next; all do. What two do goes by whose clock the leader hears first."""
+    """One clock that is a day ahead expires nothing, whoever leads next; all do."""
     raftkv_cluster.client.set("session", "alice", ex=3600)
     raftkv_cluster.kill(*raftkv_cluster.nodes)
     raftkv_cluster.skew_clock(86_400, *raftkv_cluster.nodes[:wrong])
@@ -128,6 +128,21 @@ def test_time_is_what_a_majority_of_the_clocks_says(raftkv_cluster: Cluster, wro
     client = raftkv_cluster.client.within(PATIENCE_SECONDS)
     assert client.incr("writes") == 1
     assert client.get("session") == (None if expired else b"alice")
+
+
+@pytest.mark.long
+def test_a_step_moves_absolute_times_and_leaves_durations_alone(raftkv_cluster: Cluster) -> None:
+    """Two of three wall clocks step by a day. TIME follows them at every node, and a lock outlives the next election."""
+    client = raftkv_cluster.client.within(PATIENCE_SECONDS)
+    client.set("lock", "alice", ex=3600)
+    expiry = client.execute("EXPIRETIME", "lock")
+    raftkv_cluster.skew_clock(86_400, *raftkv_cluster.nodes[1:])
+    wait_until("the new offset", lambda: client.execute("EXPIRETIME", "lock") > expiry + 86_000, PATIENCE_SECONDS)
+    for node in raftkv_cluster.nodes:
+        wait_until("the new time", lambda node=node: int(node.client.execute("TIME")[0]) > expiry, PATIENCE_SECONDS)
+    raftkv_cluster.kill(raftkv_cluster.leader)
+    assert client.incr("writes") == 1
+    assert 3000 < client.execute("TTL", "lock") <= 3600
 
 
 def test_nothing_is_left_of_a_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
