@@ -1,5 +1,8 @@
-"""The replicated objects for asyncio. They do what those for threads do; here is what differs: what cannot be an operator is a method, and
-iteration and blocks are asynchronous."""
+"""The replicated objects for asyncio.
+
+They behave like the blocking classes, except that operators become methods and that iteration and ``with`` blocks are
+asynchronous.
+"""
 
 from __future__ import annotations
 
@@ -27,12 +30,13 @@ Where = Node | AsyncClient[bytes] | AsyncClient[str]
 
 
 class ReplicatedDict(DictOperations[Value], ForTasks):
-    """A dict with keys of text, kept by a cluster, for asyncio::
+    """A replicated dict with string keys and JSON values, for asyncio::
 
         settings = raftkv.aio.ReplicatedDict(node, "settings")
         await settings.set("colour", "blue")
 
-    The arguments are those of `raftkv.ReplicatedDict`, and so is what both keep: one may read what the other has written.
+    The arguments, errors and stored format are those of `raftkv.ReplicatedDict`, so both classes can share one dict.
+    Concurrent calls of `set` are merged into one command. Cancelling a write leaves its outcome unknown.
     """
 
     @overload
@@ -44,21 +48,21 @@ class ReplicatedDict(DictOperations[Value], ForTasks):
     def __init__(self, where: Where, name: str, values: type[Value] | None = None) -> None:
         super().__init__(where, name, values)
         self._gatherings: dict[asyncio.AbstractEventLoop, tuple[object, Gathering]] = {}
-        """Of each event loop, with the client that leads to the object there."""
+        """For each event loop, the underlying client and the write coalescer that uses it."""
         self._left: set[asyncio.Task[None]] = set()
-        """See `Gathering`. Views have it in common."""
+        """Commands in flight that may carry a cancelled write (see `Gathering`). Shared by all views."""
 
     def within(self, timeout: float) -> Self:
-        """See `Replicated.within`."""
+        """Return a view of this dict with a timeout of `timeout` seconds per call."""
         view = super().within(timeout)
         view._gatherings = {}
         return view
 
     async def _settled(self) -> Self:
-        """This object, or a view of it that has less time, when nothing is under way any more that a cancelled call was to store.
+        """Wait until no cancelled write is in flight. Return self, or after a wait, a view with the remaining time.
 
         Raises:
-            Busy: that takes as long as a call may.
+            Busy: The wait used up the timeout.
         """
         loop = asyncio.get_running_loop()
         left = self._left_in(loop)
@@ -69,14 +73,14 @@ class ReplicatedDict(DictOperations[Value], ForTasks):
         return self._since(began_s, "what a cancelled call was to store was under way")
 
     def _left_in(self, loop: asyncio.AbstractEventLoop) -> set[asyncio.Task[None]]:
-        """What is `_left` in `loop`. What was in one that is closed has no end."""
+        """Return the orphaned commands of `loop`. Those of a closed loop never finish, so other loops are ignored."""
         return {command for command in tuple(self._left) if command.get_loop() is loop}
 
     def _since(self, began_s: float, why: str) -> Self:
-        """A view for the rest of a call that began at this time of the event loop, and has waited.
+        """Return a view with the remaining timeout of a call that began at loop time `began_s`.
 
         Raises:
-            Busy: there is no time left, because of `why`.
+            Busy: No time remains. `why` is the reason in the message.
         """
         timeout_s = self._plain()._seconds(None)
         left_s = began_s + timeout_s - asyncio.get_running_loop().time()
@@ -99,12 +103,12 @@ class ReplicatedDict(DictOperations[Value], ForTasks):
             return
         found, loop = self._found(), asyncio.get_running_loop()
         client, gathering = self._gatherings.get(loop, (None, None))
-        if gathering is None or client is not found:  # a node that was started again has another
+        if gathering is None or client is not found:  # a restarted node has a new client
             for ended in [other for other in [*self._gatherings] if other.is_closed()]:
-                self._gatherings.pop(ended, None)  # another thread may do the same
+                self._gatherings.pop(ended, None)  # another thread may have removed it
             gathering = Gathering(self._plain(), encode(self._name), loop, self._left)
             self._gatherings[loop] = found, gathering
-        if self._left_in(loop) <= gathering.under_way:  # it keeps these apart by itself
+        if self._left_in(loop) <= gathering.under_way:  # the coalescer orders writes after its own commands
             await gathering.store(field, stored)
         else:
             await super()._store(field, stored)
@@ -116,24 +120,27 @@ class ReplicatedDict(DictOperations[Value], ForTasks):
     async def get(self, key: str, default: Value | _Other, /, *, consistent: bool = False) -> Value | _Other: ...
 
     async def get(self, key: str, default: object = None, /, *, consistent: bool = False) -> object:
-        """The value of `key`, or `default`. A `consistent` read sees everything that was acknowledged anywhere before."""
+        """Return the value of `key`, or `default` if it is missing.
+
+        If `consistent`, the read sees every write acknowledged before it.
+        """
         return await self._get(key, default, consistent)
 
     async def contains(self, key: str) -> bool:
-        """Whether `key` is there."""
+        """Return whether `key` exists."""
         return await self._has(key)
 
     async def length(self) -> int:
-        """How many keys there are."""
+        """Return the number of keys."""
         return await self._count()
 
     async def __aiter__(self) -> AsyncIterator[str]:
-        """The keys of the moment in which it begins."""
+        """Iterate over a copy of the keys, taken when the iteration starts."""
         for key in await self._keys():
             yield key
 
     async def delete(self, key: str) -> bool:
-        """Take `key` away; whether it was there."""
+        """Remove `key` and return whether it existed."""
         return await self._delete(key)
 
     @overload
@@ -143,10 +150,10 @@ class ReplicatedDict(DictOperations[Value], ForTasks):
     async def pop(self, key: str, default: Value | _Other, /) -> Value | _Other: ...
 
     async def pop(self, key: str, default: object = NOTHING, /) -> object:
-        """Take `key` away and return its value; of all who do so at a time, one is given it.
+        """Remove `key` and return its value, or `default` if it is missing. Only one concurrent caller gets the value.
 
         Raises:
-            KeyError: it is not there, and there is no `default`.
+            KeyError: `key` does not exist and no `default` was given.
         """
         return there(key, await self._pop(key, default))
 
@@ -157,24 +164,26 @@ class ReplicatedDict(DictOperations[Value], ForTasks):
     async def setdefault(self, key: str, default: Value, /) -> Value: ...
 
     async def setdefault(self, key: str, default: Any = None, /) -> Any:
-        """The value of `key`, which is `default` from now on if it was not there."""
+        """Atomically store `default` if `key` is missing, and return the value of `key`."""
         return await self._set_default(key, default)
 
     async def update(self, items: Items[Value] = (), /, **more: Value) -> None:
-        """Store all `items` together, as one entry of the log; see `raftkv.ReplicatedDict.update`."""
+        """Store `items` and the keyword arguments atomically. See `raftkv.ReplicatedDict.update`."""
         await self._update(items, more)
 
     def batch(self) -> Batch[Value]:
-        """Changes that happen together, or not at all: see `Batch`."""
+        """Return an empty `Batch`, which collects changes and writes them atomically."""
         return Batch(self)
 
 
 class Batch(Changes[Value]):
-    """Changes of a `ReplicatedDict` that happen together at the end of an ``async with`` block; see `raftkv.objects.Batch`::
+    """Changes to a `ReplicatedDict`, written atomically at the end of an ``async with`` block::
 
         async with settings.batch() as batch:
             batch["colour"] = "blue"
             del batch["size"]
+
+    If the block raises, nothing is written. Deleting a missing key is not an error.
     """
 
     def __init__(self, owner: ReplicatedDict[Value]) -> None:
@@ -190,11 +199,13 @@ class Batch(Changes[Value]):
             await self.write()
 
     async def write(self) -> None:
-        """Make the changes now, and begin with none but those that other tasks add meanwhile. After an error they are still here, and can
-        be written again.
+        """Write the buffered changes now. After an error they stay buffered for a retry.
+
+        Changes that other tasks add during the write stay buffered.
 
         Raises:
-            Busy: another task writes changes of this batch for as long as a call may take.
+            Busy: Other tasks were writing this batch until the timeout. This call wrote nothing.
+            InvalidRequest: The changes do not fit in one log entry. Nothing happened.
         """
         owner, loop = self._owner, asyncio.get_running_loop()
         timeout_s, began_s = owner._plain()._seconds(None), loop.time()
@@ -211,41 +222,41 @@ class Batch(Changes[Value]):
 
 
 class ReplicatedCounter(CounterOperations, ForTasks):
-    """A whole number of 64 bits, 0 at first: `raftkv.ReplicatedCounter` for asyncio."""
+    """A replicated signed 64-bit integer that starts at 0: `raftkv.ReplicatedCounter` for asyncio."""
 
 
 class ReplicatedSet(SetOperations, ForTasks):
-    """A set of `str` and `int`: `raftkv.ReplicatedSet` for asyncio."""
+    """A replicated set of `str` and `int` members: `raftkv.ReplicatedSet` for asyncio."""
 
     async def contains(self, member: Member) -> bool:
-        """Whether `member` is in it."""
+        """Return whether `member` is in the set."""
         return await self._has(member)
 
     async def length(self) -> int:
-        """How many members there are."""
+        """Return the number of members."""
         return await self._count()
 
     async def __aiter__(self) -> AsyncIterator[Member]:
-        """The members of the moment in which it begins."""
+        """Iterate over a copy of the members, taken when the iteration starts."""
         for member in await self.copy():
             yield member
 
 
 class _Values(ValueOperations[Value], ForTasks):
-    """What lists and queues have as collections."""
+    """The collection methods of the asyncio list and queue."""
 
     async def length(self) -> int:
-        """How many values there are."""
+        """Return the number of values."""
         return await self._count()
 
     async def __aiter__(self) -> AsyncIterator[Value]:
-        """The values of the moment in which it begins."""
+        """Iterate over a copy of the values, taken when the iteration starts."""
         for value in await self.copy():
             yield value
 
 
 class ReplicatedList(ListOperations[Value], _Values[Value]):
-    """A list that grows and shrinks at its ends: `raftkv.ReplicatedList` for asyncio."""
+    """A replicated list that grows and shrinks at both ends: `raftkv.ReplicatedList` for asyncio."""
 
     @overload
     def __init__(self: ReplicatedList[Any], where: Where, name: str) -> None: ...
@@ -257,22 +268,27 @@ class ReplicatedList(ListOperations[Value], _Values[Value]):
         super().__init__(where, name, values)
 
     async def get(self, index: int) -> Value:
-        """The value at `index`, which counts from the end if it is below 0.
+        """Return the value at `index`. A negative index counts from the end.
 
         Raises:
-            IndexError: there is none.
+            IndexError: `index` is out of range.
         """
         return await self._get(index)
 
     async def set(self, index: int, value: Value) -> None:
-        """Put `value` in the place of the one at `index`. Raises what `get` does."""
+        """Replace the value at `index`. A negative index counts from the end.
+
+        Raises:
+            IndexError: `index` is out of range. Nothing happened.
+        """
         await self._set(index, value)
 
 
 class ReplicatedQueue(QueueOperations[Value], _Values[Value]):
-    """Work for whoever takes it, first come, first served: `raftkv.ReplicatedQueue` for asyncio.
+    """A replicated FIFO work queue: `raftkv.ReplicatedQueue` for asyncio.
 
-    Say how long to wait by the `timeout` of `get`. A task that is cancelled while it waits may have been given a value, which is lost then.
+    Limit a wait with the `timeout` of `get`, not by cancellation. If a waiting task is cancelled just as it receives a
+    value, the value is lost.
     """
 
     @overload

@@ -1,6 +1,6 @@
-"""Whether two states are the same, where `==` does not tell: the order of a dict counts, that of a set does not, and 1 is not 1.0.
+"""Compare machine states more strictly than `==`: dict order matters, set order does not, and 1 differs from 1.0.
 
-Both functions go through lists, tuples, dicts, sets, and the fields of dataclasses, of msgspec's Structs and of attrs' classes.
+The functions recurse into lists, tuples, dicts, sets, dataclasses, msgspec Structs and attrs classes.
 """
 
 from __future__ import annotations
@@ -12,21 +12,21 @@ import msgspec
 
 
 def comparable(value: object) -> bytes:
-    """Bytes that are equal for two values if no program could tell them apart, but for the order of sets and for identity.
+    """Return bytes that are equal for two values that differ at most in set order and object identity.
 
     Raises:
-        TypeError, OverflowError: `value` has a part that cannot be stored.
+        TypeError, OverflowError: Part of `value` cannot be serialised.
     """
     return msgspec.msgpack.encode(_spelled(value))
 
 
 def reorder_sets(value: object) -> None:
-    """Have the sets in `value` list their members in another order, as they would in a process with another history."""
+    """Change the iteration order of the sets in `value`, to imitate a process with a different history."""
     if isinstance(value, set):
         members = list(value)
         value.clear()
         room = [object() for _ in range(8 * len(members) + 64)]
-        value.update(room)  # a table that has grown keeps its size, and members stand in it by their hash and its size
+        value.update(room)  # the hash table stays enlarged, which moves members to other slots
         value.update(reversed(members))
         value.difference_update(room)
     for part in _parts(value):
@@ -56,7 +56,7 @@ def _parts(value: object) -> Iterator[object]:
 
 
 def field_names(value: object) -> list[str] | None:
-    """The names of the fields of `value`, if it is of a class that has some."""
+    """Return the field names of a Struct, dataclass or attrs instance, or None for any other value."""
     if isinstance(value, type):
         return None
     if isinstance(value, msgspec.Struct):

@@ -1,4 +1,4 @@
-"""`ReplicatedCounter`: a number that many add to, kept by a cluster as a string, as `INCRBY` has it."""
+"""`ReplicatedCounter`: an integer stored as a Redis string and updated with INCRBY."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ from raftkv.objects.replicated import ForThreads, Replicated, operation
 
 
 class CounterOperations(Replicated):
-    """What a counter does."""
+    """Counter operations shared by the blocking and the asyncio class."""
 
     @operation
     async def add(self, amount: int = 1) -> int:
-        """Add `amount`, which may be below 0; the sum.
+        """Add `amount`, which may be negative, and return the new value.
 
         Raises:
-            ReplyError: the sum would have more than 64 bits. Nothing happened.
+            ReplyError: The result would overflow 64 bits. Nothing happened.
         """
         [total] = await self._write(CommandQueue().incr_by(self._name, _whole(amount)))
         return int(total)
 
     @operation
     async def get(self, *, consistent: bool = False) -> int:
-        """The number. A `consistent` read sees everything that was acknowledged anywhere before."""
+        """Return the value. If `consistent`, the read sees every write acknowledged before it."""
         stored = await self._client(consistent).get(self._name) or b"0"
         try:
             return int(stored)
@@ -31,15 +31,18 @@ class CounterOperations(Replicated):
 
     @operation
     async def set(self, value: int) -> None:
-        """Begin again with `value`."""
+        """Set the counter to `value`."""
         await self._write(CommandQueue().set(self._name, _whole(value)))
 
 
 class ReplicatedCounter(CounterOperations, ForThreads):
-    """A whole number of 64 bits, 0 at first. What is added is added once, whichever node dies meanwhile::
+    """A replicated signed 64-bit integer that starts at 0::
 
         visits = ReplicatedCounter(node, "visits")
         visits.add()
+
+    An addition is never applied twice, even if a node fails during the call. See `ReplicatedDict` for the arguments
+    `where` and `name`, and for errors.
     """
 
     def _shown(self) -> str:

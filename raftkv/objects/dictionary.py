@@ -1,7 +1,6 @@
-"""`ReplicatedDict`: a mapping that a cluster keeps, as a hash with one field for each key, whose value is JSON.
+"""`ReplicatedDict`: a mapping stored as one Redis hash with JSON values.
 
-It is one hash and not many keys, because a dict is one thing: its length, its items, its equality are those of one moment, which a single
-read of a single key gives.
+Using one hash instead of one key per item lets a single read return a consistent length, item list or comparison.
 """
 
 from __future__ import annotations
@@ -24,18 +23,18 @@ _Other = TypeVar("_Other")
 Items = Mapping[str, Value] | Iterable[tuple[str, Value]]
 
 NOTHING: Final[Any] = object()
-"""Stands for no default."""
+"""Sentinel for a missing value or an omitted default."""
 _MOST_SHOWN: Final = 100
 _LOAD_ITEMS: Final = 2_000
-"""With twice as many it would be a tenth faster, and others would wait twice as long meanwhile."""
+"""Items per command in `load`. Doubling it loads 10% faster but doubles the delay for other clients."""
 _LOAD_BYTES: Final = 1 << 20
 _LONGEST_TTL_S: Final = 6e10
-"""Nodes take no time that is later than the year 4199 or so."""
+"""Nodes reject expiry times after about the year 4199."""
 _NO_FIELD: Final = -2
 
 
 class DictOperations(Replicated, Generic[Value]):
-    """What a dict does."""
+    """Dict operations shared by the blocking and the asyncio class."""
 
     def __init__(self, where: Where, name: str, values: type[Value] | None) -> None:
         super().__init__(where, name)
@@ -45,16 +44,16 @@ class DictOperations(Replicated, Generic[Value]):
 
     @operation
     async def copy(self, *, consistent: bool = False) -> dict[str, Value]:
-        """All of it, as it is at one moment, in a plain dict. A `consistent` read sees everything that was acknowledged anywhere before."""
+        """Return an atomic copy as a plain dict. If `consistent`, the read sees every write acknowledged before it."""
         stored = await self._client(consistent).hgetall(self._name)
         return {_key(key): self._json.decode(value) for key, value in stored.items()}
 
     @operation
     async def ttl(self, key: str, *, consistent: bool = False) -> float | None:
-        """How many seconds `key` has left, None when it stays. `consistent` is as in `copy`.
+        """Return the seconds until `key` expires, or None if it does not expire. See `copy` for `consistent`.
 
         Raises:
-            KeyError: it is not there.
+            KeyError: `key` does not exist.
         """
         [left_ms] = await self._client(consistent).hpttl(self._name, _field(key))
         if left_ms == _NO_FIELD:
@@ -78,10 +77,15 @@ class DictOperations(Replicated, Generic[Value]):
 
     @operation
     async def set(self, key: str, value: Value, *, ttl: float | None = None) -> None:
-        """Store `value`, which goes away after `ttl` seconds, rounded to milliseconds, if that is not None.
+        """Store `value` under `key`.
+
+        Args:
+            key: The key.
+            value: A value that survives a round trip through JSON.
+            ttl: Seconds until the key expires, rounded to milliseconds. None means no expiry.
 
         Raises:
-            InvalidRequest: `ttl` is no time that something can live for. Nothing happened.
+            InvalidRequest: The key, the value or `ttl` is invalid. Nothing happened.
         """
         field, stored = _field(key), self._json.encode(value)
         if ttl is None:
@@ -94,10 +98,12 @@ class DictOperations(Replicated, Generic[Value]):
 
     @operation
     async def expire(self, key: str, ttl: float | None) -> bool:
-        """Let `key` go away in `ttl` seconds, or stay when that is None; whether it is there. Storing another value lets it stay, too.
+        """Expire `key` in `ttl` seconds, or remove its expiry if `ttl` is None. Return whether the key exists.
+
+        Storing a new value under the key also removes its expiry.
 
         Raises:
-            InvalidRequest: as `set`.
+            InvalidRequest: `ttl` is out of range. Nothing happened.
         """
         queue, field = CommandQueue(), _field(key)
         queue = queue.hpersist(self._name, field) if ttl is None else queue.hpexpire(self._name, _milliseconds(ttl), field)
@@ -105,22 +111,25 @@ class DictOperations(Replicated, Generic[Value]):
 
     @operation
     async def popitem(self) -> tuple[str, Value]:
-        """Take any key away and return it with its value. There is no order, so it is not the last.
+        """Remove and return an arbitrary (key, value) pair. Unlike `dict`, there is no insertion order.
 
         Raises:
-            KeyError: there is none.
+            KeyError: The dict is empty.
         """
         while (field := await self._client(consistent=True).hrandfield(self._name)) is not None:
             key = _key(field)
             value: Any = await self._pop(key, NOTHING)
-            if value is not NOTHING:  # else somebody was faster
+            if value is not NOTHING:  # otherwise another client removed it first
                 return key, value
         raise KeyError(f"{self._name} is empty")
 
     @operation
     async def load(self, items: Items[Value], /) -> None:
-        """Store any number of `items`, some at a time: others see a part of them meanwhile, and an error leaves those stored that came
-        before it. It may take the time of one call for each MiB."""
+        """Store any number of `items`, split over several writes.
+
+        This is not atomic: other clients see partial results, and items written before an error stay. The timeout
+        applies to each write, which carries at most 2,000 items or about 1 MiB.
+        """
         begin = [b"HSET", encode(self._name)]
         args, size_bytes = [*begin], 0
         for key, value in _pairs(items):
@@ -135,10 +144,12 @@ class DictOperations(Replicated, Generic[Value]):
 
     @operation
     async def compare_and_set(self, key: str, expected: Value | None, value: Value) -> bool:
-        """Store `value` if `key` has the value `expected`; whether it was stored. None expects that there is no such key, or null in it.
+        """Store `value` if `key` currently holds `expected`, and return whether it was stored.
+
+        An `expected` of None matches both a missing key and a stored null.
 
         Raises:
-            WatchFailed: the dict was changed again and again, for as long as the call may take. Nothing was stored.
+            WatchFailed: Concurrent changes to the dict forced retries until the timeout. Nothing was stored.
         """
         field, stored = _field(key), self._json.encode(value)
 
@@ -173,13 +184,13 @@ class DictOperations(Replicated, Generic[Value]):
 
 
 class Changes(Generic[Value]):
-    """Changes of a dict that are kept, to happen together as one entry of the log. Nobody ever sees a part of them."""
+    """Buffered changes to a dict, written atomically as one log entry. Base of both `Batch` classes."""
 
     def __init__(self, owner: DictOperations[Value]) -> None:
         self._owner = owner
         self._changes: dict[str, bytes | None] = {}
         self.size_bytes = 0
-        """How much there is to write."""
+        """Approximate size of the buffered changes."""
 
     def __setitem__(self, key: str, value: Value) -> None:
         self._change(key, self._owner._json.encode(value))
@@ -188,11 +199,11 @@ class Changes(Generic[Value]):
         self._change(key, None)
 
     def __len__(self) -> int:
-        """How many keys are changed."""
+        """Return the number of changed keys."""
         return len(self._changes)
 
     async def _make(self, owner: DictOperations[Value]) -> None:
-        """Make the changes now, by `owner`; see `Batch.write`. What others change meanwhile is for the next time."""
+        """Write the buffered changes through `owner`. Changes added during the write stay buffered."""
         made, self._changes = self._changes, {}
         size_bytes, self.size_bytes = self.size_bytes, 0
         try:
@@ -216,17 +227,21 @@ class Changes(Generic[Value]):
 
 
 class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Value]):
-    """A dict with keys of text, kept by a cluster::
+    """A replicated dict with string keys and JSON values::
 
         settings = ReplicatedDict(node, "settings")
         settings["colour"] = "blue"
 
-    Args:
-        where, name: see `ForThreads`.
-        values: their type, which msgspec checks; without it they are whatever JSON has, and `object` to a type checker.
+    Reads return copies: mutating a returned list has no effect until it is assigned again. `keys`, `values`, `items`
+    and iteration each work on an atomic copy.
 
-    What is read is a copy: changing a list that came from here changes nothing here, until it is assigned again. `keys`, `values`,
-    `items` and iteration show the state of one moment.
+    Every method may raise the errors of `raftkv.client.Client`: after `Refused` or `InvalidRequest` nothing happened,
+    and after `Uncertain` a write may have been applied.
+
+    Args:
+        where: An embedded node, whose local and possibly stale state serves reads, or a client.
+        name: The key under which the dict is stored.
+        values: The value type, checked by msgspec on every read and write. By default, any JSON value.
     """
 
     @overload
@@ -251,7 +266,10 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
     def get(self, key: str, default: Value | _Other, /, *, consistent: bool = False) -> Value | _Other: ...
 
     def get(self, key: str, default: object = None, /, *, consistent: bool = False) -> object:
-        """The value of `key`, or `default`. A `consistent` read sees everything that was acknowledged anywhere before."""
+        """Return the value of `key`, or `default` if it is missing.
+
+        If `consistent`, the read sees every write acknowledged before it.
+        """
         if consistent:
             return at_once(self._get(key, default, consistent))
         stored = self._look(b"HGET", _field(key), as_string_or_none)
@@ -267,15 +285,15 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
         return at_once(self._count())
 
     def keys(self) -> KeysView[str]:
-        """The keys of this moment."""
+        """Return a copy of the current keys."""
         return dict.fromkeys(self).keys()
 
     def items(self) -> ItemsView[str, Value]:
-        """The keys and values of this moment."""
+        """Return a copy of the current (key, value) pairs."""
         return self.copy().items()
 
     def values(self) -> ValuesView[Value]:
-        """The values of this moment."""
+        """Return a copy of the current values."""
         return self.copy().values()
 
     # Writing.
@@ -294,10 +312,10 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
     def pop(self, key: str, default: Value | _Other, /) -> Value | _Other: ...
 
     def pop(self, key: str, default: object = NOTHING, /) -> object:
-        """Take `key` away and return its value; of all who do so at a time, one is given it.
+        """Remove `key` and return its value, or `default` if it is missing. Only one concurrent caller gets the value.
 
         Raises:
-            KeyError: it is not there, and there is no `default`.
+            KeyError: `key` does not exist and no `default` was given.
         """
         return there(key, at_once(self._pop(key, default)))
 
@@ -308,14 +326,15 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
     def setdefault(self, key: str, default: Value, /) -> Value: ...
 
     def setdefault(self, key: str, default: Any = None, /) -> Any:
-        """The value of `key`, which is `default` from now on if it was not there."""
+        """Atomically store `default` if `key` is missing, and return the value of `key`."""
         return at_once(self._set_default(key, default))
 
-    def update(self, items: Items[Value] = (), /, **more: Value) -> None:  # type: ignore[override]  # which has five overloads for this
-        """Store all `items` together, as one entry of the log.
+    # the base has five overloads
+    def update(self, items: Items[Value] = (), /, **more: Value) -> None:  # type: ignore[override]
+        """Store `items` and the keyword arguments atomically, as one log entry.
 
         Raises:
-            InvalidRequest: they are too many or too large for that; nothing happened. `load` takes any number.
+            InvalidRequest: The items do not fit in one entry. Nothing happened. Use `load` for any number of items.
         """
         at_once(self._update(items, more))
 
@@ -324,7 +343,7 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
         return self
 
     def batch(self) -> Batch[Value]:
-        """Changes that happen together, or not at all: see `Batch`."""
+        """Return an empty `Batch`, which collects changes and writes them atomically."""
         return Batch(self)
 
     def _shown(self) -> str:
@@ -333,13 +352,13 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
 
 
 class Batch(Changes[Value]):
-    """Changes of a `ReplicatedDict` that are kept until the end of a ``with`` block, and happen there as one entry of the log::
+    """Changes to a `ReplicatedDict`, written atomically at the end of a ``with`` block::
 
         with settings.batch() as batch:
             batch["colour"] = "blue"
             del batch["size"]
 
-    Nobody ever sees a part of them. A block that is left by an exception changes nothing. To delete what is not there is no error.
+    If the block raises, nothing is written. Deleting a missing key is not an error.
     """
 
     def __enter__(self) -> Self:
@@ -350,31 +369,23 @@ class Batch(Changes[Value]):
             self.write()
 
     def write(self) -> None:
-        """Make the changes now, and begin with none. After an error they are still here, and can be written again.
+        """Write the buffered changes now and empty the batch. After an error they stay buffered for a retry.
 
         Raises:
-            InvalidRequest: they are too many or too large for one entry. Nothing happened.
+            InvalidRequest: The changes do not fit in one log entry. Nothing happened.
         """
         at_once(self._make(self._owner))
 
 
 def there(key: str, value: Any) -> Any:
-    """`value`, which was found under `key`.
-
-    Raises:
-        KeyError: it is NOTHING.
-    """
+    """Return `value`, or raise KeyError(key) if it is `NOTHING`."""
     if value is NOTHING:
         raise KeyError(key)
     return value
 
 
 def _field(key: object) -> bytes:
-    """The field for `key`.
-
-    Raises:
-        InvalidRequest: `key` is no text.
-    """
+    """Encode `key` as a hash field. Raise `InvalidRequest` unless it is a string that UTF-8 can encode."""
     if not isinstance(key, str):
         raise InvalidRequest(f"a key is of the type {type(key).__name__}; it must be str, for 1 and '1' would be the same")
     try:
@@ -384,11 +395,7 @@ def _field(key: object) -> bytes:
 
 
 def _key(field: bytes) -> str:
-    """The key of `field`.
-
-    Raises:
-        InvalidRequest: it has none: something else has written it.
-    """
+    """Decode a hash field. Raise `InvalidRequest` if another program wrote a field that is not UTF-8."""
     try:
         return field.decode()
     except UnicodeDecodeError as error:
@@ -396,11 +403,7 @@ def _key(field: bytes) -> str:
 
 
 def _milliseconds(ttl: float) -> int:
-    """`ttl` seconds, at least one millisecond.
-
-    Raises:
-        InvalidRequest: nothing can live for that.
-    """
+    """Convert `ttl` from seconds to milliseconds, at least 1. Raise `InvalidRequest` if it is out of range."""
     if not 0 < ttl <= _LONGEST_TTL_S:
         raise InvalidRequest(f"ttl is {ttl}; it must be more than 0 and at most {_LONGEST_TTL_S:g} seconds")
     return max(round(ttl * 1000), 1)
@@ -409,5 +412,5 @@ def _milliseconds(ttl: float) -> int:
 def _pairs(items: Items[Value]) -> Iterable[tuple[str, Value]]:
     if isinstance(items, Mapping):
         return items.items()
-    keys = getattr(items, "keys", None)  # what `dict` asks for too
-    return items if keys is None else [(key, items[key]) for key in keys()]  # type: ignore[index]  # it has keys
+    keys = getattr(items, "keys", None)  # the same test as in dict.update
+    return items if keys is None else [(key, items[key]) for key in keys()]  # type: ignore[index]

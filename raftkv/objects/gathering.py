@@ -1,14 +1,16 @@
-"""Fields that many tasks store at a time, written together: a command with a hundred fields costs the nodes little more than one with one.
+"""Write coalescing: merge the hash writes of concurrent asyncio tasks into one HSET.
 
-What always holds:
+An HSET with 100 fields costs the cluster little more than an HSET with one.
 
-- A field is written by one command, which leaves after its call has begun, and the call is told what came of it. Calls go in their order,
-  and no command leaves with a field while another is under way with it: what was stored last stays, also after a cancelled call.
-- What a cancelled call was to store is stored or not. It is not if no command has left with it. A command that nobody waits for any more is
-  given up, as the call of a task is that stores something alone. One that goes on for others is `left`: other writes wait for it, so that
-  nothing comes back that was deleted after the call.
-- Each call may take its own time, but for a tenth, also where an outage has many wait: a command is for calls that began close to each
-  other, and has the time that the first of them has left.
+Invariants:
+- Each call is written by one command, sent after the call began, and gets that command's outcome.
+- Calls are sent in order, and no two commands in flight share a field. The last write therefore wins, even after a
+  cancellation.
+- A call that is cancelled before it is sent is never written. After it is sent, it may be written. A command is
+  cancelled when all its callers are. A command that continues for other callers is marked as orphaned: later writes
+  wait for it, so that it cannot bring back a field that was deleted after the cancellation.
+- Each call gets at least 90% of its timeout, even when an outage builds a backlog: a command only merges calls that
+  began close together, and uses the deadline of the first.
 """
 
 from __future__ import annotations
@@ -25,18 +27,18 @@ from raftkv.client.replies import as_integer
 from raftkv.errors import Busy
 
 TOGETHER_BYTES: Final = 1 << 20
-"""Where a command ends. What is larger goes alone."""
+"""A command takes no more fields once it reaches this size. A larger value is not coalesced."""
 LONG_FIELD_BYTES: Final = 4 << 10
-"""What has a longer name than that goes alone too: nodes refuse one that is far too long, and with it all that the command holds."""
+"""A longer field name is not coalesced: nodes reject oversized names, which would fail the whole command."""
 _UNDER_WAY: Final = 4
-"""So many commands at a time; what is stored meanwhile goes with the next. Few tasks never wait for each other."""
+"""Maximum commands in flight. Further writes queue for the next command, so a few tasks never wait for each other."""
 _MOST_FIELDS: Final = 1_000
 _APART: Final = 0.1
-"""How far apart the calls of one command began, as a share of the time that each may take."""
+"""Maximum spread of the start times of the calls in one command, as a fraction of the timeout."""
 
 
 class _Call(NamedTuple):
-    """Waits in `done` until `field` is stored."""
+    """One pending write. The caller awaits `done`."""
 
     field: bytes
     stored: bytes
@@ -45,7 +47,7 @@ class _Call(NamedTuple):
 
 
 class Gathering:
-    """What the tasks of the event loop `loop` store in the hash `key`, by `client`."""
+    """Coalesces the writes that the tasks of one event loop make to the hash `key`."""
 
     def __init__(self, client: AsyncClient[bytes], key: bytes, loop: asyncio.AbstractEventLoop, left: set[asyncio.Task[None]]) -> None:
         self.client = client
@@ -53,24 +55,24 @@ class Gathering:
         self._key = key
         self._timeout_s = client._seconds(None)
         self.clock = loop.time
-        """Seconds; monotonic."""
+        """Monotonic clock, in seconds."""
         self._waiting: deque[_Call] = deque()
         self._commands: dict[asyncio.Task[None], list[_Call]] = {}
-        """Those under way, with the calls that are told what came of each."""
+        """Commands in flight, each with the calls that wait for it."""
         self._fields: set[bytes] = set()
-        """What they write."""
+        """Fields that the commands in flight write."""
         self._left = left
-        """Commands under way in which there may be something that a cancelled call was to store."""
+        """Commands in flight that may carry the write of a cancelled call."""
         self._due = False
-        """Whether the next command leaves in this iteration of the loop."""
+        """Whether `_send` is already scheduled on the event loop."""
 
     @property
     def under_way(self) -> Set[asyncio.Task[None]]:
-        """The commands that have left."""
+        """The commands in flight."""
         return self._commands.keys()
 
     async def store(self, field: bytes, stored: bytes) -> None:
-        """Store a field, together with what else waits."""
+        """Write one field, merged with other waiting writes."""
         done = self.loop.create_future()
         self._waiting.append(_Call(field, stored, self.clock(), done))
         self._go_on()
@@ -83,7 +85,7 @@ class Gathering:
             raise
 
     def _give_up(self) -> None:
-        """Cancel the commands that nobody waits for. Thousands of calls may be cancelled at a time, so each is looked at once."""
+        """Cancel commands that have no caller left. Each cancelled call is visited once, as there may be thousands."""
         for command, calls in self._commands.items():
             while calls and calls[-1].done.cancelled():
                 calls.pop()
@@ -91,7 +93,7 @@ class Gathering:
                 command.cancel()
 
     def _go_on(self) -> None:
-        """Have the next command leave when all tasks have run that can: those who were told of the last one may store something again."""
+        """Schedule the next command after all ready tasks, so that callers just woken can add their next write."""
         if self._waiting and not self._due and len(self._commands) < _UNDER_WAY:
             self._due = True
             self.loop.call_soon(self._send)
@@ -108,7 +110,7 @@ class Gathering:
             self._go_on()
 
     def _next(self) -> list[_Call]:
-        """Those for whom the next command is; none if the first has to wait until another one has ended."""
+        """Take the calls for the next command. Return none if the first call's field is still in flight."""
         calls: list[_Call] = []
         size_bytes = 0
         while self._waiting and len(calls) < _MOST_FIELDS and size_bytes < TOGETHER_BYTES:
@@ -131,7 +133,7 @@ class Gathering:
         await self.client.run(Command(tuple(args), Kind.WRITE, as_integer), timeout=left_s)
 
     def _tell(self, fields: set[bytes], command: asyncio.Task[None]) -> None:
-        """Tell those who wait for `command`, which wrote `fields`, what came of it, and go on."""
+        """Pass the outcome of the finished `command` to its callers, release its `fields` and schedule the next one."""
         self._fields -= fields
         self._left.discard(command)
         error = None if command.cancelled() else command.exception()

@@ -1,5 +1,8 @@
-"""The clients of a node in this process. What a read of ``reading("local")`` asks for is looked up by the thread that asks, in the state of
-the node; everything else goes the way of all clients."""
+"""Clients of an embedded node that serve local reads without a round trip.
+
+Under ``reading("local")``, the calling thread reads the node's state directly. All other commands take the normal
+client path.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +21,11 @@ from raftkv.server.at_hand import NOT_AT_HAND, Encoded, NotAtHand, StateAtHand
 
 
 class ClientHere(Client[bytes]):
-    """See the module.
+    """Blocking client with direct local reads.
 
     Args:
-        url: leads to the node.
-        state: what the node has.
+        url: The URL of the embedded node.
+        state: Read access to the node's state.
     """
 
     def __init__(self, url: str, state: StateAtHand) -> None:
@@ -36,30 +39,30 @@ class ClientHere(Client[bytes]):
 
 
 class AsyncClientHere(AsyncClient[bytes]):
-    """The same for the event loop that runs. It is closed when that ends, for nobody else can do it."""
+    """Asyncio client with direct local reads. The user does not own it, so it closes itself with its event loop."""
 
     def __init__(self, url: str, state: StateAtHand) -> None:
         super().__init__(url)
         self._state = state
         self._end = self._close_at_the_end()
-        with suppress(StopIteration):  # it has come to its yield
+        with suppress(StopIteration):  # advance the generator to its yield
             anext(self._end).send(None)
 
     async def _close_at_the_end(self) -> AsyncGenerator[None, None]:
-        """`asyncio.run` ends all generators that have begun before it closes the loop."""
+        """Close the client at loop shutdown, when `asyncio.run` finalises all started async generators."""
         try:
             yield
         finally:
             self.close()
 
-    async def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:  # noqa: ASYNC109 - as of `AsyncClient`
+    async def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:  # noqa: ASYNC109 # inherited
         """See `AsyncClient.run`."""
         found = _look(self._state, command, self._view)
         return await super().run(command, timeout=timeout) if found is NOT_AT_HAND else delivered(found, self._decode)
 
 
 def _look(state: StateAtHand, command: AnyCommand, view: View) -> object | NotAtHand:
-    """The outcome of `command`, if it is at hand."""
+    """Return the result of `command` from the local state, or `NOT_AT_HAND` if it must be sent to the node."""
     if view.reads != "local" or command.kind is not Kind.READ or command.waits_s:
         return NOT_AT_HAND
     found = state.read(command.args)

@@ -1,12 +1,13 @@
-"""A state in this process that follows a journal: it is the same in every process that does.
+"""Keep an in-process state up to date with a journal, and append this process's records to it.
 
-What always holds:
-
-- The records of all processes are applied in the order of the journal, each once; those of one process in the order in which it gave them.
-- Whoever gave a record is told once what it came to, after it was applied here; or an error that tells whether it will ever be.
-- Nothing that a callback raises keeps the next record from being applied.
-- A checkpoint is the state behind a whole entry. The process whose entry makes the journal long enough writes it; if it dies, another one
-  does when the journal has grown by as much again, or when it opens a journal that has.
+Invariants:
+- Every record is applied once, in journal order. The records of one process keep their submission order.
+- A record's callback runs once: with the outcome after the record is applied locally, or with an error that says
+  whether the record can still be applied.
+- An exception in a callback never blocks the next record.
+- A snapshot always falls on an entry boundary. The process whose entry takes the journal past the size threshold writes
+  it. If that process dies, another writes one at the next multiple of the threshold, or on opening a journal that is
+  more than twice the threshold.
 """
 
 from __future__ import annotations
@@ -26,14 +27,14 @@ from raftkv.errors import Busy, InvalidRequest, InvariantBroken, RaftkvError, Re
 from raftkv.objects.journal import START, Journal, Place
 
 Done = Callable[[object], None]
-"""Is given what a record came to, or an error of `raftkv.errors`."""
+"""Callback that receives a record's outcome or an error from `raftkv.errors`."""
 
 MOST_QUEUED: Final = 100_000
-"""So many records may wait to be sent."""
+"""Default limit on records waiting to be sent."""
 _MOST_TOGETHER: Final = 1_000
 _BYTES_TOGETHER: Final = 1 << 20
 MOST_BYTES: Final = 7 << 20
-"""The size of a record. An entry of the log has room for it behind `_BYTES_TOGETHER` of others."""
+"""Maximum record size. A log entry can hold such a record plus `_BYTES_TOGETHER` of others."""
 _ENTRIES_AT_ONCE: Final = 100
 _SEND_SECONDS: Final = 10.0
 _PATIENT_SECONDS: Final = 600.0
@@ -41,26 +42,26 @@ _FOLLOW_SECONDS: Final = 1.0
 _PAUSE_SECONDS: Final = 0.1
 _LEAST_JOURNAL_BYTES: Final = 1 << 20
 _RECORD_BYTES: Final = 100
-"""What a record costs besides its own bytes."""
+"""Overhead charged per record, in addition to its data."""
 
 _events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
 
 
 class State(Protocol):
-    """What records are applied to. It must be the same after the same records, whatever process applies them."""
+    """A deterministic state machine: the same records must give the same state in every process."""
 
     def apply(self, record: bytes, time_ms: int) -> object:
-        """Apply `record`, which came at `time_ms` of the log's clock; what that came to. To raise something ends the following."""
+        """Apply `record`, logged at `time_ms`, and return its outcome. An exception stops the follower."""
 
     def snapshot(self) -> bytes:
-        """All of the state. If this raises something, the journal goes on without a checkpoint."""
+        """Serialise the whole state. If this raises, the journal keeps growing without a snapshot."""
 
     def restore(self, snapshot: bytes) -> None:
-        """Become what `snapshot` was made of."""
+        """Replace the state with the output of `snapshot`."""
 
 
 class _Record:
-    """A record of this process that is on its way. `place` is its entry, once that is known."""
+    """A submitted record that awaits its outcome. `place` is the ID of its entry, once known."""
 
     __slots__ = ("data", "done", "place")
 
@@ -71,19 +72,22 @@ class _Record:
 
 
 class Host:
-    """Has `state` follow `journal`. Nothing happens by itself: `open` first, then `send`, `follow` and `save` again and again; `run` has
-    threads do that. `state` may be looked at while `lock` is held.
+    """Applies a journal to a state and appends new records.
+
+    The caller drives it: call `open`, then call `send`, `follow` and `save` repeatedly, or let `run` start threads for
+    them. Hold `lock` while reading the state.
 
     Args:
-        journal: the records of all.
-        state: what they are applied to.
-        patient: keep what cannot be sent, in its order, until it can be, and wait long for what was. Without that, who gave it is told.
+        journal: The shared journal.
+        state: The state to apply the records to.
+        patient: If true, retry refused records in order until they are sent, and use a long send timeout. If false,
+            report the error to the record's callback.
     """
 
     def __init__(self, journal: Journal, state: State, *, patient: bool = False) -> None:
         self.lock = threading.RLock()
         self.place: Place = START
-        """The last entry that has been applied."""
+        """The ID of the last applied entry."""
         self.patient = patient
         self.most_queued = MOST_QUEUED
         self._journal = journal
@@ -93,32 +97,34 @@ class Host:
         self._numbers = count(1)
         self._guard = threading.RLock()
         self._changed = threading.Condition(self._guard)
-        """Guards what is below. A handler of signals may give a record in the middle of anything."""
+        """Guards the fields below. The lock is reentrant because a signal handler may submit a record at any point."""
         self._given = threading.Condition(self._guard)
         self._to_save = threading.Condition(self._guard)
-        """What each of two threads waits for: to wake one for nothing takes longer than to apply a record."""
+        """The sender and the saver have their own conditions: a needless wakeup costs more than applying a record."""
         self._queue: deque[str] = deque()
         self._records: dict[str, _Record] = {}
         self._closed = False
         self._failure: BaseException | None = None
         self._reason = "it has not been opened"
-        """Why nothing can be read at present."""
+        """Why the journal is currently unreadable, or "" if it is readable."""
         self._skipped: Place = START
-        """The entry up to which a checkpoint was loaded last."""
+        """The last entry covered by the most recently loaded snapshot."""
         self._unsaved: tuple[Place, bytes] | None = None
         self._save_failed = False
         self._journal_bytes = 0
         self._saved_bytes = 0
 
-    # Giving records.
+    # Submitting records.
 
     def submit(self, record: bytes, done: Done) -> str:
-        """Have `record` applied everywhere; `done` is told what it came to here. Its name is returned.
+        """Queue `record` for replication and return its name. `done` later receives the local outcome.
+
+        After any of these errors, the record was not queued.
 
         Raises:
-            Busy: too many wait already. Nothing happened.
-            InvalidRequest: it is too large for an entry of the log, or this process was forked.
-            Unavailable: the following has ended.
+            Busy: The send queue is full.
+            InvalidRequest: The record does not fit in a log entry, or this process is a forked child.
+            Unavailable: The follower has stopped.
         """
         if len(record) > MOST_BYTES:
             raise InvalidRequest(f"a record of {len(record)} bytes is too large; {MOST_BYTES} bytes fit")
@@ -134,14 +140,15 @@ class Host:
         return name
 
     def call(self, record: bytes, timeout_s: float) -> object:
-        """Have `record` applied everywhere, and return what it came to here.
+        """Replicate `record`, wait until it is applied locally and return its outcome.
 
         Raises:
-            Busy, InvalidRequest, Unavailable: it did not happen, and will not.
-            Uncertain: there was no outcome in time.
+            Busy, InvalidRequest, Unavailable: The record was not applied and never will be.
+            Uncertain: No outcome arrived within `timeout_s` seconds.
         """
         outcomes: list[object] = []
-        over = threading.Condition(self._guard)  # which it lets go of, also where a handler of signals calls this in the middle of a call
+        # Waiting on the shared lock releases it fully, even if a signal handler calls this method reentrantly.
+        over = threading.Condition(self._guard)
 
         def done(outcome: object) -> None:
             with over:
@@ -160,7 +167,7 @@ class Host:
         return outcomes[0]
 
     def withdraw(self, name: str, timeout_s: float) -> None:
-        """Nobody waits for the record `name` any longer, after `timeout_s` seconds: it is told so. What was not sent never happens."""
+        """Fail the record `name` after a timeout of `timeout_s` seconds. If it is still queued, it is never sent."""
         with self._changed:
             queued = name in self._queue
             if queued:
@@ -184,7 +191,7 @@ class Host:
                 _events.exception("callback_failed", journal=self._journal.name, reason=repr(error))
 
     def send(self) -> bool:
-        """Send what waits, as one entry; whether there was anything. Only one thread may."""
+        """Append a batch of queued records as one entry. Return whether there were any. Call from one thread only."""
         with self._changed:
             names: list[str] = []
             size = 0
@@ -204,7 +211,7 @@ class Host:
         return bool(records)
 
     def _put_back(self, names: list[str]) -> None:
-        """Have what could not be sent wait for another time, before what came after it."""
+        """Put refused records back at the front of the queue, then pause before the retry."""
         with self._changed:
             self._queue.extendleft(name for name in reversed(names) if name in self._records)
             self._changed.wait_for(lambda: self._closed, _PAUSE_SECONDS)
@@ -217,36 +224,38 @@ class Host:
         self._give_up_skipped()
 
     def save(self) -> bool:
-        """Write the state to the cluster if it is time for that, which may take seconds; whether it was. Only one thread may."""
+        """Upload the pending snapshot, which may take seconds. Return whether there was one. Call from one thread only.
+        """
         unsaved = self._unsaved
         if unsaved is None:
             return False
         try:
             self._journal.save(*unsaved)
-        except RaftkvError as error:  # somebody does when the journal has grown by as much again, unless that goes on
+        # The next threshold triggers another attempt, so warn only about repeated failures.
+        except RaftkvError as error:
             if self._save_failed:
                 _events.warning("journal_not_shortened", journal=self._journal.name, reason=str(error))
             self._save_failed = True
         else:
             self._save_failed = False
         with self._changed:
-            if self._unsaved is unsaved:  # and not a newer one
+            if self._unsaved is unsaved:  # keep a newer snapshot taken during the upload
                 self._unsaved = None
             self._changed.notify_all()
         return True
 
     def wait_until_saved(self, timeout_s: float) -> None:
-        """Wait until the last checkpoint is in the cluster, or could not be saved; not longer than `timeout_s` seconds."""
+        """Wait up to `timeout_s` seconds for the upload of the pending snapshot to succeed or fail."""
         with self._changed:
             self._changed.wait_for(lambda: self._closed or self._unsaved is None, timeout_s)
 
-    # Following.
+    # Following the journal.
 
     def open(self, timeout_s: float) -> None:
-        """Come to the state that has everything that was acknowledged anywhere before.
+        """Load the latest snapshot and replay every entry acknowledged before this call.
 
         Raises:
-            Unavailable: that took more than `timeout_s` seconds.
+            Unavailable: Catching up took more than `timeout_s` seconds.
         """
         end_s = time.monotonic() + timeout_s
         last = self._journal.last(timeout_s)
@@ -256,18 +265,20 @@ class Host:
                 raise Unavailable(f"the journal {self._journal.name} was not read to its end within {timeout_s:g} s")
             self._check()
             self.follow(0.0)
-        if self._journal_bytes > 2 * self._most_bytes:  # whoever was to save the state has ended before it had
+        if self._journal_bytes > 2 * self._most_bytes:  # the process that should have saved a snapshot died first
             self.checkpoint()
             self.save()
         with self._changed:
             self._reason = ""
 
     def follow(self, wait_s: float) -> bool:
-        """Apply what has come, waiting `wait_s` seconds for something; whether there was anything. Only one thread may.
+        """Apply new entries, waiting up to `wait_s` seconds for one. Return whether there were any.
+
+        Call from one thread only.
 
         Raises:
-            Refused, Uncertain: the journal cannot be read now.
-            Exception: the state could not apply a record. It may have applied a part of an entry, so nothing is followed any more.
+            Refused, Uncertain: The journal is temporarily unreadable.
+            Exception: The state failed to apply a record. The entry may be partly applied, so the follower stops.
         """
         self._check()
         entries = self._journal.read(self.place, _ENTRIES_AT_ONCE, wait_s)
@@ -289,14 +300,14 @@ class Host:
         return bool(entries)
 
     def _apply(self, place: Place, records: dict[str, bytes]) -> list[tuple[str, object]]:
-        """Apply the records of an entry; what those of this process came to."""
+        """Apply one entry and return (name, outcome) for the records that this process submitted."""
         outcomes = []
         own = self._origin
         with self.lock:
             for name, record in records.items():
                 try:
                     outcome = self._state.apply(record, place[0])
-                except BaseException as error:  # before anybody else has the lock, who would see a part of an entry
+                except BaseException as error:  # set under the lock, so that no reader sees a partly applied entry
                     self._failure = error
                     raise
                 if name.startswith(own):
@@ -311,17 +322,17 @@ class Host:
 
     @property
     def _most_bytes(self) -> int:
-        """How long the journal may become before the state is saved."""
+        """The journal size that triggers a snapshot."""
         return max(_LEAST_JOURNAL_BYTES, 2 * self._saved_bytes)
 
     def checkpoint(self) -> None:
-        """Have the state saved soon. Whoever comes then needs no record before it."""
+        """Take a snapshot and queue it for `save`. Processes that open the journal later skip the records it covers."""
         with self.lock:
             if self._failure is not None:
                 return
             try:
                 state = self._state.snapshot()
-            except Exception as error:  # the records are still there
+            except Exception as error:  # nothing is lost: the journal still has the records
                 _events.exception("state_not_saved", journal=self._journal.name, reason=repr(error))
                 return
             self._saved_bytes = len(state)
@@ -331,7 +342,8 @@ class Host:
 
     def _load(self) -> None:
         place, state = self._journal.load()
-        if place < self.place:  # the node has gone back to an older state, and comes forward again; or this journal was deleted
+        # The node has reverted to an older state and is catching up, or the journal was deleted.
+        if place < self.place:
             return
         with self.lock:
             if state is not None:
@@ -348,17 +360,17 @@ class Host:
             self._changed.notify_all()
 
     def _give_up_skipped(self) -> None:
-        """Tell those whose records are in a checkpoint that was loaded: what they came to was known when they were applied."""
+        """Fail pending records that a loaded snapshot covers. They were applied, but their outcomes are unknown."""
         with self._changed:
             skipped = [name for name, record in self._records.items() if record.place is not None and record.place <= self._skipped]
         for name in skipped:
             self._tell(name, Uncertain("it has happened, but this process was so far behind that nobody knows any more what it came to"))
 
     def catch_up(self, timeout_s: float) -> None:
-        """Wait until the state has everything that was acknowledged anywhere before this was asked.
+        """Wait until the state includes every entry acknowledged before this call.
 
         Raises:
-            Unavailable: it had not within `timeout_s` seconds.
+            Unavailable: The state still lagged after `timeout_s` seconds.
         """
         end_s = time.monotonic() + timeout_s
         last = self._journal.last(timeout_s)
@@ -367,15 +379,16 @@ class Host:
                 raise Unavailable(f"the state of {self._journal.name} was behind for {timeout_s:g} s{self._reason and f': {self._reason}'}")
             self._check()
 
-    # By itself.
+    # Background threads and shutdown.
 
     def run(self) -> None:
-        """Have three threads send, follow and save until `close`."""
+        """Start three daemon threads that send, follow and save until `close`."""
         for name, work in (("send", self.keep_sending), ("follow", self._keep_following), ("save", self.keep_saving)):
             threading.Thread(target=work, name=f"{self._journal.name}-{name}", daemon=True).start()
 
     def close(self) -> None:
-        """End it. What was not sent never happens; of what was, nobody here hears. A process that was forked has nothing to end."""
+        """Stop. Queued records fail with `Unavailable` and sent ones with `Uncertain`. Does nothing in a forked child.
+        """
         if self._process != os.getpid():
             return
         with self._changed:
@@ -391,18 +404,18 @@ class Host:
             self._tell(name, Unavailable(f"{why}; it did not happen") if never else Uncertain(f"{why}; it may have happened"))
 
     def fail(self, error: BaseException) -> None:
-        """End it because of `error`, which all who ask for something later are told."""
+        """Stop because of `error`, which later calls report as the cause."""
         if not self._closed:
             self._failure = error if isinstance(error, RaftkvError) else InvariantBroken(f"a record could not be applied: {error!r}")
             _events.error("following_ended", journal=self._journal.name, reason=str(self._failure), exc_info=error)
             self.close()
 
     def check(self) -> None:
-        """Raise what whoever looks at the state has to know.
+        """Raise if the state must not be read.
 
         Raises:
-            InvalidRequest: this process was forked from the one that follows the journal.
-            Unavailable: the following has ended.
+            InvalidRequest: This process is a forked child of the one that follows the journal.
+            Unavailable: The follower has stopped.
         """
         if self._process != os.getpid():
             raise InvalidRequest(f"the process that this one was forked from follows {self._journal.name}; open it here, after the fork")
@@ -413,7 +426,7 @@ class Host:
             raise Unavailable(f"{self._journal.name} is followed no more: {self._failure or 'it was closed'}") from self._failure
 
     def keep_sending(self) -> None:
-        """Send what comes, until `close`. For a thread that does nothing else."""
+        """Send queued records until `close`. Run this in a dedicated thread."""
         while True:
             with self._given:
                 self._given.wait_for(lambda: self._closed or self._queue)
@@ -422,7 +435,7 @@ class Host:
             self.send()
 
     def keep_saving(self) -> None:
-        """Save the state whenever it is time, until `close`. For another such thread: what is sent does not wait for it."""
+        """Upload snapshots until `close`. Run this in a dedicated thread, so that uploads do not delay sending."""
         while True:
             with self._to_save:
                 self._to_save.wait_for(lambda: self._closed or self._unsaved)

@@ -1,18 +1,19 @@
-"""A journal in a cluster: records in one order for all, and a checkpoint that takes the place of the oldest of them.
+"""A journal: a totally ordered log of records in the cluster, whose oldest part is replaced by a snapshot.
 
-It is made of what any client may use. The stream `name` has the records. Those of an entry are one field, a map in MessagePack, whose keys
-say where each comes from: a node has work with each field of an entry, and with each byte hardly any. The key `name:checkpoint` says, in
-JSON, up to which entry of the stream the checkpoint stands for the records, and which list has its pieces.
+The journal uses only ordinary client commands:
+- The stream `name` holds the records. Each entry has one field, a MessagePack map from record name to data, because a
+  node's cost grows with the number of fields and hardly with their size.
+- The key `name:checkpoint` holds a JSON pointer: the last entry that the snapshot covers, and the list that holds the
+  snapshot's chunks.
 
-What always holds:
-
-- A checkpoint counts when `name:checkpoint` names it, which happens together with the removal of the records before it. Until then its
-  pieces are a list that nobody knows, and that ends by itself.
-- The newest entry is never removed, so the stream goes on giving greater IDs.
-- Who reads behind an entry reads that entry too: the oldest are removed first, so as long as it is there, nothing behind it is missing.
-  Where it is not, what was read counts only if the checkpoint that is read after it does not reach beyond that entry.
-- An entry that somebody stands on is there until a checkpoint stands for it. Where neither is, this is not the journal that he has read:
-  somebody has deleted that, or set the cluster back.
+Invariants:
+- A snapshot takes effect when the pointer names it, in the same transaction that trims the older entries. Until then
+  its chunks are an unreferenced list with a TTL.
+- The newest entry is never trimmed, so stream IDs keep increasing.
+- A reader also fetches the last entry it has seen. Trimming removes the oldest entries first, so if that entry exists,
+  no later one is missing. Otherwise the result is valid only if the pointer, read afterwards, is not past that entry.
+- An entry exists until a snapshot covers it. If a reader's last entry is neither present nor covered, the journal was
+  deleted or the cluster was restored to an older state.
 """
 
 from __future__ import annotations
@@ -34,32 +35,32 @@ if TYPE_CHECKING:
     from raftkv.server.at_hand import News
 
 Place = tuple[int, int]
-"""The ID of an entry: the time of the log in ms, and a number."""
+"""A stream entry ID: (log time in ms, sequence number)."""
 
 START: Final[Place] = (0, 0)
 
 _PIECE_BYTES: Final = 4 << 20
 _ORPHAN_SECONDS: Final = 3600
-"""How long the pieces of a checkpoint may take to be written."""
+"""TTL of the chunks of an unfinished snapshot, and thus the time limit for an upload."""
 _TOGETHER: Final = b"records"
-"""The field that has all records of an entry. In older entries each has a field of its own."""
+"""The field that holds all records of an entry. Older entries have one field per record."""
 _records: Final = msgspec.msgpack.Decoder(dict[str, bytes])
 
 _events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
 
 
 class Seal(Protocol):
-    """Has those who read a journal know that what is there was written by one of them."""
+    """Signs journal entries, so that readers accept only entries from cluster members."""
 
     def close(self, data: bytes) -> bytes:
-        """`data`, with its proof."""
+        """Return `data` with a signature."""
 
     def open(self, sealed: bytes) -> bytes:
-        """The data of `sealed`. Raises `Corrupt` if nobody has proved it."""
+        """Verify the signature and return the data. Raise `Corrupt` if it is invalid."""
 
 
 class Checkpoint(Struct, frozen=True):
-    """What the records up to the entry `place` came to, in `pieces` elements of the list `state`."""
+    """The snapshot pointer: the list `state` holds, in `pieces` chunks, the state up to the entry `place`."""
 
     place: Place
     state: str
@@ -67,31 +68,36 @@ class Checkpoint(Struct, frozen=True):
 
 
 class Journal:
-    """The journal `name` of a cluster, seen through a node in this process or a client. With a `seal`, records that are not proved are
-    passed over."""
+    """The journal `name`, accessed through an embedded node or a client.
+
+    With a `seal`, entries are signed, and entries without a valid signature are logged and skipped.
+    """
 
     def __init__(self, where: Node | Client[bytes] | Client[str], name: str, seal: Seal | None = None) -> None:
         self.where = where
-        """Who is asked. It may become another node of the cluster."""
+        """The node or client in use. It may be replaced by another node of the same cluster."""
         self.name = name
         self._pointer = f"{name}:checkpoint"
         self._seal = seal
         self._key = name.encode()
         self._end: tuple[Place | None, News | None, int] = None, None, 0
-        """Behind which entry nothing was found last. Where a node in this process tells what comes: it, and how much it had told before."""
+        """Where the last read reached the end: (entry ID, the embedded node's change notifier, its count before the
+        read)."""
 
     def _client(self, reads: bool = False) -> Client[bytes]:
-        """Who is asked for all that was acknowledged anywhere by a majority, and writes so, whatever the client that was given asks for. If
-        it only `reads`, it has what the node in this process has, or what this client has seen at least."""
+        """Return a client with quorum writes and linearizable reads, overriding the options of the user's client.
+
+        With `reads`, use cheaper reads: local on an embedded node, session consistency otherwise.
+        """
         client = self.where.client if isinstance(self.where, Node) else self.where.in_bytes().writing("quorum")
         return client.reading("linearizable" if not reads else "local" if isinstance(self.where, Node) else "session")
 
     def append(self, records: Mapping[str, bytes], timeout_s: float) -> Place:
-        """Put `records` behind the others, together and in their order, as one entry, which is returned.
+        """Append `records` in order as one entry and return its ID.
 
         Raises:
-            Refused, InvalidRequest: they are not there, and will not be.
-            Uncertain: they may be there.
+            Refused, InvalidRequest: The entry was not appended and never will be.
+            Uncertain: The entry may have been appended.
         """
         together = msgspec.msgpack.encode(records)
         data = together if self._seal is None else self._seal.close(together)
@@ -99,23 +105,24 @@ class Journal:
         return _place(entry or b"")
 
     def last(self, timeout_s: float) -> Place:
-        """The newest entry: what was acknowledged anywhere before this was asked is not behind it."""
+        """Return the ID of the newest entry, using a linearizable read."""
         newest = self._client().within(timeout_s).xrevrange(self.name, count=1)
         return _place(newest[0][0]) if newest else START
 
     def read(self, after: Place, count: int, wait_s: float) -> list[tuple[Place, dict[str, bytes]]] | None:
-        """The records of the entries behind `after`.
+        """Read the entries that follow `after`.
 
         Args:
-            after: the last entry that is known.
-            count: how many entries to return at most.
-            wait_s: how many seconds to wait for some, where there are none. Less than a millisecond is none, and a day is the most.
+            after: The ID of the last entry that the caller has seen.
+            count: The maximum number of entries to return.
+            wait_s: Seconds to wait if there are none. Less than 1 ms means no wait, and the maximum is one day.
 
         Returns:
-            Them, by entry; None if some have been removed, and the checkpoint has to be loaded.
+            A list of (entry ID, records by name), or None if entries were trimmed and the caller must load the
+            snapshot.
 
         Raises:
-            Corrupt: this is not the journal that `after` belongs to, or something else has written to it.
+            Corrupt: `after` does not belong to this journal, or another program wrote to the stream.
         """
         client = self._client(reads=True)
         news = self.where.state.news_of(self._key) if isinstance(self.where, Node) else None
@@ -124,7 +131,7 @@ class Journal:
         heard = 0 if news is None else news.count
         found = client.xrange(self.name, _spelled(after), count=count + 1)
         if found and _place(found[0][0]) == after:
-            del found[0]  # as it is there, nothing behind it was removed
+            del found[0]  # it still exists, so no later entry was trimmed
         else:
             saved = self._saved(client)
             if saved > after:
@@ -138,7 +145,7 @@ class Journal:
         return entries
 
     def _wait(self, client: Client[bytes], after: Place, wait_s: float) -> None:
-        """Wait for an entry behind `after`, where there was none."""
+        """Wait for an entry that follows `after`, the end of the journal at the last read."""
         _, news, heard = self._end
         if news is not None:
             news.wait(heard, wait_s)
@@ -146,12 +153,14 @@ class Journal:
         try:
             client.xread({self.name: _spelled(after)}, 1, wait_s)
         except ReplyError as error:
-            if error.code != "UNBLOCKED":  # by somebody who may wake any client that waits
+            if error.code != "UNBLOCKED":  # CLIENT UNBLOCK only ends the wait early
                 raise
 
     def _check_there(self, place: Place) -> None:
-        """Raise `Corrupt` if the cluster has neither the entry `place` nor a checkpoint that stands for it. A node may lack it for a
-        moment: it goes back to an older state now and then, and comes forward again."""
+        """Raise `Corrupt` if the entry `place` neither exists nor is covered by a snapshot.
+
+        The reads are linearizable, because a single node may briefly lack the entry after reverting to an older state.
+        """
         client = self._client()
         if not client.xrange(self.name, _spelled(place), _spelled(place)) and self._saved(client) < place:
             raise Corrupt(
@@ -171,21 +180,21 @@ class Journal:
                 continue
             try:
                 found |= _records.decode(record) if name == _TOGETHER else {name.decode(): record}
-            except ValueError as error:  # also msgspec's own
+            except ValueError as error:  # includes msgspec's errors
                 raise Corrupt(f"the journal {self.name} has an entry that is none ({error}); something else has written it") from error
         return found
 
     def _saved(self, client: Client[bytes]) -> Place:
-        """Up to which entry the newest checkpoint goes."""
+        """Return the ID of the last entry that the current snapshot covers."""
         pointer = client.get(self._pointer)
         return START if pointer is None else self._decode(pointer).place
 
     def load(self) -> tuple[Place, bytes | None]:
-        """The newest checkpoint: up to which entry it goes, and what was saved; None if nothing was.
+        """Return (last covered entry, data) of the current snapshot, or (START, None) if there is none.
 
         Raises:
-            Unavailable: it was replaced again and again while it was read.
-            Corrupt: something else has written the key that names it.
+            Unavailable: The snapshot was replaced during each of 10 attempts to read it.
+            Corrupt: Another program overwrote the pointer.
         """
         client = self._client(reads=True)
         for _ in range(10):
@@ -200,7 +209,7 @@ class Journal:
         raise Unavailable(f"the checkpoint of {self.name} was replaced whenever it was read; try again")
 
     def save(self, place: Place, state: bytes) -> bool:
-        """Have `state` stand for the records up to the entry `place`, which are removed; False if a newer checkpoint was there already."""
+        """Store `state` as the snapshot up to `place` and trim older entries. Return False if it is not the newest."""
         client = self._client()
         key = f"{self.name}:{secrets.token_hex(8)}"
         pieces = [state[start : start + _PIECE_BYTES] for start in range(0, len(state), _PIECE_BYTES)] or [b""]
@@ -223,7 +232,7 @@ class Journal:
                 transaction.delete(known.state if newer and known is not None else key)
             return newer
 
-        return client.transact(replace, self._pointer, key)  # again, if somebody else has saved his meanwhile
+        return client.transact(replace, self._pointer, key)  # retries if another process saved a snapshot meanwhile
 
     def _decode(self, stored: bytes) -> Checkpoint:
         try:

@@ -1,7 +1,7 @@
-"""Python values as JSON, and back.
+"""JSON encoding of the values of replicated objects.
 
-A value is accepted only if it comes back without loss (`round_trip` has the rules). If the object was given a type for its values, msgspec
-also checks each value against it, when it is written and when it is read.
+A value is accepted only if it decodes again without loss (see `round_trip`). If the object declares a value type,
+msgspec also validates each value on every read and write.
 """
 
 from __future__ import annotations
@@ -18,13 +18,14 @@ _SHOWN: Final = 60
 
 
 class JsonValues(Generic[Value]):
-    """The values of one object.
+    """Encoder and decoder for the values of one object.
 
     Args:
-        kind: their type, anything that msgspec knows: a Struct, a dataclass, ``list[int]``, …; None for whatever JSON has.
+        kind: The value type: any type that msgspec supports, such as a Struct, a dataclass or ``list[int]``. None
+            allows any JSON value.
 
     Raises:
-        InvalidSettings: msgspec does not know the type.
+        InvalidSettings: msgspec does not support the type.
     """
 
     def __init__(self, kind: type[Value] | None) -> None:
@@ -34,10 +35,10 @@ class JsonValues(Generic[Value]):
             raise InvalidSettings(f"values cannot be of the type {kind}: {error}") from error
 
     def encode(self, value: Value) -> bytes:
-        """`value` as it is stored.
+        """Encode `value` as JSON.
 
         Raises:
-            InvalidRequest: it would not come back as it is, or is not of the type.
+            InvalidRequest: `value` has the wrong type or would not survive the round trip.
         """
         try:
             stored = msgspec.json.encode(value)
@@ -47,10 +48,10 @@ class JsonValues(Generic[Value]):
         return stored
 
     def decode(self, stored: bytes) -> Value:
-        """The value that is stored as `stored`.
+        """Decode a stored value.
 
         Raises:
-            Undecodable: it is not JSON, or not of the type: something else has written it.
+            Undecodable: Another program stored data that is not JSON or has the wrong type.
         """
         try:
             value: Value = self._decoder.decode(stored)

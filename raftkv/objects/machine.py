@@ -1,10 +1,9 @@
-"""`Machine`: a class of a program, of which a cluster keeps one state. What its author writes, and what is read from that.
+"""`Machine`, the base class of user-defined replicated state machines, and the introspection of its subclasses.
 
-What always holds:
-
-- A machine is an ordinary class: `Bank()` is a bank in this process alone, whose methods can be tested without a cluster.
-- Its annotated fields are its state, as those of a dataclass, which it is.
-- Each version of a command has a signature whose types msgspec knows, and the newest has the command's own name.
+- A machine is an ordinary class. `Bank()` creates a local instance that can be tested without a cluster.
+- A machine is a dataclass, and its annotated fields are its state.
+- Every version of a command has a signature with types that msgspec supports. The newest version is the method that has
+  the command's name.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class Mark(Struct, frozen=True):
-    """What `command` and `query` note of a method. A query has no version."""
+    """Metadata that `command` and `query` attach to a method. A query has version 0."""
 
     name: str
     version: int = 0
@@ -58,14 +57,15 @@ def command(*, version: int = 1, name: str | None = None) -> Callable[[_Function
 
 
 def command(function: _Function | None = None, /, *, version: int = 1, name: str | None = None) -> Any:
-    """A method of a `Machine` that may change its state. It is run by every process that follows the machine, in the same order.
+    """Mark a method of a `Machine` as a command, which may change the state.
 
-    It must depend on nothing but the state, its arguments and `Machine.now`. What it raises goes to its caller, and what it had changed
-    until then is undone.
+    Every process that follows the machine runs all commands in the same order. A command must therefore be
+    deterministic: it may depend only on the state, its arguments and `Machine.now`. If it raises, its changes are
+    rolled back and the caller gets the exception.
 
     Args:
-        version: greater than that of the method whose place this one takes.
-        name: the command of which this is an older version; by default the method's own name.
+        version: The version of this implementation, at least 1. Raise it when the behaviour or signature changes.
+        name: The command that this method is an older version of. By default, the method's own name.
     """
 
     def mark(method: _Function) -> _Function:
@@ -78,14 +78,14 @@ def command(function: _Function | None = None, /, *, version: int = 1, name: str
 
 
 def query(function: _Function, /) -> _Function:
-    """A method of a `Machine` that reads its state and changes nothing. It is run by the process that asks."""
+    """Mark a method of a `Machine` as a query, which must not change the state. Only the calling process runs it."""
     setattr(function, _MARK, Mark(function.__name__))
     return function
 
 
 @dataclass_transform(field_specifiers=(field,))
 class Machine:
-    """The base of classes that a cluster keeps::
+    """Base class of user-defined replicated state machines::
 
         class Bank(raftkv.Machine):
             accounts: dict[str, int] = field(default_factory=dict)
@@ -98,11 +98,11 @@ class Machine:
         with raftkv.Node("data") as node, Bank.replicated(node, "bank") as bank:
             bank.deposit("alice", 5)
 
-    A subclass is a dataclass whose fields have defaults, so that ``Bank()`` is the state at the beginning.
+    Each subclass becomes a dataclass. Its fields need defaults, because ``Bank()`` is the initial state.
     """
 
     now: datetime = datetime.fromtimestamp(0, UTC)
-    """The time of the log at the command that runs, or ran last: the same wherever it is run. It never goes back."""
+    """The log time of the current or most recent command. It is the same in every process and never decreases."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
@@ -112,38 +112,45 @@ class Machine:
     def replicated(
         cls, where: Node | Client[bytes] | Client[str], name: str, *, timeout: float = 60.0, check: bool | None = None
     ) -> Self:
-        """The machine `name` of a cluster, whose state this process follows until `close`, or the end of a ``with`` block.
+        """Open the replicated machine `name` and follow its state until `close` or the end of a ``with`` block.
 
         Args:
-            where: a node in this process, or a client.
-            name: the key that the machine has in the cluster.
-            timeout: how many seconds it may take to come to the newest state.
-            check: run each command on two copies of the state before it is sent, and refuse one that differs; by default in Python's
-                development mode (``python -X dev``).
+            where: An embedded node or a blocking client.
+            name: The key under which the machine is stored.
+            timeout: Seconds allowed for catching up with the latest state.
+            check: Before sending a command, run it on two copies of the state and reject it if the results differ. By
+                default this is on in Python's development mode (``python -X dev``).
 
         Returns:
-            What has the methods of the class. Commands return when this process has applied them; queries read the state that it has. Both
-            may raise the errors of `raftkv.client.Client`.
+            A proxy with the methods of the class. A command returns once this process has applied it. A query reads
+            this process's copy of the state. Both may raise the errors of `raftkv.client.Client`: after `Refused` or
+            `InvalidRequest` the command was not applied, and after `Uncertain` it may have been.
 
         Raises:
-            InvalidSettings: the class cannot be replicated; the message says why.
-            Unavailable: the cluster did not answer in time.
-            UnknownFormat: the cluster uses a version of a command that this class does not have.
+            InvalidSettings: The class cannot be replicated. The message says why.
+            Unavailable: The cluster did not reply in time.
+            UnknownFormat: The cluster uses a command version that this class lacks.
         """
-        from raftkv.objects.machine_replica import replicate  # which is built on this class
+        from raftkv.objects.machine_replica import replicate  # imported late because the proxy module imports this one
 
         return replicate(cls, where, name, timeout, check)
 
     def within(self, timeout: float) -> Self:
-        """The same machine, whose methods may take `timeout` seconds each, and not 5: ``bank.within(0.5).deposit("alice", 5)``."""
+        """Return a view of the machine with a timeout of `timeout` seconds per call instead of 5.
+
+        Example: ``bank.within(0.5).deposit("alice", 5)``.
+        """
         return self
 
     def consistent(self) -> Self:
-        """The same machine, whose queries see everything that was acknowledged anywhere before: ``bank.consistent().balance("alice")``."""
+        """Return a view of the machine whose queries see every command acknowledged before them.
+
+        Example: ``bank.consistent().balance("alice")``.
+        """
         return self
 
     def close(self) -> None:
-        """Follow the machine no longer. The cluster keeps its state."""
+        """Stop following the machine. Its state stays in the cluster."""
 
     def __enter__(self) -> Self:
         return self
@@ -152,11 +159,11 @@ class Machine:
         self.close()
 
     def snapshot(self) -> bytes:
-        """All of the state. Whoever overrides this overrides `restore` too; the same state must give the same bytes."""
+        """Serialise the whole state. An override must give equal bytes for equal states and override `restore` too."""
         return msgspec.msgpack.encode({name: getattr(self, name) for name in definition_of(type(self)).fields})
 
     def restore(self, snapshot: bytes) -> None:
-        """Become what `snapshot` was made of. This is a new machine; a field that did not exist then stays as it is."""
+        """Load `snapshot` into this newly created machine. Fields that the snapshot lacks keep their defaults."""
         stored = definition_of(type(self)).state.decode(snapshot)
         for name in definition_of(type(self)).fields:
             if (value := getattr(stored, name)) is not UNSET:
@@ -170,20 +177,21 @@ _thread: Final = threading.local()
 
 
 def running() -> str | None:
-    """The command or query of a replicated machine that this thread runs, if it does."""
+    """Return the name of the command or query that this thread is running, or None."""
     name: str | None = getattr(_thread, "running", None)
     return name
 
 
 class Method:
-    """A query, or one version of a command, with the types of its arguments and of its result.
+    """A query or one version of a command, with codecs for its arguments and result.
 
     Args:
-        function: the method as it is written.
-        mark: what it was marked as.
+        function: The method as the user wrote it.
+        mark: The metadata from its decorator.
 
     Raises:
-        InvalidSettings: its signature does not say enough, or has a type that msgspec does not know.
+        InvalidSettings: The signature lacks an annotation, has a parameter that cannot be passed by name, or uses a
+            type that msgspec does not support.
     """
 
     def __init__(self, function: FunctionType, mark: Mark) -> None:
@@ -203,11 +211,11 @@ class Method:
         self._result: msgspec.msgpack.Decoder[Any] = _decoder(hints["return"], self.name)
 
     def encode(self, args: tuple[object, ...], named: dict[str, object]) -> bytes:
-        """The arguments of a call as the log has them.
+        """Encode the arguments of a call for the journal.
 
         Raises:
-            TypeError: there are too many or too few, as for any function.
-            InvalidRequest: one is not of its type.
+            TypeError: The arguments do not match the signature.
+            InvalidRequest: An argument has the wrong type.
         """
         bound = self.signature.bind(None, *args, **named)
         bound.apply_defaults()
@@ -219,10 +227,10 @@ class Method:
         return stored
 
     def arguments(self, stored: bytes) -> dict[str, Any]:
-        """The arguments that `encode` has stored, by name.
+        """Decode the output of `encode` into keyword arguments.
 
         Raises:
-            UnknownFormat: they are not those of this method: another program has changed its signature, and not its version.
+            UnknownFormat: The arguments do not fit, because another program changed the signature but not the version.
         """
         try:
             return dict(zip(self.parameters, self._arguments.decode(stored), strict=True))
@@ -232,14 +240,11 @@ class Method:
             ) from error
 
     def run(self, machine: Machine, arguments: dict[str, Any]) -> Any:
-        """Call the method of `machine`.
-
-        Returns:
-            A copy of what it returns, which shares nothing with the state.
+        """Call the method on `machine` and return a deep copy of the result, which shares nothing with the state.
 
         Raises:
-            TypeError: the result is not of the type that was announced.
-            Exception: whatever the method raises.
+            TypeError: The result does not match the return annotation.
+            Exception: Anything that the method raises.
         """
         outer, _thread.running = running(), self.name
         try:
@@ -253,15 +258,15 @@ class Method:
 
 
 class Definition:
-    """What a subclass of `Machine` says of itself.
+    """The commands, queries and state fields of a `Machine` subclass.
 
     Raises:
-        InvalidSettings: it cannot be replicated; the message says why.
+        InvalidSettings: The class cannot be replicated. The message says why.
     """
 
     def __init__(self, kind: type[Machine]) -> None:
         self.commands: dict[str, dict[int, Method]] = {}
-        """Each command, with its versions."""
+        """Methods by command name and version."""
         self.queries: dict[str, Method] = {}
         for name in sorted(dir(kind)):
             function = getattr(kind, name)
@@ -296,7 +301,7 @@ class Definition:
 
 
 def definition_of(kind: type[Machine]) -> Definition:
-    """What `kind` says of itself, which is read when it is first needed: then all types that it names exist."""
+    """Return the cached definition of `kind`. It is built on first use, when forward references can be resolved."""
     if kind not in _definitions:
         _definitions[kind] = Definition(kind)
     return _definitions[kind]
@@ -313,17 +318,20 @@ def _hints(named: Any, name: str) -> dict[str, Any]:
 
 
 def _is_constant(hint: Any) -> bool:
-    """Whether the annotation `hint` says that the value is the class's own, or never another: then it is no part of the state."""
+    """Return whether `hint` is ClassVar or Final. Such attributes are not part of the state."""
     return any(hint is constant or get_origin(hint) is constant for constant in (ClassVar, Final))
 
 
 def _keeping_ints(hint: Any) -> Any:
-    """The annotation `hint`, but that a float in it may be an int, as Python has it: msgspec makes a float of an int that is to be one, and
-    the state of a process that begins with a checkpoint would differ from that of the others."""
+    """Return `hint` with every ``float`` widened to ``int | float``.
+
+    Python allows an int in a float field, but msgspec would decode it as a float. A process restored from a snapshot
+    would then diverge from the others.
+    """
     exact = _with_int(hint)
     try:
         msgspec.msgpack.Decoder(exact)
-    except TypeError:  # where a number stands for something else, it is no int
+    except TypeError:  # another member of the union is already encoded as an int
         return hint
     return exact
 
@@ -335,7 +343,7 @@ def _with_int(hint: Any) -> Any:
     if origin is Annotated:
         return Annotated[(int, *parts[1:])] | hint if parts[0] is float else Annotated[(_with_int(parts[0]), *parts[1:])]
     if origin in (Union, UnionType):
-        return Union[tuple(map(_with_int, parts))]  # noqa: UP007 - of a tuple
+        return Union[tuple(map(_with_int, parts))]  # noqa: UP007 # dynamic union
     if origin in (None, Literal):
         return hint
     return origin[tuple(map(_with_int, parts))]

@@ -1,8 +1,9 @@
-"""What `Machine.replicated` returns: an object with the methods of the class, each of which asks the state that follows the journal.
+"""The proxy that `Machine.replicated` returns. Its methods forward to a local replica of the state.
 
-The hash ``name:programs`` says for each node which commands its program knows, and in which versions. A program writes that down before it
-reads the journal to its end. Whoever then finds that all of them know a newer version has it used, by a record of the journal. So a version
-is used when all know it; a program that comes later and does not know it finds the record, and is refused.
+Command versions are negotiated through the hash ``name:programs``, which lists the versions that the program on each
+node supports. A program registers there before it reads the journal to the end. A program that finds a newer version
+supported by all activates it with a journal record. A program that starts later without that version meets the record
+and fails to open the machine.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ _programs: Final = msgspec.json.Decoder(dict[str, list[int]])
 
 
 class Replica:
-    """The state of a machine in this process, and how it is asked: for so many seconds, and whether for the newest."""
+    """This process's copy of a machine, with the timeout and read consistency of one view."""
 
     def __init__(self, kind: type[Machine], where: Node | Client[bytes] | Client[str], name: str, check: bool) -> None:
         self._where = where
@@ -47,19 +48,21 @@ class Replica:
         self.consistent = False
 
     def start(self, timeout_s: float) -> None:
-        """Follow the journal from now on. Raises what `Machine.replicated` does."""
+        """Register the supported versions, catch up and start following. See `Machine.replicated` for errors."""
         end_s = time.monotonic() + timeout_s
         if isinstance(self._where, Node):
             self._where.client.within(timeout_s).hset(self._programs_key, self._where.name, msgspec.json.encode(self._known))
-        # Not in the main thread: what a handler of signals raises there would count as raised by the command that runs. And not in a pool,
-        # for whose threads the interpreter would wait when such a handler ends the program.
+        # Replay in a daemon thread. In the main thread, an exception from a signal handler would look as if the running
+        # command had raised it. With a thread pool, the interpreter would wait for the replay when such a handler exits
+        # the program.
         opened: Future[None] = Future()
         threading.Thread(target=self._open, args=(opened, end_s), name=f"{self._name}-open", daemon=True).start()
         try:
             opened.result()
             self._host.run()
             if self._agree(end_s):
-                self._host.wait_until_saved(_left_s(end_s))  # this program may end at once, and the next one lack the older versions
+                # This program may exit at once, and its successor may lack the older versions.
+                self._host.wait_until_saved(_left_s(end_s))
         except BaseException:
             self._host.close()
             raise
@@ -77,7 +80,7 @@ class Replica:
         self._host.close()
 
     def command(self, name: str, args: tuple[object, ...], named: dict[str, object]) -> Any:
-        """What the command `name` comes to, which is run everywhere."""
+        """Replicate a call of the command `name`, then return its result or raise its exception."""
         self._check_here(name)
         end_s = time.monotonic() + self.timeout_s
         while True:
@@ -94,38 +97,38 @@ class Replica:
     def _call(self, name: str, args: tuple[object, ...], named: dict[str, object], end_s: float) -> Call:
         try:
             return self._state.call(name, args, named)
-        except Unavailable:  # unless all have come to know it since
+        except Unavailable:  # the version is not active, but all programs may support it by now
             if not self._agree(end_s):
                 raise
-            self._host.wait_until_saved(_left_s(end_s) / 2)  # as at the start; the command needs time too
+            self._host.wait_until_saved(_left_s(end_s) / 2)  # as in start(), but leave time for the command
             return self._state.call(name, args, named)
 
     def query(self, name: str, args: tuple[object, ...], named: dict[str, object]) -> Any:
-        """What the query `name` comes to, with the state of this process."""
+        """Run the query `name` on this process's state."""
         self._check_here(name)
         if self.consistent:
             self._host.catch_up(self.timeout_s)
         with self._host.lock:
-            self._host.check()  # again, for the state may have failed while this thread waited
+            self._host.check()  # the state may have failed while this thread waited for the lock
             return self._state.query(name, args, named, self._check)
 
     def _check_here(self, name: str) -> None:
-        """Raise what keeps this thread from asking for `name`."""
+        """Raise if this thread cannot call `name` now."""
         if isinstance(self._where, Node):
-            _ = self._where.client  # which a node has as long as it runs
+            _ = self._where.client  # raises if the node has stopped
         else:
-            self._where._pool.check()  # a client that was closed hears nothing any more
+            self._where._pool.check()  # a closed client receives no more updates
         self._host.check()
         if (outer := running()) is not None:
             raise InvalidRequest(f"{outer} asks for {name} of the replicated {self._name}; it may only use its own state: self.{name}(…)")
 
     @property
     def now(self) -> datetime:
-        """The time of the newest command."""
+        """The log time of the latest command."""
         return self._state.machine.now
 
     def shown(self) -> str:
-        """The state, for people."""
+        """Return the state as text for `repr`."""
         if not self._host.lock.acquire(timeout=REPR_SECONDS):
             return f"{self._name}, in which a command runs"
         try:
@@ -135,7 +138,7 @@ class Replica:
         return state if len(state) <= _MOST_SHOWN else f"{state[:_MOST_SHOWN]}…"
 
     def view(self, timeout_s: float, consistent: bool) -> Replica:
-        """The same state, asked otherwise."""
+        """Return a view of the same state with another timeout and read consistency."""
         replica = copy(self)
         replica.timeout_s, replica.consistent = timeout_s, consistent
         return replica
@@ -145,7 +148,7 @@ class Replica:
         return f"{self._name}:programs"
 
     def _agree(self, end_s: float) -> bool:
-        """Have the newest versions used that the programs of all nodes know; whether any of them was not used before."""
+        """Activate the newest command versions that all programs support. Return whether any version changed."""
         client = self._where.client if isinstance(self._where, Node) else self._where.in_bytes()
         stored = client.reading("linearizable").within(_left_s(end_s)).hgetall(self._programs_key)
         try:
@@ -155,28 +158,28 @@ class Replica:
         newer = {name: version for name, version in common_versions(programs).items() if version > self._state.version(name)}
         if newer:
             self._host.call(self._state.agreement(newer), _left_s(end_s))
-            self._host.checkpoint()  # so that nobody needs older versions who comes from now on
+            self._host.checkpoint()  # so that later programs do not need the older versions for replay
         return bool(newer)
 
 
 def common_versions(programs: Sequence[dict[str, list[int]]]) -> dict[str, int]:
-    """Of each command that all `programs` know in some version, the newest such version."""
+    """Return the newest version of each command that all `programs` support, omitting commands without one."""
     common = {name: set[int].intersection(*(set(program.get(name, ())) for program in programs)) for name in programs[0]}
     return {name: max(versions) for name, versions in common.items() if versions}
 
 
 def _left_s(end_s: float) -> float:
-    """How many seconds there are until `end_s`; a moment at least, in which a call says why it came to nothing."""
+    """Return the seconds until `end_s`, at least 1 ms, so that a late call still fails with a specific reason."""
     return max(end_s - time.monotonic(), 0.001)
 
 
 class Asking:
-    """What stands in the place of the methods of `Machine` where a machine is replicated."""
+    """Mixin that overrides the methods of `Machine` in a proxy class."""
 
     _replica: Replica
 
     def __init_subclass__(cls) -> None:
-        """These classes are made below, and have no state of their own that a dataclass would hold."""
+        """Skip `Machine.__init_subclass__`: proxy classes hold no state and must not become dataclasses."""
 
     def _with(self, replica: Replica) -> Self:
         asking = object.__new__(type(self))
@@ -221,7 +224,7 @@ def replicate(
 
 
 def _asking(kind: type[Machine]) -> type[Asking]:
-    """A subclass of `kind` whose commands and queries ask a replica, and whose fields say that they are not here."""
+    """Build the proxy subclass of `kind`: commands and queries go to a replica, and field access raises."""
     definition = definition_of(kind)
     members: dict[str, object] = {name: _hidden(kind, name) for name in definition.fields}
     members |= {name: _method(getattr(kind, name), Replica.command) for name in definition.commands}

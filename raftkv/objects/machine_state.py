@@ -1,13 +1,14 @@
-"""The state of a `Machine` as records of a journal make it: the same in every process, and in one that has loaded a checkpoint.
+"""Deterministic application of journal records to a `Machine`.
 
-What always holds:
+Every process reaches the same state, whether it replays all records or starts from a snapshot.
 
-- A command is run in the newest version that has been agreed on at that place of the journal, or not at all: whoever had encoded it in an
-  older one is told, and does so again.
-- A command that raises changes nothing. To undo what it had changed, the state is made anew, from the last that was saved and the commands
-  since; that costs as much as a copy of the state, and nothing while no command raises.
-- What is saved comes back as it was: a state that has one object in two places would come back with two, so it is not saved.
-- What a process lacks the code for ends its following. It applies nothing that it does not know.
+Invariants:
+- A command runs only in the version that is active at its position in the journal. A call encoded for another version
+  yields `Superseded`, and its caller encodes it again.
+- A command that raises changes nothing. Rollback restores the last saved state and replays the commands since. It costs
+  about one copy of the state, and nothing while commands succeed.
+- A saved state restores exactly. A state with two references to one mutable object would not, so it is not saved.
+- A process that lacks the code for a record stops following. It never skips or guesses.
 """
 
 from __future__ import annotations
@@ -27,20 +28,20 @@ from raftkv.objects.machine import Machine, Method, definition_of
 from raftkv.objects.places import check_places
 
 RAISED: Final = (Exception, SystemExit)
-"""What a command may raise, and its caller is told."""
+"""Exceptions that count as a command's outcome during rollback and dry runs."""
 _LEAST_BYTES: Final = 1 << 20
 _FEW: Final = 100
-"""So many commands are sooner run again than a state is saved."""
+"""Replaying up to this many commands is cheaper than saving the state."""
 _DEPTH: Final = 64
-"""So many calls are above a command."""
+"""Stack depth at which every command starts."""
 _CALL_BYTES: Final = 100
-"""What a call costs besides its arguments."""
+"""Overhead charged per call, in addition to its arguments."""
 
 _events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
 
 
 class Call(Struct, frozen=True, array_like=True, tag="call"):
-    """A record: a command is to be run. `arguments` are encoded as its version has them."""
+    """Journal record that runs a command. `arguments` are encoded for the signature of `version`."""
 
     command: str
     version: int
@@ -48,20 +49,20 @@ class Call(Struct, frozen=True, array_like=True, tag="call"):
 
 
 class Used(Struct, frozen=True, array_like=True):
-    """The version of a command that is used, and how its parameters are called."""
+    """The active version of a command and its parameter names."""
 
     version: int
     parameters: list[str]
 
 
 class Agreed(Struct, frozen=True, array_like=True, tag="agreed"):
-    """A record: from here on, these versions of commands are used."""
+    """Journal record that activates these command versions."""
 
     commands: dict[str, Used]
 
 
 class Saved(Struct, frozen=True, array_like=True):
-    """A checkpoint."""
+    """A snapshot: the active versions, the log time and the serialised machine."""
 
     commands: dict[str, Used]
     time_ms: int
@@ -69,19 +70,19 @@ class Saved(Struct, frozen=True, array_like=True):
 
 
 class Returned(Struct, frozen=True):
-    """A command has returned `value`, which is a copy."""
+    """Outcome: the command returned. `value` is a copy of its result."""
 
     value: Any
 
 
 class Raised(Struct, frozen=True):
-    """A command has raised `error`, and changed nothing."""
+    """Outcome: the command raised `error` and was rolled back."""
 
     error: BaseException
 
 
 class Superseded(Struct, frozen=True):
-    """A command was not run, for another version of it has been agreed on since it was called."""
+    """Outcome: the command did not run, because another version was activated after it was encoded."""
 
 
 Outcome = Returned | Raised | Superseded
@@ -90,10 +91,10 @@ _records: Final[msgspec.msgpack.Decoder[Call | Agreed]] = msgspec.msgpack.Decode
 
 
 class MachineState:
-    """The state of a machine of the class `kind`, for `raftkv.objects.host.Host`.
+    """Implements the journal follower's `State` for a machine of class `kind`.
 
     Raises:
-        InvalidSettings: the class cannot be replicated.
+        InvalidSettings: The class cannot be replicated.
     """
 
     def __init__(self, kind: type[Machine]) -> None:
@@ -107,17 +108,17 @@ class MachineState:
         except Exception as error:
             raise InvalidSettings(f"{kind.__name__}() is not a state to begin with, which can be saved and comes back: {error}") from error
         self._since: list[tuple[Call, int]] = []
-        """The commands that came behind `_saved`, with their times."""
+        """The commands applied after `_saved`, with their log times."""
         self._since_bytes = 0
 
-    # What a `Host` asks for.
+    # The State interface.
 
     def apply(self, record: bytes, time_ms: int) -> Outcome | None:
-        """See `raftkv.objects.host.State`.
+        """Apply one record. Return the outcome of a call, or None for a version record.
 
         Raises:
-            UnknownFormat: this class does not have what the record asks for.
-            Corrupt: something else has written the record.
+            UnknownFormat: The class lacks the command version that the record needs.
+            Corrupt: Another program wrote the record.
         """
         try:
             what = _records.decode(record)
@@ -134,9 +135,9 @@ class MachineState:
         self.machine.now = _time(time_ms)
         try:
             value = _run_deep(method, self.machine, arguments)
-        except (MemoryError, KeyboardInterrupt):  # others may have enough, and are not interrupted
+        except (MemoryError, KeyboardInterrupt):  # local to this process, so not a deterministic outcome
             raise
-        except BaseException as error:  # not to be told would end whoever comes to this record
+        except BaseException as error:  # if it propagated, this record would stop every process that replays it
             self._undo()
             return Raised(_without_padding(error))
         self._since.append((what, time_ms))
@@ -146,15 +147,15 @@ class MachineState:
         return Returned(value)
 
     def snapshot(self) -> bytes:
-        """See `raftkv.objects.host.State`."""
+        """Serialise the state together with the active versions and the log time."""
         self._save()
         return msgspec.msgpack.encode(Saved(self._used, self._time_ms, self._saved))
 
     def restore(self, snapshot: bytes) -> None:
-        """See `raftkv.objects.host.State`.
+        """Replace the state with the output of `snapshot`.
 
         Raises:
-            UnknownFormat: the checkpoint is of a newer class, or of another one.
+            UnknownFormat: The snapshot belongs to another class or to a newer version of this one.
         """
         try:
             saved = msgspec.msgpack.decode(snapshot, type=Saved)
@@ -166,15 +167,15 @@ class MachineState:
         self.machine.now = _time(saved.time_ms)
         self._since, self._since_bytes = [], 0
 
-    # What is known of versions.
+    # Command versions.
 
     def version(self, name: str) -> int:
-        """The version of the command `name` that is used; 0 if none is."""
+        """Return the active version of the command `name`, or 0 if there is none."""
         used = self._used.get(name)
         return 0 if used is None else used.version
 
     def agreement(self, versions: dict[str, int]) -> bytes:
-        """The record by which these `versions` of commands come to be used."""
+        """Return the record that activates these command `versions`."""
         commands = {name: Used(version, self._method(name, version).parameters) for name, version in versions.items()}
         return msgspec.msgpack.encode(Agreed(commands))
 
@@ -198,11 +199,11 @@ class MachineState:
         return method
 
     def call(self, name: str, args: tuple[object, ...], named: dict[str, object]) -> Call:
-        """The record for a call of the command `name`, in the version that is used.
+        """Return the record for a call of the command `name`, encoded for its active version.
 
         Raises:
-            TypeError, InvalidRequest: the arguments are not those of the command.
-            Unavailable: the version that has these arguments is not used yet.
+            TypeError, InvalidRequest: The arguments do not match the command.
+            Unavailable: The version that accepts these arguments is not active yet.
         """
         newest = self._definition.newest[name]
         version = self.version(name)
@@ -218,11 +219,12 @@ class MachineState:
             raise Unavailable(f"{late}, and version {version} cannot be called so: {error}") from error
 
     def query(self, name: str, args: tuple[object, ...], named: dict[str, object], check: bool) -> Any:
-        """What the query `name` comes to. To `check` it, it is asked of a copy.
+        """Run the query `name`. With `check`, run it on a copy and verify that it changes nothing.
 
         Raises:
-            TypeError, InvalidRequest: the arguments are not those of the query; or it was checked, and has changed the state.
-            Exception: whatever the query raises.
+            TypeError: The arguments do not match the signature.
+            InvalidRequest: An argument has the wrong type, or the check found that the query changes the state.
+            Exception: Anything that the query raises.
         """
         method = self._definition.queries[name]
         machine = deepcopy(self.machine) if check else self.machine
@@ -231,7 +233,7 @@ class MachineState:
             raise InvalidRequest(f"{method.name} is a query, and changes the state; nothing of that was kept")
         return value
 
-    # Making the state anew.
+    # Saving and rollback.
 
     def _restored(self, state: bytes) -> Machine:
         machine = self._kind()
@@ -239,26 +241,26 @@ class MachineState:
         return machine
 
     def _save(self) -> None:
-        """Have the present state be what others are made of.
+        """Make the current state the base for rollbacks and snapshots.
 
         Raises:
-            ValueError: it would not come back as it is.
+            ValueError: The state would not restore exactly.
         """
         check_places(self.machine)
         state = self.machine.snapshot()
-        self._restored(state)  # or nobody could begin with it, and the commands that have made it would be gone
+        self._restored(state)  # verify that it loads before the commands that built it are discarded
         self._saved = state
         self._since, self._since_bytes = [], 0
 
     def _try_to_save(self) -> None:
         try:
             self._save()
-        except Exception as error:  # what was saved before still serves, with more commands behind it
+        except Exception as error:  # the previous base still works, with more commands to replay
             self._since_bytes = 0
             _events.exception("state_not_saved", machine=self._kind.__name__, reason=repr(error))
 
     def _undo(self) -> None:
-        """Have the state be what it was before the command that has just raised."""
+        """Roll back the command that just raised."""
         machine = self._restored(self._saved)
         for call, time_ms in self._since:
             method = self._method(call.command, call.version)
@@ -271,13 +273,13 @@ class MachineState:
         if len(self._since) > _FEW:
             self._try_to_save()
 
-    # Looking for what differs.
+    # Determinism checks.
 
     def rehearse(self, call: Call) -> None:
-        """Run `call` on two copies of the state: one as it is, one as a process has it that has loaded a checkpoint.
+        """Run `call` on two copies of the state: a deep copy and one restored from a snapshot.
 
         Raises:
-            InvalidRequest: it does not come to the same, or to a state that cannot be saved.
+            InvalidRequest: The results or states differ, or the resulting state cannot be saved.
         """
         method = self._method(call.command, call.version)
         try:
@@ -297,13 +299,13 @@ class MachineState:
             )
 
     def _check_comes_back(self, machine: Machine) -> None:
-        """Raises TypeError or ValueError if what is saved of `machine` is not what it is."""
+        """Raise TypeError or ValueError unless `machine` restores exactly from its snapshot."""
         check_places(machine)
         if spelled(self._restored(machine.snapshot())) != spelled(machine):
             raise ValueError("something in it is not of its type, and would come back as something else")
 
     def _rehearsed(self, method: Method, machine: Machine, call: Call) -> tuple[object, object]:
-        """What the call comes to, and the state behind it, which does not count where it raises."""
+        """Run `call` and return (result, machine), or (repr of the exception, None) if it raises."""
         try:
             return _run(method, machine, call, self._time_ms), machine
         except RAISED as error:
@@ -316,7 +318,7 @@ def _run(method: Method, machine: Machine, call: Call, time_ms: int) -> Any:
 
 
 def _run_deep(method: Method, machine: Machine, arguments: dict[str, Any]) -> Any:
-    """Run a command with as many calls above it as always, be it new or run again: so it may call others as deeply everywhere."""
+    """Run a command at a fixed stack depth, so that it hits the recursion limit at the same point everywhere."""
     depth, frame = 0, sys._getframe()
     while (frame := frame.f_back) is not None:  # type: ignore[assignment]
         depth += 1
@@ -328,7 +330,7 @@ def _deeper(more: int, method: Method, machine: Machine, arguments: dict[str, An
 
 
 def _without_padding(error: BaseException) -> BaseException:
-    """`error`, whose traceback begins with the command."""
+    """Return `error` with this module's frames removed from the top of its traceback."""
     place = error.__traceback__
     while place is not None and place.tb_frame.f_code.co_filename == __file__:
         place = place.tb_next
@@ -336,7 +338,7 @@ def _without_padding(error: BaseException) -> BaseException:
 
 
 def spelled(value: object) -> bytes:
-    """Bytes that differ if `value` does, as `comparable` has them. A state that is not in fields is compared as its class saves it."""
+    """Return `comparable` bytes for `value`. A machine with a custom `snapshot` is compared by its snapshot."""
     return value.snapshot() if isinstance(value, Machine) and type(value).snapshot is not Machine.snapshot else comparable(value)
 
 

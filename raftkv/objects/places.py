@@ -1,8 +1,10 @@
-"""Looks whether the state of a machine has each object in one place only, and none of a type that would not come back.
+"""Check that a machine's state restores exactly: no shared mutable objects and no undeclared types.
 
-A state that is saved and restored has two objects where one was in two places, and a command that changes one of them would not change the
-other any more: two processes would differ, of which one was there before. Objects that cannot be changed may be in any number of places.
-So would they if a Counter came back as the dict that the annotations speak of.
+Saving and restoring turns two references to one object into two objects. A command that mutates one would no longer
+change the other, so a restored process would diverge from one that kept running. Immutable objects may be shared
+freely.
+
+Undeclared types diverge in the same way: a Counter in a field annotated as dict is restored as a plain dict.
 """
 
 from __future__ import annotations
@@ -36,14 +38,14 @@ _BUILT_IN: Final = {
     inspect.UUIDType: UUID,
 }
 _SPELLED: Final = (Enum, date, time, timedelta, Decimal, UUID)
-"""What is saved as a text or a number, and comes back as one where no annotation names it."""
+"""Types that are saved as a string or number, and restored as such unless an annotation names them."""
 
 
 def check_places(machine: Machine) -> None:
-    """Look through the fields of `machine`. A state that is elsewhere than in fields is its author's affair.
+    """Check every object reachable from the fields of `machine`. A machine with a custom `snapshot` is not checked.
 
     Raises:
-        ValueError: an object that can be changed is in two places, or one is of a type that would come back as another.
+        ValueError: A mutable object is referenced twice, or an object would be restored with another type or zone.
     """
     if type(machine).snapshot is not Machine.snapshot:
         return
@@ -57,7 +59,7 @@ def check_places(machine: Machine) -> None:
         foreign = {kind for kind in kinds if kind in holding or issubclass(kind, _SPELLED)} - restored
         zones = {id(one.tzinfo): one.tzinfo for one in found if type(one) is datetime}.values() if datetime in kinds else ()
         if None not in zones:
-            foreign.discard(datetime)  # which is saved as such, and only without a zone as a text
+            foreign.discard(datetime)  # MessagePack has a type for aware datetimes; only naive ones become strings
         if foreign:
             kind = min(foreign, key=str)
             raise ValueError(f"a {kind.__name__} is in the state, and would come back as something else: no annotation of a field names it")
@@ -80,8 +82,8 @@ def check_places(machine: Machine) -> None:
 
 @cache
 def _restored(definition: Definition) -> set[type]:
-    """The types that objects may have in a state that was saved, as its annotations say."""
-    kinds: set[type] = {dict}  # some objects have one inside, whatever their fields are
+    """Return the types that can occur in a restored state, according to the annotations."""
+    kinds: set[type] = {dict}  # instances may hold a __dict__, whatever their fields are
     seen: set[int] = set()
     found: list[object] = [inspect.type_info(definition.state.type)]
     while found:
@@ -99,7 +101,7 @@ def _restored(definition: Definition) -> set[type]:
 
 
 def _changes(kind: type) -> bool:
-    """Whether objects of the type `kind` can be changed."""
+    """Return whether instances of `kind` are mutable."""
     if issubclass(kind, msgspec.Struct):
         return not kind.__struct_config__.frozen
     if dataclasses.is_dataclass(kind):
@@ -108,5 +110,5 @@ def _changes(kind: type) -> bool:
 
 
 def _holds(kind: type) -> bool:
-    """Whether they hold others."""
+    """Return whether instances of `kind` contain other objects."""
     return _changes(kind) or issubclass(kind, (tuple, msgspec.Struct)) or dataclasses.is_dataclass(kind)

@@ -1,15 +1,16 @@
-"""What all replicated objects have in common: where they are, how new what they read is, and how large a write may be.
+"""Base classes of the replicated objects: client selection, read consistency and the size limit on writes.
 
-What always holds: each method is one command or one transaction, so it happens once and as a whole, or raises an error that tells whether
-it did. A request that the nodes would not take is refused here, before anything is sent.
+Every method sends one command or one transaction. It therefore takes effect atomically and at most once, or raises an
+error that says whether it took effect. A write that exceeds the server's limits is rejected here, before it is sent.
 
-What objects do is written once, as coroutines that await a client, for threads (`ForThreads`) and for asyncio (`ForTasks`)::
+Each operation is written once, as a coroutine, and serves both the blocking classes (`ForThreads`) and the asyncio
+classes (`ForTasks`)::
 
     @operation
     async def add(self, member: Member) -> bool: ...
 
-In a thread the client has each answer at once, so that the coroutine is never suspended: it runs to its end in one go, and the method
-returns what it returns.
+A blocking object awaits a client that blocks instead of suspending, so `at_once` can run the coroutine to completion
+without an event loop.
 """
 
 from __future__ import annotations
@@ -33,35 +34,35 @@ from raftkv.server.settings import Limits
 
 _LIMITS: Final = Limits()
 _FRAME_ARGUMENTS: Final = 8
-"""What the client adds to a request."""
+"""Number of arguments that the client adds to a request."""
 REPR_SECONDS: Final = 1.0
-"""How long `repr` may take: a debugger may ask for it, in a program whose cluster does not answer."""
+"""Timeout for `repr`, which a debugger may call while the cluster is unreachable."""
 
 _P = ParamSpec("_P")
 _Result = TypeVar("_Result")
 
 
 class AskedAtOnce(Awaited[bytes], Commands):
-    """The client of a thread, for coroutines: to await an answer does not suspend them."""
+    """Adapter that gives a blocking client an awaitable interface. Its coroutines block and never suspend."""
 
     def __init__(self, client: Blocking[bytes]) -> None:
         self.client = client
 
     async def run(self, command: AnyCommand) -> Any:
-        """Send `command` and wait for its answer."""
+        """Send `command` and block until the reply arrives."""
         return self.client.run(command)
 
 
 Where = Node | Client[bytes] | Client[str] | AsyncClient[bytes] | AsyncClient[str]
-"""Who leads to an object."""
+"""The embedded node or the client through which an object reaches its cluster."""
 Asked = AskedAtOnce | AsyncClient[bytes] | AsyncNow[bytes]
-"""Who is asked by a coroutine."""
+"""Any client that an operation can await."""
 Attempt = Callable[[Asked, CommandQueue], Coroutine[Any, Any, _Result]]
-"""Reads by the first, and puts into the second what is to happen if nothing of that has changed."""
+"""The body of an optimistic transaction: it reads through the client and adds its writes to the queue."""
 
 
 def at_once(work: Coroutine[Any, Any, _Result]) -> _Result:
-    """What `work` returns, which is never suspended."""
+    """Run a coroutine that never suspends and return its result."""
     try:
         work.send(None)
     except StopIteration as end:
@@ -72,7 +73,7 @@ def at_once(work: Coroutine[Any, Any, _Result]) -> _Result:
 
 
 class Operation(Generic[_P, _Result]):
-    """A method of objects of both kinds, made of a coroutine function; see the module."""
+    """Descriptor that exposes a coroutine function as a blocking method on `ForThreads` and unchanged on `ForTasks`."""
 
     def __init__(self, work: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _Result]]) -> None:
         @functools.wraps(work)
@@ -98,52 +99,55 @@ class Operation(Generic[_P, _Result]):
 
 
 def operation(work: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _Result]]) -> Operation[_P, _Result]:
-    """Make a method of objects of both kinds."""
+    """Decorate a coroutine method so that both the blocking and the asyncio classes can inherit it."""
     return Operation(work)
 
 
 class Replicated:
-    """An object in a cluster, whoever uses it. `ForThreads` says what the arguments are."""
+    """Base of all replicated objects, blocking or asyncio. `ForThreads` documents the arguments."""
 
     def __init__(self, where: Where, name: str) -> None:
         self._where = where
         self._name = name
         self._timeout_s: float | None = None
         self._views: tuple[object, Asked, Asked] | None = None
-        """The client that was asked last, and its views for reads of both kinds."""
+        """Cache of (underlying client, view for default reads, view for linearizable reads)."""
 
     @property
     def name(self) -> str:
-        """The key that the object has in the cluster."""
+        """The key under which the object is stored."""
         return self._name
 
     def within(self, timeout: float) -> Self:
-        """The same object, whose methods may take `timeout` seconds each: ``settings.within(0.5)["colour"]``."""
+        """Return a view of this object with a timeout of `timeout` seconds per call.
+
+        Example: ``settings.within(0.5)["colour"]``.
+        """
         view = copy(self)
         view._timeout_s = check_timeout(timeout)
         view._views = None
         return view
 
     def _found(self) -> Client[bytes] | Client[str] | AsyncClient[bytes] | AsyncClient[str]:
-        """The client that leads to the object now."""
+        """Return the current client of the node, or the client that was passed in."""
         raise NotImplementedError
 
     def _asked(self, client: Any) -> Asked:
-        """`client`, for coroutines."""
+        """Wrap `client` so that operations can await it."""
         raise NotImplementedError
 
     async def _together(self, commands: list[AnyCommand]) -> list[Any]:
-        """Do `commands` in one transaction; what each was answered."""
+        """Run `commands` in one transaction and return their replies."""
         raise NotImplementedError
 
     async def _transact(self, attempt: Attempt[_Result]) -> _Result:
-        """Make `attempt` until the object was not changed meanwhile; what it returned."""
+        """Retry `attempt` until it commits without a concurrent change to the object, and return its result."""
         raise NotImplementedError
 
     def _client(self, consistent: bool = False) -> Asked:
-        """Who is asked. `consistent` reads see everything that was acknowledged anywhere."""
+        """Return the client view for an operation. If `consistent`, its reads are linearizable."""
         client, views = self._found(), self._views
-        if views is None or views[0] is not client:  # a node that was started again has another
+        if views is None or views[0] is not client:  # a restarted node has a new client
             plain = client.in_bytes()
             if self._timeout_s is not None:
                 plain = plain.within(self._timeout_s)
@@ -153,14 +157,14 @@ class Replicated:
 
     @operation
     async def clear(self) -> None:
-        """Delete the object, with all that it holds."""
+        """Delete the object and all its contents."""
         await self._write(CommandQueue().delete(self._name))
 
     async def _write(self, queue: CommandQueue) -> list[Any]:
-        """Do what `queue` holds, as one entry of the log; what each command was answered.
+        """Run the commands in `queue` as one log entry and return their replies.
 
         Raises:
-            InvalidRequest: it is too large for that. Nothing happened.
+            InvalidRequest: The commands do not fit in one entry. Nothing was sent.
         """
         commands = queue.take()
         if len(commands) == 1:
@@ -169,7 +173,7 @@ class Replicated:
         return await self._together(commands)
 
     async def _do(self, command: AnyCommand) -> Any:
-        """The same for one command; what it was answered."""
+        """Check the size of one write command, run it and return its reply."""
         self._check_size([command])
         return await self._client().run(command)
 
@@ -184,18 +188,19 @@ class Replicated:
 
 
 class ForThreads(Replicated):
-    """An object whose methods return what they come to.
+    """Base of the replicated objects with blocking methods.
+
+    Every method may also raise the errors of `raftkv.client.Client`: after `Refused` or `InvalidRequest` nothing
+    happened, and after `Uncertain` a write may have been applied. Methods use the client's timeout, 5 seconds by
+    default.
 
     Args:
-        where: a node in this process, whose state is then read as it is; or a client, which is asked as it is: what its view says of
-            reads and writes holds for the object.
-        name: the key that the object has in the cluster.
+        where: An embedded node or a client. With a node, reads come from its local state and may be stale. With a
+            client, the object uses that client's read consistency and write acknowledgement level.
+        name: The key under which the object is stored.
 
     Raises:
-        InvalidSettings: `where` is something else.
-
-    Every method may raise, besides what it says itself, the errors of `raftkv.client.Client`, and takes no longer than calls of that
-    client may: 5 seconds if nothing else was said.
+        InvalidSettings: `where` is neither a node nor a blocking client.
     """
 
     def __init__(self, where: Node | Client[bytes] | Client[str], name: str) -> None:
@@ -228,8 +233,11 @@ class ForThreads(Replicated):
         return cast("Client[bytes]", cast(AskedAtOnce, self._client()).client)
 
     def _look(self, command: bytes, argument: bytes, shape: Callable[[Answer], Any]) -> Any:
-        """What `command`, a read that answers a string, a number or nothing, finds in the object. This is how programs read all the time,
-        so where the state is at hand it takes the shortest way; `shape` is for what somebody else answers."""
+        """Run a read whose reply is a string, an integer or nil.
+
+        This is the fast path for the most common reads. With an embedded node it reads the local state directly.
+        Otherwise it sends the command and converts the reply with `shape`.
+        """
         where = self._where
         if isinstance(where, Node):
             found = where.state.read((command, self._key, argument))
@@ -245,21 +253,22 @@ class ForThreads(Replicated):
         return f"{type(self).__name__}({self._name!r}, {state})"
 
     def _shown(self) -> str:
-        """The state, for people."""
+        """Return the contents as text for `repr`."""
         raise NotImplementedError
 
 
 class ForTasks(Replicated):
-    """An object whose methods are awaited, for asyncio.
+    """Base of the replicated objects for asyncio.
+
+    Cancelling a task during a write leaves the outcome unknown, as `Uncertain` does: the write may have been applied or
+    may be applied later.
 
     Args:
-        where: a node in this process, or a client of `raftkv.connect_async`; otherwise as `ForThreads`.
-        name: the key that the object has in the cluster.
+        where: An embedded node or a client from `raftkv.connect_async`. See `ForThreads`.
+        name: The key under which the object is stored.
 
     Raises:
-        InvalidSettings: `where` is something else.
-
-    A task that is cancelled in the middle of a write is not told its outcome: it may have happened, or may yet, as after `Uncertain`.
+        InvalidSettings: `where` is neither a node nor an asyncio client.
     """
 
     def __init__(self, where: Node | AsyncClient[bytes] | AsyncClient[str], name: str) -> None:
@@ -285,7 +294,8 @@ class ForTasks(Replicated):
         return transaction.results
 
     async def _transact(self, attempt: Attempt[_Result]) -> _Result:
-        work: Callable[[Any], Awaitable[_Result]] = lambda transaction: attempt(transaction.now, transaction)  # noqa: E731 - for its type
+        # typed
+        work: Callable[[Any], Awaitable[_Result]] = lambda transaction: attempt(transaction.now, transaction)  # noqa: E731
         return await self._plain().transact(work, self._name)
 
     def _plain(self) -> AsyncClient[bytes]:

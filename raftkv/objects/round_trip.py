@@ -1,8 +1,9 @@
-"""Whether a value survives being stored as JSON and decoded again.
+"""Check that a value survives being encoded as JSON and decoded again.
 
-A value must come back equal. The one exception is a conversion that the declared type asks for and that loses nothing: a dict or another
-record becomes a record that has all its fields, a list becomes a tuple or a set, and text or a number becomes the date, UUID, decimal or
-enum member that it spells. Bytes are never converted to or from anything else, because JSON stores them as base64.
+The decoded value must equal the original. The only exceptions are lossless conversions that the declared type asks for:
+a dict or record becomes a record that has all its fields, a list becomes a tuple or a set, and a string or number is
+parsed as a date, UUID, decimal or enum member. Bytes are never converted to or from another type, because JSON stores
+them as base64.
 """
 
 from __future__ import annotations
@@ -23,10 +24,10 @@ _SETS: Final = (set, frozenset)
 
 
 def check_round_trip(value: object, back: object) -> None:
-    """Check that `back`, which was decoded from the JSON of `value`, is what was written.
+    """Check that `back`, decoded from the JSON of `value`, preserves `value`.
 
     Raises:
-        InvalidRequest: a part of `value` was changed or dropped.
+        InvalidRequest: Part of `value` was changed or dropped.
     """
     kind = type(value)
     if kind in _SCALARS and kind is type(back):
@@ -58,7 +59,7 @@ def _check_items(value: Mapping[Any, object], back: Mapping[Any, object]) -> Non
 
 
 def _check_members(value: Collection[object], back: Collection[object]) -> None:
-    """Members have no order, so each is paired with the one that has the same JSON, or else with any that it could have become."""
+    """Check unordered members. Match each by its JSON, or failing that, to any member it could have become."""
     by_json = {msgspec.json.encode(member): member for member in back}
     for member in value:
         stored = msgspec.json.encode(member)
@@ -77,7 +78,7 @@ def _survives(value: object, back: object) -> bool:
 
 
 def _check_converted_record(value: object, record: object) -> None:
-    """msgspec ignores the fields that a record does not declare, and converts the others."""
+    """Check a conversion to another record type. msgspec silently drops fields that the type does not declare."""
     written = _as_stored(value) if field_names(value) is not None else value
     kept = _as_stored(record)
     if isinstance(written, dict) and isinstance(kept, dict):
@@ -91,7 +92,7 @@ def _check_converted_record(value: object, record: object) -> None:
 
 
 def _as_stored(record: object) -> dict[str, object] | list[object]:
-    """The fields of a record under the names, or in the places, that they have in JSON."""
+    """Return a record's fields as its JSON has them: by encoded name, or by position for an array-like Struct."""
     names = field_names(record) or []
     values = [getattr(record, name, msgspec.UNSET) for name in names]
     if isinstance(record, msgspec.Struct):
@@ -106,7 +107,8 @@ def _as_stored(record: object) -> dict[str, object] | list[object]:
 def _is_same_leaf(value: object, back: object) -> bool:
     if isinstance(value, _BINARY) != isinstance(back, _BINARY):
         return False
-    if isinstance(value, datetime) and isinstance(back, datetime):  # in an hour that repeats, == is false between time zones
+    # during a repeated DST hour, == is false across time zones
+    if isinstance(value, datetime) and isinstance(back, datetime):
         return (value.utcoffset(), value.replace(tzinfo=None)) == (back.utcoffset(), back.replace(tzinfo=None))
     if isinstance(value, Decimal) and isinstance(back, Decimal):  # NaN equals nothing
         return value.as_tuple() == back.as_tuple()

@@ -1,4 +1,4 @@
-"""`ReplicatedList` and `ReplicatedQueue`: lists of JSON values, kept by a cluster."""
+"""`ReplicatedList` and `ReplicatedQueue`: Redis lists of JSON values."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Value = TypeVar("Value")
 
 
 class ValueOperations(Replicated, Generic[Value]):
-    """What lists and queues do: they are values of one type in their order, on a list."""
+    """Operations shared by lists and queues."""
 
     def __init__(self, where: Where, name: str, values: type[Value] | None) -> None:
         super().__init__(where, name)
@@ -27,7 +27,7 @@ class ValueOperations(Replicated, Generic[Value]):
 
     @operation
     async def copy(self, *, consistent: bool = False) -> list[Value]:
-        """All values of one moment, in a plain list. A `consistent` read sees everything that was acknowledged anywhere before."""
+        """Return an atomic copy as a plain list. If `consistent`, the read sees every write acknowledged before it."""
         return [self._json.decode(stored) for stored in await self._client(consistent).lrange(self._name, 0, -1)]
 
     async def _count(self) -> int:
@@ -40,42 +40,42 @@ class ValueOperations(Replicated, Generic[Value]):
 
 
 class ListOperations(ValueOperations[Value]):
-    """What a list does."""
+    """List operations shared by the blocking and the asyncio class."""
 
     @operation
     async def append(self, value: Value) -> None:
-        """Put `value` at the end."""
+        """Add `value` at the end."""
         await self._append([value])
 
     @operation
     async def extend(self, values: Iterable[Value]) -> None:
-        """Put all `values` at the end, together.
+        """Add all `values` at the end, atomically.
 
         Raises:
-            InvalidRequest: they are too many or too large for one entry of the log. Nothing happened.
+            InvalidRequest: The values do not fit in one log entry. Nothing happened.
         """
         await self._append(values)
 
     @operation
     async def appendleft(self, value: Value) -> None:
-        """Put `value` in front."""
+        """Add `value` at the front."""
         await self._write(CommandQueue().lpush(self._name, self._json.encode(value)))
 
     @operation
     async def pop(self) -> Value:
-        """Take the last value away and return it.
+        """Remove and return the last value.
 
         Raises:
-            IndexError: there is none.
+            IndexError: The list is empty.
         """
         return self._popped(await self._write(CommandQueue().rpop(self._name)))
 
     @operation
     async def popleft(self) -> Value:
-        """Take the first value away and return it.
+        """Remove and return the first value.
 
         Raises:
-            IndexError: there is none.
+            IndexError: The list is empty.
         """
         return self._popped(await self._write(CommandQueue().lpop(self._name)))
 
@@ -91,10 +91,10 @@ class ListOperations(ValueOperations[Value]):
         return self._json.decode(stored)
 
     async def _part(self, part: slice) -> list[Value]:
-        """What a plain list has at `part`. Without a step no more is read than that: programs ask for the last values of long lists."""
+        """Return a slice. Without a step, read only that range: programs often want the tail of a long list."""
         if part.step not in (None, 1):
             stored = (await self._client().lrange(self._name, 0, -1))[part]
-        elif part.stop == 0:  # the end is the last that is read there, and -1 would be the last of all
+        elif part.stop == 0:  # LRANGE's end is inclusive, so 0 would become -1, the last element
             stored = []
         else:
             stored = await self._client().lrange(self._name, part.start or 0, -1 if part.stop is None else part.stop - 1)
@@ -116,23 +116,23 @@ class ListOperations(ValueOperations[Value]):
 
 
 class QueueOperations(ValueOperations[Value]):
-    """What a queue does."""
+    """Queue operations shared by the blocking and the asyncio class."""
 
     @operation
     async def put(self, value: Value) -> None:
-        """Put `value` behind the others."""
+        """Add `value` at the back of the queue."""
         await self._append([value])
 
     @operation
-    async def get(self, timeout: float = 0.0) -> Value:  # noqa: ASYNC109 - the nodes wait, and a cancellation could lose a value
-        """Take the value that has waited longest.
+    async def get(self, timeout: float = 0.0) -> Value:  # noqa: ASYNC109 # cancelling could lose a value
+        """Remove and return the oldest value.
 
         Args:
-            timeout: how many seconds to wait for one, where there is none; the call may take so much longer.
+            timeout: Seconds to wait if the queue is empty. This time is added to the call's own timeout.
 
         Raises:
-            queue.Empty: there was none, in all of that time.
-            Uncertain: it is not known whether a value was taken, which is lost then.
+            queue.Empty: No value arrived in time.
+            Uncertain: A value may have been removed. If so, it is lost.
         """
         stored: bytes | None
         if timeout > 0:
@@ -146,7 +146,7 @@ class QueueOperations(ValueOperations[Value]):
 
 
 class _Values(ValueOperations[Value], ForThreads, Collection[Value]):
-    """What lists and queues of threads have as collections."""
+    """The `Collection` methods of the blocking list and queue."""
 
     def __contains__(self, value: object) -> bool:
         return value in self.copy()
@@ -162,16 +162,18 @@ class _Values(ValueOperations[Value], ForThreads, Collection[Value]):
 
 
 class ReplicatedList(ListOperations[Value], _Values[Value]):
-    """A list that grows and shrinks at its ends, kept by a cluster::
+    """A replicated list of JSON values that grows and shrinks at both ends::
 
         history = ReplicatedList(node, "history")
         history.append({"who": "alice", "what": "login"})
 
-    What is read is a copy: changing a value that came from here changes nothing here, until it is assigned again.
+    Reads return copies: mutating a returned value has no effect until it is assigned again. See `ReplicatedDict` for
+    errors.
 
     Args:
-        where, name: see `ForThreads`.
-        values: their type, which msgspec checks; without it they are whatever JSON has.
+        where: An embedded node, whose local and possibly stale state serves reads, or a client.
+        name: The key under which the list is stored.
+        values: The value type, checked by msgspec on every read and write. By default, any JSON value.
     """
 
     @overload
@@ -188,7 +190,7 @@ class ReplicatedList(ListOperations[Value], _Values[Value]):
             return NotImplemented
         return self.copy() == (other.copy() if isinstance(other, ReplicatedList) else other)
 
-    __hash__ = None  # type: ignore[assignment]  # as a list has none
+    __hash__ = None  # type: ignore[assignment]  # unhashable, like list
 
     @overload
     def __getitem__(self, index: int) -> Value: ...
@@ -207,14 +209,14 @@ class ReplicatedList(ListOperations[Value], _Values[Value]):
 
 
 class ReplicatedQueue(QueueOperations[Value], _Values[Value]):
-    """Work for whoever takes it, first come, first served; kept by a cluster::
+    """A replicated FIFO work queue::
 
         jobs = ReplicatedQueue(node, "jobs")
         jobs.put({"send": "letter"})
         job = jobs.get(timeout=60)
 
-    Each value is given to one who asks. It is not given to another when he dies before he has done the work: docs/programs.md names
-    programs that run on raftkv and try a job again. The arguments are those of `ReplicatedList`.
+    Delivery is at most once: a value goes to one consumer and is not redelivered if that consumer crashes. For retries,
+    run one of the Redis job queues that the manual lists. The arguments are those of `ReplicatedList`.
     """
 
     @overload

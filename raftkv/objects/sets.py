@@ -1,7 +1,7 @@
-"""`ReplicatedSet`: a set that a cluster keeps, as a set of JSON texts.
+"""`ReplicatedSet`: a Redis set of JSON-encoded members.
 
-Members are text and whole numbers only. For these, members that are equal in Python are the same JSON, which is what the cluster compares:
-1, 1.0 and True would be three members there.
+Members are limited to strings and integers, because the cluster compares encodings. For these types, equality in Python
+matches equality of the JSON. 1, 1.0 and True are equal in Python but would be three members.
 """
 
 from __future__ import annotations
@@ -20,44 +20,44 @@ _JSON: Final[JsonValues[Member]] = JsonValues(None)
 
 
 class SetOperations(Replicated):
-    """What a set does."""
+    """Set operations shared by the blocking and the asyncio class."""
 
     @operation
     async def add(self, member: Member) -> bool:
-        """Put `member` in; whether it is new. Of all who add it at a time, one is told so."""
+        """Add `member` and return whether it is new. Only one concurrent caller gets True."""
         return await self._write(CommandQueue().sadd(self._name, _stored(member))) == [1]
 
     @operation
     async def update(self, members: Iterable[Member]) -> int:
-        """Put all `members` in, together; how many are new.
+        """Add all `members` atomically and return how many are new.
 
         Raises:
-            InvalidRequest: they are too many or too large for one entry of the log. Nothing happened.
+            InvalidRequest: The members do not fit in one log entry. Nothing happened.
         """
         stored = [_stored(member) for member in members]
         return int((await self._write(CommandQueue().sadd(self._name, *stored)))[0]) if stored else 0
 
     @operation
     async def discard(self, member: Member) -> bool:
-        """Take `member` out; whether it was there."""
+        """Remove `member` and return whether it was present."""
         return await self._discard(member)
 
     @operation
     async def remove(self, member: Member) -> None:
-        """Take `member` out.
+        """Remove `member`.
 
         Raises:
-            KeyError: it is not there.
+            KeyError: `member` is not in the set.
         """
         if not await self._discard(member):
             raise KeyError(member)
 
     @operation
     async def pop(self) -> Member:
-        """Take any member out and return it.
+        """Remove and return an arbitrary member.
 
         Raises:
-            KeyError: there is none.
+            KeyError: The set is empty.
         """
         [stored] = await self._write(CommandQueue().spop(self._name))
         if stored is None:
@@ -66,7 +66,7 @@ class SetOperations(Replicated):
 
     @operation
     async def copy(self, *, consistent: bool = False) -> set[Member]:
-        """All members of one moment, in a plain set. A `consistent` read sees everything that was acknowledged anywhere before."""
+        """Return an atomic copy as a plain set. If `consistent`, the read sees every write acknowledged before it."""
         return {_JSON.decode(stored) for stored in await self._client(consistent).smembers(self._name)}
 
     async def _discard(self, member: Member) -> bool:
@@ -80,12 +80,13 @@ class SetOperations(Replicated):
 
 
 class ReplicatedSet(SetOperations, ForThreads, Collection[Member]):
-    """A set of `str` and `int`, kept by a cluster::
+    """A replicated set of `str` and `int` members::
 
         online = ReplicatedSet(node, "online")
         online.add("alice")
 
-    For what sets do with each other, take a copy: ``online.copy() & {"alice", "bob"}``.
+    For set algebra, use a copy: ``online.copy() & {"alice", "bob"}``. See `ReplicatedDict` for the arguments `where`
+    and `name`, and for errors.
     """
 
     def __eq__(self, other: object) -> bool:
@@ -93,7 +94,7 @@ class ReplicatedSet(SetOperations, ForThreads, Collection[Member]):
             return NotImplemented
         return self.copy() == (other.copy() if isinstance(other, ReplicatedSet) else other)
 
-    __hash__ = None  # type: ignore[assignment]  # as a set has none
+    __hash__ = None  # type: ignore[assignment]  # unhashable, like set
 
     def __contains__(self, member: object) -> bool:
         return bool(self._look(b"SISMEMBER", _stored(member), as_flag))
