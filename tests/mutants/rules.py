@@ -184,6 +184,12 @@ RULES: dict[str, str] = {
     "clock 2": "downtime counts, and a step that the log has recorded is not downtime",
     "clock 3": "an absolute time means the wall clock of the voters' majority",
     "clock 4": "the offset is constant while the wall clocks are steady",
+    "repair 1": "a bare majority serves although one node has a corrupt entry that the other has compacted",
+    "repair 2": "only entries that another voter has applied, or that contradict those, are dropped with a corrupt one",
+    # Founding
+    "founding 1": "a founder that an existing cluster dials does not serve as a second cluster",
+    "founding 2": "a stray node stops no cluster that has had several members, and none without the secret",
+    "founding 3": "settings that name members which a one-node directory has never known are refused",
     # Security
     "security 1": "nothing from a network is unpickled",
     "security 2": "lengths and counts are bounded before memory is taken",
