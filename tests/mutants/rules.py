@@ -190,6 +190,9 @@ RULES: dict[str, str] = {
     "founding 1": "a founder that an existing cluster dials does not serve as a second cluster",
     "founding 2": "a stray node stops no cluster that has had several members, and none without the secret",
     "founding 3": "settings that name members which a one-node directory has never known are refused",
+    # Network
+    "network 1": "a subscriber that may have missed a message is disconnected",
+    "network 2": "a large payload is sent once on a live connection",
     # Security
     "security 1": "nothing from a network is unpickled",
     "security 2": "lengths and counts are bounded before memory is taken",
