@@ -17,6 +17,7 @@ from kombu.transport import redis as celery_transport
 from redis import Redis
 from rq import Queue, rate_limit, scripts
 
+from raftkv.kv.deferral import DEFERRED
 from raftkv.kv.program_scripts import PROGRAMS
 from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.script_commands import POSSIBLE, is_known, sha1_of
@@ -325,18 +326,17 @@ def test_a_queue_too_long_to_be_emptied_at_once_stays() -> None:
         driver.run([b"rpush", b"rq:queue:q", *[b"%d" % number for number in range(1_000)]])
     reply = driver.run([b"eval", sent_by_empty(), b"1", b"rq:queue:q"])
     assert isinstance(reply, Failure)
-    assert "too many elements" in reply.message
+    assert "more than 300000 steps" in reply.message
     assert driver.run([b"llen", b"rq:queue:q"]) == 20_000
 
 
 def test_what_a_script_writes_of_its_own_is_counted() -> None:
-    """A request of some bytes makes thousands of elements: a pipeline of them is refused in part."""
+    """A request of some bytes makes thousands of elements: a pipeline of them is deferred in part."""
     driver = Driver()
     asked = [[b"eval", of_limits("acquire_moving_window"), b"1", b"k%d" % n, b"1700000000", b"5000", b"100", b"5000"] for n in range(20)]
     replies = driver.write(*asked)
     assert replies[:2] == [1, 1]
-    assert isinstance(replies[-1], Failure)
-    assert "send fewer of them together" in replies[-1].message
+    assert replies[-1] == DEFERRED
 
 
 def test_a_window_that_another_program_has_filled_is_full() -> None:
