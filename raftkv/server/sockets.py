@@ -34,8 +34,8 @@ async def resolve_own(addresses: Iterable[Address | None], stop: asyncio.Event) 
     names = {address.host for address in addresses if address is not None and not is_numeric(address.host)}
     if not names:
         return True
-    lookups = asyncio.ensure_future(asyncio.gather(*map(resolved, names), return_exceptions=True))
-    stopped = asyncio.ensure_future(stop.wait())
+    lookups: asyncio.Future[Any] = asyncio.ensure_future(asyncio.gather(*map(resolved, names), return_exceptions=True))
+    stopped: asyncio.Future[Any] = asyncio.ensure_future(stop.wait())
     try:
         await asyncio.wait([lookups, stopped], return_when=asyncio.FIRST_COMPLETED)
         return lookups.done()
