@@ -1,24 +1,26 @@
-"""Frames: how payloads of any size travel between nodes on one connection, without a large one delaying a small one.
+"""Framing of the peer protocol: two streams on one connection, so that a large payload does not delay a small one.
 
-A payload belongs to one of two streams, CONTROL or BULK, and is cut into frames of at most 256 KiB. `FrameSender` writes control
-frames before bulk frames, also in the middle of a bulk payload; `FrameDecoder` puts each stream together again. What always holds:
+Each payload belongs to the CONTROL or the BULK stream, and is split into frames of at most 256 KiB. `FrameSender` sends
+control frames first, even in the middle of a bulk payload. `FrameDecoder` reassembles each stream.
 
-- Payloads of one stream arrive in the order in which they were queued, whole or not at all.
-- At most one bulk frame leaves before a control payload that was queued after it (plus what `take` had already handed out).
-- A frame with any bit changed is refused: header and payload are under one CRC32C.
-- Lengths are compared with the bounds before anything is kept for them, and the work is linear in the bytes fed.
+Invariants:
 
-A frame is a header of 16 bytes, big-endian, and its part of the payload::
+- The payloads of one stream arrive in the order in which they were queued, each whole or not at all.
+- A control payload waits for at most one bulk frame, besides what `take` has already returned.
+- A corrupt frame is rejected: one CRC-32C covers the header and the data.
+- Lengths are checked against the limits before memory is allocated, and the work is linear in the input.
+
+A frame is a 16-byte big-endian header followed by its part of the payload::
 
     u8  magic and version   0xA1: 0xA for raftkv, 1 for this layout
-    u8  kind                what the payload is, given to the receiver unchanged
-    u8  flags               bit 0: more frames of this payload follow on this stream; other bits are 0
-    u8  stream              0 control, 1 bulk
-    u32 group               the Raft group; 0 until there are several
+    u8  kind                the payload's type, passed to the receiver unchanged
+    u8  flags               bit 0: more frames of this payload follow on this stream; the other bits are 0
+    u8  stream              0 for control, 1 for bulk
+    u32 group               the Raft group; always 0 for now
     u32 length              of the part that follows, at most 262144
-    u32 crc32c              of the 12 bytes before it and the part
+    u32 crc32c              of the preceding 12 bytes and the part
 
-There are no sockets here, and nothing is known of what payloads mean. A CRC finds damage, not an attacker.
+This module does no I/O and does not interpret payloads. The CRC detects accidental corruption, not tampering.
 """
 
 from __future__ import annotations
@@ -37,11 +39,11 @@ from raftkv.errors import ProtocolError
 MAGIC_AND_VERSION = 0xA1
 MAX_PART_BYTES = 256 * 1024
 MAX_PAYLOAD_BYTES = 65 * 1024 * 1024
-"""The largest payload: an entry of 64 MiB and what surrounds it."""
+"""The maximum payload: a 64 MiB entry plus the message around it."""
 
 _FIELDS = struct.Struct(">BBBBII")
 _CRC = struct.Struct(">I")
-_HEADER = struct.Struct(">BBBBIII")  # the two together
+_HEADER = struct.Struct(">BBBBIII")  # _FIELDS followed by _CRC
 HEADER_BYTES = _HEADER.size
 _MORE = 1
 
@@ -49,16 +51,16 @@ _Frame = bytes | Callable[[], bytes]
 
 
 class Stream(enum.IntEnum):
-    """Which queue a payload travels in."""
+    """The stream that carries a payload."""
 
     CONTROL = 0
-    """Small and urgent: heartbeats, votes, acknowledgements."""
+    """Small, urgent messages: heartbeats, votes and acknowledgements."""
     BULK = 1
-    """Everything that can be large."""
+    """Messages that can be large."""
 
 
 class Payload(Struct, frozen=True, gc=False):
-    """A payload that has arrived whole."""
+    """A completely received payload."""
 
     kind: int
     stream: int
@@ -67,19 +69,19 @@ class Payload(Struct, frozen=True, gc=False):
 
 
 def encode_frame(kind: int, stream: int, group: int, part: bytes | memoryview, more: bool) -> bytes:
-    """One frame around `part`, which holds at most MAX_PART_BYTES."""
+    """Encode one frame. `part` must be at most `MAX_PART_BYTES` long."""
     fields = _FIELDS.pack(MAGIC_AND_VERSION, kind, _MORE if more else 0, stream, group, len(part))
-    crc = crc32c(bytes(part), crc32c(fields))  # bytes stay the same object
+    crc = crc32c(bytes(part), crc32c(fields))  # bytes() does not copy a bytes object
     return b"".join((fields, _CRC.pack(crc), part))
 
 
 class FrameSender:
-    """Payloads to bytes, control before bulk.
+    """Queues payloads and encodes them as frames, sending control frames before bulk frames.
 
     Args:
-        group: the Raft group that the frames name.
-        max_control_bytes, max_bulk_bytes: what each queue holds at most. A payload is taken into an empty queue whatever its size.
-        part_bytes: the size of the frames that a large payload is cut into; at most MAX_PART_BYTES.
+        group: the Raft group to put in the frame headers.
+        max_control_bytes, max_bulk_bytes: the capacity of each queue. An empty queue accepts a payload of any size.
+        part_bytes: the size of the parts that a large payload is split into; at most `MAX_PART_BYTES`.
     """
 
     def __init__(
@@ -88,24 +90,24 @@ class FrameSender:
         self._part_bytes = part_bytes
         self._group = group
         self._bounds = (max_control_bytes, max_bulk_bytes)
-        # Frames. Those of a payload that needs several are made when they leave, so that it is not kept twice.
+        # The frames of a multi-frame payload are encoded lazily, to avoid holding two copies of it.
         self._queues: tuple[deque[_Frame], deque[_Frame]] = (deque(), deque())
         self._queued_bytes = [0, 0]
 
     def __bool__(self) -> bool:
-        """Whether anything waits to be taken."""
+        """Return whether any frame is queued."""
         return bool(self._queues[0] or self._queues[1])
 
     @property
     def queued_bytes(self) -> int:
-        """Payload bytes that wait to be taken."""
+        """The number of queued payload bytes."""
         return sum(self._queued_bytes)
 
     def queue(self, kind: int, stream: Stream, data: bytes) -> bool:
-        """Queue a payload; False when its queue is full, and then nothing has changed.
+        """Queue a payload. Return False, changing nothing, if its queue is full.
 
         Raises:
-            ValueError: `data` is larger than any receiver takes.
+            ValueError: `data` exceeds `MAX_PAYLOAD_BYTES`.
         """
         if len(data) > MAX_PAYLOAD_BYTES:
             raise ValueError(f"a payload has {len(data)} bytes; at most {MAX_PAYLOAD_BYTES} can be sent")
@@ -123,8 +125,8 @@ class FrameSender:
         return True
 
     def take(self, max_bytes: int) -> bytes:
-        """The next frames to write, in whole frames: about `max_bytes`, at least one frame if anything waits. When they have fewer bytes,
-        nothing waits any more."""
+        """Dequeue whole frames until they total at least `max_bytes`. A shorter result means that the queues are empty.
+        """
         control, bulk = self._queues
         frames: list[bytes] = []
         while max_bytes > 0 and (waiting := control or bulk):
@@ -137,23 +139,23 @@ class FrameSender:
 
 
 class FrameDecoder:
-    """Bytes to payloads.
+    """Reassembles payloads from received bytes.
 
-    `max_payload_bytes` may be changed at any time: it is small before a handshake and large after it.
+    `max_payload_bytes` may be changed at any time. It is small before the handshake and large after it.
     """
 
     def __init__(self, max_payload_bytes: int = MAX_PAYLOAD_BYTES) -> None:
         self.max_payload_bytes = max_payload_bytes
         self._pending = bytearray()
-        self._need = HEADER_BYTES  # bytes of `_pending` below which no frame is whole
-        self._begun = (bytearray(), bytearray())  # on each stream, what has come of a payload of several frames
+        self._need = HEADER_BYTES  # the length that `_pending` must reach to contain a whole frame
+        self._begun = (bytearray(), bytearray())  # the incomplete multi-frame payload of each stream
         self._kinds = [(0, 0), (0, 0)]
 
     def feed(self, data: bytes) -> list[Payload]:
-        """The payloads that `data`, after everything fed before, completes.
+        """Consume `data` and return the payloads that it completes.
 
         Raises:
-            ProtocolError: the bytes are not frames, or a bound is exceeded. The decoder must not be fed again.
+            ProtocolError: a frame is invalid, or a limit is exceeded. The decoder must not be used again.
         """
         if self._pending:
             self._pending += data
@@ -187,7 +189,7 @@ class FrameDecoder:
         return payloads
 
     def _collect(self, payloads: list[Payload], kind: int, stream: int, group: int, part: bytes, *, more: bool) -> None:
-        """`part` begins a payload of several frames, or continues that of its stream."""
+        """Add `part` to the multi-frame payload of its stream, and append the payload to `payloads` when complete."""
         begun = self._begun[stream]
         if not begun:
             if not part:

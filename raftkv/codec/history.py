@@ -1,6 +1,6 @@
-"""What nodes remember of each other in order to notice an old copy of a data directory: see `raftkv.old_copy`.
+"""What nodes remember about each other to detect an old copy of a data directory. See `raftkv.old_copy`.
 
-These values travel in `Health` and are stored in the file `history`.
+These values are sent in `Health` messages and stored in the `history` file.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from raftkv.raft.types import Incarnation, Index, NodeId
 
 MAX_STARTS: Final = 16
 Start = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
-"""The number of one start of a node."""
+"""The number that identifies one start of a node."""
 Starts = Annotated[tuple[Start, ...], Meta(min_length=1, max_length=MAX_STARTS)]
 
 
 class PeerMemory(Struct, frozen=True, array_like=True):
-    """The latest start that is known of a member, and a committed index that its durable log has reached."""
+    """A member's latest known start, and a committed index that its durable log has reached."""
 
     node: Annotated[NodeId, Meta(max_length=63)]
     incarnation: Incarnation
@@ -27,8 +27,14 @@ class PeerMemory(Struct, frozen=True, array_like=True):
 
 
 class HistoryReport(Struct, frozen=True, array_like=True):
-    """The sender's latest starts, a committed index in its durable log, and what it remembers of the other members. `waiting` is not
-    empty while the sender may be an old copy, and says what it waits for."""
+    """What a node reports about its own history and that of its peers.
+
+    Attributes:
+        starts: the sender's most recent starts.
+        index: a committed index in the sender's durable log.
+        peers: what the sender remembers about the other members.
+        waiting: what the sender is waiting for while it may be an old copy; otherwise empty.
+    """
 
     incarnation: Incarnation
     starts: Starts

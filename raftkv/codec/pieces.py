@@ -1,8 +1,8 @@
-"""Long replies on the wire, in pieces, so that whoever encodes them can do other things in between.
+"""Encodes long RESP replies in chunks, so that the event loop can do other work in between.
 
-What always holds: the pieces together are what `resp.encode_replies` makes of the same replies, and each takes bounded time, however many
-values there are and however they are nested. What has been encoded is let go of on the way, because to free a million values at once takes
-long too.
+The concatenated chunks equal the result of `resp.encode_replies`. Each chunk takes bounded time, however many values
+there are and however deeply they are nested. Values are released as they are encoded, because freeing a million values
+at once would also block the loop.
 """
 
 from __future__ import annotations
@@ -17,29 +17,29 @@ from raftkv.kv.replies import Named, Pairs, Reply, SetReply
 _Item = TypeVar("_Item")
 
 PIECE_VALUES: Final = 4096
-"""A piece ends with the value that makes it so many: some milliseconds. A long string counts as several."""
+"""The number of values per chunk, which take a few milliseconds to encode. A long string counts as several."""
 
 _VALUE_BYTES_SHIFT: Final = 9
-"""A string counts as another value for each so many bytes of it, as a power of two."""
+"""A string counts as one more value for every 2**9 bytes."""
 
 NESTED: Final = frozenset((list, dict, SetReply, Pairs, Named))
-"""The types of replies that have others inside, of which there may be many."""
+"""The reply types that can contain many other replies."""
 
 
 class Pieces:
-    """`replies` on the wire, to be taken piece by piece; `protocol` is 2 or 3."""
+    """An incremental encoder of `replies` in RESP version `protocol` (2 or 3)."""
 
     def __init__(self, replies: Sequence[Reply], protocol: int) -> None:
         self._protocol = protocol
-        self._open = [_drained(replies)]  # what is left of the arrays that were begun, the innermost last
+        self._open = [_drained(replies)]  # a stack of iterators over the unfinished arrays, innermost last
 
     @property
     def done(self) -> bool:
-        """Whether nothing is left."""
+        """Whether everything has been encoded."""
         return not self._open
 
     def take(self) -> bytes:
-        """The next piece, which may be empty at the end."""
+        """Encode and return the next chunk. The last one may be empty."""
         made: list[bytes] = []
         room = PIECE_VALUES
         while room > 0 and self._open:
@@ -54,8 +54,10 @@ class Pieces:
         return made[0] if len(made) == 1 else b"".join(made)
 
     def _take_some(self, values: list[Reply], room: int, made: list[bytes]) -> int:
-        """Encode of `values` what there is room for, and the beginning of the first array that is too long for a piece; the others are left
-        for later. How much room is left."""
+        """Encode `values` into `made` until the budget `room` is used up, and return the remaining budget.
+
+        Also stops after the header of the first array that is too large for one chunk. The rest is pushed on the stack.
+        """
         count = 0
         inside: Iterator[Reply] | None = None
         for value in values:
@@ -79,14 +81,14 @@ class Pieces:
 
 
 def _are_short(values: list[Reply]) -> bool:
-    """Whether `values`, as many as there is room for, need not be looked at one by one: the usual case."""
+    """Return whether `values` are flat and small enough to encode without weighing each one, the usual case."""
     if not NESTED.isdisjoint(map(type, values)):
         return False
     return sum(len(value) for value in values if type(value) is bytes) <= PIECE_VALUES << _VALUE_BYTES_SHIFT
 
 
 def _drained(values: Sequence[_Item]) -> Iterator[_Item]:
-    """`values` in order, none of which is kept here once it has been taken. They may be somebody else's too, so they stay as they are."""
+    """Yield `values`, dropping the reference to each. Works on a copy, because the sequence may be shared."""
     left = list(values)
     del values
     left.reverse()
@@ -95,7 +97,7 @@ def _drained(values: Sequence[_Item]) -> Iterator[_Item]:
 
 
 def _weight(reply: Reply, most: int) -> int:
-    """As how many values `reply` counts; any number beyond `most` when they are more."""
+    """Return how many values `reply` counts as. Counting stops early once the result exceeds `most`."""
     if isinstance(reply, bytes):
         return 1 + (len(reply) >> _VALUE_BYTES_SHIFT)
     if type(reply) not in NESTED:

@@ -1,17 +1,19 @@
-"""RESP, the protocol of Redis clients, as pure functions of bytes: requests in, replies out.
+"""The Redis protocol (RESP): parsing requests and encoding replies. Does no I/O and knows no commands.
 
-`RequestParser` turns what a client sends (arrays of bulk strings, or inline lines) into lists of arguments; `encode_replies` turns
-replies into RESP2 or RESP3. What always holds:
+`RequestParser` turns a client's bytes (arrays of bulk strings, or inline commands) into argument lists.
+`encode_replies` encodes replies as RESP2 or RESP3.
 
-- Every count and length is compared with the limits before anything is kept for it. What a parser holds is at most what it was fed.
-- The requests found do not depend on how the bytes were cut into pieces, but that one which is unwanted may be found all the same.
-- The work is linear in the bytes fed, also when a large value arrives in small pieces.
-- No reply, whatever it holds, can end a line early: a status or an error never contains CR or LF on the wire.
+Invariants:
 
-Texts of protocol errors are Redis's own. This parser is stricter than Redis in two points: the two bytes after a bulk string must be
-CR LF (a client that miscounts is told at once, rather than having its data read as commands), and so must the end of a length.
+- Every count and length is checked against the limits before memory is allocated. A parser never holds more than it was
+  fed.
+- The result does not depend on how the input is split, except that a request that could have been skipped may be parsed
+  in full.
+- The work is linear in the input, even if a large value arrives in small pieces.
+- Replies cannot be injected: an encoded status or error never contains CR or LF.
 
-There are no sockets here, and nothing is known of commands.
+Protocol error messages are those of Redis. The parser is stricter than Redis in requiring CR LF after a length and
+after a bulk string, so a client that miscounts gets an error instead of having its data run as commands.
 """
 
 from __future__ import annotations
@@ -29,37 +31,39 @@ from raftkv.kv.replies import OK, Failure, Muted, Named, NoArray, Pairs, Pushes,
 from raftkv.kv.scores import spell
 
 ARGUMENT_OVERHEAD_BYTES = 48
-"""What an argument is counted as beyond its own bytes, when the size of a request is bounded."""
+"""The overhead added to each argument's length when a request's size is compared with the limit."""
 
 SKIPPED: Final = [b""]
-"""This very list stands in the place of a request whose arguments were passed over. It is no command."""
+"""Returned in place of a request that was skipped. Compare by identity."""
 
 _SHORT = 4096 + 1
 _FEW = 10
 _WINDOW = 32 * 1024
-_WINDOW_OF_ONE = 256  # as many bytes are looked at for each request that is wanted
+_WINDOW_OF_ONE = 256  # the bytes that the fast path examines per requested command
 _SMALL = 1024
-_BLOCK = 128  # so many arguments of a request are tried at once
-# The lines that begin an argument of each short length, and a request of few arguments. Looking a line up proves it well-formed.
+_BLOCK = 128  # the number of arguments of a long request that are parsed in one step
+# Precomputed header lines for short arguments and for requests with few arguments. A successful lookup also validates
+# the line.
 _BULK_LINES = [b"$%d" % length for length in range(_SHORT)]
 _LENGTHS = {b"$%d\r" % length: length for length in range(_SHORT)}
 _COUNT_LINES = {b"*%d" % count: count for count in range(1, _FEW + 1)}
 _FEW_BEGIN = tuple(line + b"\r" for line in _COUNT_LINES)
-_PIECES = {line: 2 * count + 2 for line, count in _COUNT_LINES.items()}  # of one request that is cut at every CR LF
+# the number of pieces in one request split at CR LF
+_PIECES = {line: 2 * count + 2 for line, count in _COUNT_LINES.items()}
 
-# What a browser that was tricked into sending a request here begins a line with; Redis closes such connections too.
+# Line prefixes of an HTTP request from a browser (a cross-protocol attack). Redis also closes such connections.
 _HTTP = (b"post ", b"host:")
 
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,17}")
 
 
 class RequestLimits(Struct, frozen=True, kw_only=True):
-    """How large a request may be.
+    """Limits on the size of a request.
 
-    `authenticated` only chooses the wording of errors: Redis words those of small limits before authentication differently.
+    `authenticated` affects only error messages: Redis words them differently before authentication.
 
     Raises:
-        InvalidSettings: a limit is below what the smallest useful request needs.
+        InvalidSettings: a limit is too low for the smallest useful request.
     """
 
     max_arguments: int = 1024 * 1024
@@ -79,29 +83,32 @@ class RequestLimits(Struct, frozen=True, kw_only=True):
 BEFORE_AUTHENTICATION = RequestLimits(
     max_arguments=10, max_bulk_bytes=16 * 1024, max_request_bytes=64 * 1024, max_line_bytes=4 * 1024, authenticated=False
 )
-"""Limits for a client that has not proved who it is: Redis's own for counts and lengths."""
+"""The limits for an unauthenticated client. The argument count and bulk length are those of Redis."""
 
 
 class _Bad(Exception):
-    """The bytes are not the protocol; the argument is the text for the client."""
+    """A protocol violation. The argument is the message for the client."""
 
 
 def _integer(text: bytes) -> int | None:
-    """`text` as Redis reads an integer: no spaces, signs of plus, leading zeros or underscores."""
+    """Parse `text` as Redis does: no spaces, plus sign, leading zeros or underscores. Return None if invalid."""
     return int(text) if _INTEGER.fullmatch(text) else None
 
 
 class RequestParser:
-    """Requests from bytes.
+    """An incremental parser of one connection's requests.
 
-    `limits` may be replaced at any time and holds for what is parsed afterwards. `backlog` says whether the last `feed` stopped at
-    `most`, so that more requests may be found without more bytes. `problem` is the error to answer when the bytes
-    stopped being the protocol; from then on nothing more is parsed and the connection has to be closed (after the replies to the
-    requests before it).
+    `should_skip(name, size)` lets the server shed a large request before receiving it. It is called with the first
+    argument and the estimated total size while much of the request is still unparsed, and again whenever the known size
+    doubles. If it returns true, the rest is discarded, which is several times faster and needs no memory, and the
+    request is returned as `SKIPPED`.
 
-    `unwanted` is asked about a long request while much of it is yet to be parsed or to come, and again whenever twice as much is known: it
-    is given the first argument, and a guess at the bytes of all. If it says so, the rest is passed over (`skips`), which takes a fraction
-    of the time and no memory, and the request is `SKIPPED`.
+    Attributes:
+        limits: may be replaced at any time, and applies to whatever is parsed afterwards.
+        backlog: the last `feed` stopped at `most`, so more requests may already be buffered.
+        problem: the error reply for a protocol violation, or None. Once it is set, nothing more is parsed, and the
+            connection must be closed after answering the earlier requests.
+        skipping: the current request is being discarded.
     """
 
     def __init__(self, limits: RequestLimits, unwanted: Callable[[bytes, int], bool] = lambda name, size: False) -> None:
@@ -111,19 +118,20 @@ class RequestParser:
         self.backlog = False
         self.skips = False
         self._pending = bytearray()
-        self._need = 0  # bytes of `_pending` below which no progress is possible
-        self._scanned = -1  # when a line is awaited: bytes of `_pending` known to hold no line feed; else -1
-        self._empty = 0  # requests without arguments in this `feed`
-        # The request being read: its arguments so far, how many are missing, its size, and the length of the next, if known.
+        self._need = 0  # the length that `_pending` must reach before parsing can advance
+        self._scanned = -1  # while waiting for a line end: the bytes of `_pending` already searched; otherwise -1
+        self._empty = 0  # the number of empty requests in this `feed`
+        # The current request: its arguments so far, the number still missing, its size, and the length of the next
+        # argument (-1 if unknown).
         self._arguments: list[bytes] = []
         self._missing = 0
         self._size = 0
         self._length = -1
-        self._ask_at = _SHORT  # the size at which `unwanted` is asked next
+        self._ask_at = _SHORT  # the size at which `should_skip` is called next
 
     @property
     def pending_bytes(self) -> int:
-        """About how many bytes are kept of what was fed and not yet returned as requests; 0 only between two requests."""
+        """The approximate number of bytes buffered for unfinished requests. 0 only between requests."""
         if not self._pending and not self._missing:
             return 0
         if self.skips:
@@ -133,14 +141,14 @@ class RequestParser:
 
     @property
     def missing_bytes(self) -> int:
-        """How many bytes have yet to come of an argument whose length is known, and which is kept."""
+        """The bytes still to arrive of the current argument, or 0 if its length is unknown or it is being skipped."""
         return max(self._need - len(self._pending), 0) if self._length >= 0 and not self.skips else 0
 
     def feed(self, data: bytes, most: int = 1 << 30) -> list[list[bytes]]:
-        """The requests that `data`, after everything fed before, completes: at most `most`.
+        """Consume `data` and return up to `most` complete requests, each a non-empty list of arguments.
 
-        When there may be more (`backlog`), `feed(b"")` goes on: at once, or when others have had their turn. Empty requests are not
-        returned and count too, so that `most` bounds the work. A request is a list of at least one argument. Never raises: see
+        If `backlog` is set afterwards, `feed(b"")` continues, either at once or after other clients have been served.
+        Empty requests are not returned but count toward `most`, so that it bounds the work. Never raises; see
         `problem`.
         """
         if self.problem is not None:
@@ -169,10 +177,10 @@ class RequestParser:
         return requests
 
     def _parse(self, data: bytes, most: int, requests: list[list[bytes]]) -> int:
-        """Append to `requests` what `data` holds, at most `most`; how far it came.
+        """Append up to `most` requests from `data` to `requests`, and return the position reached.
 
-        Long runs of short requests go through `_parse_short`. Each time that it finds nothing, more requests go through the complete
-        parser before it is tried again.
+        Runs of short requests take the fast path, `_parse_short`. Each time that it fails, the general parser handles
+        more requests before the fast path is tried again.
         """
         position = 0
         left = most
@@ -193,7 +201,7 @@ class RequestParser:
                 return position
 
     def _progress_possible(self) -> bool:
-        """Whether what is pending can now be more than the beginning of a line or of an argument."""
+        """Return whether the buffer may now complete the line or argument that the parser is waiting for."""
         if self._scanned >= 0:
             if self._pending.find(b"\n", self._scanned) < 0 and len(self._pending) <= self.limits.max_line_bytes:
                 self._scanned = len(self._pending)
@@ -203,7 +211,7 @@ class RequestParser:
         return len(self._pending) >= self._need
 
     def _parse_any(self, data: bytes, position: int, most: int, requests: list[list[bytes]]) -> int:
-        """The same from `position` on, for requests of any kind; `backlog` says whether it stopped because of `most`."""
+        """The general parser: like `_parse`, from `position` on. Sets `backlog` if it stopped because of `most`."""
         end = len(data)
         most += len(requests) + self._empty
         self.backlog = False
@@ -238,7 +246,10 @@ class RequestParser:
         return position
 
     def _ask(self) -> None:
-        """Find out whether the request is wanted, if it is time to. What is missing is taken to be like what is known, but the longest."""
+        """Call `should_skip` if the request has grown enough.
+
+        The missing arguments are estimated at the average length of the known ones, excluding the longest.
+        """
         if self.skips or self._size < self._ask_at or not self._arguments:
             return
         self._ask_at = 2 * self._size
@@ -248,19 +259,22 @@ class RequestParser:
         self.skips = self._unwanted(self._arguments[0], min(sum(sizes) + guessed, self.limits.max_request_bytes))
 
     def _pass_over(self, data: bytes, position: int) -> int:
-        """`data` ends in a request, and is parsed up to `position`: keep nothing of one that is unwanted. How far that comes."""
+        """Handle a request that continues beyond `data`, discarding it if it is skipped. Return the new position."""
         self._ask()
         if not self.skips:
             return position
         self._arguments.clear()
-        passed = max(min(self._length, len(data) - position), 0)  # what is left of an argument is read as if it were all of it
+        passed = max(min(self._length, len(data) - position), 0)  # treat the rest of the argument as a shorter argument
         self._length -= passed
         self._need -= passed
         return position + passed
 
     def _parse_many(self, data: bytes, position: int) -> int:
-        """Take as many of the missing arguments as `data` holds from `position` on; how far it came. Blocks of short ones are taken at
-        once, as by `_parse_short`; each time that this fails, more are taken one by one before it is tried again."""
+        """Parse as many missing arguments as `data` holds from `position` on, and return the position reached.
+
+        Blocks of short arguments are parsed in one step, as in `_parse_short`. Each time that this fails, more
+        arguments are parsed one by one before it is tried again.
+        """
         stride = _BLOCK
         while self._missing:
             if self.skips and self._missing >= _BLOCK and self._length < 0 and (passed := _tiny_block().match(data, position)):
@@ -286,7 +300,7 @@ class RequestParser:
         return position
 
     def _parse_arguments(self, data: bytes, position: int, most: int) -> int:
-        """The same one by one, for `most` of them."""
+        """Parse up to `most` missing arguments one by one, and return the position reached."""
         arguments = self._arguments
         length = self._length
         size = self._size
@@ -321,14 +335,14 @@ class RequestParser:
         return position
 
     def _line_end(self, data: bytes, position: int) -> int:
-        """Where the line feed of the line at `position` is, or -1 when it has not arrived."""
+        """Return the position of the line feed that ends the line at `position`, or -1 if it has not arrived."""
         found = data.find(b"\n", position, position + self.limits.max_line_bytes + 1)
         if found < 0:
             self._no_line_end(data, position)
         return found
 
     def _no_line_end(self, data: bytes, position: int) -> None:
-        """Note that the line has to go on, if it may."""
+        """Record that the line at `position` is incomplete, or raise if it is already too long."""
         if len(data) - position > self.limits.max_line_bytes:
             if self._missing:
                 raise _Bad("too big bulk count string")
@@ -336,7 +350,7 @@ class RequestParser:
         self._scanned = len(data) - position
 
     def _begin(self, digits: bytes, last: int) -> None:
-        """A request of as many arguments as `digits` says begins; none or fewer is no request at all."""
+        """Start a request with the argument count in `digits`. A count of 0 or less is an empty request."""
         count = _integer(digits)
         if count is None or last != 0x0D or (count > self.limits.max_arguments and self.limits.authenticated):
             raise _Bad("invalid multibulk length")
@@ -347,7 +361,7 @@ class RequestParser:
         self._length = -1
 
     def _check_argument(self, line: bytes) -> int:
-        """The length of an argument that begins with `line` (without its line feed), when it is not a short one."""
+        """Validate a bulk header `line` (without its line feed) that is not in `_LENGTHS`, and return its length."""
         if not line.startswith(b"$"):
             got = line[:1].strip(b"\r") or b" "
             raise _Bad(f"expected '$', got '{got.decode('utf-8', 'surrogateescape')}'")
@@ -360,8 +374,11 @@ class RequestParser:
 
 
 def whole_requests(data: bytes, most: int) -> list[list[bytes]] | None:
-    """The requests that `data` is, if it is short: at most `most` whole ones, of few short arguments, which all limits allow. Mostly it is
-    one. None if it is anything else."""
+    """Parse `data` if it is short and consists of at most `most` complete requests; otherwise return None.
+
+    This is the fast path for the usual read of a single request. It accepts only requests with few, short arguments,
+    which satisfy any limits.
+    """
     if len(data) > _SMALL:
         return None
     pieces = data.split(b"\r\n")
@@ -374,11 +391,11 @@ def whole_requests(data: bytes, most: int) -> list[list[bytes]] | None:
 
 
 def _parse_short(data: bytes, position: int, most: int, requests: list[list[bytes]]) -> int:
-    """Append to `requests` the whole requests from `position` on, while they are made of few short arguments; how far it came.
+    """Append complete requests with few, short arguments from `position` on, and return the position reached.
 
-    Cuts a window of `data` at every CR LF at once, in C, and then checks that the pieces are what the lines before them say. The first
-    piece that is not (a long value, a value with CR LF in it, an incomplete request, an error) is left to the complete parser. All
-    limits are at least as large as what is accepted here.
+    Splits a window of `data` at every CR LF in one C call, then checks the pieces against their length headers. The
+    first mismatch (a long value, a value containing CR LF, an incomplete request or an error) is left to the general
+    parser. Whatever is accepted here satisfies any limits.
     """
     whole = True
     size = min(_WINDOW, _WINDOW_OF_ONE * most)
@@ -394,8 +411,8 @@ def _parse_short(data: bytes, position: int, most: int, requests: list[list[byte
 
 
 def _short_arguments(data: bytes, position: int, count: int) -> tuple[list[bytes], int]:
-    """`count` arguments from `position` on, and the bytes that they take there; none unless all are whole, short, and what the lines before
-    them say."""
+    """Return `count` arguments from `position` on and their encoded size, or ([], 0) unless all are complete, short and
+    valid."""
     window = data[position : position + _WINDOW_OF_ONE * count]
     *pieces, rest = window.split(b"\r\n", 2 * count)
     arguments = pieces[1::2]
@@ -406,8 +423,10 @@ def _short_arguments(data: bytes, position: int, count: int) -> tuple[list[bytes
 
 @cache
 def _tiny_block() -> re.Pattern[bytes]:
-    """Matches `_BLOCK` arguments of less than `_WINDOW_OF_ONE` bytes each, and makes no object of any. The lengths are a tree of their
-    digits: as a list of alternatives they take three times as long."""
+    """Return a pattern that matches `_BLOCK` arguments shorter than `_WINDOW_OF_ONE`, without allocating them.
+
+    The lengths form a trie of digits, which matches 3 times faster than a flat list of alternatives.
+    """
 
     def after(digits: bytes) -> bytes:
         longer = [b"%d" % digit for digit in range(10) if digits != b"0" and int(digits + b"%d" % digit) < _WINDOW_OF_ONE]
@@ -418,7 +437,7 @@ def _tiny_block() -> re.Pattern[bytes]:
 
 
 def _match(pieces: list[bytes], most: int, requests: list[list[bytes]]) -> tuple[int, bool]:
-    """Append the requests that `pieces` are; how many pieces they took, and whether only the end of `pieces` stopped it."""
+    """Append the requests in `pieces`. Return the number of pieces consumed, and False if a mismatch stopped it."""
     last = len(pieces) - 1
     counts = _COUNT_LINES
     lines = _BULK_LINES
@@ -455,11 +474,11 @@ def _unescape(match: re.Match[bytes]) -> bytes:
 
 
 def split_inline(line: bytes) -> list[bytes]:
-    """The arguments in an inline `line`, by Redis's rules of quoting.
+    """Split an inline command into arguments, following Redis's quoting rules.
 
     Raises:
-        _Bad: quotes are not balanced, a closing quote is followed by something else than a space, or it is a line of an HTTP request.
-            Caught by `RequestParser`.
+        _Malformed: quotes are unbalanced, a closing quote is not followed by a space, or the line belongs to an HTTP
+            request. `RequestParser` catches this.
     """
     line = line.partition(b"\0")[0]
     if line[:5].lower() in _HTTP:
@@ -491,7 +510,7 @@ def split_inline(line: bytes) -> list[bytes]:
         arguments.append(b"".join(parts))
 
 
-# --- replies -------------------------------------------------------------------------------------------------------------------
+# Replies.
 
 _Item = TypeVar("_Item")
 
@@ -501,7 +520,7 @@ _LINE_BREAKS = {0x0D: 0x20, 0x0A: 0x20}
 
 
 def encode_reply(reply: Reply, protocol: int) -> bytes:
-    """`reply` on the wire; `protocol` is 2 or 3."""
+    """Encode `reply` in RESP version `protocol` (2 or 3)."""
     if reply is OK:
         return b"+OK\r\n"
     if type(reply) is bytes:
@@ -510,7 +529,7 @@ def encode_reply(reply: Reply, protocol: int) -> bytes:
 
 
 def encode_replies(replies: Iterable[Reply], protocol: int) -> bytes:
-    """`replies`, one after the other, on the wire; `protocol` is 2 or 3."""
+    """Encode and concatenate `replies` in RESP version `protocol` (2 or 3)."""
     parts: list[bytes] = []
     _append(parts, replies, protocol)
     return b"".join(parts)
@@ -559,18 +578,18 @@ def _append(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> None
 
 
 class Walk(Protocol):
-    """A way to go through a sequence, as `iter` is."""
+    """A function that iterates over a sequence, such as `iter`."""
 
     def __call__(self, values: Sequence[_Item], /) -> Iterator[_Item]: ...
 
 
 def begin_array(reply: Reply, protocol: int, walk: Walk = iter) -> tuple[bytes, Iterator[Reply]]:
-    """How a reply that has others inside begins on the wire, and what follows, which is encoded as other replies are.
+    """Return the encoded header of an aggregate reply, and an iterator over the replies that follow it.
 
     Args:
         reply: a list, dict, `SetReply`, `Pairs` or `Named`.
         protocol: 2 or 3.
-        walk: goes through what is inside.
+        walk: iterates over the elements.
     """
     if isinstance(reply, list):
         return b"*%d\r\n" % len(reply), walk(reply)
@@ -588,7 +607,7 @@ def begin_array(reply: Reply, protocol: int, walk: Walk = iter) -> tuple[bytes, 
 
 
 def _unusual_integer(reply: int, protocol: int) -> bytes:
-    """A boolean, or an integer beyond 64 bits."""
+    """Encode a boolean, or an integer that does not fit in 64 bits."""
     if isinstance(reply, bool):
         return b":%d\r\n" % reply if protocol == 2 else b"#t\r\n" if reply else b"#f\r\n"
     text = b"%d" % reply
@@ -596,7 +615,7 @@ def _unusual_integer(reply: int, protocol: int) -> bytes:
 
 
 def _line(text: str) -> bytes:
-    """`text` as the rest of one line: line breaks become spaces, bytes that came in as surrogates go out as they were."""
+    """Encode `text` as a single line: line breaks become spaces, and surrogate escapes become their original bytes."""
     try:
         return text.translate(_LINE_BREAKS).encode("utf-8", "surrogateescape")
     except UnicodeEncodeError:

@@ -1,21 +1,26 @@
-"""The state directory: the live store, checkpoints of it, and the switch to a snapshot that has arrived.
+"""The state directory: the live store, its checkpoints, and the switch to a received snapshot.
 
 ::
 
-    state/CURRENT                 names the live generation, the snapshot that it came from, if it did, and its fence, if it has one
-    state/gen-00000001/           the files of the live store
-    state/snap-<name>/            a checkpoint that is being sent; gone after a restart
-    state/part-<name>/            a snapshot that arrives: see `raftkv.storage.staging`
+    state/CURRENT         names the live generation, the snapshot that it came from, and why it is quarantined
+    state/gen-00000001/   the files of the live store
+    state/snap-<name>/    a checkpoint that is being sent; removed at the next start
+    state/part-<name>/    a snapshot that is being received; see `raftkv.storage.staging`
 
-What always holds: CURRENT is replaced atomically and is the only thing that decides which state is live, so a crash at any point
-leaves the old state or the new one, and what else lies about is removed at the next start. A snapshot takes the place of the live
-state only after every file has been compared with its checksum and made durable, and after the position inside it has been
-compared with what was offered. A fence belongs to the generation that it was put up for: whatever happens, either the fenced state is
-live and known to be fenced, or another one is live. The live store never shares a file that anybody writes to: checkpoints are hard
-links of files that never change. Nobody is offered a checkpoint that cannot be read, or that differs from an earlier one where it
-must not.
+Invariants:
 
-What is not here: when a checkpoint is made, sent or installed. Files are touched through `Disk`, except by the engine itself.
+- CURRENT alone decides which state is live, and it is replaced atomically. A crash at any point leaves the old state or
+  the new one, and the next start removes the leftovers.
+- A snapshot replaces the live state only after every file has been verified and made durable, and after the log
+  position stored in it has been compared with the offer.
+- A quarantine belongs to one generation: after any crash, either that generation is live and known to be quarantined,
+  or another one is live.
+- Checkpoints share only immutable files with the live store, as hard links.
+- A checkpoint is never offered if it cannot be read, or if one of its immutable files has changed since an earlier
+  checkpoint.
+
+The replica decides when to create, send or install a checkpoint. All file access goes through `Disk`, except the
+engine's own.
 """
 
 from __future__ import annotations
@@ -44,27 +49,32 @@ CURRENT_MAGIC: Final = b"RKVSTATE"
 FORMAT_VERSION: Final = 1
 MAX_CURRENT_BYTES: Final = 64 << 20
 SPARE_BYTES: Final = 64 << 20
-"""Space that must be left on the disk beyond a snapshot, for the log to go on."""
+"""Free space that must remain after receiving a snapshot, so that the log can continue."""
 
 _GENERATION: Final = re.compile(r"gen-[0-9]{8,18}")
 
 
 class Engine(Protocol):
-    """What makes stores in directories. Paths are relative to the root of the disk."""
+    """Opens stores in directories. Paths are relative to the disk's root."""
 
     def open(self, path: str) -> Store:
-        """The store in the directory `path`; an empty one if there is nothing. The directory exists."""
+        """Open the store in the existing directory `path`, creating an empty one if the directory is empty."""
 
     def inspect(self, path: str) -> AbstractContextManager[Rows]:
-        """The rows of a store that nobody has open, changing nothing that matters. All of them have been read once, so they can be."""
+        """Open a closed store read-only. Every row is read once first, to verify its checksums."""
 
     def portable(self, name: str) -> bool:
-        """Whether the file `name` of a store's directory is part of the state, rather than a lock or a log of messages."""
+        """Return whether the file `name` is part of the state, rather than a lock file or a diagnostic log."""
 
 
 class Current(Struct, frozen=True, array_like=True):
-    """The content of CURRENT. `installed` is the snapshot that the generation came from, None if it began empty. `fenced` says why
-    what is in it is not to be served, if so."""
+    """The content of CURRENT.
+
+    Attributes:
+        generation: the name of the live store's directory.
+        installed: the snapshot that the generation came from, or None if it started empty.
+        quarantined: the reason why the state must not be served, or None.
+    """
 
     generation: str
     installed: SnapshotMeta | None = None
@@ -76,18 +86,18 @@ _decoder = msgspec.msgpack.Decoder(Current)
 
 
 class StateDirectory:
-    """The state directory, open. One per node; its methods may be called from any thread.
+    """The open state directory of a node. Its methods may be called from any thread.
 
     Args:
         disk: the data directory.
-        engine: makes the stores.
-        meta_of: reads from the rows of a state where it stands, and the configuration in force there.
+        engine: opens the stores.
+        meta_of: reads a state's applied position and configuration from its rows.
         path: the state directory, relative to the data directory.
-        token: makes names of checkpoints unique among all nodes and starts.
+        token: returns a checkpoint name that is unique across all nodes and restarts.
 
     Raises:
         StateDamaged: CURRENT or the live store is damaged.
-        UnknownFormat: a newer program wrote CURRENT.
+        UnknownFormat: a newer release wrote CURRENT.
         StorageError: the directory cannot be read or written.
     """
 
@@ -105,12 +115,12 @@ class StateDirectory:
         self._path = path
         self._token = token
         self._lock = threading.Lock()
-        # Only for as long as CURRENT takes: a fence must not wait until a checkpoint of the wrong state has been made.
+        # Held only while CURRENT is replaced, so that `quarantine` does not wait for a checkpoint to finish.
         self._switching = threading.Lock()
         self._staging: Staging | None = None
         self._checksums: dict[tuple[str, str, int], int] = {}
-        # Names that a killed process left may be known to the running system alone: they are made durable before anything is built
-        # on them, or removed because of them.
+        # Directory entries left by a killed process may exist only in the page cache. Make them durable before relying
+        # on them or removing anything because of them.
         disk.mkdir(path)
         disk.sync_directory(path.rpartition("/")[0])
         disk.sync_directory(path)
@@ -125,25 +135,26 @@ class StateDirectory:
 
     @property
     def installed(self) -> SnapshotMeta | None:
-        """The snapshot that the live state came from; the log must begin at it or after it."""
+        """The snapshot that the live state came from, if any. The log must begin at or after it."""
         return self._current.installed
 
     @property
     def generation(self) -> str:
-        """The live generation."""
+        """The name of the live generation."""
         return self._current.generation
 
     @property
     def fenced(self) -> str | None:
-        """Why the live state is not to be served, if it was fenced."""
+        """The reason why the live state must not be served, or None if it is not quarantined."""
         return self._current.fenced
 
     def fence(self, generation: str, reason: str) -> None:
-        """Let every later start know that the state of `generation` is wrong; only an installed snapshot ends that. Blocks. Does
-        nothing when that generation is not live any more.
+        """Durably mark the state of `generation` as wrong, until a snapshot replaces it. Blocks.
+
+        Does nothing if that generation is no longer live.
 
         Raises:
-            DiskFull: no space; nothing has changed.
+            DiskFull: there is no space. Nothing has changed.
             StorageError: the disk failed.
         """
         with self._switching:
@@ -151,13 +162,14 @@ class StateDirectory:
                 self._switch(Current(generation, self._current.installed, reason))
 
     def checkpoint(self) -> StateCheckpoint:
-        """A durable checkpoint of the live store. Blocks: everything in memory is flushed, every row and every file is read.
+        """Create a durable checkpoint of the live store. Blocks while it flushes and reads every row and file.
 
-        A checkpoint shares the tables of the live store, so rot in it is rot in the state: nobody could use it, nor any later one.
+        A checkpoint shares its SST files with the live store, so corruption in it is corruption of the live state, and
+        would affect every later checkpoint too.
 
         Raises:
-            DiskFull: no space; nothing is left of it.
-            StateDamaged: something has rotted.
+            DiskFull: there is no space. The partial checkpoint was removed.
+            StateDamaged: the state is corrupt.
             StorageError: the store or the disk failed.
         """
         with self._lock:
@@ -180,15 +192,16 @@ class StateDirectory:
     def stage(
         self, name: str, meta: SnapshotMeta, files: Sequence[FileInfo], moved: Callable[[], None] = nobody_waits
     ) -> Staging:
-        """The staging area for a snapshot, with what has arrived of it before, or of another one with files in common. Blocks.
+        """Return the staging area for a snapshot. Blocks.
 
-        Only one snapshot is staged at a time: what was staged before is closed. `moved` is called, from whatever thread, while this or
-        a long step of the staging area goes on.
+        Data received earlier is reused, also from another snapshot that has files in common with this one. Only one
+        snapshot is staged at a time, so the previous staging area is closed. `on_progress` is called periodically, on
+        any thread, during this call and during the staging area's long operations.
 
         Raises:
-            ProtocolError: the offer cannot be one.
-            DiskFull: there is not enough space for all of it.
-            StorageError: the disk failed; nothing of what was staged is used again.
+            ProtocolError: the offer is invalid.
+            DiskFull: there is not enough space for the whole snapshot.
+            StorageError: the disk failed. The staged data will not be reused.
         """
         offer = Offer(name, meta, tuple(files))
         check_offer(offer)
@@ -206,7 +219,8 @@ class StateDirectory:
             store_offer(self._disk, path, offer)
         with condemning(self._disk, path):
             staging = Staging(self._disk, path, offer, moved)
-        self._staging = staging  # also if it does not fit: it is offered again and again, and whoever stages next closes it
+        # even if it does not fit: the offer will be repeated, and the next call closes this one
+        self._staging = staging
         for other in self._parts():
             if other != path:
                 with condemning(self._disk, other):
@@ -219,12 +233,15 @@ class StateDirectory:
         return staging
 
     def install(self, staging: Staging) -> Store:
-        """Put a finished staging area in the place of the live store, atomically, and open it. Blocks. The old store is closed.
+        """Atomically replace the live store with a finished staging area, and return the new store. Blocks.
+
+        The old store is closed.
 
         Raises:
-            DiskFull: there is no space to open it or to name it. The old state stays, and the same call may be made again.
-            Corrupt: the position in the state is not the one that was offered. The old state stays.
-            StorageError: the disk failed; after a restart the state is the old one or the new one.
+            DiskFull: there is no space to open the store or to update CURRENT. The old state stays live, and the call
+                can be repeated.
+            Corrupt: the snapshot is corrupt, or its position differs from the offer. The old state stays live.
+            StorageError: the disk failed. After a restart, either the old or the new state is live.
         """
         if not staging.finished:
             raise InvariantBroken(f"the snapshot {staging.offer.name} is to be installed and was not verified")
@@ -234,7 +251,8 @@ class StateDirectory:
     def _install(self, staging: Staging) -> Store:
         generation = f"gen-{int(self._current.generation[4:]) + 1:08}"
         target = f"{self._path}/{generation}"
-        if self._disk.exists(f"{staging.path}/data"):  # else an earlier attempt has come so far, and then found no space
+        # otherwise an earlier attempt renamed it and then ran out of space
+        if self._disk.exists(f"{staging.path}/data"):
             self._disk.remove_tree(target)
             self._disk.rename(f"{staging.path}/data", target)
         self._disk.sync_directory(staging.path)
@@ -248,7 +266,7 @@ class StateDirectory:
         except Corrupt as error:
             self._disk.remove_tree(target)
             staging.discard()
-            raise Corrupt(str(error)) from error  # not a StateDamaged: that is said of the live state, which is as it was
+            raise Corrupt(str(error)) from error  # not StateDamaged, which would refer to the live state
         try:
             with self._switching:
                 self._switch(Current(generation, meta))
@@ -256,25 +274,28 @@ class StateDirectory:
             store.close()
             raise
         old, self._store = self._store, store
-        with suppress(StorageError):  # nobody needs what it had not written
+        with suppress(StorageError):  # its unflushed writes are no longer needed
             old.close()
         try:
             staging.discard()
             self._clean_up(live_only=True)
         except StorageError:
-            # Some systems do not remove what is still being read, as by a long scan. The next start does.
+            # Some systems cannot remove files that are still open, for example in a long scan. The next start removes
+            # them.
             return store
         return store
 
     def flush(self) -> None:
-        """Make durable what the live store holds. Blocks. What has arrived of a snapshot is removed when the state has come as far without
-        it, as when the next leader still had the log that was missing.
+        """Make the live store durable. Blocks.
+
+        Also removes partial snapshots that the state has overtaken, for example because a new leader still had the
+        missing entries.
 
         Raises:
-            StorageError: as the store does.
+            StorageError: the flush failed.
         """
         self._store.flush()
-        with suppress(StorageError):  # what cannot be removed now is nothing but a waste of space
+        with suppress(StorageError):  # a leftover only wastes space
             if self._parts():
                 with self._lock:
                     self._give_up_overtaken(self._meta_of(self._store).index)
@@ -287,19 +308,19 @@ class StateDirectory:
             if staging is not None and staging.path == path:
                 staging.close()
                 if staging.finished:
-                    continue  # somebody may be about to install it
+                    continue  # it may be about to be installed
             self._disk.remove_tree(path)
 
     def reopen(self) -> Store:
-        """Close the live store, which has failed, and open it again as it was at its last flush. Blocks.
+        """Close the live store after a failure, and reopen it as of its last flush. Blocks.
 
         Raises:
             DiskFull: there is still no space.
-            Busy: a long read still holds on to the old one; the same call succeeds later.
-            StorageError: it cannot be opened.
+            Busy: a long read still holds the old store open. Retry later.
+            StorageError: the store cannot be opened.
         """
         with self._lock:
-            with suppress(StorageError):  # it has failed; what it had not written, the log has
+            with suppress(StorageError):  # the store has already failed, and its unflushed writes are in the log
                 self._store.close()
             try:
                 self._store = self._open(self._current.generation)
@@ -308,19 +329,19 @@ class StateDirectory:
             return self._store
 
     def free_bytes(self) -> int:
-        """The space that is left on the disk."""
+        """Return the free space on the disk."""
         return self._disk.free_space()
 
     def give_up_damaged(self) -> bool:
-        """Remove a damaged state that was set aside, for its space. Blocks. Returns whether there was one.
+        """Delete a damaged state that was set aside, to free its space. Return whether there was one. Blocks.
 
         Raises:
-            StorageError: not all of it could be removed.
+            StorageError: it could not be removed completely.
         """
         return give_up_aside(self._disk)
 
     def close(self) -> None:
-        """Release the live store. Idempotent. What it cannot write any more, the log has."""
+        """Close the live store. Idempotent. Errors are ignored, because unflushed writes are in the log."""
         with suppress(StorageError):
             self._store.close()
 
@@ -330,7 +351,7 @@ class StateDirectory:
             generations = [name for name in self._disk.list(self._path) if name.startswith("gen-")]
             if generations:
                 raise StateDamaged(f"{path} is missing although {generations[0]} is there: {self._way_back}")
-            # Named before it is made: the first generation, if it is not there, is an empty one.
+            # CURRENT is written before the directory exists, so a missing first generation means an empty state.
             self._switch(Current("gen-00000001"))
             return self._current
         try:
@@ -361,7 +382,7 @@ class StateDirectory:
         return self._engine.open(path)
 
     def _clean_up(self, *, live_only: bool = False) -> None:
-        """Remove what is left of checkpoints, of other generations, and of snapshots that cannot be continued."""
+        """Remove old generations and, unless `live_only`, checkpoints and snapshots that cannot be resumed."""
         for name in self._disk.list(self._path):
             path = f"{self._path}/{name}"
             stale = name.startswith("gen-") and name != self._current.generation
@@ -375,7 +396,10 @@ class StateDirectory:
         return [f"{self._path}/{name}" for name in self._disk.list(self._path) if name.startswith("part-")]
 
     def _describe(self, directory: str, name: str) -> FileInfo:
-        """A file of a checkpoint. Tables never change: one that is not what it was for an earlier checkpoint has rotted."""
+        """Return the size and checksum of a checkpoint's file.
+
+        SST files are immutable, so one whose checksum differs from an earlier checkpoint's is corrupt.
+        """
         file = self._disk.open(f"{directory}/{name}")
         try:
             size = file.size()
@@ -390,7 +414,7 @@ class StateDirectory:
 
 
 class StateCheckpoint:
-    """A frozen copy of a store. `name` is unique among the checkpoints of all nodes; `meta` was read from inside it."""
+    """An immutable copy of a store. `name` is unique across all nodes, and `meta` was read from the copy itself."""
 
     def __init__(self, disk: Disk, path: str, name: str, meta: SnapshotMeta, files: tuple[FileInfo, ...]) -> None:
         self.name = name
@@ -400,7 +424,7 @@ class StateCheckpoint:
         self._path = path
 
     def read(self, file: int, offset: int, size: int) -> bytes:
-        """`size` bytes of file number `file` from `offset`; fewer only at its end. Blocks."""
+        """Read `size` bytes at `offset` of file number `file`, or fewer at its end. Blocks."""
         handle = self._disk.open(f"{self._path}/{self.files[file].name}")
         try:
             return handle.read_at(offset, size)
@@ -408,5 +432,5 @@ class StateCheckpoint:
             handle.close()
 
     def discard(self) -> None:
-        """Remove it from disk. Blocks. Idempotent."""
+        """Remove the checkpoint from disk. Blocks. Idempotent."""
         self._disk.remove_tree(self._path)

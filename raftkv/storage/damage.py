@@ -1,12 +1,13 @@
-"""A state store that cannot be trusted is set aside, never repaired in place.
+"""Sets a damaged state store aside. It is never repaired in place.
 
-The state can be had again: it is the log applied, and every other node has it. So a node whose state is damaged starts with an empty
-one, and replays its log or asks for a snapshot. What was damaged stays beside it, in `state.damaged`, for whoever wants to know what
-happened: until the next time, and for as long as nothing that the node needs is refused for want of space. Where it cannot be removed
-then (a hand has changed its owner, say), it stays, and the next one gets a number: nothing that is only kept ever stops a node.
+The state can be rebuilt: it is the result of applying the log, and every other node has a copy. So a node with a
+damaged state starts with an empty one, and replays its log or requests a snapshot. The damaged files are kept in
+`state.damaged` for diagnosis, until the state is damaged again or the node needs their space. If they cannot be removed
+(for example, because their owner was changed), they stay and the next directory gets a numbered name, so that
+diagnostic files never stop a node.
 
-Damage may be noticed long after the start, when a block is read for the first time. The node then stops, and leaves a note, so that the
-next start does not trust the same files again.
+Damage may be noticed long after startup, when a block is first read. The node then writes a marker file and stops, so
+that the next start does not trust the same files.
 """
 
 from __future__ import annotations
@@ -24,16 +25,16 @@ _MAX_NOTE_BYTES = 4096
 
 
 def note_damage(disk: Disk, reason: str) -> None:
-    """Let the next start know that the state is damaged, and how.
+    """Write the marker that reports the damage and its `reason` to the next start.
 
     Raises:
-        StorageError: the note could not be written.
+        StorageError: the marker could not be written.
     """
     replace_file(disk, NOTE_PATH, reason.encode()[:_MAX_NOTE_BYTES])
 
 
 def damage(disk: Disk) -> str | None:
-    """What the note says, if there is one."""
+    """Return the reason in the marker file, or None if there is no marker."""
     if not disk.exists(NOTE_PATH):
         return None
     try:
@@ -43,10 +44,10 @@ def damage(disk: Disk) -> str | None:
 
 
 def set_aside(disk: Disk) -> str:
-    """Move the state out of the way, durably. Returns where it is: at `ASIDE_PATH`, or beside it where something is left there.
+    """Durably rename the state directory to `ASIDE_PATH`, numbered if that is taken. Return the new path.
 
     Raises:
-        StorageError: it could not be moved; after a restart it is there or aside.
+        StorageError: the rename failed. After a restart, the directory has either name.
     """
     taken = aside(disk)
     path, number = ASIDE_PATH, 1
@@ -59,15 +60,15 @@ def set_aside(disk: Disk) -> str:
 
 
 def aside(disk: Disk) -> list[str]:
-    """Where states are that were set aside. One that somebody has given another name is theirs."""
+    """Return the paths of the states that were set aside. Those that an operator has renamed are not included."""
     return [name for name in disk.list("") if _ASIDE.fullmatch(name)]
 
 
 def give_up_aside(disk: Disk) -> bool:
-    """Remove what was set aside, for its space. Returns whether there was anything.
+    """Delete the states that were set aside, to free their space. Return whether there were any.
 
     Raises:
-        StorageError: not all of it could be removed; what could be is.
+        StorageError: some could not be removed. The others were.
     """
     failure: StorageError | None = None
     paths = aside(disk)

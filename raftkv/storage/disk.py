@@ -1,15 +1,13 @@
-"""Files: the `Disk` and `File` protocols that all storage code is written against, and `OsDisk`, which is the operating system.
+"""The `Disk` and `File` protocols that all storage code uses, and `OsDisk`, their real implementation.
 
-What always holds:
+- This is the only module that makes file system calls, so the simulator can replace all of them (`raftkv.sim.disk`).
+- A path is a ``/``-separated string relative to the disk's root, and cannot leave the root.
+- Every failure raises `StorageError`; running out of space raises `DiskFull`. Nothing is retried: after a failed fsync
+  the kernel may have dropped the dirty pages, and a second fsync would report success for lost data.
+- A file's content is durable once its `sync` returns, and its name once `sync_directory` of its directory returns. A
+  rename is atomic. Nothing else is guaranteed; in particular, unsynced operations may reach the disk in any order.
 
-- This is the only module that calls `os` for files, so that the simulator can stand in for all of it (`raftkv.sim.disk`).
-- A path is text relative to the root of the disk, its parts joined by ``/``, and never leaves the root.
-- Every failure is a `StorageError`; running out of space is a `DiskFull`. Nothing is tried again: after a failed fsync the kernel
-  may have dropped the very pages that failed, and a second fsync would report success over a hole.
-- What is durable: the bytes of a file after its `sync` returned; its name after `sync_directory` of the directory that holds the
-  name returned. A rename is atomic. Nothing else is promised, in particular no order among operations that were not synced.
-
-There is no buffering and no checksum here.
+This layer does no buffering and no checksumming.
 """
 
 from __future__ import annotations
@@ -34,50 +32,51 @@ _ZEROES = bytes(1 << 20)
 _FREED_AT_ONCE_BYTES = 1 << 20
 _NO_SPACE = {errno.ENOSPC, getattr(errno, "EDQUOT", errno.ENOSPC)}
 BLOCK_BYTES = 4096
-"""What file systems read and write at least. To change a part of a block they read the rest, which may be what the disk cannot do."""
+"""The file system's unit of I/O. A partial overwrite reads the rest of the block, and fails if that is unreadable."""
 _NOT_OFFERED = {errno.EINVAL, errno.ENOLCK, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP}
-"""How a system says that the file system has no such operation, rather than that it has failed. Of hard links, EPERM says it too."""
+"""Error codes meaning that the file system does not support an operation. For hard links, so does EPERM."""
 
 
 class File(Protocol):
-    """An open file. One thread writes at a time; reads may run beside it."""
+    """An open file. One thread may write at a time, concurrently with any number of readers."""
 
     @property
     def path(self) -> str:
-        """Where the file was when it was opened, relative to the disk's root."""
+        """The path that the file was opened at, relative to the disk's root."""
 
     def write_at(self, offset: int, data: bytes) -> None:
-        """Write all of `data` at `offset` (bytes). Durable only after `sync`."""
+        """Write all of `data` at byte `offset`. It is durable only after `sync`."""
 
     def read_at(self, offset: int, length: int) -> bytes:
-        """At most `length` bytes from `offset`; fewer only where the file ends."""
+        """Read `length` bytes from `offset`, or fewer at the end of the file."""
 
     def size(self) -> int:
-        """The length of the file in bytes."""
+        """Return the length of the file in bytes."""
 
     def preallocate(self, size: int) -> None:
-        """Make the file `size` bytes long, with space reserved on the disk; what was not written reads as zeroes.
+        """Extend the file to `size` bytes and reserve their disk space. Unwritten bytes read as zeroes.
 
         Raises:
-            DiskFull: there is not that much space. The file may have grown and is best removed.
+            DiskFull: there is not enough space. The file may have grown, so the caller should remove it.
         """
 
     def truncate(self, size: int) -> None:
-        """Cut the file to `size` bytes."""
+        """Truncate the file to `size` bytes."""
 
     def sync(self) -> None:
-        """Return once the bytes and the length of the file are on the medium."""
+        """Return once the file's content and length are durable."""
 
     def close(self) -> None:
-        """Give up the handle. Makes nothing durable. Closing twice is harmless."""
+        """Close the file without syncing it. Idempotent."""
 
 
 class Fingerprint(Struct, frozen=True, array_like=True):
-    """What distinguishes a file from a copy of it, and survives a reboot, a remount and a rename of its directory.
+    """Distinguishes a file from a copy of it. Survives a reboot, a remount and a rename of the file's directory.
 
     Attributes:
-        changed_ns: the time of the last change of its inode, which no tool can set.
-        inode: its number and generation, where the file system reports both. The number alone is reused after a removal.
+        changed_ns: the inode's change time, which no tool can set.
+        inode: the inode's number and generation, if the file system reports both. The number alone is reused after a
+            removal.
     """
 
     changed_ns: int
@@ -85,75 +84,81 @@ class Fingerprint(Struct, frozen=True, array_like=True):
 
 
 class DirectoryLock(Protocol):
-    """Holds a directory for this process until released."""
+    """An exclusive lock on a directory, held until it is released."""
 
     def release(self) -> None:
-        """Let others have it. Releasing twice is harmless."""
+        """Release the lock. Idempotent."""
 
 
 class Disk(Protocol):
-    """A tree of files."""
+    """A directory tree."""
 
     def create(self, path: str) -> File:
-        """A new empty file, open for reading and writing. `StorageError` if there is something at `path` already."""
+        """Create an empty file and open it for reading and writing. Raises `StorageError` if `path` exists."""
 
     def open(self, path: str) -> File:
-        """An existing file, open for reading and writing. `StorageError` if there is none."""
+        """Open an existing file for reading and writing. Raises `StorageError` if it does not exist."""
 
     def exists(self, path: str) -> bool:
-        """Whether there is a file or directory at `path`."""
+        """Return whether a file or directory exists at `path`."""
 
     def fingerprint(self, path: str) -> Fingerprint:
-        """The fingerprint of an existing file."""
+        """Return the fingerprint of an existing file."""
 
     def list(self, path: str) -> list[str]:
-        """The names in a directory, sorted. `StorageError` if there is no such directory."""
+        """Return the sorted names in a directory. Raises `StorageError` if it does not exist."""
 
     def rename(self, source: str, target: str) -> None:
-        """Atomically give a file or directory another name; a file already at `target` is replaced."""
+        """Atomically rename a file or directory, replacing any file at `target`."""
 
     def hard_link(self, source: str, target: str) -> None:
-        """A second name for the same file."""
+        """Create `target` as a hard link to `source`."""
 
     def unlink(self, path: str) -> None:
-        """Remove a name of a file."""
+        """Remove a file's directory entry."""
 
     def freeing_later(self, paths: Collection[str]) -> contextlib.AbstractContextManager[None]:
-        """For the removal of large files by somebody who must not wait: the space of those at `paths` that are removed in here may come
-        back a moment later."""
+        """Return a context in which unlinking the large files at `paths` does not block.
+
+        Their space may be freed a little later, in the background.
+        """
 
     def mkdir(self, path: str) -> None:
-        """Create one directory, whose parent exists. Harmless if it is there already."""
+        """Create a directory unless it exists. Its parent must exist."""
 
     def remove_tree(self, path: str) -> None:
-        """Remove a directory and all it holds. Harmless if there is none."""
+        """Remove a directory and its content, if it exists."""
 
     def sync_directory(self, path: str) -> None:
         """Make creations, renames and removals of names in this directory durable. The root is ``""``."""
 
     def lock(self, path: str) -> DirectoryLock:
-        """Take the lock file at `path`, the only one in its directory, which keeps other processes and other `Disk` objects out. Taking it
-        again through the same `Disk` shares it: it is free when all who took it have released it.
+        """Lock the file at `path` against other processes and other `Disk` objects.
+
+        A directory may have only one lock file. Locks taken through the same `Disk` are shared, and the file is
+        unlocked when all of them are released.
 
         Raises:
-            DirectoryInUse: somebody else holds it.
+            DirectoryInUse: another process or `Disk` holds the lock.
         """
 
     def free_space(self) -> int:
-        """Bytes that can still be written."""
+        """Return the number of bytes that can still be written."""
 
 
 class Salvaged:
-    """Reads a file for those who judge by checksums what they find. What the disk cannot read is bytes that fit none of them, and no
-    zeroes: those are where nothing was written."""
+    """Reads a file for callers that verify checksums, returning 0xFF bytes for blocks that the disk cannot read.
+
+    An unreadable block thus looks corrupt. Zeroes would make it look as if it had never been written.
+    """
 
     def __init__(self, file: File) -> None:
         self._file = file
         self.is_whole = True
-        """Whether everything that was asked for could be read."""
+        """Whether every read so far has succeeded."""
 
     def read_at(self, offset: int, length: int) -> bytes:
-        """As `File.read_at`, but that it never raises `Unreadable`."""
+        """Like `File.read_at`, but never raises `Unreadable`. Bisects the range to find the unreadable blocks."""
         try:
             return self._file.read_at(offset, length)
         except Unreadable:
@@ -166,10 +171,10 @@ class Salvaged:
 
 
 def read_file(disk: Disk, path: str, max_bytes: int) -> bytes:
-    """The whole content of a small file.
+    """Return the whole content of a small file.
 
     Raises:
-        Corrupt: it is larger than `max_bytes`, so it is not what was written there.
+        Corrupt: the file is larger than `max_bytes`, so it cannot be the one that was written.
     """
     file = disk.open(path)
     try:
@@ -182,14 +187,14 @@ def read_file(disk: Disk, path: str, max_bytes: int) -> bytes:
 
 
 def replace_file(disk: Disk, path: str, data: bytes) -> None:
-    """Atomically and durably make `data` the content of the file at `path`: after a crash it is the old content or the new.
+    """Atomically and durably replace the file at `path`. A crash leaves either the old content or `data`.
 
-    The steps are the only safe order: write beside it, fsync, rename over it, fsync the directory (without the last the file may be
-    gone, or old, after a power loss).
+    The steps are: write a temporary file, fsync it, rename it over `path`, and fsync the directory. Without the last
+    step, the file could be missing or old after a power loss.
 
     Raises:
-        DiskFull: no space for the new content; the old one is untouched.
-        StorageError: anything else; whether the new content is durable is not known.
+        DiskFull: there is no space for the new content. The old content is untouched.
+        StorageError: any other failure. The new content may or may not be durable.
     """
     directory = path.rpartition("/")[0]
     temporary = path + ".new"
@@ -223,7 +228,7 @@ def _errors(action: str, path: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _needing(what: str, root: Path, codes: Collection[int] = _NOT_OFFERED) -> Iterator[None]:
-    """Tell a file system that does not have `what`, as one of `codes` says, from an error."""
+    """Turn the error `codes` into a `StorageError` saying that the file system lacks the feature `what`."""
     try:
         yield
     except OSError as error:
@@ -235,7 +240,7 @@ def _needing(what: str, root: Path, codes: Collection[int] = _NOT_OFFERED) -> It
 
 
 def storage_error(action: str, path: str, error: OSError) -> StorageError:
-    """The error of the tree for an error of the operating system while doing `action` to `path`."""
+    """Convert an `OSError`, raised while performing `action` on `path`, to the matching `StorageError`."""
     reason = error.strerror or str(error)
     if error.errno in _NO_SPACE:
         return DiskFull(f"no space left to {action} {path} ({reason}): free some space on this disk, or raise the quota")
@@ -244,12 +249,12 @@ def storage_error(action: str, path: str, error: OSError) -> StorageError:
 
 
 class OsFile:
-    """A file of the operating system."""
+    """A `File` backed by a file descriptor."""
 
     def __init__(self, path: str, descriptor: int) -> None:
         self._path = path
         self._descriptor = descriptor
-        # Without pread the position of the descriptor is shared, so a seek and the transfer after it must not be parted.
+        # Windows has no pread or pwrite, so a seek and its transfer must be atomic with respect to other threads.
         self._seeking = threading.Lock()
 
     @property
@@ -287,7 +292,7 @@ class OsFile:
                     os.posix_fallocate(self._descriptor, 0, size)
                     return
                 except OSError as error:
-                    # Some file systems (ZFS, some network ones) cannot reserve; zeroes are then written instead.
+                    # Some file systems (ZFS, some network ones) do not support fallocate; write zeroes instead.
                     if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS):
                         raise
             position = os.fstat(self._descriptor).st_size
@@ -329,7 +334,8 @@ if sys.platform == "darwin":
     import fcntl
 
     def _flush(descriptor: int) -> None:
-        # On macOS fsync leaves the data in the drive's cache; only F_FULLFSYNC empties that. Some file systems do not offer it.
+        # On macOS, fsync leaves the data in the drive's cache and only F_FULLFSYNC flushes it. Some file systems do not
+        # support F_FULLFSYNC.
         try:
             fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
         except OSError as error:
@@ -343,7 +349,7 @@ elif sys.platform == "win32":
         os.fsync(descriptor)
 
 else:
-    # It also makes the length durable: it writes whatever metadata is needed to read the data back.
+    # fdatasync also makes the length durable: it writes all metadata that is needed to read the data back.
     _flush = os.fdatasync
 
 
@@ -354,7 +360,7 @@ if sys.platform == "win32":
         msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
 
     def _take_directory(path: Path) -> tuple[int, ...]:
-        return ()  # nobody removes a file there that is open
+        return ()  # Windows does not let anyone delete the open lock file
 
 else:
     import fcntl
@@ -363,7 +369,7 @@ else:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
     def _take_directory(path: Path) -> tuple[int, ...]:
-        """Lock the directory itself, too, where that can be done: people take a lock file for one that was left behind, and remove it."""
+        """Lock the directory itself too, if possible, because operators sometimes delete a lock file as stale."""
         descriptor = os.open(path, os.O_RDONLY)
         try:
             _take(descriptor)
@@ -379,7 +385,7 @@ if sys.platform == "linux":
     _FS_IOC_GETVERSION = 0x80087601
 
     def _generation(descriptor: int) -> int:
-        """The generation of an inode, which differs between files that have had the same number; 0 if it is not known."""
+        """Return the inode's generation, which distinguishes files that reuse an inode number, or 0 if unknown."""
         try:
             return int.from_bytes(fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, bytes(8)), sys.byteorder)
         except OSError:
@@ -391,29 +397,34 @@ else:
         return 0
 
 
-# What a node keeps is for the user that it runs as, also in a directory that was made for it and is open to others. On Windows a directory
-# passes its access on to all that is made in it, and who may read it is decided there.
+# Only the node's user may access its files, even inside a directory that is open to others. On Windows, files inherit
+# their access rights from the parent directory instead.
 _DIRECTORY_MODE = 0o777 if sys.platform == "win32" else 0o700
 _FILE_MODE = 0o600
 
 
 def _sync_directory(path: Path) -> None:
     if sys.platform == "win32":
-        return  # Windows has no handle to sync a directory with; NTFS journals the names.
+        return  # Windows cannot sync a directory; NTFS journals directory entries
     descriptor = os.open(path, os.O_RDONLY)
     try:
-        (_flush if sys.platform == "darwin" else os.fsync)(descriptor)  # there fsync leaves the names in the cache of the drive
+        # on macOS, plain fsync leaves the entries in the drive's cache
+        (_flush if sys.platform == "darwin" else os.fsync)(descriptor)
     finally:
         os.close(descriptor)
 
 
 def _free(descriptors: list[int]) -> None:
-    """Give back the space of open files that were removed, and close them. To free tens of megabytes at once can take a disk tens of
-    milliseconds, in which it syncs nothing, so it is done in steps, with as much time between them as each takes."""
+    """Gradually truncate open files that were unlinked, then close them.
+
+    Freeing tens of megabytes at once can stall the disk's fsyncs for tens of milliseconds. So this frees 1 MiB at a
+    time, and after each step sleeps for as long as the step took.
+    """
     for descriptor in descriptors:
-        with contextlib.suppress(OSError), open(descriptor, "wb", buffering=0) as file:  # whatever is left is freed when it is closed
+        # closing frees whatever is left
+        with contextlib.suppress(OSError), open(descriptor, "wb", buffering=0) as file:
             found = os.fstat(descriptor)
-            if found.st_nlink:  # it has another name, as in a backup
+            if found.st_nlink:  # still linked elsewhere, for example in a backup
                 continue
             for size in reversed(range(0, found.st_size, _FREED_AT_ONCE_BYTES)):
                 began = time.monotonic()
@@ -422,18 +433,18 @@ def _free(descriptors: list[int]) -> None:
 
 
 def temporary_place() -> Path:
-    """Where this system has its temporary files."""
+    """Return the system's directory for temporary files."""
     return Path(tempfile.gettempdir())
 
 
 def make_private_directory(place: Path, prefix: str) -> Path:
-    """Make a directory in `place` that only this user can read, with a name that begins with `prefix` and that nobody can foresee."""
+    """Create a directory in `place` that only this user can read, named `prefix` plus a random suffix."""
     with _errors("create a directory in", str(place)):
         return Path(tempfile.mkdtemp(prefix=prefix, dir=place))
 
 
 class OsLock:
-    """One share of a lock that an `OsDisk` holds."""
+    """One share of a lock held by an `OsDisk`."""
 
     def __init__(self, disk: OsDisk, path: str) -> None:
         self._disk: OsDisk | None = disk
@@ -446,8 +457,11 @@ class OsLock:
 
 
 class OsDisk:
-    """The files below `root`, a directory that is made if it is not there, with those above it. Only this user can read what is made here.
-    While `seems_full` says so, no space is said to be left."""
+    """A `Disk` for the directory `root`, which is created with its parents if necessary.
+
+    Only the current user can read the files that it creates. While `seems_full` returns true, `free_space` reports 0,
+    which simulates a full disk.
+    """
 
     def __init__(self, root: Path, seems_full: Callable[[], bool] = lambda: False) -> None:
         self.root = root
@@ -462,16 +476,19 @@ class OsDisk:
                     _sync_directory(path.parent)
 
     def check(self, path: str) -> None:
-        """Find out now, by the file at `path`, what would stop a node when it needs it: checkpoints of the state are made of hard links.
+        """Check at startup that the file system supports hard links, which checkpoints need, and directory syncs.
+
+        The test files are created next to `path`.
 
         Raises:
-            StorageError: this file system will not do, or the disk has failed.
+            StorageError: the file system lacks one of these features, or the disk failed.
         """
-        trial, link = path + ".trial", path + ".link"  # Windows removes no name of a file that is open, as that at `path` is
+        # not `path` itself: it is open, and Windows cannot unlink any name of an open file
+        trial, link = path + ".trial", path + ".link"
         for left in (trial, link):
             if self.exists(left):
                 self.unlink(left)
-        with contextlib.suppress(DiskFull):  # a node that has no space is still of use
+        with contextlib.suppress(DiskFull):  # a node with a full disk can still serve reads
             self.create(trial).close()
             self.hard_link(trial, link)
             self.unlink(link)
@@ -485,7 +502,8 @@ class OsDisk:
         return self._open(path, os.O_RDWR, "open")
 
     def exists(self, path: str) -> bool:
-        # Not `Path.exists`, which takes every error for a no from Python 3.14 on: what cannot be asked for now may be all that a node has.
+        # From Python 3.14 on, `Path.exists` returns False on any error. A transient error must not make the node's data
+        # look absent.
         with _errors("examine", path):
             try:
                 os.stat(self._resolve(path))
@@ -516,16 +534,17 @@ class OsDisk:
 
     @contextlib.contextmanager
     def freeing_later(self, paths: Collection[str]) -> Iterator[None]:
-        # A file keeps its space for as long as it is open. Windows removes none that is.
+        # An unlinked file keeps its space while it is open. Windows cannot unlink an open file.
         with contextlib.ExitStack() as held:
             descriptors = []
             for path in paths if sys.platform != "win32" else ():
-                with contextlib.suppress(OSError):  # then it is freed at once
+                with contextlib.suppress(OSError):  # on failure, the unlink frees the space immediately
                     descriptors.append(os.open(self._resolve(path), os.O_WRONLY))
                     held.callback(os.close, descriptors[-1])
             yield
             if descriptors:
-                with contextlib.suppress(RuntimeError):  # so are all where no thread is to be had
+                # if no thread can be started, closing frees the space immediately
+                with contextlib.suppress(RuntimeError):
                     threading.Thread(target=_free, args=(descriptors,), name="raftkv-free", daemon=True).start()
                     held.pop_all()
 
@@ -565,7 +584,7 @@ class OsDisk:
             return OsLock(self, path)
 
     def release(self, path: str) -> None:
-        """Give back one share of the lock at `path`; `OsLock.release` calls it."""
+        """Release one share of the lock at `path`. Called by `OsLock.release`."""
         with self._locking:
             held, shares = self._locks.pop(path)
             if shares > 1:
@@ -575,7 +594,7 @@ class OsDisk:
                     os.close(descriptor)
 
     def lock_descriptors(self) -> tuple[int, ...]:
-        """The file descriptors by which this process holds its locks. A process that is forked has them too."""
+        """Return the file descriptors that hold this disk's locks. A forked child inherits them."""
         return tuple(descriptor for held, _ in tuple(self._locks.values()) for descriptor in held)
 
     def free_space(self) -> int:

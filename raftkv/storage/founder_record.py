@@ -1,7 +1,8 @@
-"""The founder record: which members a cluster that this node founded alone has ever had.
+"""The founder record: every member that a cluster founded by this node alone has ever had.
 
-The log stops telling that once it is compacted, and `raftkv.server.founding` needs it to distinguish a cluster that never grew from one
-that has shrunk. The record is advisory: a missing or damaged one means "unknown", and never keeps a node from starting.
+Compaction removes that information from the log, and `raftkv.server.founding` needs it to distinguish a cluster that
+never grew from one that has shrunk. The record is advisory: a missing or corrupt one means "unknown", and never
+prevents a node from starting.
 """
 
 from __future__ import annotations
@@ -23,8 +24,12 @@ MAX_FOUNDER_BYTES: Final = 1 << 20
 
 
 class FounderRecord(Struct, frozen=True, array_like=True):
-    """`members` are all names that were ever in the configuration, sorted. `contested`: the node last stopped because another cluster
-    dialed it."""
+    """The content of the founder record.
+
+    Attributes:
+        members: the sorted ids of all nodes that were ever in the configuration.
+        contested: the node last stopped because a member of another cluster dialed it.
+    """
 
     members: tuple[NodeId, ...]
     contested: bool = False
@@ -34,7 +39,7 @@ _decoder = msgspec.msgpack.Decoder(FounderRecord)
 
 
 def load_founder_record(disk: Disk) -> FounderRecord | None:
-    """The record, or None if it is missing or unusable.
+    """Return the record, or None if it is missing or unusable.
 
     Raises:
         StorageError: the disk failed.
@@ -48,7 +53,7 @@ def load_founder_record(disk: Disk) -> FounderRecord | None:
 
 
 def store_founder_record(disk: Disk, record: FounderRecord) -> None:
-    """Make `record` durable. On a full disk the old record is removed instead, because no record is better than an outdated one.
+    """Durably store `record`. On a full disk, remove the old one instead: no record is better than a stale one.
 
     Raises:
         StorageError: the disk failed.

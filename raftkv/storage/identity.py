@@ -1,16 +1,17 @@
-"""Who this node is: written once, in two copies, before the node first speaks to anybody.
+"""The node's identity file: written once, in two copies, before the node first contacts a peer.
 
-What always holds:
+Invariants:
 
-- The identity is the last thing that is created in a new data directory, after the log. A directory with an identity is a node, and
-  whatever it then lacks is lost, not new: nothing is created in its place, and no promise is forgotten by starting from zero.
-- Both copies hold the same bytes. If one is missing or damaged it is made again from the other; if both are, the node does not
-  start.
-- It never changes, but when a cluster that has lost its majority is begun again in a new *epoch* (`raftkv.recover`), and when the initial
-  members of a cluster that has not begun are corrected. A node whose directory is wiped gets another incarnation, and so is another node
-  to its cluster.
+- The identity is created last in a new data directory, after the log. A directory with an identity belongs to a node,
+  and anything missing from it is lost, not new. It is never recreated with defaults, so the node cannot forget a vote
+  or an acknowledged entry by starting from zero.
+- Both copies hold the same bytes. A missing or corrupt copy is restored from the other. If both are bad, the node does
+  not start.
+- The identity changes in only two cases: when a cluster that lost its majority is forced into a new *epoch*
+  (`raftkv.recover`), and when the initial members are corrected before the cluster has formed. A wiped node gets a new
+  incarnation, so its cluster treats it as a different node.
 
-It does not hold the current members of the cluster, only the initial ones; the log knows the current ones.
+The identity holds only the initial members. The current members are in the log.
 """
 
 from __future__ import annotations
@@ -36,12 +37,15 @@ MAX_IDENTITY_BYTES = 1 << 20
 
 
 class Identity(Struct, frozen=True, array_like=True):
-    """What a node is for as long as its data directory lives.
+    """The permanent attributes of a node and its data directory.
 
-    `members` are the initial members of the cluster as the node was told them, with incarnation 0. Of a node that `joins` a cluster that
-    runs they are those it has met there, with their incarnations; and it is a member only when the log says so, without a vote if it is
-    to be a `standby`. A cluster that was begun anew after it had lost its majority is in its next `epoch`, with another `cluster_id`;
-    `root` is the one that it had in the first.
+    Attributes:
+        members: the configured initial members, with incarnation 0. For a joining node: the members that it found, with
+            their incarnations.
+        joins: the node joins a running cluster, and is a member only once the log says so.
+        standby: the node joins as a non-voter.
+        epoch: how many times a new cluster was forced after a loss of majority. Each epoch has its own `cluster_id`.
+        root: the cluster id of the first epoch; empty during that epoch.
     """
 
     cluster_id: bytes
@@ -58,7 +62,7 @@ class Identity(Struct, frozen=True, array_like=True):
 
     @property
     def first_cluster_id(self) -> bytes:
-        """The id of the cluster in its first epoch: the same in all of them."""
+        """The cluster id of the first epoch, which all epochs have in common."""
         return self.root or self.cluster_id
 
 
@@ -67,11 +71,11 @@ _decoder = msgspec.msgpack.Decoder(Identity)
 
 
 def cluster_id(name: str, members: Iterable[Member], drawn: bytes = b"") -> bytes:
-    """The 16 bytes that name a cluster: a hash of its name and its initial members' ids and addresses, in whatever order they come.
+    """Return the 16-byte cluster id: a hash of the name and of the initial members' ids and addresses, in any order.
 
-    Two clusters that were configured differently never take each other for the same. The nodes that begin a cluster together cannot agree
-    on more than what they were all told. One that begins it alone adds what it has `drawn`: if its directory is lost, and it begins another
-    cluster with the same settings, those who had joined the first do not take that for theirs.
+    Differently configured clusters therefore never accept each other. Nodes that bootstrap together share nothing but
+    their configuration. A node that founds a cluster by itself adds a random `nonce`: if it loses its directory and
+    founds another cluster with the same settings, the members of the first cluster will reject the second.
     """
     digest = hashlib.sha256(drawn)
     texts = [name]
@@ -85,21 +89,21 @@ def cluster_id(name: str, members: Iterable[Member], drawn: bytes = b"") -> byte
 
 
 def draw_incarnation() -> Incarnation:
-    """A number in [1, 2**63) that no other data directory has."""
+    """Return a random incarnation in [1, 2**63), which is unique to a data directory."""
     return secrets.randbelow((1 << 63) - 1) + 1
 
 
 def identity_exists(disk: Disk) -> bool:
-    """Whether the directory belongs to a node: there is a copy of an identity, sound or not."""
+    """Return whether the directory belongs to a node: a copy of the identity exists, valid or not."""
     return any(disk.exists(path) for path in IDENTITY_PATHS)
 
 
 def load_identity(disk: Disk) -> Identity | None:
-    """The identity, or None in a directory that has none yet. A copy that is missing or damaged is written again.
+    """Return the identity, or None if the directory has none yet. Restores a missing or corrupt copy.
 
     Raises:
-        Corrupt: no copy is sound, or they differ.
-        StorageError: a newer program wrote it, or the disk failed.
+        Corrupt: neither copy is valid, or they differ.
+        StorageError: a newer release wrote the file, or the disk failed.
     """
     copies = [_read_copy(disk, path) for path in IDENTITY_PATHS]
     found = [Copy.MISSING if copy is None else Copy.BAD if isinstance(copy, str) else Copy.GOOD for copy in copies]
@@ -123,10 +127,10 @@ def load_identity(disk: Disk) -> Identity | None:
 
 
 def owner(disk: Disk) -> NodeId | None:
-    """Whose directory this is, as far as one copy tells. Nothing there is changed, so it may be another process's.
+    """Return the id of the node that owns the directory, from any valid copy. Safe while that node is running.
 
     Raises:
-        StorageError: a newer program wrote it, or the disk failed.
+        StorageError: a newer release wrote the file, or the disk failed.
     """
     for copy in [_read_copy(disk, path) for path in IDENTITY_PATHS]:
         if isinstance(copy, bytes):
@@ -136,12 +140,12 @@ def owner(disk: Disk) -> NodeId | None:
 
 
 def create_identity(disk: Disk, identity: Identity) -> Identity:
-    """Make `identity` durable in a directory that has none. From the moment that this returns the directory is a node's.
+    """Durably store `identity` in a directory that has none, making the directory belong to that node.
 
-    The log must have been created (`Wal.open`) before.
+    `Wal.open` must have created the log first.
 
     Raises:
-        InvariantBroken: there is an identity already, or no log yet.
+        InvariantBroken: there is already an identity, or there is no log yet.
     """
     if identity_exists(disk):
         raise InvariantBroken("this directory has an identity; a node's identity never changes")
@@ -152,10 +156,10 @@ def create_identity(disk: Disk, identity: Identity) -> Identity:
 
 
 def succeed_identity(disk: Disk, identity: Identity) -> Identity:
-    """Put `identity` in the place of the one that there is. One copy goes first, so that after a crash no two are there that differ.
+    """Replace the stored identity. The second copy is removed first, so a crash never leaves two that differ.
 
     Raises:
-        StorageError: the disk failed; either of the two counts.
+        StorageError: the disk failed. Either the old or the new identity is in effect.
     """
     first, second = IDENTITY_PATHS
     if disk.exists(second):
@@ -171,7 +175,7 @@ def _write(disk: Disk, payload: bytes, paths: Iterable[str]) -> None:
 
 
 def _read_copy(disk: Disk, path: str) -> bytes | str | None:
-    """The payload, or why it cannot be had, or None where there is no file."""
+    """Return the payload, a description of its defect, or None if the file does not exist."""
     if not disk.exists(path):
         return None
     try:

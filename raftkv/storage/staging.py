@@ -1,20 +1,20 @@
-"""A snapshot that arrives from a peer: the staging area in which its files are put together, verified and made durable.
+"""The staging area in which a snapshot from a peer is assembled, verified and made durable.
 
 ::
 
-    part-<name>/OFFER       what was offered: name, position and files
-    part-<name>/PROGRESS    which stretches of the files have arrived, each with a checksum
+    part-<name>/OFFER       the snapshot's name, log position and list of files
+    part-<name>/PROGRESS    the byte ranges received so far, each with a checksum
     part-<name>/data/       the files
 
-What always holds: `finish` succeeds only when every file has the checksum that was offered and is durable. A transfer that was
-interrupted goes on where it was: what has arrived is kept over a restart, and files that a newer checkpoint has in common with an
-older one are not fetched again. What PROGRESS says is believed only as far as the bytes bear it out.
+`finish` succeeds only when every file matches the offered checksum and is durable. An interrupted transfer resumes:
+received data survives a restart, and files that a newer checkpoint shares with an older one are not fetched again. A
+range in PROGRESS is trusted only if the data still matches its checksum.
 
-After an error of the disk nothing that was staged is believed: the system may go on showing what the disk does not hold, and a second
-sync of the same file would succeed without writing it. Without its OFFER a staging area is nothing, so it loses it before the first of
-its files is synced, and as soon as anything else fails there.
+After a disk error, no staged data is trusted: the page cache may show data that is not on the disk, and a second fsync
+would succeed without writing it. A staging area without OFFER is invalid, so OFFER is removed before the first data
+file is synced, and after any other disk error.
 
-What is not here: which snapshot is staged and what becomes of it (`raftkv.storage.checkpoint`), and where the bytes come from.
+`raftkv.storage.checkpoint` decides which snapshot is staged, and installs it. The replica fetches the data.
 """
 
 from __future__ import annotations
@@ -60,12 +60,12 @@ _decoder = msgspec.msgpack.Decoder(Offer)
 
 
 class Staging:
-    """A snapshot that arrives. `write` may be called from several threads at once.
+    """A snapshot that is being received. `write` may be called from several threads at once.
 
     Args:
-        disk, path: where; the directory holds what has arrived before, or nothing.
-        offer: what is to arrive.
-        moved: called again and again while a long step goes on, from the thread that takes it: the disk does not hang.
+        disk, path: the staging directory, which may hold data from an earlier attempt.
+        offer: the snapshot to receive.
+        on_progress: called repeatedly during a long operation, on its thread, to show that the disk is not hung.
     """
 
     def __init__(self, disk: Disk, path: str, offer: Offer, moved: Callable[[], None]) -> None:
@@ -83,7 +83,7 @@ class Staging:
         self._load_progress()
 
     def missing(self) -> Sequence[tuple[int, int, int]]:
-        """What has not arrived, as (file number, offset, size)."""
+        """Return the ranges still to be received, as (file number, offset, size)."""
         with self._lock:
             return [
                 (number, start, end - start)
@@ -92,13 +92,13 @@ class Staging:
             ]
 
     def write(self, file: int, offset: int, data: bytes) -> None:
-        """Keep a chunk. Blocks.
+        """Store a chunk. Blocks.
 
         Raises:
-            ProtocolError: there is no such place in the snapshot.
-            DiskFull: no space; what has arrived stays.
-            Unavailable: the staging area was closed.
-            StorageError: the disk failed; nothing of what was staged is used again.
+            ProtocolError: the chunk lies outside the snapshot's files.
+            DiskFull: there is no space. The data received so far is kept.
+            Unavailable: the staging area is closed.
+            StorageError: the disk failed. The staged data will not be reused.
         """
         if not 0 <= file < len(self.offer.files) or not 0 <= offset <= offset + len(data) <= self.offer.files[file].size:
             raise ProtocolError(f"a chunk for file {file} at {offset} does not belong to the snapshot {self.offer.name}")
@@ -110,14 +110,15 @@ class Staging:
                 self._note(file, offset, len(data), crc32c(data))
 
     def finish(self) -> None:
-        """Verify every file against its checksum and make all of it durable. Blocks. Nothing can be written afterwards, and only
-        `install` or `discard` has a use for what is there.
+        """Verify every file against its checksum and make it durable. Blocks.
+
+        Afterwards, the staging area can only be installed or discarded.
 
         Raises:
-            Corrupt: a file differs from what was offered, or is not complete; it will be fetched again by the next transfer.
-            Unavailable: the staging area was closed.
-            DiskFull: no space to make it durable; the next transfer fetches all of it.
-            StorageError: the disk failed; nothing of what was staged is used again.
+            Corrupt: a file is incomplete or differs from the offer. The next transfer fetches that file again.
+            Unavailable: the staging area is closed.
+            DiskFull: there is no space to sync the files. The next transfer fetches everything again.
+            StorageError: the disk failed. The staged data will not be reused.
         """
         with self._lock:
             self._check_open()
@@ -135,7 +136,7 @@ class Staging:
             self.finished = True
 
     def adopt(self, number: int, source: str) -> None:
-        """Take the whole file at `source` for file `number`, whose name, size and checksum it has."""
+        """Move the complete file at `source` here as file `number`. Its name, size and checksum must match."""
         with self._lock:
             info = self.offer.files[number]
             target = self._data_path(number)
@@ -144,19 +145,19 @@ class Staging:
                 self._note(number, 0, info.size, info.crc)
 
     def close(self) -> None:
-        """Nothing more will be written. What has arrived stays on disk. Idempotent."""
+        """Refuse further writes. The data received so far stays on disk. Idempotent."""
         with self._lock:
             self._closed = True
             self._progress.close()
 
     def supersede(self) -> None:
-        """Close it: from now on its directory may be that of another transfer of the same snapshot."""
+        """Close the staging area and give up its directory, which a new transfer of the same snapshot may reuse."""
         with self._lock:
             self._superseded = self._closed = True
             self._progress.close()
 
     def discard(self) -> None:
-        """Remove it from disk, unless another has taken its place. Blocks. Idempotent."""
+        """Remove the staging area from disk, unless it was superseded. Blocks. Idempotent."""
         with self._lock:
             self._closed = True
             self._progress.close()
@@ -164,7 +165,7 @@ class Staging:
                 self._disk.remove_tree(self.path)
 
     def whole(self) -> Iterator[tuple[FileInfo, str]]:
-        """The files of which everything has arrived, and where they are."""
+        """Yield each completely received file and its path."""
         for number, info in enumerate(self.offer.files):
             if info.size and self._arrived[number] == [(0, info.size)]:
                 yield info, self._data_path(number)
@@ -177,7 +178,7 @@ class Staging:
         raise Corrupt(f"{self._data_path(number)} differs from what was offered; it will be fetched again")
 
     def _empty(self, number: int, handle: File) -> None:
-        """Forget a file, so that after a restart nothing of it passes for verified. Blocks that cannot be read are no part of it then."""
+        """Truncate a file, so that none of it is trusted after a restart and its unreadable blocks are released."""
         handle.truncate(0)
         self._arrived[number] = []
 
@@ -187,8 +188,10 @@ class Staging:
         self._arrived[file] = _merge(self._arrived[file], offset, offset + size)
 
     def _load_progress(self) -> None:
-        """Believe what was noted as far as the bytes are there: after a power loss some may not be. A file of which the disk cannot read
-        something is fetched anew, and all of them when it cannot read the notes."""
+        """Load the ranges in PROGRESS whose data matches their checksums; a power loss may have lost some.
+
+        A file with an unreadable block is fetched again, and so are all files if PROGRESS itself is unreadable.
+        """
         try:
             noted = self._progress.read_at(0, min(self._progress.size(), MAX_PROGRESS_BYTES))
         except Unreadable:
@@ -232,12 +235,12 @@ def check_offer(offer: Offer) -> None:
 
 
 def store_offer(disk: Disk, path: str, offer: Offer) -> None:
-    """Make the directory at `path` the staging area of `offer`, durably."""
+    """Durably mark the directory `path` as the staging area of `offer`."""
     replace_file(disk, f"{path}/OFFER", wrap(OFFER_MAGIC, OFFER_VERSION, _encoder.encode(offer)))
 
 
 def load_offer(disk: Disk, path: str) -> Offer | None:
-    """What `path` is the staging area of; None when nothing of it can be used."""
+    """Return the offer of the staging area at `path`, or None if the area is unusable."""
     file = f"{path}/OFFER"
     if not disk.exists(file) or not disk.exists(f"{path}/data"):
         return None
@@ -250,28 +253,32 @@ def load_offer(disk: Disk, path: str) -> Offer | None:
 
 
 def _disown(disk: Disk, path: str) -> None:
-    """From now on the staging area at `path` is nothing, to this process and to the next. It need not be durable: what is there after
-    a loss of power was read from the medium."""
+    """Remove OFFER, so that neither this process nor the next reuses the staging area at `path`.
+
+    The removal need not be durable: after a power loss, all data is read from the disk itself and can be verified.
+    """
     if disk.exists(f"{path}/OFFER"):
         disk.unlink(f"{path}/OFFER")
 
 
 @contextlib.contextmanager
 def condemning(disk: Disk, path: str) -> Iterator[None]:
-    """After an error of the disk in here nobody knows what the files of the staging area at `path` hold. A lack of space, and bytes
-    that are not those that were offered, are not such errors."""
+    """Invalidate the staging area at `path` on a disk error in the block, since its content is then unknown.
+
+    `DiskFull` and a checksum mismatch do not invalidate it.
+    """
     try:
         yield
     except (DiskFull, Corrupt):
         raise
     except StorageError:
-        with contextlib.suppress(StorageError):  # the first error stops the node, whatever else fails
+        with contextlib.suppress(StorageError):  # the first error stops the node anyway
             _disown(disk, path)
         raise
 
 
 def take_over(disk: Disk, path: str, staging: Staging, moved: Callable[[], None]) -> None:
-    """Move what another snapshot has in common with `staging` there."""
+    """Move the complete files of the staging area at `path` that `staging` also needs into `staging`."""
     offer = load_offer(disk, path)
     if offer is None:
         return
@@ -288,11 +295,11 @@ def _open_or_create(disk: Disk, path: str) -> File:
 
 
 def nobody_waits() -> None:
-    """For a step of which nobody wants to know that it moves."""
+    """The default progress callback, which does nothing."""
 
 
 def checksum(file: File, offset: int, size: int, moved: Callable[[], None] = nobody_waits) -> int:
-    """The CRC32C of a stretch of `file`; `moved` is called after each piece of it."""
+    """Return the CRC-32C of a range of `file`, calling `on_progress` after each read."""
     crc = 0
     while size > 0:
         data = file.read_at(offset, min(size, READ_BYTES))
@@ -306,7 +313,7 @@ def checksum(file: File, offset: int, size: int, moved: Callable[[], None] = nob
 
 
 def _merge(arrived: list[tuple[int, int]], start: int, end: int) -> list[tuple[int, int]]:
-    """Stretches (start, end), sorted and apart, with one more."""
+    """Add the range (start, end) to a sorted list of disjoint ranges, merging those that touch it."""
     apart = [(low, high) for low, high in arrived if high < start or low > end]
     for low, high in arrived:
         if high >= start and low <= end:
@@ -315,7 +322,7 @@ def _merge(arrived: list[tuple[int, int]], start: int, end: int) -> list[tuple[i
 
 
 def _gaps(arrived: list[tuple[int, int]], size: int) -> Iterator[tuple[int, int]]:
-    """What lies between stretches."""
+    """Yield the ranges between 0 and `size` that `arrived` does not cover."""
     place = 0
     for low, high in arrived:
         if place < low:

@@ -1,13 +1,17 @@
-"""The state on disk: `raftkv.kv.store.Store` on RocksDB, through rocksdict.
+"""The on-disk state store: `raftkv.kv.store.Store` implemented on RocksDB, through rocksdict.
 
-What always holds: one writer; RocksDB's own log is off, because the Raft log is the log, so what was not flushed is lost at a
-crash, newest first. Memory is bounded by the settings and not by the data. Every error of RocksDB becomes one of ours, in one
-place.
+There is one writer. RocksDB's own WAL is disabled because the Raft log serves that purpose, so a crash loses the writes
+since the last flush. Memory use depends on the settings, not on the amount of data. `storage_error` converts every
+RocksDB error to a raftkv one.
 
-What was measured of rocksdict 0.3.29 and is relied on: `write` and `create_checkpoint` hold the GIL and `flush` does not, so
-batches are bounded, and a checkpoint is taken of a flushed store; a batch of 100,000 rows is written in 12 ms if they are in
-order, and in 110 to 200 ms if not; an iterator of `Rdict.iter` shows the instant at which it was made, those of its snapshots do
-not; an iterator keeps the database's lock until it is dropped; errors are bare `Exception`s with RocksDB's text.
+The code relies on these observed properties of rocksdict 0.3.29:
+
+- `write` and `create_checkpoint` hold the GIL, and `flush` does not. So write batches are limited in size, and the
+  store is flushed before a checkpoint.
+- Writing 100,000 rows takes 12 ms if they are sorted, and 110 to 200 ms if not.
+- An iterator from `Rdict.iter` sees the database as of its creation; an iterator from a rocksdict snapshot does not.
+- An iterator keeps the database locked until it is dropped.
+- Errors are plain `Exception`s that carry RocksDB's message.
 """
 
 from __future__ import annotations
@@ -29,16 +33,16 @@ from raftkv.errors import Busy, DirectoryInUse, DiskFull, StateDamaged, StorageE
 from raftkv.kv.store import Ranges, Writes
 
 _PAGE_ROWS: Final = 256
-"""After so many rows a long walk lets other threads run."""
+"""The rows per page of a view's scan, and between releases of the GIL in a long iteration."""
 
 _BLOCK_BYTES: Final = 8 << 10
 
 _SORTED_AT_ONCE: Final = 4_096
-"""So many keys are sorted without a pause: about a millisecond."""
+"""The number of keys sorted without releasing the GIL, which takes about 1 ms."""
 
 _FIRST_PAGE_ROWS: Final = 16
 _PAGE_BYTES: Final = 256 << 10
-"""A scan of a view reads no more than these at a time, long rows aside."""
+"""A page of a view's scan ends with the row that takes it beyond this size."""
 
 _READING: Final = (
     "While pread",
@@ -46,39 +50,40 @@ _READING: Final = (
     "While open a file for random read",
     "While opening a file for sequentially read",
 )
-"""What RocksDB says that it was at when it could not read a file of its own."""
+"""Phrases in RocksDB's messages that show that it failed while reading one of its own files."""
 
 
 class StoreSettings(Struct, frozen=True, kw_only=True):
-    """Bounds on the memory of one store, in bytes: together what RocksDB takes, whatever the size of the state."""
+    """Limits on the memory that RocksDB uses for one store. They do not depend on the size of the state."""
 
-    memtable_bytes: int = 8 << 20  # a smaller one is quicker to insert into: it stays in the processor's cache
+    memtable_bytes: int = 8 << 20  # a small memtable stays in the CPU cache, which speeds up inserts
     memtables: int = 6
     block_cache_bytes: int = 32 << 20
     max_open_files: int = 256
 
 
 class RocksStore:
-    """An ordered map on disk, in a directory of its own.
+    """An ordered key-value map in its own directory.
 
     Args:
-        path: the directory; made if it does not exist, its parent must.
-        settings: bounds.
+        path: the directory. It is created if necessary, but its parent must exist.
+        settings: memory limits.
 
     Raises:
-        DirectoryInUse: this or another process has it open.
-        StateDamaged: the files are not what was written.
-        StorageError: it cannot be opened.
+        DirectoryInUse: this or another process already has the store open.
+        StateDamaged: the files are corrupt.
+        StorageError: the store cannot be opened.
     """
 
     def __init__(self, path: Path, settings: StoreSettings | None = None) -> None:
         self.path = path
         self._database = _open(path, settings or StoreSettings())
         self._write_options = rocksdict.WriteOptions()
-        self._write_options.disable_wal = True  # type: ignore[method-assign,assignment]  # the stub calls it a method
+        # the type stub wrongly declares a method
+        self._write_options.disable_wal = True  # type: ignore[method-assign,assignment]
         self._write_options.no_slowdown = True
-        self._get: Callable[[bytes], bytes | None] = self._database.get  # raw mode knows nothing else
-        self._using = threading.Lock()  # rocksdict closes no database that another thread is flushing
+        self._get: Callable[[bytes], bytes | None] = self._database.get  # raw mode returns only bytes or None
+        self._using = threading.Lock()  # rocksdict cannot close a database while another thread flushes it
 
     def get(self, key: bytes) -> bytes | None:
         try:
@@ -99,7 +104,7 @@ class RocksStore:
         self._write(_batch(writes.items(), clear))
 
     def prepare(self, writes: Writes, clear: Ranges = ()) -> Callable[[], None]:
-        # In order they are written ten times as fast, and no other thread runs while they are.
+        # Sorted rows are written 10 times faster, which matters because the write holds the GIL.
         return partial(self._write, _batch(((key, writes[key]) for key in _in_order(writes)), clear))
 
     def _write(self, batch: rocksdict.WriteBatch) -> None:
@@ -109,7 +114,7 @@ class RocksStore:
             raise storage_error("write", self.path, error) from error
 
     def view(self) -> RocksView:
-        # Two iterators made without a write between them show the same instant.
+        # Two iterators created with no write between them see the same state.
         return RocksView(self._iterator(), self._iterator(), self.path)
 
     def flush(self) -> None:
@@ -120,7 +125,7 @@ class RocksStore:
             raise storage_error("flush", self.path, error) from error
 
     def checkpoint(self, directory: PurePath) -> None:
-        # A checkpoint contains what the memtable holds by flushing it, so nothing written before the call is missing.
+        # Creating a checkpoint flushes the memtable, so it includes every earlier write.
         try:
             rocksdict.Checkpoint(self._database).create_checkpoint(str(self.path.parent / directory))
         except Exception as error:
@@ -130,12 +135,11 @@ class RocksStore:
         try:
             with self._using, contextlib.suppress(rocksdict.DbClosedError):
                 self._database.close()
-        except Exception as error:  # a flush has failed, and RocksDB says so once more; it is closed
+        except Exception as error:  # RocksDB repeats the error of an earlier failed flush, but does close
             raise storage_error("close", self.path, error) from error
 
     def _iterator(self, start: bytes = b"", end: bytes = b"") -> rocksdict.RdictIter:
-        """An iterator, for the rows from `start` to `end` if those are given: it does not look for the next one through whatever was
-        deleted behind them."""
+        """Return an iterator, bounded to `start` and `end` if given so that it does not scan tombstones beyond them."""
         options = rocksdict.ReadOptions()
         if end > start:
             options.set_iterate_lower_bound(start)
@@ -160,14 +164,14 @@ def _batch(writes: Iterable[tuple[bytes, bytes | None]], clear: Ranges) -> rocks
 
 
 def _in_order(keys: Iterable[bytes]) -> Iterator[bytes]:
-    """`keys` in their order. Other threads have their turn meanwhile: to sort many at once would keep them waiting."""
+    """Yield `keys` in sorted order. Sorts short runs and merges them, because one large sort would hold the GIL."""
     left = iter(keys)
     runs = iter(lambda: sorted(islice(left, _SORTED_AT_ONCE)), [])
     return merge(*runs)
 
 
 class RocksView:
-    """The rows of a `RocksStore` at one instant."""
+    """A point-in-time view of a `RocksStore`."""
 
     def __init__(self, points: rocksdict.RdictIter, rows: rocksdict.RdictIter, path: Path) -> None:
         self._points: rocksdict.RdictIter | None = points
@@ -188,7 +192,7 @@ class RocksView:
     def scan(
         self, start: bytes, end: bytes, *, limit: int | None = None, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """As the store's. Several scans may take turns: they share an iterator, and each finds its place again for every page of rows."""
+        """Like `RocksStore.scan`. Scans can be interleaved: they share an iterator and seek again for each page."""
         walk = _walk_backwards if backwards else _walk
         left = -1 if limit is None else limit
         most = _FIRST_PAGE_ROWS
@@ -221,7 +225,7 @@ class RocksView:
 
 
 class RocksEngine:
-    """Makes stores in directories below `root`, for `storage.checkpoint`."""
+    """The `Engine` that opens RocksDB stores in directories below `root`."""
 
     def __init__(self, root: Path, settings: StoreSettings | None = None) -> None:
         self._root = root
@@ -232,7 +236,7 @@ class RocksEngine:
 
     @contextlib.contextmanager
     def inspect(self, path: str) -> Iterator[RocksView]:
-        # Opened without the right to write, the database changes no file of the state.
+        # Read-only mode does not modify any file of the state.
         database = _open(self._root / path, StoreSettings(block_cache_bytes=1 << 20, max_open_files=32), read_only=True)
         view = RocksView(database.iter(), database.iter(), self._root / path)
         try:
@@ -247,10 +251,10 @@ class RocksEngine:
 
 
 def storage_error(action: str, path: Path, error: Exception) -> StorageError | Busy:
-    """The error of our tree for one of RocksDB's, which have no types: the text tells.
+    """Convert a RocksDB error to a raftkv error. RocksDB's errors have no types, so the message is matched.
 
-    A write that is refused to slow the writer down is `Busy`, and nothing was written. Everything else is final: RocksDB does not
-    write again after an error in the background, so the store is closed, and opened at its last flush.
+    A write stall becomes `Busy`, and nothing was written. Every other error is final: RocksDB refuses writes after a
+    background error, so the store must be closed and reopened at its last flush.
     """
     text = str(error)
     if text.startswith(("Result incomplete", "Operation aborted")) and "stall" in text:
@@ -266,7 +270,7 @@ def storage_error(action: str, path: Path, error: Exception) -> StorageError | B
 
 
 def _is_missing(path: Path) -> bool:
-    """Whether there surely is no such file. `Path.exists` takes every error for that from Python 3.14 on."""
+    """Return whether `path` definitely does not exist. From Python 3.14 on, `Path.exists` hides all errors."""
     try:
         path.stat()
     except FileNotFoundError:
@@ -282,13 +286,14 @@ def _damaged(path: Path, how: str) -> StateDamaged:
 
 def _open(path: Path, settings: StoreSettings, *, read_only: bool = False) -> rocksdict.Rdict:
     table = rocksdict.BlockBasedOptions()
-    # A long value is a block of its own, which is read whenever a walk begins before it. The other kind of cache is made of many parts,
-    # none of which holds such a block.
+    # A large value forms its own block, which is read by every scan that starts just before it. The LRU cache is split
+    # into shards too small to hold such a block, so use the hyper clock cache.
     table.set_block_cache(rocksdict.Cache.new_hyper_clock_cache(settings.block_cache_bytes, _BLOCK_BYTES))
     table.set_bloom_filter(10, False)
     table.set_cache_index_and_filter_blocks(True)
     table.set_pin_l0_filter_and_index_blocks_in_cache(True)
-    # In parts, because the whole filter of a file of many short rows would take the place of everything else in the cache, or find none.
+    # Partition indexes and filters. The whole filter of a file with many short rows would evict everything else from
+    # the cache, or not fit at all.
     table.set_index_type(rocksdict.BlockBasedIndexType.two_level_index_search())
     table.set_partition_filters(True)
     table.set_pin_top_level_index_and_filter(True)
@@ -300,22 +305,24 @@ def _open(path: Path, settings: StoreSettings, *, read_only: bool = False) -> ro
     options.set_max_write_buffer_number(settings.memtables)
     options.set_db_write_buffer_size(settings.memtable_bytes * settings.memtables)
     options.set_max_open_files(settings.max_open_files)
-    # A flush and up to three compactions at a time: the rows at the top do not pile up while a long one goes on below. And fewer of them:
-    # keys have no order, so each rewrites most of the level that it goes to, whose size is that of eight memtables or twice as much.
+    # Allow a flush and up to 3 compactions at once, so that level 0 does not pile up during a long compaction of a
+    # deeper level. Also compact less often: keys arrive in random order, so each compaction rewrites most of its target
+    # level, whose size is 8 to 16 memtables.
     options.set_max_background_jobs(4)
     options.set_level_zero_file_num_compaction_trigger(8)
     options.set_max_bytes_for_level_base(128 << 20)
-    # A table goes to the disk all at once when it is finished, and the log's fsync waits behind it; `bytes_per_sync` does not prevent
-    # that in rocksdict's build. So those of the two upper levels, which are written most often, are small.
+    # A finished SST file is written out all at once and delays the WAL's fsync; `bytes_per_sync` does not prevent that
+    # in rocksdict's build. So keep the files of the two most frequently written levels small.
     options.set_target_file_size_base(4 << 20)
     options.set_target_file_size_multiplier(4)
-    # Most of what is looked up to be written is new: this tells so without a search.
+    # Most keys that are looked up before a write are new. The Bloom filter detects that without a search.
     options.set_memtable_prefix_bloom_ratio(0.05)
     options.set_memtable_whole_key_filtering(True)
     options.set_allow_concurrent_memtable_write(False)  # there is one writer
     options.set_compression_type(rocksdict.DBCompressionType.lz4())
     options.set_paranoid_checks(True)
-    # A write that would be slowed down is refused, and applying waits until compaction has caught up: that must not take seconds.
+    # RocksDB refuses a write that it would have to delay, and applying then waits for compaction. High thresholds keep
+    # that wait short.
     options.set_level_zero_slowdown_writes_trigger(64)
     options.set_level_zero_stop_writes_trigger(96)
     options.set_bytes_per_sync(1 << 20)
@@ -326,11 +333,12 @@ def _open(path: Path, settings: StoreSettings, *, read_only: bool = False) -> ro
     if not path.parent.is_dir():
         raise StorageError(f"cannot open the state in {path}: the directory above it does not exist")
     if _is_missing(path / "CURRENT") and any(path.glob("*.sst")):
-        # RocksDB would begin an empty database there, and remove the tables: perhaps the only copy of the state.
+        # RocksDB would create an empty database and delete the SST files, which may be the only copy of the state.
         raise _damaged(path, "it has tables, and CURRENT is missing")
     access = rocksdict.AccessType.read_only(False) if read_only else rocksdict.AccessType.read_write()
     try:
-        # Named, because those of a database that is there would be taken from its files, which tell neither the filter nor the cache.
+        # Pass the column family's options explicitly. Otherwise an existing database loads them from its files, which
+        # record neither the filter nor the cache.
         return rocksdict.Rdict(str(path), options, {"default": options}, access)
     except Exception as error:
         raise storage_error("open", path, error) from error
@@ -347,7 +355,7 @@ def _walk(iterator: rocksdict.RdictIter, start: bytes, end: bytes, limit: int | 
             yield key, iterator.value()
             left -= 1
             iterator.next()
-        # An iterator that meets a damaged block ends as if there were no more rows; only its status tells.
+        # An iterator that hits a corrupt block just ends; only its status reveals the error.
         iterator.status()
     except Exception as error:
         raise storage_error("read", path, error) from error
@@ -374,7 +382,7 @@ def _walk_backwards(
 
 
 def _verify(iterator: rocksdict.RdictIter, path: Path) -> None:
-    """Visit every row: RocksDB compares the checksum of each block that it reads."""
+    """Read every row, so that RocksDB verifies the checksum of every block."""
     try:
         iterator.seek_to_first()
         count, valid, step = 0, iterator.valid, iterator.next
@@ -395,7 +403,7 @@ def _count(iterator: rocksdict.RdictIter, start: bytes, end: bytes, path: Path) 
         while iterator.valid() and iterator.key() < end:
             count += 1
             if count % _PAGE_ROWS == 0:
-                time.sleep(0)  # lets a thread that waits for the GIL have it now, rather than after the switch interval
+                time.sleep(0)  # release the GIL now, rather than after the switch interval
             iterator.next()
         iterator.status()
     except Exception as error:
