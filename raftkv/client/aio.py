@@ -1,7 +1,7 @@
-"""`AsyncClient`: for programs with asyncio. The same as `client.py`, awaited.
+"""`AsyncClient`, the asyncio counterpart of `client.py`, with its connections and pool.
 
-A client belongs to one event loop, until that is closed; a process that is forked begins with an empty pool. A task that is cancelled in
-the middle of a call gives its place back without the connection: what it sent may still happen.
+A client is bound to one event loop until that loop closes. A forked child starts with an empty pool. Cancelling a task
+during a call closes its connection and frees its pool slot, but a command that was already sent may still be applied.
 """
 
 from __future__ import annotations
@@ -34,19 +34,19 @@ from raftkv.hosts import notice_loss, reach
 _RECEIVE_BYTES = 1 << 16
 _SEND_BYTES = 1 << 18
 _MOST_HEARD = 1024
-"""Answers that are taken at a time where it is not known how many come."""
+"""Maximum replies parsed at once when their number is not known in advance."""
 
 _Result = TypeVar("_Result")
 _Returned = TypeVar("_Returned")
 
 
 class _Reader(asyncio.StreamReader):
-    """A stream that tells whether anything has come that was not read. What came before the connection broke can be read yet."""
+    """A stream reader that tracks unread data. Data received before a connection error stays readable."""
 
     unread = False
     ended = False
     reason = "the node closed the connection"
-    """Why there is nothing more, once it has ended."""
+    """Why the stream ended, once `ended` is true."""
 
     def feed_data(self, data: Iterable[SupportsIndex]) -> None:
         self.unread = True
@@ -62,22 +62,22 @@ class _Reader(asyncio.StreamReader):
 
     async def read(self, n: int = -1) -> bytes:
         received = await super().read(n)
-        self.unread = len(received) == n  # else it was all that there was
+        self.unread = len(received) == n  # a short read has drained the buffer
         return received
 
 
 Connect = Callable[[], socket.socket]
-"""Makes a connection at once, or raises `OSError`."""
+"""Returns a connected socket without blocking, or raises `OSError`."""
 
 
 _Streams = tuple[_Reader, asyncio.StreamWriter]
 
 
 async def _connect(address: Address, timeout_s: float, here: Connect | None) -> _Streams:
-    """A connection made by `here`, or to the first of the host's addresses that takes one.
+    """Connect through `here` if it is given, otherwise to the first address of the host that accepts.
 
     Raises:
-        OSError: there is none.
+        OSError: The connection failed.
     """
     if here is not None:
         async with asyncio.timeout(timeout_s):
@@ -93,30 +93,31 @@ async def _open(address: Address, here: Connect | None) -> _Streams:
         transport, _ = await loop.create_connection(lambda: protocol, address.host, address.port)
         notice_loss(transport.get_extra_info("socket"), KEEP_ALIVE_S, 2 * KEEP_ALIVE_S)
     else:
-        transport, _ = await loop.connect_accepted_socket(lambda: protocol, here())  # which takes one of any family
+        # accepts a socket of any address family
+        transport, _ = await loop.connect_accepted_socket(lambda: protocol, here())
     return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
 
 
 class _Line:
-    """A place of the pool: what the core knows of it, and its connection."""
+    """A pool slot with its streams. It performs the effects that the core yields."""
 
     def __init__(self, lane: Lane, epoch: int, here: Connect | None) -> None:
         self.lane = lane
         self.epoch = epoch
-        """Of its pool, when it was made."""
+        """The pool's epoch when this connection was created."""
         self._here = here
         self._streams: _Streams | None = None
         self._reader = ReplyReader()
         _lines.add(self)
 
     async def do(self, effect: Effect) -> Outcome:
-        """Carry out a step; what came of it."""
+        """Perform `effect` and return its outcome."""
         try:
             match effect:
                 case Open(address, timeout_s):
                     self.close()
                     self._streams = await _connect(address, timeout_s, self._here)
-                    if self.lane.ended is not None:  # while it connected
+                    if self.lane.ended is not None:  # ended while connecting
                         self.close()
                         return Broken(self.lane.ended)
                     self._reader = ReplyReader()
@@ -130,7 +131,7 @@ class _Line:
                     await asyncio.sleep(seconds)
                 case Close():
                     self.close()
-        except OSError as error:  # TimeoutError is one
+        except OSError as error:  # includes TimeoutError
             return Broken(str(error) or type(error).__name__)
         return None
 
@@ -144,7 +145,7 @@ class _Line:
         received = b""
         try:
             async with asyncio.timeout(timeout_s) as timeout:
-                with suppress(ConnectionError):  # a node that takes no more of a request may have said why
+                with suppress(ConnectionError):  # a node that stops reading may have sent an error first
                     for offset in range(0, len(data), _SEND_BYTES):
                         writer.write(data[offset : offset + _SEND_BYTES])
                         await writer.drain()
@@ -186,56 +187,61 @@ class _Line:
             return Broken(str(error) or type(error).__name__, answers)
 
     def check(self) -> None:
-        """Notice that the node has closed the connection while nobody used it, or has said what nobody asked for: then nothing has to be
-        sent to find out, and no answer is taken for that to another request."""
+        """Drop an idle connection that the node has closed or that holds unsolicited data.
+
+        This avoids sending on a dead connection and mistaking stale data for the next reply.
+        """
         if self._streams is None:
             return
         reader, writer = self._streams
-        if self._reader.pending or reader.ended or reader.unread or writer.is_closing():  # it is closing when it was reset
+        # is_closing() is true after a reset
+        if self._reader.pending or reader.ended or reader.unread or writer.is_closing():
             self.drop()
 
     def aim(self, address: Address | None) -> None:
-        """Have the next call go to `address`, if that matters."""
+        """Direct the next call to `address`, reconnecting if necessary. None means any node."""
         if address not in (None, self.lane.address):
             self.drop()
             self.lane.aim = address
 
     def drop(self) -> None:
-        """Close the connection, and have another the next time."""
+        """Close the connection. The next call reconnects."""
         self.lane.address = None
         self.close()
 
     def end(self, reason: str) -> None:
-        """Close the connection, and have no other. What was told first stays."""
+        """Close the connection permanently. The first `reason` given is kept."""
         self.lane.ended = self.lane.ended or reason
         self.drop()
 
     def close(self) -> None:
-        """Close the connection, if there is one. What has not left yet never does: a node that hangs would keep the connection for it."""
+        """Abort the connection, if any. Unsent data is discarded, as flushing to a hung node would keep it open."""
         if self._streams is not None:
             (_, writer), self._streams = self._streams, None
-            with suppress(RuntimeError):  # its event loop was closed, and nothing is left of the connection but this object
+            with suppress(RuntimeError):  # the event loop is closed, so there is nothing left to abort
                 writer.transport.abort()
 
     def leave_to_parent(self, nowhere: socket.socket) -> None:
-        """In a process that was forked: have `nowhere`, a socket without a connection, in the place of the one that there is. That closes
-        it here alone. The event loop would take it out of what the loop of the parent waits for: the kernel has that in common for both."""
+        """In a forked child, replace the socket's descriptor with that of the unconnected socket `nowhere`.
+
+        This closes the connection in the child only. Closing it through the event loop would also unregister it in the
+        parent, because both processes share the kernel's selector.
+        """
         if self._streams is not None and not self._streams[1].is_closing():
             os.dup2(nowhere.fileno(), self._streams[1].get_extra_info("socket").fileno(), inheritable=False)
 
 
 _lines: weakref.WeakSet[_Line] = weakref.WeakSet()
-"""All places of this process, those in use too."""
+"""All connections of this process, including those in use."""
 
 
 class _Pool:
-    """The places, of which there are `most`. Of those that are connected to the node that a call wants to go to, the one used last is taken
-    first."""
+    """A pool of at most `most` connections for non-blocking calls. See `pool.Pool` for the policy."""
 
     def __init__(self, core: Core, most: int) -> None:
         self.core = core
         self.here: Connect | None = None
-        """What connects, where no address leads to the node."""
+        """Opens connections to a node that has no network address."""
         self._most = most
         self._closed = False
         self._epoch = 0
@@ -243,26 +249,28 @@ class _Pool:
         _pools.add(self)
 
     def begin(self) -> None:
-        """Have no places, none that is taken, and no event loop: at first, when the loop has been closed, and in a process that was forked.
-        What there was is dropped as it is, for it cannot be used without its loop."""
+        """Reset to an empty pool without an event loop: at creation, after the loop has closed, and after a fork.
+
+        Old connections are abandoned without being closed, because they are unusable without their loop.
+        """
         self._loop: asyncio.AbstractEventLoop | None = None
         self.idle: list[_Line] = []
         self._free = asyncio.Semaphore(self._most)
         self._busy: set[_Line] = set()
-        """The places of calls that wait for nothing but their answer."""
+        """Connections in use by ordinary calls."""
         self._waiting: set[_Line] = set()
-        """Those of the others, of which there may be any number."""
+        """Connections in use by blocking commands. Their number is not limited."""
         self._kept: weakref.WeakSet[_Line] = weakref.WeakSet()
-        """Those of subscriptions."""
+        """Connections of subscriptions."""
         self._epoch += 1
 
     async def take(self, timeout_s: float, commands: Sequence[AnyCommand] = (), view: View = PLAIN) -> _Line:
-        """A place for one call, of `commands` in `view`, connected to the node that they are for if there is one.
+        """Borrow a connection for `commands`, preferring one to the node that `view` selects.
 
         Raises:
-            Busy: all were taken for `timeout_s`.
-            Unavailable: the client has been closed.
-            InvalidRequest: the client is used in another event loop, which has not been closed.
+            Busy: All connections were in use for `timeout_s` seconds.
+            Unavailable: The client is closed.
+            InvalidRequest: The client is bound to another event loop that is still open.
         """
         self._belong()
         counts = not any(command.waits_s for command in commands)
@@ -294,11 +302,11 @@ class _Pool:
         self._loop = loop
 
     def extra(self) -> _Line:
-        """A place besides those of the pool, for who keeps a connection.
+        """Return a long-lived connection that does not count towards the pool size.
 
         Raises:
-            Unavailable: the client has been closed.
-            InvalidRequest: the client is used in another event loop, which has not been closed.
+            Unavailable: The client is closed.
+            InvalidRequest: The client is bound to another event loop that is still open.
         """
         self._belong()
         if self._closed:
@@ -308,7 +316,7 @@ class _Pool:
         return line
 
     def give_back(self, line: _Line) -> None:
-        """The call is over. Its connection is kept for the next one, as `pool.py` says."""
+        """Return a borrowed connection to the pool. See `Pool.give_back`."""
         if line.epoch != self._epoch:
             return
         if line in self._busy:
@@ -320,9 +328,9 @@ class _Pool:
             self.idle.pop(0).drop()
 
     def close(self, failed: bool = False) -> None:
-        """Close all connections, those in use when their calls are over, and end the subscriptions, as `Pool.close` does."""
+        """Close idle connections now and borrowed ones on return, and end subscriptions. See `Pool.close`."""
         self._closed = True
-        self._free.release()  # who waits for a place hears of it, and wakes the next one
+        self._free.release()  # wake one waiter, which wakes the next
         idle, self.idle = self.idle, []
         for line in idle:
             line.close()
@@ -333,10 +341,10 @@ class _Pool:
                 line.end(self.core.ended or CLOSED)
 
     async def drive(self, line: _Line, flow: Generator[Effect, Outcome, _Returned]) -> _Returned:
-        """Carry out `flow` to its end.
+        """Run the generator `flow` to completion, performing its effects on `line`, and return its result.
 
         Raises:
-            Unavailable: the place is that of another event loop or process, where alone it may go on.
+            Unavailable: The connection belongs to another event loop or process.
         """
         if line.epoch != self._epoch:
             raise Unavailable("this transaction or subscription began in another event loop or process; nothing of it happens here")
@@ -348,10 +356,11 @@ class _Pool:
                 outcome = await line.do(effect)
         except StopIteration as stop:
             return cast("_Returned", stop.value)
-        except BaseException as error:  # cancelled in the middle: the answers that come would be taken for others
+        except BaseException as error:  # cancelled midway: late replies would be matched to other requests
             flow.close()
             listened = isinstance(error, asyncio.CancelledError) and isinstance(effect, Listen)
-            if not listened or line.lane.address is None:  # else nothing was asked, and what comes is for who listens next
+            # A cancelled Listen has no request outstanding, so its connection stays usable.
+            if not listened or line.lane.address is None:
                 line.drop()
             raise
 
@@ -361,8 +370,8 @@ _pools: weakref.WeakSet[_Pool] = weakref.WeakSet()
 
 
 _of_the_parent: list[_Line] = []
-"""What was connected by the process that forked this one. It is kept, since a connection that is dropped would have its event loop close
-it."""
+"""Connections inherited from the parent process. They stay referenced, because garbage collection would close them
+through the event loop."""
 
 
 def _begin_anew() -> None:
@@ -370,7 +379,8 @@ def _begin_anew() -> None:
     _lines.clear()
     for pool in tuple(_pools):
         pool.begin()
-    with suppress(OSError), socket.socket() as nowhere:  # if there can be none, the others stay open until this process ends
+    # without a spare socket, they stay open until this process exits
+    with suppress(OSError), socket.socket() as nowhere:
         for line in _of_the_parent:
             line.leave_to_parent(nowhere)
 
@@ -380,7 +390,11 @@ if hasattr(os, "register_at_fork"):
 
 
 class AsyncClient(Awaited[Text], Commands, Views):
-    """A client of a cluster, for programs with asyncio. Arguments and errors are those of `raftkv.client.Client`."""
+    """An asyncio client of a raftkv cluster. Its arguments and errors are those of `raftkv.client.Client`.
+
+    Use one client per event loop. Cancelling a call leaves the outcome of a write unknown, so prefer a `timeout`, whose
+    error says whether the write was applied.
+    """
 
     @overload
     def __init__(
@@ -419,43 +433,48 @@ class AsyncClient(Awaited[Text], Commands, Views):
         self.close()
 
     def close(self, ended: str | None = None, *, failed: bool = False) -> None:
-        """Close all connections. Calls that run go on; new ones are refused, and subscriptions end. The arguments are those of
-        `raftkv.client.Client.close`."""
+        """Close all connections. Running calls finish, new calls raise `Unavailable`, and subscriptions end.
+
+        See `raftkv.client.Client.close` for the arguments.
+        """
         self._pool.core.ended = self._pool.core.ended or ended
         self._pool.close(failed)
 
     def connect_by(self, connect: Connect) -> None:
-        """Have `connect` make all connections from now on: for a node that is not reached by an address."""
+        """Open all future connections with `connect`, for a node that has no network address."""
         self._pool.here = connect
 
     def within(self, timeout: float) -> AsyncClient[Text]:
-        """The same client, whose calls may take `timeout` seconds: ``await client.within(0.5).get("k")``."""
+        """Return a view of this client with a timeout of `timeout` seconds per call.
+
+        Example: ``await client.within(0.5).get("k")``.
+        """
         view = copy(self)
         view._timeout_s = check_timeout(timeout)
         return view
 
     def in_bytes(self) -> AsyncClient[bytes]:
-        """The same client, whose replies are bytes."""
+        """Return a view of this client that returns `bytes`, whatever `decode_responses` says."""
         view: Any = copy(self)
         view._decode = False
         result: AsyncClient[bytes] = view
         return result
 
-    async def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:  # noqa: ASYNC109 - no cancellation: an outcome
-        """Do any `Command`, within `timeout` seconds or those of the client."""
+    async def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:  # noqa: ASYNC109
+        """Run a `Command` and return its result. `timeout`, in seconds, overrides the client's timeout."""
         [outcome] = await self._perform([command], timeout)
         return delivered(outcome, self._decode)
 
     async def execute(self, *args: Value, timeout: float | None = None) -> Any:  # noqa: ASYNC109
-        """Do any command by its name and arguments; see `raftkv.client.Client.execute`."""
+        """Run any command by name. See `raftkv.client.Client.execute`."""
         return await self.run(any_command(args), timeout=timeout)
 
     def pipeline(self, *, timeout: float | None = None) -> AsyncPipeline:
-        """Commands that are sent together; `timeout` seconds are for all of them."""
+        """Return an empty `AsyncPipeline`. `timeout`, in seconds, applies to all its commands together."""
         return AsyncPipeline(self, timeout)
 
     def transaction(self, *watch: Key, timeout: float | None = None) -> AsyncTransaction[Text]:
-        """Commands that happen together or not at all; see `raftkv.client.Client.transaction`."""
+        """Return a transaction for use in an ``async with`` block. See `raftkv.client.Client.transaction`."""
         return AsyncTransaction(self, watch, timeout)
 
     async def transact(
@@ -464,7 +483,7 @@ class AsyncClient(Awaited[Text], Commands, Views):
         *watch: Key,
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> _Result:
-        """Run `work` in a transaction until it went through; see `raftkv.client.Client.transact`."""
+        """Run `work` in a transaction, retrying when a watched key changes. See `raftkv.client.Client.transact`."""
         end_s = monotonic() + self._seconds(timeout)
         while True:
             began_s = monotonic()
@@ -472,11 +491,11 @@ class AsyncClient(Awaited[Text], Commands, Views):
                 async with AsyncTransaction(self, watch, max(end_s - began_s, 0.001), end_s) as transaction:
                     return await work(transaction)
             except WatchFailed:
-                if 2 * monotonic() - began_s >= end_s:  # another attempt would end in the middle, and be uncertain
+                if 2 * monotonic() - began_s >= end_s:  # another attempt would time out midway and be uncertain
                     raise
 
     async def scan_iter(self, *, match: Key | None = None, count: int | None = None, type: str | None = None) -> AsyncIterator[Text]:
-        """All keys, page after page; see `raftkv.client.Client.scan_iter`."""
+        """Iterate over keys with SCAN. See `raftkv.client.Client.scan_iter`."""
         cursor = 0
         while True:
             cursor, found = await self.scan(cursor, match=match, count=count, type=type)
@@ -486,14 +505,14 @@ class AsyncClient(Awaited[Text], Commands, Views):
                 return
 
     def subscribe(self, *channels: Key, patterns: Key | Sequence[Key] = (), timeout: float | None = None) -> AsyncSubscription[Text]:
-        """Listen to channels, in an ``async with`` block; see `raftkv.client.Client.subscribe`."""
+        """Return a subscription for use in an ``async with`` block. See `raftkv.client.Client.subscribe`."""
         return AsyncSubscription(self, channels, patterns, self._seconds(timeout))
 
     def _seconds(self, timeout: float | None) -> float:
         return self._timeout_s if timeout is None else check_timeout(timeout)
 
     async def _perform(self, commands: Sequence[AnyCommand], timeout: float | None) -> list[Any]:  # noqa: ASYNC109
-        """The outcomes of `commands`."""
+        """Run `commands` on a pooled connection and return the result or error of each."""
         pool, view = self._pool, self._view
         timeout_s = self._seconds(timeout)
         began_s = monotonic()
@@ -505,7 +524,7 @@ class AsyncClient(Awaited[Text], Commands, Views):
 
 
 class AsyncPipeline(CommandQueue):
-    """Commands that are sent together; see `raftkv.client.Pipeline`. Only `execute` is awaited."""
+    """`raftkv.client.Pipeline` for asyncio. Only `execute` is awaited."""
 
     def __init__(self, client: AsyncClient[bytes] | AsyncClient[str], timeout: float | None) -> None:
         super().__init__()
@@ -519,7 +538,7 @@ class AsyncPipeline(CommandQueue):
         self.take()
 
     async def execute(self, *, raise_on_error: bool = True) -> list[Any]:
-        """Do everything that was kept, in order; see `raftkv.client.Pipeline.execute`."""
+        """Send the queued commands and return their results. See `raftkv.client.Pipeline.execute`."""
         commands = self.take()
         outcomes = await self._client._perform(commands, self._timeout) if commands else []
         results = all_delivered(outcomes, self._client._decode)
@@ -529,8 +548,7 @@ class AsyncPipeline(CommandQueue):
 
 
 class AsyncTransaction(CommandQueue, Generic[Text]):
-    """Commands that happen together, at the end of an ``async with`` block; see `raftkv.client.Transaction`. What is read by ``now`` is
-    awaited."""
+    """`raftkv.client.Transaction` for an ``async with`` block. Only the methods of ``now`` are awaited."""
 
     def __init__(self, client: AsyncClient[Text], watch: tuple[Key, ...], timeout: float | None, end_s: float = math.inf) -> None:
         super().__init__()
@@ -539,9 +557,9 @@ class AsyncTransaction(CommandQueue, Generic[Text]):
         self._timeout_s = client._seconds(timeout)
         self._end_s = end_s
         self._place: tuple[_Line, Attempt] | None = None
-        self._turn = asyncio.Lock()  # tasks may read at once, and there is one connection
+        self._turn = asyncio.Lock()  # concurrent reads share one connection
         self.results: list[Any] = []
-        """What the commands were answered, once the block has ended."""
+        """The result of each queued command, available after the block."""
 
     async def __aenter__(self) -> AsyncTransaction[Text]:
         pool = self._client._pool
@@ -562,12 +580,13 @@ class AsyncTransaction(CommandQueue, Generic[Text]):
         pool = self._client._pool
         commands = self.take()
         try:
-            async with self._turn:  # a task that nobody awaited may be reading yet
+            async with self._turn:  # a task that was not awaited may still be reading
                 if error is None:
                     outcomes = whole(await pool.drive(line, attempt.commit(commands)))
                     self.results = all_delivered(outcomes, self._client._decode)
                 else:
-                    with suppress(Unavailable):  # another event loop or process has nothing to undo, and ends the block by `error`
+                    # Another event loop or process has nothing to undo; let `error` propagate.
+                    with suppress(Unavailable):
                         await pool.drive(line, attempt.abandon())
         finally:
             self._leave(line)
@@ -576,12 +595,13 @@ class AsyncTransaction(CommandQueue, Generic[Text]):
 
     @property
     def now(self) -> AsyncNow[Text]:
-        """The methods of a client, done at once: for the reads that the transaction rests on."""
+        """A view whose commands run immediately, for the reads that the transaction depends on."""
         return AsyncNow(self)
 
     def _leave(self, line: _Line) -> None:
         self._place = None
-        if not self._turn.locked():  # else the end of the block was cancelled while a task was reading yet, which then gives it back
+        # If the lock is held, the exit was cancelled during a read, and the reading task returns the connection.
+        if not self._turn.locked():
             self._client._pool.give_back(line)
 
     async def _look(self, command: AnyCommand) -> Any:
@@ -593,13 +613,13 @@ class AsyncTransaction(CommandQueue, Generic[Text]):
                 [outcome] = whole(await self._client._pool.drive(line, attempt.look(command)))
             finally:
                 if self._place is None:
-                    line.drop()  # nobody has told the node to watch nothing any more
+                    line.drop()  # UNWATCH was never sent on it
                     self._client._pool.give_back(line)
         return delivered(outcome, self._client._decode)
 
 
 class AsyncSubscription(Generic[Text]):
-    """What is published on channels, for one task; see `raftkv.client.Subscription`. It begins with its ``async with`` block."""
+    """`raftkv.client.Subscription` for one asyncio task. It subscribes on entering its ``async with`` block."""
 
     def __init__(self, client: AsyncClient[Text], channels: Sequence[Key], patterns: Key | Sequence[Key], timeout_s: float) -> None:
         self._pool = client._pool
@@ -626,21 +646,21 @@ class AsyncSubscription(Generic[Text]):
                 yield event
 
     async def get(self, timeout: float | None = None) -> Message[Text] | Missed | None:  # noqa: ASYNC109
-        """What comes next; see `raftkv.client.Subscription.get`."""
+        """Return the next event, or None after `timeout` seconds. See `raftkv.client.Subscription.get`."""
         event = await self._pool.drive(self._line, self._listener.next(timeout))
         return cast("Message[Text] | Missed | None", heard(event, self._decode))
 
     def close(self) -> None:
-        """End the subscription; see `raftkv.client.Subscription.close`."""
+        """End the subscription and any running iteration."""
         self._line.end(ENDED)
 
 
 class AsyncNow(Awaited[Text], Commands):
-    """What a transaction reads before it happens."""
+    """The type of `AsyncTransaction.now`: client methods that run immediately instead of being queued."""
 
     def __init__(self, transaction: AsyncTransaction[Text]) -> None:
         self._transaction: AsyncTransaction[Text] = transaction
 
     async def run(self, command: AnyCommand) -> Any:
-        """Do `command` at once."""
+        """Run `command` immediately and return its result."""
         return await self._transaction._look(command)

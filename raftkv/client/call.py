@@ -1,16 +1,16 @@
-"""The fate of the commands of one call: what is sent now, what an answer means, what is sent again, and what is told in the end.
+"""Retry logic for the commands of one call: what to send, how to interpret replies and which error to report.
 
-What always holds:
-
-- An outcome is final. A command has one when it was answered, or when it is not known and never will be.
-- A read may be sent at any time, and a write in a session as often as needed, for its number makes it happen once. Everything else is
-  sent again only if every node that it was sent to said that it did not happen.
-- Commands take effect in their order. What is sent together is writes and then reads: a read that comes before a write is answered before
-  that leaves, since a read that had to be asked again would see the write. An answer to a read is dropped if a write before it has to be
-  sent again.
-- A large write that may still be on its way is not sent again, which would multiply it on a slow link. A small placeholder is sent under
-  its number instead. The answer is the write's own if that was applied first; otherwise the write can never happen, and gets a new number.
-- `Uncertain` is told of what may have happened, `Unavailable` and `Busy` only of what surely did not, and never will.
+Invariants:
+- An outcome is final. A command has one once it is answered, or once its result can no longer be learned.
+- A read may be resent at any time. So may a write in a session, because its sequence number deduplicates it. Any other
+  command is resent only if every node that received it refused it.
+- Commands take effect in order. A batch consists of writes followed by reads. A write waits for the replies to earlier
+  reads, because a retried read would otherwise see it. A read's reply is discarded if an earlier write must be resent.
+- A large write that may still be in flight is not resent, because copies would pile up on a slow link. A small
+  placeholder is sent with the same sequence number instead. If the write was applied first, the reply is the write's.
+  Otherwise the write can never be applied, and it is resent with a new number.
+- A command that may have been applied fails with `Uncertain`. `Unavailable` and `Busy` mean that it was not applied and
+  never will be.
 """
 
 from __future__ import annotations
@@ -27,31 +27,35 @@ from raftkv.client.view import PLAIN, View
 from raftkv.errors import Busy, ProtocolError, RaftkvError, Refused, ReplyError, Unavailable, Uncertain, UnderReplicated
 
 MOST_COMMANDS: Final = 512
-"""Commands that are sent together; below the number of replies that a session keeps."""
+"""Maximum commands per batch. It must stay below the number of replies that a session caches."""
 MOST_BYTES: Final = 1 << 20
-"""Where the bytes that are sent together end; one larger command goes alone."""
+"""Maximum bytes per batch. A larger command is sent on its own."""
 
 REFUSALS: Final = frozenset({"CLUSTERDOWN", "OVERLOADED", "LOADING"})
-"""Codes of errors that say that nothing happened and that it may be tried again."""
+"""Error codes that mean that the command was not applied and may be retried."""
 
 UNDER_REPLICATED: Final = "UNDERREPLICATED"
-"""The code of the error that says that a write has happened, and too few have it yet."""
+"""Error code for a write that was applied but has not reached all the requested replicas."""
 
 _UNREADABLE: Final = "ERR Protocol error"
-"""How the error begins behind which a node reads nothing more, and closes the connection: a request is too large, for example."""
+"""Prefix of the error after which a node stops reading and closes the connection, as for an oversized request."""
 
 _CONDITIONS: Final = frozenset({b"NX", b"XX", b"GET", b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"})
-"""Options of SET with which it is not answered OK whatever the state is."""
+"""SET options that make the reply depend on the state."""
 
 _PLACEHOLDER: Final = "raftkv.placeholder"
-"""Not a command. In a session it uses up a number, and the stored answer is an error that names it."""
+"""Deliberately not a command. In a session it consumes a sequence number, and the cached reply is an error naming it.
+"""
 
 _OPEN: Final = object()
 
 
 class _Item:
-    """One command of the call. `number` is its place in the session, `sent` whether an answer is awaited, `floating` whether it may
-    happen without another request."""
+    """One command of the call.
+
+    `number` is its sequence number in the session. `sent` is true while a reply is awaited. `floating` is true if an
+    earlier attempt may still be applied.
+    """
 
     __slots__ = ("command", "floating", "number", "outcome", "sent")
 
@@ -64,18 +68,18 @@ class _Item:
 
     @property
     def open(self) -> bool:
-        """Whether there is no outcome yet."""
+        """Whether the command has no outcome yet."""
         return self.outcome is _OPEN
 
 
 class Call:
-    """The commands of one call and their outcomes, in order.
+    """Tracks the commands of one call until each has an outcome.
 
     Args:
-        commands: what to do; their kinds are known.
-        session: where writes are numbered, None where nodes have no sessions.
-        view: what is asked for beyond them.
-        policy: how the call is spread over the nodes, None if it is for the leader.
+        commands: The commands, with their kinds already resolved.
+        session: The session that numbers the writes, or None if the server has no sessions.
+        view: The read consistency and write acknowledgement level.
+        policy: The load-balancing policy, or None to use the leader.
     """
 
     def __init__(
@@ -88,13 +92,13 @@ class Call:
         self._sent: list[_Item] = []
         self._first = 0
         self.refusal: ReplyError | None = None
-        """The last refusal."""
+        """The most recent retryable error reply."""
         self.elsewhere = False
-        """Whether the last answers say that another node is to be asked."""
+        """Whether the latest replies call for switching to another node."""
 
     @property
     def over(self) -> bool:
-        """Whether every command has its outcome."""
+        """Whether every command has an outcome."""
         items = self._items
         while self._first < len(items) and not items[self._first].open:
             self._first += 1
@@ -102,41 +106,41 @@ class Call:
 
     @property
     def floats(self) -> bool:
-        """Whether something without an outcome may happen although nothing more is sent."""
+        """Whether a command without an outcome may still be applied even if nothing more is sent."""
         return any(item.open and item.floating for item in self._items)
 
     @property
     def begun(self) -> bool:
-        """Whether anything has an outcome, or may happen: then an error is not that of the whole call."""
+        """Whether any command has an outcome or may be applied. If so, an error cannot stand for the whole call."""
         return any(not item.open or item.floating for item in self._items)
 
     @property
     def repeatable(self) -> bool:
-        """Whether what `next_request` returned last can be sent again when no answer comes, and it is known how long that may take."""
+        """Whether the current batch can be resent if no reply arrives, and has a known maximum wait."""
         return all(self._may_repeat(item) and (item.command.kind is not Kind.BLOCKING or item.command.waits_s) for item in self._sent)
 
     @property
     def reads(self) -> bool:
-        """Whether anything that `next_request` returned last may read."""
+        """Whether the current batch may contain a read."""
         return any(not item.command.kind.changes_keys for item in self._sent)
 
     @property
     def writes(self) -> bool:
-        """Whether anything of it may write."""
+        """Whether the current batch may contain a write."""
         return any(not item.command.kind.harmless for item in self._sent)
 
     @property
     def waits_s(self) -> float:
-        """How many seconds what `next_request` returned last would wait if it had the time."""
+        """The total seconds for which the commands of the current batch ask to block."""
         return sum(item.command.waits_s for item in self._sent)
 
     def without_sessions(self) -> None:
-        """The nodes have no sessions."""
+        """Stop numbering writes, because the server does not support sessions."""
         self._session = None
 
     @property
     def needs_session(self) -> bool:
-        """Whether a write is next and its session is not open."""
+        """Whether the next command is a write and the session has not been opened."""
         if self._session is None or self._session.opened or self.over:
             return False
         return self._items[self._first].command.kind.changes_keys
@@ -144,7 +148,7 @@ class Call:
     # Sending.
 
     def next_request(self, wait_s: float = 0.0) -> tuple[bytes, int]:
-        """What to send now, and how many answers it has; a command that waits may do so for `wait_s` seconds at most."""
+        """Return the next batch and its number of replies. Blocking commands wait at most `wait_s` seconds."""
         sent: list[_Item] = []
         parts: list[bytes] = []
         size = 0
@@ -176,15 +180,21 @@ class Call:
         return b"".join(parts), len(sent)
 
     def _needs_placeholder(self, item: _Item) -> bool:
-        """Whether `item` is a large write that may still happen. Such a write is sent alone, so no later command has a number yet. Where
-        all nodes must have a write, UNDERREPLICATED would not say which of the two was applied."""
+        """Return whether `item` is a large write that may still be applied.
+
+        Such a write is sent on its own, so no later command has a sequence number yet. Writes that all replicas must
+        acknowledge are excluded: UNDERREPLICATED would not say whether the write or the placeholder was applied.
+        """
         command = item.command
         return item.floating and command.kind is Kind.WRITE and self.view.writes != "all" and sum(map(len, command.args)) > MOST_BYTES
 
     def _is_early(self, command: AnyCommand) -> bool:
-        """Whether `command` is acknowledged by the leader's disk alone. That is for what is answered OK whatever the state is, as no write
-        is that has a number: the state may know no such session, or have applied the number before. And it is for a command that is alone
-        in its call: one that was refused is sent again, and without numbers it would take effect after those that stood behind it."""
+        """Return whether `command` is sent without a session, to be acknowledged by the leader's disk alone.
+
+        That requires a reply of OK regardless of the state. No session write qualifies, because the session may have
+        expired or the number may be a duplicate. The command must also be the only one in its call: without sequence
+        numbers, a refused and resent command could take effect after its successors.
+        """
         if self.view.writes != "leader" or len(self._items) > 1:
             return False
         conditions = {argument.upper() for argument in command.args[3:]} & _CONDITIONS
@@ -193,13 +203,13 @@ class Call:
     def _may_repeat(self, item: _Item) -> bool:
         return item.command.kind.harmless or item.number is not None
 
-    # Answers.
+    # Replies.
 
     def answered(self, answers: Sequence[Answer], *, broken: str | None = None) -> str | None:
-        """The answers to the last request have come, or the first of them, if the connection then failed for the reason `broken`.
+        """Process the replies to the current batch. `broken` is the reason if the connection failed partway.
 
         Returns:
-            Why something has to be sent again, if so.
+            The reason why a command must be resent, or None.
         """
         problem = broken
         in_order = True
@@ -214,7 +224,7 @@ class Call:
         unread = bool(answers) and _is_unreadable(answers[-1])
         self.elsewhere |= unread
         for item in self._sent[len(answers) :]:
-            if unread:  # it surely did not happen this time
+            if unread:  # the node never parsed this attempt
                 continue
             if self._may_repeat(item):
                 item.floating = not item.command.kind.harmless
@@ -239,7 +249,8 @@ class Call:
                 item.floating = True
             elif not item.command.kind.harmless:
                 item.outcome = Uncertain(str(answer))
-            self.elsewhere |= not self._needs_placeholder(item)  # at the same node the placeholder cannot overtake the write
+            # Stay on this node, where the placeholder cannot overtake the write.
+            self.elsewhere |= not self._needs_placeholder(item)
         elif self._needs_placeholder(item) and str(answer).startswith(f"ERR unknown command '{_PLACEHOLDER}'"):
             item.number, item.floating = None, False
         elif code == UNDER_REPLICATED:
@@ -247,20 +258,20 @@ class Call:
         elif code == "FORGOTTEN" and in_session:
             item.outcome = Uncertain(str(answer))
         elif code == "NOSESSION" and in_session:
-            if item.number is not None:  # else it was lost with one before it
+            if item.number is not None:  # otherwise an earlier reply has already renewed the session
                 self._lose_session()
         elif code == "GAP" and in_session:
-            if item is self._lowest():  # a number below was used up without a trace, so the session can never go on
+            if item is self._lowest():  # a lower number was lost, so the session can never advance
                 self._lose_session()
         else:
             item.outcome = answer
 
     def _lowest(self) -> _Item | None:
-        """The first command that has a number and no outcome."""
+        """Return the first command that has a sequence number but no outcome."""
         return next((item for item in islice(self._items, self._first, None) if item.open and item.number is not None), None)
 
     def _lose_session(self) -> None:
-        """Nothing can be applied in the session any more. What may have been applied stays open for ever; the rest begins anew."""
+        """Replace a dead session. Writes that may have been applied become `Uncertain`, and the rest are renumbered."""
         if self._session is None:
             return
         for item in self._items:
@@ -270,16 +281,16 @@ class Call:
                     item.outcome = Uncertain(f"the session was lost while the outcome of {item.command.name} was not known")
         self._session.renew()
 
-    # The end.
+    # Finishing.
 
     def refuse(self, error: RaftkvError) -> None:
-        """Nothing more is sent: `error` is the outcome of all that have none, which surely did not happen."""
+        """Fail all remaining commands with `error`. The caller guarantees that none of them was applied."""
         for item in self._items:
             if item.open:
                 item.outcome = error
 
     def give_up(self, reason: str) -> None:
-        """There is no more time: every command gets the outcome that is true now."""
+        """Fail all remaining commands after a timeout, with `Uncertain` for those that may have been applied."""
         late: type[RaftkvError] = Busy if self.refusal is not None and self.refusal.code == "OVERLOADED" else Unavailable
         for item in self._items:
             if item.open and item.floating:
@@ -289,7 +300,7 @@ class Call:
         self.settle()
 
     def settle(self) -> None:
-        """The call ends, in whatever way: leave the session so that the next call can go on in it, or leave it behind."""
+        """Prepare the session for the next call: release unused numbers, or replace it if a write is unresolved."""
         if self._session is None:
             return
         unused: list[int] = []
@@ -305,7 +316,7 @@ class Call:
 
     @property
     def outcomes(self) -> list[Any]:
-        """The outcome of each command: what its method returns, or the error to raise."""
+        """The result or error of each command, in order."""
         return [item.outcome for item in self._items]
 
 
@@ -314,15 +325,17 @@ def _is_unreadable(answer: Answer) -> bool:
 
 
 def _follows(before: Kind, after: Kind) -> bool:
-    """Whether a command may be sent before the one before it has been answered."""
+    """Return whether a command of kind `after` may be sent before the reply to one of kind `before`."""
     if before is Kind.BLOCKING:
         return False
     return before is after or (after.harmless and (before is Kind.WRITE or before.harmless))
 
 
 def shaped(command: AnyCommand, answer: Answer) -> object:
-    """What the method of `command` returns for `answer`, or the error to raise. What was answered has happened, also when the answer does
-    not fit: where that has an effect, the error must not say that nothing did."""
+    """Convert `answer` to the result of `command`, or return the error to raise.
+
+    A malformed reply to a write gives `Uncertain`, because the write may have been applied.
+    """
     try:
         return command.shape(answer)
     except ProtocolError as error:

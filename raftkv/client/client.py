@@ -1,7 +1,7 @@
-"""`Client`: for programs with threads, over the connections of `pool.py`.
+"""`Client`, the blocking client, with its pipelines, transactions and subscriptions.
 
-A client may be used from any number of threads: a call takes a place of the pool for as long as it lasts, and waits for one within its
-deadline when all are taken.
+A client is thread-safe. Each call borrows a connection from the pool (`pool.py`). If all are in use, the call waits for
+one within its timeout.
 """
 
 from __future__ import annotations
@@ -31,23 +31,24 @@ _Result = TypeVar("_Result")
 
 
 class Client(Blocking[Text], Commands, Views):
-    """A client of a cluster, for programs with threads. See docs/client.md.
+    """A blocking, thread-safe client of a raftkv cluster. It connects on the first call.
+
+    The client finds the leader and retries failed requests. A write is retried in a session, so it is applied at most
+    once. In addition to its own errors, every method may raise:
+
+    - `Unavailable` or `Busy`: the call timed out. The command was not applied and never will be.
+    - `Uncertain`: the call timed out before it learned the outcome of a write. The write may have been applied or may
+      be applied later.
+    - `ReplyError`: a node replied with an error. The command was not applied.
 
     Args:
-        url: the nodes: ``raftkv://h1:7001,h2:7001,h3:7001``.
-        timeout: how many seconds a call may take, all retries included; 5 if the URL does not say otherwise.
-        max_connections: how many connections there may be, and so calls at a time; 16 if the URL does not say otherwise.
-        decode_responses: return text instead of bytes.
+        url: The nodes, such as ``raftkv://h1:7001,h2:7001,h3:7001``.
+        timeout: Seconds allowed per call, including retries. Overrides the URL. The default is 5.
+        max_connections: The pool size, which limits concurrent calls. Overrides the URL. The default is 16.
+        decode_responses: Decode replies as UTF-8 and return `str` instead of `bytes`.
 
     Raises:
-        InvalidSettings: an argument cannot be used. No connection is made before the first call.
-
-    Every method may raise, besides what it says itself:
-
-    - `Unavailable`, `Busy`: it surely did not happen, in all of the time that it had.
-    - `Uncertain`: it may have happened, or may yet. A write is asked for again in its session until its outcome is known, so this is
-      what is left when that took longer than the call may.
-    - `ReplyError`: a node refused it in words of its own; it did not happen.
+        InvalidSettings: An argument is invalid.
     """
 
     @overload
@@ -82,78 +83,88 @@ class Client(Blocking[Text], Commands, Views):
         self.close()
 
     def close(self, ended: str | None = None, *, failed: bool = False) -> None:
-        """Close all connections. Calls that run go on; new ones are refused, and subscriptions end.
+        """Close all connections. Running calls finish, new calls raise `Unavailable`, and subscriptions end.
+
+        An embedded node passes the arguments when it stops. Applications do not need them.
 
         Args:
-            ended: why there is no node any more that could be asked, if it is so. Calls that run then wait for no other, and tell this.
-                What was told first stays.
-            failed: whether the program did not end that node. Then who iterates over a subscription is told too, by `Unavailable`.
+            ended: Why no node will be reachable again. Running calls stop retrying and report this reason. The first
+                reason given is kept.
+            failed: Whether the node failed instead of being stopped. If so, iterating over a subscription raises
+                `Unavailable` instead of ending quietly.
         """
         self._pool.core.ended = self._pool.core.ended or ended
         self._pool.close(failed)
 
     def connect_by(self, connect: Connect) -> None:
-        """Have `connect` make all connections from now on: for a node that is not reached by an address."""
+        """Open all future connections with `connect`, for a node that has no network address."""
         self._pool.connect = connect
 
     def within(self, timeout: float) -> Client[Text]:
-        """The same client, whose calls may take `timeout` seconds: ``client.within(0.5).get("k")``."""
+        """Return a view of this client with a timeout of `timeout` seconds per call.
+
+        Example: ``client.within(0.5).get("k")``.
+        """
         view = copy(self)
         view._timeout_s = check_timeout(timeout)
         return view
 
     def in_bytes(self) -> Client[bytes]:
-        """The same client, whose replies are bytes."""
+        """Return a view of this client that returns `bytes`, whatever `decode_responses` says."""
         view: Any = copy(self)
         view._decode = False
         result: Client[bytes] = view
         return result
 
     def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:
-        """Do any `Command`, within `timeout` seconds or those of the client."""
+        """Run a `Command` and return its result. `timeout`, in seconds, overrides the client's timeout."""
         [outcome] = self._perform([command], timeout)
         return delivered(outcome, self._decode)
 
     def execute(self, *args: Value, timeout: float | None = None) -> Any:
-        """Do any command by its name and arguments: ``client.execute("CONFIG", "GET", "maxmemory")``.
+        """Run any command by name: ``client.execute("CONFIG", "GET", "maxmemory")``.
 
-        A node is asked once what kind of command it is: a read is retried like any, a write made once like any, and what concerns the node
-        or the connection is sent once.
+        The client looks up each command name once with COMMAND INFO. It retries reads freely and writes in a session. A
+        command that concerns the node or the connection is sent only once.
 
         Args:
-            args: the name and the arguments.
-            timeout: how many seconds it may take, if not those of the client, besides those that it is told to wait.
+            args: The command name and its arguments.
+            timeout: Seconds allowed, overriding the client's timeout. A blocking command's own wait is added.
 
         Returns:
-            The answer as RESP3 has it: None, bool, int, float, bytes (or str), list or dict.
+            The RESP3 reply: None, bool, int, float, bytes (or str), list or dict.
 
         Raises:
-            InvalidRequest: the command would change the state of a connection, as MULTI does.
+            InvalidRequest: The command changes connection state, as MULTI does. Nothing was sent.
         """
         return self.run(any_command(args), timeout=timeout)
 
     def pipeline(self, *, timeout: float | None = None) -> Pipeline:
-        """Commands that are sent together; `timeout` seconds are for all of them."""
+        """Return an empty `Pipeline`. `timeout`, in seconds, applies to all its commands together."""
         return Pipeline(self, timeout)
 
     def transaction(self, *watch: Key, timeout: float | None = None) -> Transaction[Text]:
-        """Commands that happen together or not at all, and not if one of the keys in `watch` is changed meanwhile. `timeout` seconds are
-        for each step: to watch, to read, to execute."""
+        """Return a `Transaction` for use in a ``with`` block.
+
+        Args:
+            watch: Keys to watch. If one changes during the block, the transaction is aborted.
+            timeout: Seconds allowed for each step (watching, each read, the commit), overriding the client's timeout.
+        """
         return Transaction(self, watch, timeout)
 
     def transact(self, work: Callable[[Transaction[Text]], _Result], *watch: Key, timeout: float | None = None) -> _Result:
-        """Run `work` in a transaction, again from the beginning whenever a watched key was changed, until it went through.
+        """Run `work` in a transaction, and rerun it whenever a watched key changes before the commit.
 
         Args:
-            work: reads by the ``now`` of the transaction that it is given, and calls its methods for what is to happen.
-            watch: the keys.
-            timeout: how many seconds all of it may take, if not those of the client.
+            work: A function that takes the transaction, reads through its ``now`` and queues writes on it.
+            watch: Keys to watch.
+            timeout: Seconds allowed for all attempts together, overriding the client's timeout.
 
         Returns:
-            What `work` returned.
+            The result of the successful call of `work`.
 
         Raises:
-            WatchFailed: the keys were changed each time.
+            WatchFailed: A watched key changed in every attempt. No queued command was applied.
         """
         end_s = time.monotonic() + self._seconds(timeout)
         while True:
@@ -162,12 +173,19 @@ class Client(Blocking[Text], Commands, Views):
                 with Transaction(self, watch, max(end_s - began_s, 0.001), end_s) as transaction:
                     return work(transaction)
             except WatchFailed:
-                if 2 * time.monotonic() - began_s >= end_s:  # another attempt would end in the middle, and be uncertain
+                if 2 * time.monotonic() - began_s >= end_s:  # another attempt would time out midway and be uncertain
                     raise
 
     def scan_iter(self, *, match: Key | None = None, count: int | None = None, type: str | None = None) -> Iterator[Text]:
-        """All keys, or those that `match` (a pattern) and `type` allow, page after page of about `count` keys. One that is there from
-        beginning to end is returned; each page is a call of its own."""
+        """Iterate over keys with SCAN. A key that exists throughout the iteration is always returned.
+
+        Each page is a separate call with its own timeout.
+
+        Args:
+            match: Return only keys that match this glob pattern.
+            count: The approximate number of keys to examine per page.
+            type: Return only keys of this type.
+        """
         cursor = 0
         while True:
             cursor, found = self.scan(cursor, match=match, count=count, type=type)
@@ -176,19 +194,19 @@ class Client(Blocking[Text], Commands, Views):
                 return
 
     def subscribe(self, *channels: Key, patterns: Key | Sequence[Key] = (), timeout: float | None = None) -> Subscription[Text]:
-        """Listen to `channels`, and to all whose names fit one of `patterns`, on a connection of its own, besides those of the pool::
+        """Subscribe to channels on a dedicated connection, which does not count towards the pool size::
 
             with client.subscribe("news", patterns=["user:*"]) as subscription:
                 for event in subscription:
                     ...
 
         Args:
-            channels: their names.
-            patterns: such as ``user:*``.
-            timeout: how many seconds it may take to have a connection, if not those of the client.
+            channels: Channel names.
+            patterns: Glob patterns for channel names, such as ``user:*``.
+            timeout: Seconds allowed for connecting and for each reconnection, overriding the client's timeout.
 
         Raises:
-            Unavailable: no node could be reached in time.
+            Unavailable: No node was reachable in time.
         """
         return Subscription(self, channels, patterns, self._seconds(timeout))
 
@@ -196,7 +214,7 @@ class Client(Blocking[Text], Commands, Views):
         return self._timeout_s if timeout is None else check_timeout(timeout)
 
     def _perform(self, commands: Sequence[AnyCommand], timeout: float | None) -> list[Any]:
-        """The outcomes of `commands`."""
+        """Run `commands` on a pooled connection and return the result or error of each."""
         pool, view = self._pool, self._view
         timeout_s = self._seconds(timeout)
         began_s = time.monotonic()
@@ -208,10 +226,13 @@ class Client(Blocking[Text], Commands, Views):
 
 
 class Pipeline(CommandQueue):
-    """Commands that are sent together, by one thread. A ``with`` block, or not; what was not executed at its end is dropped.
+    """Commands that are queued and then sent together by `execute`. Not thread-safe.
 
-    The commands take effect in their order, but others may come in between; each has an outcome of its own. After a failure those without
-    an answer are asked for again, writes in their session, so that each happens once.
+    The commands take effect in order but not atomically: other clients' commands may run between them, and each has its
+    own outcome. After a connection failure, unanswered commands are resent, and sessions keep writes from being applied
+    twice.
+
+    A ``with`` block is optional. Leaving it discards any commands that were not executed.
     """
 
     def __init__(self, client: Client[bytes] | Client[str], timeout: float | None) -> None:
@@ -226,17 +247,19 @@ class Pipeline(CommandQueue):
         self.take()
 
     def execute(self, *, raise_on_error: bool = True) -> list[Any]:
-        """Do everything that was kept, in order.
+        """Send the queued commands and empty the pipeline.
 
         Args:
-            raise_on_error: raise the first error, when all have an outcome; otherwise errors are among the results.
+            raise_on_error: If true, wait for all outcomes and then raise if any is an error. If false, return errors in
+                the list of results.
 
         Returns:
-            The result of each command.
+            The result of each command, in order.
 
         Raises:
-            Unavailable, Busy: nothing was changed by any of them.
-            Uncertain: something has been changed, or may have been, and perhaps not all. Without `raise_on_error` the results tell what.
+            Unavailable, Busy: None of the commands changed anything.
+            Uncertain: Some commands were applied or may have been. Pass ``raise_on_error=False`` to see which.
+            ReplyError: A node rejected one command. The others may have been applied.
         """
         commands = self.take()
         outcomes = self._client._perform(commands, self._timeout) if commands else []
@@ -247,16 +270,18 @@ class Pipeline(CommandQueue):
 
 
 class Transaction(CommandQueue, Generic[Text]):
-    """Commands of one thread that happen together, at the end of a ``with`` block::
+    """Commands that are applied atomically at the end of a ``with`` block. Not thread-safe::
 
         with client.transaction("stock") as t:
-            left = int(t.now.get("stock") or 0)     # at once
-            t.set("stock", left - 1)                # when the block ends
-        t.results                                   # what each command was answered
+            left = int(t.now.get("stock") or 0)     # runs immediately
+            t.set("stock", left - 1)                # runs when the block ends
+        t.results                                   # the result of each queued command
 
-    A block that is left by an exception does nothing. The end of the block raises `WatchFailed` if a watched key has changed since the
-    block began, and then nothing happened. The error of a single command does not undo the others, as in Redis; it is raised when all
-    have happened. `end_s` is when all of it must be over, by the monotonic clock.
+    If the block raises, no queued command is sent. If a watched key has changed since the block began, leaving the
+    block raises `WatchFailed` and nothing is applied. As in Redis, an error in one command does not roll back the
+    others. It is raised after all have run.
+
+    Create transactions with `Client.transaction`. `end_s` is an overall deadline on the monotonic clock.
     """
 
     def __init__(self, client: Client[Text], watch: tuple[Key, ...], timeout: float | None, end_s: float = math.inf) -> None:
@@ -267,7 +292,7 @@ class Transaction(CommandQueue, Generic[Text]):
         self._end_s = end_s
         self._place: tuple[Line, Attempt] | None = None
         self.results: list[Any] = []
-        """What the commands were answered, once the block has ended."""
+        """The result of each queued command, available after the block."""
 
     def __enter__(self) -> Transaction[Text]:
         pool = self._client._pool
@@ -292,7 +317,8 @@ class Transaction(CommandQueue, Generic[Text]):
                 outcomes = whole(pool.drive(line, attempt.commit(commands)))
                 self.results = all_delivered(outcomes, self._client._decode)
             else:
-                with suppress(Unavailable):  # a process that was forked in the block has nothing to undo, and ends it by `error`
+                # a child forked inside the block has nothing to undo; let `error` propagate
+                with suppress(Unavailable):
                     pool.drive(line, attempt.abandon())
         finally:
             self._leave(line)
@@ -301,7 +327,7 @@ class Transaction(CommandQueue, Generic[Text]):
 
     @property
     def now(self) -> Now[Text]:
-        """The methods of a client, done at once: for the reads that the transaction rests on."""
+        """A view whose commands run immediately, for the reads that the transaction depends on."""
         return Now(self)
 
     def _leave(self, line: Line) -> None:
@@ -317,10 +343,10 @@ class Transaction(CommandQueue, Generic[Text]):
 
 
 class Subscription(Generic[Text]):
-    """What is published on channels, for one thread. As an iterator it ends when it is closed, or its client; see `Client.subscribe`.
+    """A stream of pub/sub events from `Client.subscribe`, for use by one thread.
 
-    A `Message` has a channel, data, and the pattern by which it was found. `Missed` says that messages may be missing there: the connection
-    broke, and was replaced.
+    Iteration yields `Message` and `Missed` events until the subscription or its client is closed. `Missed` marks a
+    reconnection, during which messages may have been lost.
     """
 
     def __init__(self, client: Client[Text], channels: Sequence[Key], patterns: Key | Sequence[Key], timeout_s: float) -> None:
@@ -348,31 +374,31 @@ class Subscription(Generic[Text]):
                 yield event
 
     def get(self, timeout: float | None = None) -> Message[Text] | Missed | None:
-        """What comes next.
+        """Return the next event.
 
         Args:
-            timeout: how many seconds to wait; without it, as long as it takes.
+            timeout: Seconds to wait. None waits indefinitely.
 
         Returns:
-            A `Message` or `Missed`; None when nothing has come in that time.
+            A `Message`, a `Missed`, or None on timeout.
 
         Raises:
-            Unavailable: the connection broke, and no node could be reached in the time of `subscribe`. It can be called again. Or the
-                subscription or its client has been closed.
+            Unavailable: The subscription or its client is closed, or reconnecting timed out. In the latter case,
+                calling `get` again makes another attempt.
         """
         return cast("Message[Text] | Missed | None", heard(self._pool.drive(self._line, self._listener.next(timeout)), self._decode))
 
     def close(self) -> None:
-        """End the subscription. Another thread may do that, too: then the one that iterates comes to the end."""
+        """End the subscription. Calling this from another thread ends a running iteration."""
         self._line.end(ENDED)
 
 
 class Now(Blocking[Text], Commands):
-    """What a transaction reads before it happens."""
+    """The type of `Transaction.now`: client methods that run immediately instead of being queued."""
 
     def __init__(self, transaction: Transaction[Text]) -> None:
         self._transaction: Transaction[Text] = transaction
 
     def run(self, command: AnyCommand) -> Any:
-        """Do `command` at once."""
+        """Run `command` immediately and return its result."""
         return self._transaction._look(command)

@@ -1,13 +1,14 @@
-"""A command as a value, and methods that are written once for clients of both kinds, pipelines and transactions.
+"""`Command`, and the descriptor that defines each command method once for all clients, pipelines and transactions.
 
-A method of a family (`strings.py`, …) says which command it is and what that is answered, and nothing of how it is sent::
+A command method only builds the command and names its reply type. It does not send anything::
 
     @method
     def get(self, key: Key) -> Command[bytes | None, str | None]: ...
 
-`Command` names two types: what is returned where replies stay bytes, and where they are decoded. On an object that derives from
-`Blocking` the method returns one of these, on one from `Awaited` something to await, on a `Queue` the queue itself. The type checker
-sees each with the method's own arguments. A further family is a class of such methods, named among the bases of `Commands`.
+The two type parameters are the result without and with `decode_responses`. On a subclass of `Blocking` the method
+returns that result, on a subclass of `Awaited` a coroutine, and on a `Queue` the queue itself. Type checkers see the
+right signature in each case. To add a command group, write a class of such methods and add it to the bases of
+`Commands`.
 """
 
 from __future__ import annotations
@@ -23,12 +24,12 @@ from raftkv.client.replies import Answer
 from raftkv.errors import InvalidRequest
 
 Value = bytes | bytearray | memoryview | str | int | float
-"""What can be an argument. Numbers are written in decimal, text in UTF-8."""
+"""A command argument. Numbers are sent in decimal and strings in UTF-8."""
 Key = bytes | bytearray | memoryview | str
 
 LONGEST_WAIT_S: Final = 86_400.0
 SHORTEST_WAIT_S: Final = 0.001
-"""Nodes take less for no time at all, which would be for ever."""
+"""Nodes round a shorter wait down to 0, which means forever."""
 
 Text = TypeVar("Text", bytes, str)
 AsBytes = TypeVar("AsBytes")
@@ -38,41 +39,49 @@ _P = ParamSpec("_P")
 
 
 class Kind(enum.Enum):
-    """What is known of a command's effect, which decides what may be done when no answer comes."""
+    """The effect of a command, which determines whether it may be retried when no reply arrives."""
 
     READ = "read"
-    """None: it can be asked again."""
+    """Reads keys. Always safe to retry."""
     WRITE = "write"
-    """One that must happen once: asked again in its session."""
+    """Changes keys. Retried in a session, so that it is applied at most once."""
     BLOCKING = "blocking"
-    """A write that may wait for something, and then nothing is sent behind it; in a transaction it does not wait."""
+    """A write that may block, so nothing is pipelined after it. Inside a transaction it does not block."""
     NODE = "node"
-    """None, and it is about the node that is asked: it can be asked again, and is no part of a transaction."""
+    """Queries the node itself. Safe to retry, and runs outside any transaction."""
     OTHER = "other"
-    """It concerns the node or the connection; it is not asked again once it was sent."""
+    """Affects the node or the connection. Never retried unless the node refused it."""
     UNKNOWN = "unknown"
-    """The node is asked, once for each name."""
+    """Not known yet. The client asks a node once per command name."""
 
     @property
     def harmless(self) -> bool:
-        """Whether it has no effect."""
+        """Whether the command has no side effect."""
         return self in (Kind.READ, Kind.NODE)
 
     @property
     def changes_keys(self) -> bool:
-        """Whether it must happen once, and so is numbered where there are sessions."""
+        """Whether the command writes keys, and therefore needs a sequence number in a session."""
         return self in (Kind.WRITE, Kind.BLOCKING)
 
     @property
     def of_keys(self) -> bool:
-        """Whether it reads or changes keys, and so can be a part of a transaction."""
+        """Whether the command reads or writes keys, and can therefore be part of a transaction."""
         return self is Kind.READ or self.changes_keys
 
 
 @dataclass(frozen=True, slots=True)
 class Command(Generic[AsBytes, AsText]):
-    """One command: its name and arguments, its kind, and what becomes of the answer. One that waits says for how many seconds, and which of
-    its arguments says so, in seconds or in milliseconds."""
+    """A command ready to be sent.
+
+    Attributes:
+        args: The command name and its arguments.
+        kind: Its effect, which determines how it is retried.
+        shape: Converts the reply to the result.
+        waits_s: The seconds for which it may block, or 0.
+        wait_at: The position in `args` of the blocking timeout.
+        wait_in_ms: Whether that argument is in milliseconds instead of seconds.
+    """
 
     args: tuple[bytes, ...]
     kind: Kind
@@ -83,11 +92,11 @@ class Command(Generic[AsBytes, AsText]):
 
     @property
     def name(self) -> str:
-        """The name, in upper case."""
+        """The command name in upper case."""
         return self.args[0].decode("utf-8", "replace").upper()
 
     def args_within(self, seconds: float) -> tuple[bytes, ...]:
-        """The arguments, if there are so many seconds left to wait."""
+        """Return the arguments with the blocking timeout reduced to at most `seconds`."""
         if not self.waits_s or seconds >= self.waits_s:
             return self.args
         left_s = max(seconds, SHORTEST_WAIT_S)
@@ -98,10 +107,11 @@ AnyCommand = Command[Any, Any]
 
 
 def encode(value: Value) -> bytes:
-    """An argument in bytes.
+    """Encode a command argument.
 
     Raises:
-        InvalidRequest: it is of no type that can be an argument, or no text. (A bool would be stored as a word that nothing reads back.)
+        InvalidRequest: The type is unsupported, or a string is not valid Unicode. A bool is rejected because it would
+            not be read back as one.
     """
     if isinstance(value, bytes):
         return value
@@ -114,21 +124,21 @@ def encode(value: Value) -> bytes:
         raise InvalidRequest(f"an argument is {type(value).__name__}; it must be bytes, str, int or float")
     if isinstance(value, bytearray | memoryview):
         return bytes(value)
-    return (float if isinstance(value, float) else int).__repr__(value).encode()  # an enum's own names it
+    return (float if isinstance(value, float) else int).__repr__(value).encode()  # bypass the repr of IntEnum
 
 
 def read(shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
-    """A command without an effect."""
+    """Build a command that reads keys."""
     return Command(tuple(map(encode, args)), Kind.READ, shape)
 
 
 def about_node(shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
-    """A command without an effect, about the node that is asked."""
+    """Build a side-effect-free command that queries the node itself."""
     return Command(tuple(map(encode, args)), Kind.NODE, shape)
 
 
 def write(shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
-    """A command with an effect on the data."""
+    """Build a command that writes keys."""
     return Command(tuple(map(encode, args)), Kind.WRITE, shape)
 
 
@@ -137,17 +147,17 @@ def _spell_ms(seconds: float) -> bytes:
 
 
 def waiting_read(shape: Callable[[Answer], AsBytes], waits_s: float, name: Value, option: Value, *args: Value) -> Command[AsBytes, AsText]:
-    """A command without an effect that may wait for `waits_s` seconds, which stand behind `option` in milliseconds.
+    """Build a read that blocks for up to `waits_s` seconds, sent in milliseconds after `option`.
 
     Raises:
-        InvalidRequest: that is no time, or for ever.
+        InvalidRequest: `waits_s` is not between 1 ms and one day.
     """
     _check_wait(waits_s)
     return Command((encode(name), encode(option), _spell_ms(waits_s), *map(encode, args)), Kind.READ, shape, waits_s, 2, True)
 
 
 def waiting_write(shape: Callable[[Answer], AsBytes], waits_s: float, name: Value, option: Value, *args: Value) -> Command[AsBytes, AsText]:
-    """As `waiting_read`, with an effect on the data."""
+    """Like `waiting_read`, but for a write."""
     return replace(waiting_read(shape, waits_s, name, option, *args), kind=Kind.BLOCKING)
 
 
@@ -157,27 +167,27 @@ def _check_wait(waits_s: float) -> None:
 
 
 def blocking(shape: Callable[[Answer], AsBytes], waits_s: float, *args: Value) -> Command[AsBytes, AsText]:
-    """A write that may wait for `waits_s` seconds, which is its last argument.
+    """Build a write that blocks for up to `waits_s` seconds, sent as its last argument.
 
     Raises:
-        InvalidRequest: that is no time, or for ever: a call has an end.
+        InvalidRequest: `waits_s` is not between 1 ms and one day. Every call has a deadline, so 0 is not allowed.
     """
     _check_wait(waits_s)
     return Command(tuple(map(encode, (*args, waits_s))), Kind.BLOCKING, shape, waits_s, len(args))
 
 
 def listed(keys: Key | Iterable[_Item]) -> list[Key | _Item]:
-    """One key, or several. One is not several letters."""
+    """Return one key or an iterable of keys as a list, without splitting a string into characters."""
     return [keys] if isinstance(keys, Key) else list(keys)
 
 
 def all_listed(keys: Iterable[Key | Iterable[Key]]) -> list[Key]:
-    """All of `keys`, some of which may stand in a list."""
+    """Flatten a mix of keys and iterables of keys."""
     return [name for one in keys for name in listed(one)]
 
 
 def scan_options(match: Key | None, count: int | None, type: str | None = None) -> list[Value]:
-    """The options of SCAN and its like."""
+    """Return the MATCH, COUNT and TYPE arguments of a SCAN-family command."""
     options: list[Value] = []
     for name, value in (("MATCH", match), ("COUNT", count), ("TYPE", type)):
         if value is not None:
@@ -186,26 +196,26 @@ def scan_options(match: Key | None, count: int | None, type: str | None = None) 
 
 
 class Blocking(Generic[Text]):
-    """Something whose methods return what the command is answered."""
+    """Base for objects whose command methods block and return the result."""
 
     def run(self, command: AnyCommand) -> Any:
-        """Send `command` and wait for its answer."""
+        """Send `command` and return its result."""
         raise NotImplementedError
 
 
 class Awaited(Generic[Text]):
-    """Something whose methods return a coroutine of what the command is answered."""
+    """Base for objects whose command methods return a coroutine."""
 
     async def run(self, command: AnyCommand) -> Any:
-        """Send `command` and wait for its answer."""
+        """Send `command` and return its result."""
         raise NotImplementedError
 
 
 class Queue:
-    """Something whose methods keep the command for later and return the object itself."""
+    """Base for objects whose command methods queue the command and return the object itself."""
 
     def run(self, command: AnyCommand) -> Any:
-        """Keep `command`."""
+        """Queue `command`."""
         raise NotImplementedError
 
 
@@ -213,7 +223,7 @@ _Queue = TypeVar("_Queue", bound=Queue)
 
 
 class Method(Generic[_P, AsBytes, AsText]):
-    """A method made of a function that builds its command; see the module."""
+    """Descriptor that passes the command built by a function to its owner's `run`."""
 
     def __init__(self, build: Callable[Concatenate[Any, _P], Command[AsBytes, AsText]]) -> None:
         @functools.wraps(build)
@@ -246,5 +256,5 @@ class Method(Generic[_P, AsBytes, AsText]):
 
 
 def method(build: Callable[Concatenate[Any, _P], Command[AsBytes, AsText]]) -> Method[_P, AsBytes, AsText]:
-    """Make a method of a function that builds its command."""
+    """Turn a function that builds a `Command` into a command method."""
     return Method(build)

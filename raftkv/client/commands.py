@@ -13,4 +13,4 @@ from raftkv.client.strings import StringCommands
 
 
 class Commands(StringCommands, KeyCommands, HashCommands, ListCommands, SetCommands, SortedSetCommands, StreamCommands, ServerCommands):
-    """The methods of a client, of what it keeps for later, and of what a transaction does at once."""
+    """All command methods. Clients, pipelines and transactions inherit them."""

@@ -1,13 +1,14 @@
-"""One connection with what was said on it, as steps that a shell carries out: for commands that change what a connection is.
+"""The sans-I/O protocol of a dedicated connection, which supports commands that change connection state.
 
-A call of a client may be done on any connection. Here MULTI, WATCH, READONLY and SUBSCRIBE mean the one that there is, and any command can
-be said. What always holds:
+A pooled call may use any connection. Here MULTI, WATCH, READONLY and SUBSCRIBE apply to one specific connection.
 
-- While nothing is watched and no transaction is begun, a read or a write is a call like any: it goes on at another node, and a write
-  happens once.
-- A connection that breaks takes along what was watched and a transaction that was begun. Nothing of that happened, unless EXEC had been
-  sent: then it is `Uncertain`. It is never begun again by itself.
-- What has an effect and no place in a session, as PUBLISH or BLPOP, is sent again only if a node said that it did not happen.
+Invariants:
+- Outside WATCH and MULTI, reads and writes behave like pooled calls: they fail over to another node, and a write is
+  applied at most once.
+- A broken connection loses its watched keys and open transaction. Nothing was applied unless EXEC had been sent, in
+  which case the outcome is `Uncertain`. A transaction is never restarted automatically.
+- A command that has an effect but is sent outside a session, such as PUBLISH or BLPOP, is resent only if the node
+  refused it.
 """
 
 from __future__ import annotations
@@ -24,13 +25,13 @@ from raftkv.client.url import LONGEST_TIMEOUT_S
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
 
 Saying = Generator[Effect, Outcome, Answer | RaftkvError]
-"""Returns the answer, an error reply among them, or why there is none."""
+"""A flow that returns the reply, which may be an error reply, or the error that prevented one."""
 
 _ON_CONNECTION: Final = frozenset({
     "AUTH", "CLIENT", "DISCARD", "HELLO", "MULTI", "PING", "PSUBSCRIBE", "READONLY", "READWRITE", "RESET", "ROLE", "SELECT", "SSUBSCRIBE",
     "SUBSCRIBE", "UNWATCH", "WATCH",
 })  # fmt: skip
-"""What has no effect but on the connection, which is gone when that breaks; so it can be said again on another."""
+"""Commands that affect only the connection. Their effect ends with it, so they are safe to retry on another."""
 _UNSUBSCRIBE: Final = frozenset({"PUNSUBSCRIBE", "SUNSUBSCRIBE", "UNSUBSCRIBE"})
 _STREAMS: Final = frozenset({"MONITOR", "PSYNC", "SYNC"})
 _SUBSCRIBED: Final = frozenset({b"psubscribe", b"ssubscribe", b"subscribe"})
@@ -38,44 +39,44 @@ _SUBSCRIBED: Final = frozenset({b"psubscribe", b"ssubscribe", b"subscribe"})
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """What a node tells of a command. `blocking`: it may wait for as long as it is told to."""
+    """What the server reports about a command. A `blocking` command may wait as long as its arguments say."""
 
     kind: Kind
     blocking: bool
 
 
 class Conversation:
-    """What one connection is, and what can be said on it.
+    """Tracks the state of one dedicated connection and runs commands on it.
 
     Args:
-        core: how nodes are found.
-        lane: the connection; nobody else uses it.
+        core: Finds and connects to nodes.
+        lane: The slot to use exclusively.
     """
 
     def __init__(self, core: Core, lane: Lane) -> None:
         self._core = core
         self._lane = lane
         self.known: dict[str, Known] = {}
-        """The commands of the nodes, by their names in upper case; empty until a node has been asked."""
+        """The server's commands by upper-case name. Empty until a node has been reached."""
         self.in_transaction = False
         self.watching = False
 
     @property
     def bound(self) -> bool:
-        """Whether there is something that another connection would not have."""
+        """Whether the connection holds state that a reconnection would lose."""
         return self.in_transaction or self.watching
 
     def reach(self, timeout_s: float) -> Saying:
-        """Have a connection, and know the commands of its node; None."""
+        """Connect and load the command table. Return None on success, or `Unavailable`."""
         problem = yield from self._reach(self._core.clock() + timeout_s)
         return None if problem is None else Unavailable(f"{problem}; no node was reached within {timeout_s:g} s")
 
     def say(self, args: Sequence[bytes], timeout_s: float) -> Saying:
-        """Say a command and wait for its answer.
+        """Send a command and return its reply or error.
 
         Args:
-            args: its name and arguments.
-            timeout_s: how long it may take; one that blocks may take as long as it is told to, once it was sent.
+            args: The command name and its arguments.
+            timeout_s: Seconds allowed. Once sent, a blocking command waits as long as its arguments say.
         """
         command: AnyCommand = Command(tuple(args), Kind.OTHER, as_is)
         refused = _not_here(command)
@@ -96,7 +97,7 @@ class Conversation:
         return said
 
     def listen(self) -> Saying:
-        """Wait for the next message on a connection that has subscribed."""
+        """Wait for the next message on a subscribed connection."""
         outcome = yield Exchange(b"", 1, LONGEST_TIMEOUT_S)
         if isinstance(outcome, list):
             return outcome[0]
@@ -104,13 +105,13 @@ class Conversation:
         return Unavailable(outcome.reason if outcome is not None else "there was no message")
 
     def forget(self) -> None:
-        """The connection is gone."""
+        """Clear the WATCH and MULTI state."""
         self.in_transaction = self.watching = False
 
-    # How it is said.
+    # Sending.
 
     def _say_bound(self, command: AnyCommand, timeout_s: float) -> Saying:
-        """Where only this connection will do."""
+        """Send a command inside WATCH or MULTI, where failover is impossible."""
         known = self.known.get(command.name, Known(Kind.OTHER, False))
         reason = "it was closed"
         if self._lane.address is not None:
@@ -131,7 +132,7 @@ class Conversation:
         return Unavailable(f"the connection is gone ({reason}), and {lost}; begin again")
 
     def _say_once(self, command: AnyCommand, deadline_s: float, blocking: bool) -> Saying:
-        """What has no place in a session, until a node has not refused it."""
+        """Send a command outside a session. Retry only after a refusal, or if it affects only the connection."""
         failures = 0
         while True:
             patience_s = LONGEST_TIMEOUT_S if blocking else max(deadline_s - self._core.clock(), 0.001)
@@ -153,7 +154,7 @@ class Conversation:
                 return Unavailable(f"{reason}; {command.name} did not happen")
 
     def _reach(self, deadline_s: float) -> Generator[Effect, Outcome, str | None]:
-        """Have a connection, and know the commands of its node; or why not."""
+        """Connect and load the command table. Return None on success, or the reason for the failure."""
         core, lane = self._core, self._lane
         failures = 0
         problem: str | None = "no node was asked"
@@ -175,10 +176,11 @@ class Conversation:
         if seconds > 0:
             yield Pause(seconds)
 
-    # What it comes to.
+    # Replies.
 
     def _noted(self, command: AnyCommand, answer: Answer) -> Answer | RaftkvError:
-        """What `answer` says of the connection, and what of the command. Who has logged in is so on every connection after this one too."""
+        """Update the connection state from `answer` and return the outcome. A login also applies to later connections.
+        """
         match command.name:
             case "EXEC" | "DISCARD" | "RESET":
                 self.forget()
@@ -200,17 +202,17 @@ class Conversation:
 
 
 def _login_in(args: Sequence[bytes]) -> tuple[bytes, bytes] | None:
-    """The name and password in an AUTH or HELLO that was accepted, if there are any."""
+    """Return the (user, password) in an accepted AUTH or HELLO command, or None."""
     if args[0].upper() == b"AUTH":
         return (b"default", args[1]) if len(args) == 2 else (args[1], args[2])
-    for place in range(2, len(args) - 2, 2):  # before AUTH there are only options with one argument
+    for place in range(2, len(args) - 2, 2):  # every option before AUTH takes one argument
         if args[place].upper() == b"AUTH":
             return args[place + 1], args[place + 2]
     return None
 
 
 def commands_in(answer: Answer) -> dict[str, Known]:
-    """The commands that the answer to COMMAND tells, and those inside others as ``CLIENT LIST``."""
+    """Parse a COMMAND reply, including subcommands under names such as ``CLIENT LIST``."""
     found: dict[str, Known] = {}
     for row in as_list(answer) if isinstance(answer, list) else []:
         match row:
@@ -223,12 +225,12 @@ def commands_in(answer: Answer) -> dict[str, Known]:
 
 
 def subscribed(answer: Answer) -> bool:
-    """Whether this answer says that messages will come."""
+    """Return whether `answer` confirms a subscription."""
     return isinstance(answer, list) and bool(answer) and isinstance(answer[0], bytes) and answer[0] in _SUBSCRIBED
 
 
 def _not_here(command: AnyCommand) -> RaftkvError | None:
-    """Why a command has no place where each has one answer."""
+    """Return an error if `command` would break the rule of one reply per command, or else None."""
     if command.name in _UNSUBSCRIBE:
         return InvalidRequest("there is no subscription here: SUBSCRIBE shows messages until it is interrupted, and that ends it")
     if command.name in _STREAMS or [part.upper() for part in command.args[:2]] == [b"CLIENT", b"REPLY"]:

@@ -1,13 +1,14 @@
-"""One call, from its first byte to its outcome, as steps that a shell carries out.
+"""The sans-I/O core of both clients: connecting, finding the leader, opening sessions and retrying.
 
-`Core.perform` is a generator. It yields what is to be done (`Open`, `Exchange`, `Pause`, `Close`) and is sent what came of it; what it
-returns are the outcomes of the commands. So the order of things is written once, top to bottom, for threads and for asyncio, and a test
-plays the network. The clock and the randomness are handed in.
+`Core.perform` is a generator. It yields effects (`Open`, `Exchange`, `Pause`, `Close`), is sent their outcomes, and
+returns the results of the commands. The blocking and asyncio pools perform the effects, so the protocol is written once
+and tests can play the network. The clock and the source of randomness are injected.
 
-A `Lane` is one place in the pool: a connection, when there is one, and the session that outlives it. One call at a time uses a lane.
+A `Lane` is the protocol state of one pool slot: its current connection, if any, and a session that outlives that
+connection. Only one call uses a slot at a time.
 
-A call goes to the leader, or where reads are spread, to the node that the policy of its view has chosen. The nodes are asked now and then,
-with the calls, who is a member and who leads.
+A call goes to the leader, or for load-balanced reads, to the node that the policy selects. Calls periodically refresh
+the leader and the member list on the way.
 """
 
 from __future__ import annotations
@@ -30,24 +31,22 @@ from raftkv.errors import InvalidRequest, ReplyError, Unavailable
 
 CLOSED: Final = "this client has been closed"
 CONNECT_S: Final = 1.0
-"""How long one node may take to accept a connection while there are others."""
+"""Timeout for connecting to one node when there are others to try."""
 KEEP_ALIVE_S: Final = 10
-"""How long TCP hears nothing before it asks whether the machine of a node is still there. Else a call that waits for an element for an hour
-would not notice that it is gone."""
+"""Idle time before TCP keepalive probes. Without them, a long blocking call would not notice that the host is gone."""
 _SHORTEST_STEP_S: Final = 0.001
 WHO: Final = encode_request((b"ROLE",)) + encode_request((b"CLUSTER", b"SLOTS"))
-"""Asks who leads, and who the members are: two answers."""
+"""Request for the leader and the member list. It has two replies."""
 _INDEX: Final = encode_request((b"RAFTKV.INDEX",))
 _SCRIPTS: Final = (b"eval", b"evalsha")
-"""What may write although it does not say so, since that depends on the script."""
+"""Commands that lack the write flag but may write, depending on the script."""
 _DENIED: Final = frozenset({"NOAUTH", "NOPERM", "NOPROTO", "WRONGPASS"})
-"""Codes of errors in a greeting that no other node would take back."""
+"""Handshake error codes for which trying another node would not help."""
 
 
 @dataclass(frozen=True, slots=True)
 class Open:
-    """Connect to `address`, in place of the connection that there may be. The answers may be the host, as a number, and the port that this
-    has led to."""
+    """Effect: connect to `address`, replacing any current connection. The outcome may be [peer IP, peer port]."""
 
     address: Address
     timeout_s: float
@@ -55,7 +54,10 @@ class Open:
 
 @dataclass(frozen=True, slots=True)
 class Exchange:
-    """Send `data` and wait for `count` answers. While bytes move, `timeout_s` starts again, for up to `limit_s` in all."""
+    """Effect: send `data` and wait for `count` replies.
+
+    `timeout_s` restarts whenever bytes are transferred, up to a total of `limit_s`.
+    """
 
     data: bytes
     count: int
@@ -65,26 +67,26 @@ class Exchange:
 
 @dataclass(frozen=True, slots=True)
 class Listen:
-    """Wait for answers that were not asked for; none when none came in time."""
+    """Effect: wait for pushed messages. The outcome is an empty list on timeout."""
 
     timeout_s: float
 
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """Wait."""
+    """Effect: sleep."""
 
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
 class Close:
-    """Close the connection, if there is one."""
+    """Effect: close the connection, if any."""
 
 
 @dataclass(frozen=True, slots=True)
 class Broken:
-    """There is no connection (any more), for this reason; `answers` are those that had come."""
+    """Outcome: the connection failed for `reason`. `answers` holds the replies received before that."""
 
     reason: str
     answers: list[Answer] = field(default_factory=list)
@@ -92,15 +94,22 @@ class Broken:
 
 Effect = Open | Exchange | Listen | Pause | Close
 Outcome = list[Answer] | Broken | None
-"""The answers to an `Exchange`, or what a `Listen` heard; None for everything else that went well."""
+"""The replies to an `Exchange` or `Listen`, a failure, or None for any other success."""
 Flow = Generator[Effect, Outcome, list[Any]]
 _Step = Generator[Effect, Outcome, str | None]
-"""Returns why it has to be tried again, if so."""
+"""A step that returns None on success, or the reason why it must be retried."""
 
 
 class Lane:
-    """One place in the pool. `address` is the node that it is connected to, None when it is not, `aim` the one that its next connection is
-    to lead to, if that matters, `told` what the connection was told, and `ended` why there will never be another, if so."""
+    """The protocol state of one pool slot.
+
+    Attributes:
+        session: The session for writes. It survives reconnections.
+        address: The connected node, or None.
+        aim: The node to connect to next, or None for no preference.
+        ended: Why the slot is permanently closed, or None.
+        told: The consistency options last set on the connection.
+    """
 
     __slots__ = ("address", "aim", "ended", "session", "told")
 
@@ -113,8 +122,11 @@ class Lane:
 
 
 def place_for(lanes: Sequence[Lane], aim: Address | None, room: bool) -> int | None:
-    """Which of `lanes`, that used last at the end, is for a call that wants to go to `aim`: one that is connected to it, or to nobody. Else
-    None, for another lane, if there is `room`; or the one that was not used for longest, which has to connect anew."""
+    """Choose an idle slot for a call to `aim`. Return its index, or None if a new slot should be created.
+
+    `lanes` is ordered from least to most recently used. Prefer the most recent slot connected to `aim`, then an
+    unconnected one, then a new one if there is `room`. Otherwise reconnect the least recently used.
+    """
     if aim is None and lanes:
         return len(lanes) - 1
     for wanted in (aim, None):
@@ -125,14 +137,14 @@ def place_for(lanes: Sequence[Lane], aim: Address | None, room: bool) -> int | N
 
 
 class Core:
-    """What all calls of one client share. A shell calls nothing here from two threads at once.
+    """State and protocol logic shared by all calls of one client. Not thread-safe: the pool serialises access.
 
     Args:
-        settings: what the client was told.
-        clock: the time in seconds; monotonic.
-        rng: for pauses, and where to begin.
-        draw: random bytes for the names of sessions.
-        protocol: which RESP the nodes answer in. What methods make of answers is made of RESP3.
+        settings: The parsed URL and options.
+        clock: A monotonic clock, in seconds.
+        rng: Randomness for backoff jitter and the choice of nodes.
+        draw: Returns random bytes for session IDs.
+        protocol: The RESP version to request. The command methods expect RESP3.
     """
 
     def __init__(
@@ -147,12 +159,12 @@ class Core:
         self.clock = clock
         self.routes = Routes(settings.addresses, rng.randrange(len(settings.addresses)), settings.discover)
         self.sessions: bool | None = None
-        """Whether the nodes know sessions, and the rest of raftkv's own commands; None until one has told."""
+        """Whether the server supports sessions and the other RAFTKV.* commands. None until known."""
         self.cluster: bytes | None = None
-        """The id of the cluster that the client belongs to, which is that of the first node that told one. An address may lead into another
-        cluster some day, where all data is different: no node of that is ever asked."""
+        """The cluster ID that the first node reported. An address may later lead to another cluster with different
+        data, so nodes that report another ID are rejected."""
         self.ended: str | None = None
-        """Why no node will be reached any more, if so. What is under way with one is then the last that is tried."""
+        """Why no node will be reachable again, or None. Once set, requests in flight are not retried."""
         self.seen = Seen()
         self._rng = rng
         self._draw = draw
@@ -161,44 +173,44 @@ class Core:
         self.log_in(None)
 
     def log_in(self, login: tuple[bytes, bytes] | None) -> None:
-        """Give every node that is connected to from now on this name and password; None: those of the settings, if there are any."""
+        """Use this (user, password) for future connections. None restores the credentials from the settings."""
         settings = self.settings
         if login is None and settings.password is not None:
             login = settings.username.encode(), settings.password.encode()
         self._login = login
 
     def lane(self) -> Lane:
-        """A new place in the pool."""
+        """Return a new slot with a fresh session."""
         return Lane(Session(self._draw))
 
-    # A call.
+    # Running a call.
 
     def aim(self, commands: Sequence[AnyCommand], view: View) -> Address | None:
-        """Where a call should go, as far as that matters."""
+        """Return the preferred node for a call, or None for no preference."""
         policy = self._policy(commands, view)
         return self.routes.leader if policy is None else self.routes.spread(policy, self.clock(), self._rng)
 
     def _policy(self, commands: Sequence[AnyCommand], view: View) -> Policy | None:
-        """How a call is spread over the nodes, if it is. One that has an effect is for the leader."""
+        """Return the load-balancing policy for a call, or None for the leader. Calls with effects use the leader."""
         if view.spread is None:
             return None
         kinds = (self._kinds.get(command.name, command.kind) for command in commands)
         return view.spread if all(kind.harmless for kind in kinds) else None
 
     def perform(self, lane: Lane, commands: Sequence[AnyCommand], timeout_s: float, view: View = PLAIN) -> Flow:
-        """Do `commands`, in order.
+        """Run `commands` in order, retrying until each has an outcome or the time is up.
 
         Args:
-            lane: where; nobody else uses it meanwhile.
-            commands: what.
-            timeout_s: how long all of it may take, besides what commands wait for.
-            view: what is asked for beyond them.
+            lane: The slot to use exclusively.
+            commands: The commands.
+            timeout_s: Seconds allowed for the call. The waits of blocking commands are added.
+            view: The consistency and load-balancing options.
 
         Returns:
-            What each command was answered, in the type that its method returns, or the error to raise.
+            The converted reply or the error of each command.
 
         Raises:
-            ReplyError: the client is not let in, and nothing has happened, nor may it still.
+            ReplyError: The handshake was rejected. No command was applied or can still be.
         """
         deadline_s = self.clock() + timeout_s + sum(command.waits_s for command in commands)
         call: Call | None = None
@@ -218,14 +230,14 @@ class Core:
             reason, finished = str(error), True
             call.refusal = error
         finally:
-            if not finished:  # cancelled, interrupted or refused: what was sent may happen, and its answers may come
+            if not finished:  # cancelled, interrupted or rejected: sent commands may still be applied and answered
                 lane.address = None
-                if not lane.session.opened:  # a name is asked to be opened once
+                if not lane.session.opened:  # never try to open the same session ID twice
                     lane.session.renew()
                 if call is not None:
                     call.settle()
         if call is not None and call.refusal is not None and not call.floats:
-            reason = str(call.refusal)  # what a node said tells more than that none answered after it
+            reason = str(call.refusal)  # a node's refusal is more informative than a later timeout
         late = self.ended or (f"{reason}; there was no outcome within {timeout_s:.3g} s" if timeout_s > 0 else "no time was left")
         if call is None:
             return [Unavailable(late)] * len(commands)
@@ -234,7 +246,7 @@ class Core:
         return call.outcomes
 
     def _finish(self, lane: Lane, call: Call, deadline_s: float, reserve_s: float) -> _Step:
-        """Have an outcome for all; of the time that is left, `reserve_s` are not for what commands wait for."""
+        """Advance `call` until it is complete. Blocking commands may not spend the last `reserve_s` seconds waiting."""
         while not call.over:
             reason = yield from self.insist(partial(self._advance, lane, call, reserve_s), deadline_s)
             if reason is not None:
@@ -242,8 +254,11 @@ class Core:
         return None
 
     def insist(self, step: Callable[[float], _Step], deadline_s: float) -> _Step:
-        """Do `step`, which is told how many seconds are left, again until it tells no problem, with pauses; its last problem when there is
-        no more time. The last try may have had only a moment, so what the first half of the time ended with is told too."""
+        """Retry `step` with backoff until it succeeds. At the deadline, return the reason for the last failure.
+
+        `step` receives the seconds left. The final attempt may have had almost no time, so the reason also includes the
+        last failure from the first half of the timeout.
+        """
         reason = earlier = "no node was asked"
         failures = 0
         half_s = (deadline_s - self.clock()) / 2
@@ -261,7 +276,7 @@ class Core:
         return reason if reason == earlier else f"{reason} (before that: {earlier})"
 
     def _advance(self, lane: Lane, call: Call, reserve_s: float, left_s: float) -> _Step:
-        """Send what can be sent now, and take the answers."""
+        """Connect if necessary, send the next batch and process its replies."""
         end_s = self.clock() + left_s
         wait_s = left_s - reserve_s
         problem = yield from self.connect(lane, left_s, call.policy)
@@ -277,9 +292,9 @@ class Core:
             call.refuse(InvalidRequest("these nodes are none of raftkv: they cannot promise what reading, writing or spreading ask for"))
             return None
         left_s = end_s - self.clock()
-        if left_s <= 0:  # what is not sent surely does not happen
+        if left_s <= 0:  # send nothing, so that the failure stays definite
             return f"{lane.address} took all of the time to let the client in"
-        # What it took until here is no part of the wait, as long as enough is left for the answer behind that.
+        # Connection setup does not shorten a blocking wait, as long as enough time remains for the reply.
         wait_s = min(wait_s, left_s - reserve_s / 2)
         data, count = call.next_request(wait_s)
         waits_s = max(min(call.waits_s, wait_s), 0.0)
@@ -288,7 +303,7 @@ class Core:
         outcome = yield from self._exchange(lane, call, data, count, patience_s, left_s)
         if isinstance(outcome, Broken):
             if self.clock() >= sent_s + patience_s:
-                self.seen.lose()  # the node may wait for an entry that went with a leader, and will never come
+                self.seen.lose()  # the node may be waiting for an index that was lost with a leader
             yield from self.leave(lane)
             problem = call.answered(outcome.answers, broken=outcome.reason)
         else:
@@ -303,10 +318,11 @@ class Core:
     def _exchange(
         self, lane: Lane, call: Call, data: bytes, count: int, patience_s: float, left_s: float
     ) -> Generator[Effect, Outcome, Outcome]:
-        """Send the commands of `call`, behind what the connection has to be told of its view; the answers to the commands.
+        """Send a batch, preceded by any changed consistency options, and return the replies to the batch alone.
 
-        A node that is behind may refuse a read and tell an index from before what that was to see. So where no index was known, one
-        that is told behind a refusal does not count."""
+        For session reads, RAFTKV.INDEX follows the batch. A lagging node may refuse a read and then report an index
+        that is too old. If no index was known before, an index that follows a refusal is therefore ignored.
+        """
         told, seen, view = lane.told, self.seen, call.view
         call_reads, call_writes = call.reads, call.writes
         reads = reads_request(view, seen) if call_reads else told.reads
@@ -331,7 +347,8 @@ class Core:
         return Broken(outcome.reason, answers) if isinstance(outcome, Broken) else answers
 
     def _recognise(self, lane: Lane, left_s: float) -> _Step:
-        """Learn whether the nodes know what a view may ask for. Others would do the commands without it."""
+        """Detect whether the server is raftkv. Any other server would run the commands without the view's guarantees.
+        """
         answer, problem = yield from self.ask(lane, encode_request((b"RAFTKV.READ",)), left_s)
         if problem is None and isinstance(answer, ReplyError) and answer.code != "ERR":
             yield from self.leave(lane)
@@ -341,25 +358,25 @@ class Core:
         return problem
 
     def left_s(self, end_s: float) -> float:
-        """How many seconds a step may take that has to be over at `end_s`; when that has passed, so few that it fails."""
+        """Return the seconds until `end_s`, at least 1 ms, so that an overdue step fails with a timeout."""
         return max(end_s - self.clock(), _SHORTEST_STEP_S)
 
     def _patience_s(self, left_s: float) -> float:
-        """How long to wait for one node: not to the very end while another might answer."""
+        """Return how long to wait for one node: half the remaining time if another node could be tried."""
         return left_s / 2 if len(self.routes.addresses) > 1 and left_s > 0.2 else left_s
 
-    # Kinds.
+    # Command kinds.
 
     def learn_kinds(self, lane: Lane, commands: Sequence[AnyCommand], deadline_s: float) -> _Step:
-        """Have a kind for each of `commands`; why not, if there is none in time."""
+        """Look up the kinds of `commands`. Return None on success, or the reason for failing by the deadline."""
         return (yield from self.insist(partial(self._learn_kinds, lane, commands), deadline_s))
 
     def with_kind(self, command: AnyCommand) -> AnyCommand:
-        """`command` with what has been learnt of it. The kind of one that nodes do not know stays unknown."""
+        """Return `command` with its kind resolved. It stays UNKNOWN if the server does not know the command."""
         return command if command.kind is not Kind.UNKNOWN else replace(command, kind=self._kinds.get(command.name, Kind.UNKNOWN))
 
     def _learn_kinds(self, lane: Lane, commands: Sequence[AnyCommand], left_s: float) -> _Step:
-        """Ask a node what it knows of the commands that nothing is known of."""
+        """Send COMMAND INFO for the names whose kind is not cached."""
         unknown = (command.name for command in commands if command.kind is Kind.UNKNOWN)
         names = list(dict.fromkeys(name for name in unknown if name not in self._kinds))
         if not names:
@@ -377,8 +394,11 @@ class Core:
     # Connections.
 
     def connect(self, lane: Lane, left_s: float, policy: Policy | None = None) -> _Step:
-        """Have a connection: to the leader, if it is known and one of the nodes that the client knows, else to any node; or to the node
-        that `policy` chooses. Now and then the node is asked who the members are."""
+        """Ensure that the slot is connected, and refresh the member list if that is due.
+
+        Connect to the node that `policy` selects. Without a policy, connect to the leader if its address is known, or
+        else to any node.
+        """
         end_s = self.clock() + left_s
         strays = False
         if lane.address is None:
@@ -399,7 +419,7 @@ class Core:
         return problem
 
     def _look_around(self, lane: Lane, left_s: float) -> _Step:
-        """Ask who leads, and who the members are."""
+        """Ask the connected node for the leader and the member list."""
         address = lane.address
         self.routes.asks(self.clock())
         outcome = yield Exchange(WHO, 2, self._patience_s(left_s))
@@ -445,7 +465,7 @@ class Core:
         return f"{address}: {reason}"
 
     def _foreign(self, answer: dict[Answer, Answer] | list[Answer]) -> str | None:
-        """Why the node that answered HELLO so is none of the client's cluster; None if it is one."""
+        """Check the cluster ID in a HELLO reply. Return None if it matches, or else the reason to reject the node."""
         told = _told_in(answer, b"cluster")
         cluster = told if isinstance(told, bytes) and told else None
         if self.cluster is None:
@@ -460,7 +480,7 @@ class Core:
         return encode_request((b"HELLO", b"%d" % self._protocol, *login))
 
     def ask(self, lane: Lane, request: bytes, left_s: float) -> Generator[Effect, Outcome, tuple[Answer, str | None]]:
-        """Send a request that has no effect; its answer, or why there is none."""
+        """Send one request that is safe to retry. Return (reply, None), or (None, reason) if the connection failed."""
         outcome = yield Exchange(request, 1, self._patience_s(left_s))
         if isinstance(outcome, list):
             return outcome[0], None
@@ -468,7 +488,7 @@ class Core:
         return None, outcome.reason if outcome is not None else "there was no answer"
 
     def leave(self, lane: Lane) -> Generator[Effect, Outcome, None]:
-        """Do without the node that the lane is connected to, for now."""
+        """Close the slot's connection and mark its node as failed."""
         if lane.address is not None:
             self.routes.failed(lane.address, self.clock())
         lane.address = None
@@ -479,7 +499,7 @@ class Core:
         if answer == b"OK" or (isinstance(answer, ReplyError) and answer.code == UNDER_REPLICATED):
             self.sessions = lane.session.opened = True
             return None
-        # The request may take effect yet. Under a name that is in use by then it could bring back a session that was forgotten.
+        # The request may still be applied. If the same ID were in use by then, it could revive an expired session.
         lane.session.renew()
         if problem is not None:
             return problem
@@ -492,7 +512,7 @@ class Core:
 
 
 def kind_of(row: Answer) -> Kind:
-    """The kind of a command, from what COMMAND INFO tells of it. That of a container is that of what it has for keys."""
+    """Derive a command's kind from its COMMAND INFO row. A container uses the flags of its subcommands with keys."""
     if not isinstance(row, list) or len(row) < 3 or not isinstance(row[2], list):
         return Kind.UNKNOWN
     flags = row[2]
@@ -508,14 +528,14 @@ def kind_of(row: Answer) -> Kind:
 
 
 def _told_in(answer: dict[Answer, Answer] | list[Answer], field: bytes) -> Answer:
-    """What the answer to HELLO tells as `field`, if it does: it is a map, or in RESP2 a list of names and values."""
+    """Return `field` from a HELLO reply, which is a map in RESP3 and a flat list in RESP2, or None."""
     if isinstance(answer, dict):
         return answer.get(field)
     return next((value for name, value in zip(answer[::2], answer[1::2], strict=False) if name == field), None)
 
 
 def _leader_in(answer: Answer, asked: Address) -> Address | None:
-    """The leader that the answer of `asked` to ROLE names."""
+    """Return the leader according to the ROLE reply of the node `asked`, or None."""
     match answer:
         case [b"master", *_]:
             return asked
@@ -526,7 +546,7 @@ def _leader_in(answer: Answer, asked: Address) -> Address | None:
 
 
 def members_in(answer: Answer) -> list[Address]:
-    """The nodes that the answer to CLUSTER SLOTS names, if each has all of the data."""
+    """Return the nodes in a CLUSTER SLOTS reply, or an empty list unless each node serves all slots."""
     match answer:
         case [[0, 16383, *nodes]]:
             pass

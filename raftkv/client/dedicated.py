@@ -1,4 +1,4 @@
-"""`Dedicated`: a connection of one's own, for commands that change what a connection is."""
+"""`Dedicated`: a single blocking connection for commands that change connection state. The CLI shell uses it."""
 
 from __future__ import annotations
 
@@ -16,11 +16,13 @@ from raftkv.errors import RaftkvError, ReplyError
 
 
 class Dedicated:
-    """A connection of one's own, to say any command on, for one thread: what it changes, as MULTI or SUBSCRIBE do, stays until the
-    connection breaks. Answers are RESP2's, as the nodes wrote them: see `verbatim.py`. It goes on at another node as a client does.
+    """A single connection that accepts stateful commands such as MULTI and SUBSCRIBE. Not thread-safe.
+
+    Connection state lasts until the connection breaks. The next command then fails over to another node, as in
+    `Client`. Replies use RESP2 and keep their wire types, so a status differs from a bulk string.
 
     Args:
-        settings: where the nodes are.
+        settings: The nodes and options, from `parse_url`.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -32,56 +34,56 @@ class Dedicated:
 
     @property
     def address(self) -> Address | None:
-        """The node that it is connected to."""
+        """The connected node, or None."""
         return self._line.lane.address
 
     @property
     def in_transaction(self) -> bool:
-        """Whether MULTI was said, and neither EXEC nor DISCARD yet."""
+        """Whether MULTI has been sent and not yet ended by EXEC or DISCARD."""
         return self._conversation.in_transaction
 
     @property
     def commands(self) -> list[str]:
-        """The names of the commands, in upper case; none before a node was reached."""
+        """The server's command names in upper case. Empty until a node has been reached."""
         return sorted(self._conversation.known)
 
     def reach(self) -> None:
-        """Connect, if that is not so.
+        """Connect, unless already connected.
 
         Raises:
-            Unavailable: no node can be reached.
+            Unavailable: No node was reachable in time.
         """
         self._drive(self._conversation.reach(self._timeout_s))
 
     def say(self, *args: bytes) -> Answer:
-        """Say a command; its answer, which may be a `ReplyError`.
+        """Send a command and return its reply. An error reply is returned as a `ReplyError`, not raised.
 
         Raises:
-            Unavailable: it did not happen, nor did the transaction that was begun.
-            Uncertain: it may have happened.
-            InvalidRequest: it would leave commands without answers.
-            ReplyError: the node does not let anyone in with this name and password.
+            Unavailable: Neither the command nor any open transaction was applied.
+            Uncertain: The command may have been applied.
+            InvalidRequest: The command would break the rule of one reply per command. It was not sent.
+            ReplyError: The node rejected the credentials while connecting.
         """
         self._line.check()
         return self._drive(self._conversation.say(args, self._timeout_s))
 
     def listen(self) -> Answer:
-        """The next message of a subscription, however long it takes.
+        """Wait for the next message of a subscription and return it.
 
         Raises:
-            Unavailable: the connection broke, and the subscription with it.
+            Unavailable: The connection broke, which ended the subscription.
         """
         return self._drive(self._conversation.listen())
 
     def close(self) -> None:
-        """Close the connection; the next command has another."""
+        """Close the connection. The next command opens a new one."""
         self._line.drop()
         self._conversation.forget()
 
     def _drive(self, flow: Saying) -> Answer:
         try:
             said = self._pool.drive(self._line, flow)
-        except BaseException:  # an interrupt in the middle
+        except BaseException:  # interrupted midway, which drops the connection
             self._conversation.forget()
             raise
         if isinstance(said, RaftkvError) and not isinstance(said, ReplyError):

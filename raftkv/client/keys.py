@@ -1,4 +1,4 @@
-"""Commands on keys of any type. What each does is Redis's: https://redis.io/docs/latest/commands/ has a page for each."""
+"""Commands for keys of any type. See https://redis.io/docs/latest/commands/?group=generic."""
 
 from __future__ import annotations
 
@@ -8,88 +8,91 @@ from raftkv.client.command import Command, Key, Value, method, read, scan_option
 from raftkv.client.replies import as_done, as_flag, as_integer, as_page, as_string
 
 Condition = Literal["NX", "XX", "GT", "LT"]
-"""When an expiry is set: if there was none, if there was one, if the new one is later, if it is sooner."""
+"""When to set an expiry: NX if there is none, XX if there is one, GT if the new one is later, LT if it is earlier."""
 
 
 class KeyCommands:
-    """DEL, EXISTS, EXPIRE and what else does not look into a value."""
+    """Commands for keys of any type, such as DEL, EXISTS and EXPIRE."""
 
     @method
     def delete(self, *keys: Key) -> Command[int, int]:
-        """DEL: delete `keys`; how many of them there were."""
+        """DEL: delete `keys` and return how many existed."""
         return write(as_integer, "DEL", *keys)
 
     @method
     def exists(self, *keys: Key) -> Command[int, int]:
-        """EXISTS: how many of `keys` there are. One that is named twice counts twice."""
+        """EXISTS: return how many of `keys` exist. A key given twice counts twice."""
         return read(as_integer, "EXISTS", *keys)
 
     @method
     def type(self, key: Key) -> Command[bytes, str]:
-        """TYPE: what kind of value `key` has: ``string``, ``hash``, …, or ``none``."""
+        """TYPE: return the type of `key`, such as ``string`` or ``hash``, or ``none`` if it is missing."""
         return read(as_string, "TYPE", key)
 
     @method
     def rename(self, key: Key, new: Key) -> Command[bool, bool]:
-        """RENAME: move the value of `key` to `new`, whatever was there; True.
+        """RENAME: rename `key` to `new`, overwriting any value there. Return True.
 
         Raises:
-            ReplyError: there is no such key.
+            ReplyError: `key` does not exist.
         """
         return write(as_done, "RENAME", key, new)
 
     @method
     def expire(self, key: Key, seconds: int, condition: Condition | None = None) -> Command[bool, bool]:
-        """EXPIRE: let `key` live for `seconds` from now. Zero or less deletes it.
+        """EXPIRE: expire `key` in `seconds`. Zero or less deletes it.
+
+        `condition` is NX (only if it has no expiry), XX (only if it has one), GT (only if later) or LT (only if
+        earlier).
 
         Returns:
-            Whether it was done: not without the key, nor if `condition` does not hold.
+            False if the key is missing or `condition` was not met, otherwise True.
         """
         return write(as_flag, "EXPIRE", key, seconds, *given(condition))
 
     @method
     def pexpire(self, key: Key, milliseconds: int, condition: Condition | None = None) -> Command[bool, bool]:
-        """PEXPIRE: as `expire`, in milliseconds."""
+        """PEXPIRE: like `expire`, in milliseconds."""
         return write(as_flag, "PEXPIRE", key, milliseconds, *given(condition))
 
     @method
     def expire_at(self, key: Key, seconds: int, condition: Condition | None = None) -> Command[bool, bool]:
-        """EXPIREAT: let `key` live until `seconds` since the epoch. Otherwise as `expire`."""
+        """EXPIREAT: like `expire`, with a Unix time in seconds."""
         return write(as_flag, "EXPIREAT", key, seconds, *given(condition))
 
     @method
     def persist(self, key: Key) -> Command[bool, bool]:
-        """PERSIST: let `key` live for ever; whether that changed anything."""
+        """PERSIST: remove the expiry of `key` and return whether it had one."""
         return write(as_flag, "PERSIST", key)
 
     @method
     def ttl(self, key: Key) -> Command[int, int]:
-        """TTL: how many seconds `key` has left; -1 when it stays, -2 when there is no such key."""
+        """TTL: return the seconds until `key` expires: -1 if it has no expiry, -2 if it is missing."""
         return read(as_integer, "TTL", key)
 
     @method
     def pttl(self, key: Key) -> Command[int, int]:
-        """PTTL: as `ttl`, in milliseconds."""
+        """PTTL: like `ttl`, in milliseconds."""
         return read(as_integer, "PTTL", key)
 
     @method
     def scan(
         self, cursor: int = 0, *, match: Key | None = None, count: int | None = None, type: str | None = None
     ) -> Command[tuple[int, list[bytes]], tuple[int, list[str]]]:
-        """SCAN: some of the keys. `scan_iter` of a client goes through all of them.
+        """SCAN: return one page of keys. A client's `scan_iter` iterates over all pages.
 
         Args:
-            cursor: where to go on: 0, or what the call before returned.
-            match: only keys that fit this pattern (``user:*``).
-            count: about how many keys to look at.
-            type: only keys with this type of value.
+            cursor: 0 to start, or the cursor from the previous call.
+            match: Return only keys that match this glob pattern, such as ``user:*``.
+            count: The approximate number of keys to examine.
+            type: Return only keys of this type.
 
         Returns:
-            Where to go on, 0 when this was all; and the keys found.
+            The next cursor, which is 0 at the end, and the keys found.
         """
         return read(as_page, "SCAN", cursor, *scan_options(match, count, type))
 
 
 def given(condition: Condition | None) -> list[Value]:
-    """The argument that `condition` is, if there is one."""
+    """Return `condition` as a list of zero or one arguments."""
     return [] if condition is None else [condition]

@@ -1,7 +1,7 @@
-"""Commands on lists: https://redis.io/docs/latest/commands/?group=list has a page for each. Names and arguments are redis-py's, but that
-a method returns one type whatever its arguments are: `lpop` one element, `lpop_many` several.
+"""List commands. See https://redis.io/docs/latest/commands/?group=list.
 
-Every method may raise `ReplyError` with the code WRONGTYPE if a key holds something else; then nothing happened.
+Names and arguments follow redis-py, except that each method has one return type: `lpop` returns one element and
+`lpop_many` a list.
 """
 
 from __future__ import annotations
@@ -21,136 +21,147 @@ from raftkv.client.replies import (
 )
 
 End = Literal["LEFT", "RIGHT"]
-"""Which end of a list."""
+"""An end of a list."""
 
 
 class ListCommands:
-    """LPUSH, LPOP, LRANGE and their like, and those that wait."""
+    """List commands. Each raises `ReplyError` (WRONGTYPE), without effect, if a key holds another type."""
 
     @method
     def lpush(self, key: Key, *values: Value) -> Command[int, int]:
-        """LPUSH: put `values` in front of the list, one after the other; its length is returned."""
+        """LPUSH: insert `values` at the head, one after another, and return the new length."""
         return write(as_integer, "LPUSH", key, *values)
 
     @method
     def rpush(self, key: Key, *values: Value) -> Command[int, int]:
-        """RPUSH: put `values` behind the end of the list; its length is returned."""
+        """RPUSH: append `values` at the tail and return the new length."""
         return write(as_integer, "RPUSH", key, *values)
 
     @method
     def lpushx(self, key: Key, *values: Value) -> Command[int, int]:
-        """LPUSHX: as `lpush`, only if there is such a list; else 0."""
+        """LPUSHX: like `lpush`, but do nothing and return 0 if the list does not exist."""
         return write(as_integer, "LPUSHX", key, *values)
 
     @method
     def rpushx(self, key: Key, *values: Value) -> Command[int, int]:
-        """RPUSHX: as `rpush`, only if there is such a list; else 0."""
+        """RPUSHX: like `rpush`, but do nothing and return 0 if the list does not exist."""
         return write(as_integer, "RPUSHX", key, *values)
 
     @method
     def lpop(self, key: Key) -> Command[bytes | None, str | None]:
-        """LPOP: take the first element away and return it; None when there is none."""
+        """LPOP: remove and return the first element, or None if the list is empty."""
         return write(as_string_or_none, "LPOP", key)
 
     @method
     def rpop(self, key: Key) -> Command[bytes | None, str | None]:
-        """RPOP: take the last element away and return it; None when there is none."""
+        """RPOP: remove and return the last element, or None if the list is empty."""
         return write(as_string_or_none, "RPOP", key)
 
     @method
     def lpop_many(self, key: Key, count: int) -> Command[list[bytes], list[str]]:
-        """LPOP with a count: take up to `count` elements from the front; empty when there are none."""
+        """LPOP with a count: remove and return up to `count` elements from the head."""
         return write(as_strings_if_any, "LPOP", key, count)
 
     @method
     def rpop_many(self, key: Key, count: int) -> Command[list[bytes], list[str]]:
-        """RPOP with a count: take up to `count` elements from the end, the last one first; empty when there are none."""
+        """RPOP with a count: remove and return up to `count` elements from the tail, last element first."""
         return write(as_strings_if_any, "RPOP", key, count)
 
     @method
     def llen(self, key: Key) -> Command[int, int]:
-        """LLEN: how many elements there are."""
+        """LLEN: return the length of the list."""
         return read(as_integer, "LLEN", key)
 
     @method
     def lrange(self, key: Key, start: int, end: int) -> Command[list[bytes], list[str]]:
-        """LRANGE: the elements from `start` to `end`, both included; from 0, or from the end with -1 for the last."""
+        """LRANGE: return the elements from `start` to `end` inclusive. Negative indexes count from the tail."""
         return read(as_strings, "LRANGE", key, start, end)
 
     @method
     def lindex(self, key: Key, index: int) -> Command[bytes | None, str | None]:
-        """LINDEX: the element at `index`, or None."""
+        """LINDEX: return the element at `index`, or None."""
         return read(as_string_or_none, "LINDEX", key, index)
 
     @method
     def lset(self, key: Key, index: int, value: Value) -> Command[bool, bool]:
-        """LSET: replace the element at `index`; True.
+        """LSET: replace the element at `index` and return True.
 
         Raises:
-            ReplyError: there is no such list, or no such element.
+            ReplyError: The list does not exist or `index` is out of range.
         """
         return write(as_done, "LSET", key, index, value)
 
     @method
     def lrem(self, key: Key, count: int, value: Value) -> Command[int, int]:
-        """LREM: delete elements equal to `value`: the first `count`, the last if `count` is below 0, all if it is 0; how many it were."""
+        """LREM: remove elements equal to `value` and return how many were removed.
+
+        A positive `count` removes up to that many from the head, a negative one from the tail, and 0 removes all.
+        """
         return write(as_integer, "LREM", key, count, value)
 
     @method
     def ltrim(self, key: Key, start: int, end: int) -> Command[bool, bool]:
-        """LTRIM: keep only the elements from `start` to `end`, as `lrange` counts them; True."""
+        """LTRIM: keep only the elements from `start` to `end`, indexed as in `lrange`. Return True."""
         return write(as_done, "LTRIM", key, start, end)
 
     @method
     def linsert(self, key: Key, where: Literal["BEFORE", "AFTER"], pivot: Value, value: Value) -> Command[int, int]:
-        """LINSERT: put `value` before or after the first element equal to `pivot`; the length, -1 without such an element, 0 without a
-        list."""
+        """LINSERT: insert `value` before or after the first element equal to `pivot`.
+
+        Returns:
+            The new length, -1 if `pivot` was not found, or 0 if the list does not exist.
+        """
         return write(as_integer, "LINSERT", key, where, pivot, value)
 
     @method
     def lpos(self, key: Key, value: Value, *, rank: int = 1, maxlen: int = 0) -> Command[int | None, int | None]:
-        """LPOS: where `value` is.
+        """LPOS: return the index of `value`, or None.
 
         Args:
-            key: the list.
-            value: what to look for.
-            rank: which of several; from the end if below 0.
-            maxlen: how many elements to compare at most; 0 for all.
-
-        Returns:
-            The index, or None.
+            key: The list.
+            value: The element to find.
+            rank: Which match to return. A negative rank searches from the tail.
+            maxlen: The maximum number of elements to compare, or 0 for no limit.
         """
         return read(as_integer_or_none, "LPOS", key, value, "RANK", rank, "MAXLEN", maxlen)
 
     @method
     def lmove(self, source: Key, target: Key, src: End = "LEFT", dest: End = "RIGHT") -> Command[bytes | None, str | None]:
-        """LMOVE: take an element from one end of `source`, put it to one end of `target`, and return it; None when there is none."""
+        """LMOVE: move an element from the `src` end of `source` to the `dest` end of `target`.
+
+        Returns:
+            The element, or None if `source` is empty.
+        """
         return write(as_string_or_none, "LMOVE", source, target, src, dest)
 
     @method
     def blpop(self, keys: Key | Iterable[Key], timeout: float) -> Command[tuple[bytes, bytes] | None, tuple[str, str] | None]:
-        """BLPOP: take the first element of the first of `keys` that has one, or wait for one.
+        """BLPOP: pop the head of the first non-empty list, waiting for an element if necessary.
+
+        Inside a transaction it does not wait.
 
         Args:
-            keys: one list or several.
-            timeout: how many seconds to wait, more than 0; the call may take so much longer than others.
+            keys: One list or several.
+            timeout: Seconds to wait, from 0.001 to 86,400. This time is added to the call's own timeout.
 
         Returns:
-            The list and the element; None when there was none in time. In a transaction it does not wait.
+            (key, element), or None on timeout.
 
         Raises:
-            Uncertain: no node told in time whether it was given an element, which may be lost then.
-            InvalidRequest: `timeout` is no such time. A call has an end: wait again.
+            Uncertain: An element may have been popped. If so, it is lost.
+            InvalidRequest: `timeout` is out of range. To wait indefinitely, call this in a loop.
         """
         return blocking(as_popped, timeout, "BLPOP", *listed(keys))
 
     @method
     def brpop(self, keys: Key | Iterable[Key], timeout: float) -> Command[tuple[bytes, bytes] | None, tuple[str, str] | None]:
-        """BRPOP: as `blpop`, from the end."""
+        """BRPOP: like `blpop`, but pop from the tail."""
         return blocking(as_popped, timeout, "BRPOP", *listed(keys))
 
     @method
     def blmove(self, source: Key, target: Key, timeout: float, src: End = "LEFT", dest: End = "RIGHT") -> Command[bytes | None, str | None]:
-        """BLMOVE: as `lmove`, or wait for `timeout` seconds, as in `blpop`. If the outcome is `Uncertain`, the element is in one of the two
-        lists: nothing is lost."""
+        """BLMOVE: like `lmove`, but wait up to `timeout` seconds for an element, as `blpop` does.
+
+        After `Uncertain`, the element is in one of the two lists, so it is never lost.
+        """
         return blocking(as_string_or_none, timeout, "BLMOVE", source, target, src, dest)

@@ -1,16 +1,16 @@
-"""Which node is asked for the next read, where reads are spread over the nodes: one policy each, chosen by its name.
+"""Load-balancing policies, which choose the node for the next read.
 
 ::
 
-    round-robin                         one after the other
-    random                              any
-    least-latency                       of two that are drawn, the one that has answered sooner lately, so that none is overrun
-    weighted:10.0.0.1=3,10.0.0.2=0      in proportion to the numbers: 1 for who is not named, and 0 for who is asked when all others fail
-    near:10.0.0.1,10.0.0.2:7001         those that are named, in turn; the others when none of these takes part
-    leader                              no spreading
+    round-robin                         each node in turn
+    random                              a random node
+    least-latency                       the faster of two random nodes, which avoids overloading the fastest
+    weighted:10.0.0.1=3,10.0.0.2=0      in proportion to the weights; the default is 1, and 0 means last resort
+    near:10.0.0.1,10.0.0.2:7001         the named nodes in turn, or the others if none of these is healthy
+    leader                              no load balancing
 
-A node is named by its host, or by host and port. A policy chooses among the nodes that take part; which these are is known to `routes.py`.
-It remembers nothing: what it needs is handed to it.
+A node is named by host or by host:port. Policies are stateless. `Routes` tracks which nodes are healthy and passes
+those in.
 """
 
 from __future__ import annotations
@@ -27,35 +27,35 @@ if TYPE_CHECKING:
 
 
 class Candidate(NamedTuple):
-    """A node that takes part, and how many seconds it has taken to answer lately; 0 when that is not known."""
+    """A healthy node and its recent latency, which is 0 if unknown."""
 
     address: Address
     latency_s: float
 
 
 class Policy(Protocol):
-    """Chooses."""
+    """A load-balancing policy."""
 
     def choose(self, nodes: Sequence[Candidate], turn: int, rng: random.Random) -> Candidate:
-        """One of `nodes`, of which there is at least one. `turn` counts the choices of the client."""
+        """Return one of `nodes`, which is not empty. `turn` increases with each choice that the client makes."""
 
 
 class RoundRobin:
-    """See the module."""
+    """Choose each node in turn."""
 
     def choose(self, nodes: Sequence[Candidate], turn: int, rng: random.Random) -> Candidate:
         return nodes[turn % len(nodes)]
 
 
 class AtRandom:
-    """See the module."""
+    """Choose a node uniformly at random."""
 
     def choose(self, nodes: Sequence[Candidate], turn: int, rng: random.Random) -> Candidate:
         return rng.choice(nodes)
 
 
 class LeastLatency:
-    """See the module. (Mitzenmacher, The Power of Two Choices in Randomized Load Balancing.)"""
+    """Choose the faster of two random nodes (Mitzenmacher, The Power of Two Choices in Randomized Load Balancing)."""
 
     def choose(self, nodes: Sequence[Candidate], turn: int, rng: random.Random) -> Candidate:
         return min(rng.sample(nodes, min(2, len(nodes))), key=lambda node: node.latency_s)
@@ -63,7 +63,7 @@ class LeastLatency:
 
 @dataclass(frozen=True)
 class Weighted:
-    """See the module."""
+    """Choose at random in proportion to `weights`, keyed by host or host:port. Other nodes have weight 1."""
 
     weights: dict[str, float]
 
@@ -77,7 +77,7 @@ class Weighted:
 
 @dataclass(frozen=True)
 class Near:
-    """See the module."""
+    """Choose the nodes in `names` in turn, or the other nodes if none of those is healthy."""
 
     names: frozenset[str]
 
@@ -113,10 +113,10 @@ _WITH_NODES: Final[dict[str, Callable[[str], Policy]]] = {"weighted": _weighted,
 
 
 def policy_of(text: str) -> Policy | None:
-    """The policy that `text` names; None for that of the leader.
+    """Parse a policy. Return None for ``leader``.
 
     Raises:
-        InvalidSettings: there is none, or it lacks the names of nodes.
+        InvalidSettings: The policy is unknown or its node list is malformed.
     """
     name, colon, nodes = text.partition(":")
     if not colon and name in _SIMPLE:

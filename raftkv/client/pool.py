@@ -1,7 +1,7 @@
-"""Connections for programs with threads: sockets that carry out the steps of `core.py`, and a bounded pool of them.
+"""Blocking connections that perform the effects of the sans-I/O core, and a bounded pool of them.
 
-What is decided is decided in `core.py`; this module connects, sends, receives and waits. A process that is forked begins with an empty
-pool: connections, and the numbers of sessions, belong to one process.
+The core makes all protocol decisions. This module only connects, sends, receives and sleeps. A forked child starts with
+an empty pool, because connections and session sequence numbers cannot be shared between processes.
 """
 
 from __future__ import annotations
@@ -26,22 +26,22 @@ from raftkv.errors import Busy, ProtocolError, Unavailable
 
 _RECEIVE_BYTES = 1 << 16
 _MOST_HEARD = 1024
-"""Answers that are taken at a time where it is not known how many come."""
+"""Maximum replies parsed at once when their number is not known in advance."""
 
 _LOOK_SECONDS = 0.1
-"""How often who waits for a place looks by himself: an exception that takes one out of a call's hands tells nobody."""
+"""Poll interval while waiting for a connection. One that is leaked by an exception is freed without a notification."""
 
 _Returned = TypeVar("_Returned")
 Reader = ReplyReader | VerbatimReader
 Connect = Callable[[Address, float], socket.socket]
-"""Connects to an address within so many seconds, or raises `OSError`."""
+"""Connects to an address within a timeout in seconds, or raises `OSError`."""
 
 
 def _connect(address: Address, timeout_s: float) -> socket.socket:
-    """A connection to the first of the host's addresses that accepts one. `timeout_s` includes the lookup of the name.
+    """Connect to the first address of the host that accepts. `timeout_s` includes name resolution.
 
     Raises:
-        OSError: there is none.
+        OSError: The connection failed.
     """
     connection = hosts.connect(address.host, address.port, timeout_s)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -50,21 +50,21 @@ def _connect(address: Address, timeout_s: float) -> socket.socket:
 
 
 class Line:
-    """A place of the pool: what the core knows of it, and its socket, which waits for nothing between exchanges."""
+    """A pool slot with its socket. It performs the effects that the core yields. An idle socket is non-blocking."""
 
     def __init__(self, lane: Lane, epoch: int, reader: Callable[[], Reader], connect: Connect) -> None:
         self.lane = lane
         self.epoch = epoch
-        """Of its pool, when it was made."""
+        """The pool's epoch when this connection was created."""
         self._socket: socket.socket | None = None
         self._process = 0
-        """That which connected."""
+        """The ID of the process that opened the socket."""
         self._connect = connect
         self._new_reader = reader
         self._reader = reader()
 
     def do(self, effect: Effect) -> Outcome:
-        """Carry out a step; what came of it."""
+        """Perform `effect` and return its outcome."""
         try:
             match effect:
                 case Open(address, timeout_s):
@@ -74,7 +74,7 @@ class Line:
                     self._process = os.getpid()
                     self._reader = self._new_reader()
                     self._socket = connection  # from here on another thread may close it
-                    if self.lane.ended is not None:  # while it connected
+                    if self.lane.ended is not None:  # ended while connecting
                         self.close()
                         return Broken(self.lane.ended)
                     place = connection.getpeername()
@@ -98,7 +98,7 @@ class Line:
             return Broken("there is no connection")
         end_s = time.monotonic() + max(timeout_s, limit_s)
         try:
-            with suppress(ConnectionError):  # a node that takes no more of a request may have said why
+            with suppress(ConnectionError):  # a node that stops reading may have sent an error first
                 self._send(connection, data, timeout_s, end_s)
             while True:
                 self._reader.take(answers, count)
@@ -106,7 +106,7 @@ class Line:
                     return answers
                 if not self._receive(connection, min(time.monotonic() + timeout_s, end_s)):
                     return Broken("the node closed the connection", answers)
-        except TimeoutError as error:  # it has a number if it is TCP that hears nothing from the machine any more
+        except TimeoutError as error:  # errno is set if TCP itself timed out
             return Broken(str(error) if error.errno else f"the node did not answer within {timeout_s:.3g} s", answers)
         except (OSError, ProtocolError) as error:
             return Broken(str(error) or type(error).__name__, answers)
@@ -130,7 +130,7 @@ class Line:
             return Broken(str(error) or type(error).__name__, answers)
 
     def _send(self, connection: socket.socket, data: bytes, timeout_s: float, end_s: float) -> None:
-        """Mostly the system takes all of it at once, and nothing has to be waited for."""
+        """Send all of `data`. Try a non-blocking send first, which usually takes everything."""
         try:
             sent = connection.send(data)
         except BlockingIOError:
@@ -146,11 +146,11 @@ class Line:
                 connection.setblocking(False)
 
     def _receive(self, connection: socket.socket, deadline_s: float) -> bool:
-        """Have the reader take what comes next; False when that is the end of the connection.
+        """Feed the next received bytes to the reader. Return False at end of file.
 
         Raises:
-            TimeoutError: nothing came until then.
-            OSError: the connection broke.
+            TimeoutError: Nothing arrived before `deadline_s`.
+            OSError: The connection broke.
         """
         left_s = deadline_s - time.monotonic()
         if left_s <= 0:
@@ -164,8 +164,10 @@ class Line:
         return bool(received)
 
     def check(self) -> None:
-        """Notice that the node has closed the connection while nobody used it, or has said what nobody asked for: then nothing has to be
-        sent to find out, and no answer is taken for that to another request."""
+        """Drop an idle connection that the node has closed or that holds unsolicited data.
+
+        This avoids sending on a dead connection and mistaking stale data for the next reply.
+        """
         if self._socket is None:
             return
         if self._reader.pending:
@@ -180,34 +182,37 @@ class Line:
         self.drop()
 
     def aim(self, address: Address | None) -> None:
-        """Have the next call go to `address`, if that matters."""
+        """Direct the next call to `address`, reconnecting if necessary. None means any node."""
         if address not in (None, self.lane.address):
             self.drop()
             self.lane.aim = address
 
     def drop(self) -> None:
-        """Close the connection, and have another the next time."""
+        """Close the connection. The next call reconnects."""
         self.lane.address = None
         self.close()
 
     def end(self, reason: str) -> None:
-        """Close the connection, and have no other. Any thread may do that to one that waits there; what was told first stays."""
+        """Close the connection permanently, keeping the first `reason` given. Safe to call from another thread."""
         self.lane.ended = self.lane.ended or reason
         self.drop()
 
     def close(self) -> None:
-        """Close the connection, if there is one: for the node too, though a process that was forked has the socket yet. Such a process
-        closes what it has of it, and leaves the connection to its parent."""
-        connection, self._socket = self._socket, None  # at once, for another thread may end a subscription
+        """Close the socket, if any.
+
+        The owning process also shuts it down, so that the node sees the end even if a forked child still holds the
+        descriptor. A child only closes its own descriptor.
+        """
+        connection, self._socket = self._socket, None  # swap first: another thread may close a subscription
         if connection is not None:
             if self._process == os.getpid():
-                with suppress(OSError):  # the node was first
+                with suppress(OSError):  # the node may have closed it first
                     connection.shutdown(socket.SHUT_RDWR)
             connection.close()
 
 
 class _Turn(threading.Condition):
-    """Who waits for a place, and is notified when there may be one."""
+    """A thread that waits for a free connection."""
 
     def __init__(self, lock: threading.RLock) -> None:
         super().__init__(lock)
@@ -215,11 +220,13 @@ class _Turn(threading.Condition):
 
 
 class Pool:
-    """The places. Calls that wait for nothing but their answer have at most `most` at a time, first come, first served; one that waits for
-    something to happen has a place besides them, so that whoever makes it happen finds one.
+    """A pool of connections.
 
-    Of the places that are connected to the node that a call wants to go to, the one used last is taken first, so that few connections are
-    open when few are needed. A handler of signals may use the client in the middle of a call, and may end that by an exception.
+    At most `most` ordinary calls run at a time, and the rest wait in FIFO order. Blocking commands do not count towards
+    the limit, so they cannot starve the call that would unblock them.
+
+    Among the idle connections to the wanted node, the most recently used is taken first, which keeps few open under
+    light load. A signal handler may use the client in the middle of a call, or abort that call with an exception.
     """
 
     def __init__(self, core: Core, most: int, reader: Callable[[], Reader] = ReplyReader) -> None:
@@ -235,29 +242,32 @@ class Pool:
         _pools.add(self)
 
     def begin(self) -> None:
-        """Have no places, and none that is taken: at first, and in a process that was forked, where threads that took some are no more.
-        Their connections are closed here: a node notices the end of one when no process has it any more."""
+        """Reset to an empty pool: at creation, and in a forked child, where the borrowing threads no longer exist.
+
+        Inherited sockets are closed, because the node sees a connection end only when no process holds it.
+        """
         for line in (*self._idle, *self._busy, *self._waiting, *self._kept):
             line.close()
         self._idle = []
         self._epoch += 1
         self._lock = threading.RLock()
-        """Guards the core and what is below."""
+        """Guards the core and the fields below."""
         self._busy = weakref.WeakSet[Line]()
-        """The places of calls that wait for nothing. One that an exception has taken out of everybody's hands is none any more."""
+        """Connections in use by ordinary calls. The set is weak, so a connection leaked by an exception frees its slot.
+        """
         self._waiting = weakref.WeakSet[Line]()
-        """Those of the others."""
+        """Connections in use by blocking commands."""
         self._kept = weakref.WeakSet[Line]()
-        """Those of subscriptions."""
+        """Connections of subscriptions."""
         self._queue: list[weakref.ref[_Turn]] = []
-        """Who waits for such a place. A handler of signals comes before the call of its thread, which it interrupts."""
+        """Threads waiting for a connection. A signal handler queues ahead of the call that it interrupted."""
 
     def take(self, timeout_s: float, commands: Sequence[AnyCommand] = (), view: View = PLAIN) -> Line:
-        """A place for one call, of `commands` in `view`, connected to the node that they are for if there is one.
+        """Borrow a connection for `commands`, preferring one to the node that `view` selects.
 
         Raises:
-            Busy: all were taken for `timeout_s`.
-            Unavailable: the client has been closed.
+            Busy: All connections were in use for `timeout_s` seconds.
+            Unavailable: The client is closed.
         """
         counts = not any(command.waits_s for command in commands)
         with self._lock:
@@ -297,7 +307,7 @@ class Pool:
             self._queue = [other for other in self._queue if other() not in (None, own)]
 
     def _turns(self) -> list[_Turn]:
-        """Those who wait, without any that an exception has ended."""
+        """Return the current waiters, and prune those whose call was aborted by an exception."""
         turns = [waiting() for waiting in self._queue]
         if None in turns:
             self._queue = [waiting for waiting in self._queue if waiting() is not None]
@@ -308,8 +318,8 @@ class Pool:
             turns[0].notify()
 
     def _choose(self, aim: Address | None) -> Line:
-        """A place that nobody uses, or a new one."""
-        idle, self._idle = self._idle, []  # what a handler of signals does here has places of its own
+        """Take an idle connection or create one."""
+        idle, self._idle = self._idle, []  # detach the list, so that a signal handler cannot take the same connection
         room = not idle or len(self._busy) + len(idle) < self._most
         place = place_for([line.lane for line in idle], aim, room)
         line = Line(self.core.lane(), self._epoch, self._reader, self.connect) if place is None else idle.pop(place)
@@ -317,10 +327,10 @@ class Pool:
         return line
 
     def extra(self) -> Line:
-        """A place besides those of the pool, for who keeps a connection.
+        """Return a long-lived connection that does not count towards the pool size.
 
         Raises:
-            Unavailable: the client has been closed.
+            Unavailable: The client is closed.
         """
         with self._lock:
             self.check()
@@ -329,8 +339,11 @@ class Pool:
             return line
 
     def give_back(self, line: Line) -> None:
-        """The call is over. Its connection is kept for the next one, also where many wait for something again and again: each new one would
-        have to greet, and to open a session."""
+        """Return a borrowed connection to the pool.
+
+        The pool keeps one extra connection for each running blocking command. Otherwise consumers that block in a loop
+        would repeat the handshake and open a new session each time.
+        """
         if line.epoch != self._epoch:
             line.close()
             return
@@ -343,8 +356,10 @@ class Pool:
             self._call_next()
 
     def close(self, failed: bool = False) -> None:
-        """Close all connections, those in use when their calls are over, and end the subscriptions: their calls never are. If the node has
-        `failed`, each finds that out instead, and tells it."""
+        """Close idle connections now and borrowed ones on return, and end subscriptions.
+
+        If the node `failed`, subscriptions are only disconnected, so that each raises an error to its reader.
+        """
         with self._lock:
             self._closed = True
             idle, self._idle = self._idle, []
@@ -360,10 +375,10 @@ class Pool:
                 line.end(self.core.ended or CLOSED)
 
     def drive(self, line: Line, flow: Generator[Effect, Outcome, _Returned]) -> _Returned:
-        """Carry out `flow` to its end.
+        """Run the generator `flow` to completion, performing its effects on `line`, and return its result.
 
         Raises:
-            Unavailable: the place is that of the process that forked this one, which alone may go on there.
+            Unavailable: The connection belongs to the parent of this forked process.
         """
         if line.epoch != self._epoch:
             raise Unavailable("this process was forked in the middle of a transaction or subscription; nothing of it happens here")
@@ -375,8 +390,8 @@ class Pool:
                 outcome = line.do(effect)
         except StopIteration as stop:
             return cast("_Returned", stop.value)
-        except BaseException:  # an interrupt in the middle: the answers that come would be taken for others
-            line.drop()  # first, for there may be a second interrupt
+        except BaseException:  # interrupted midway: late replies would be matched to other requests
+            line.drop()  # do this first, in case of a second interrupt
             flow.close()
             raise
 

@@ -1,4 +1,4 @@
-"""Commands that wait to be sent together: what a pipeline and a transaction have in common, for threads and for asyncio."""
+"""The command queue behind pipelines and transactions, and the conversion of outcomes to results or exceptions."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ _STATEFUL = {
     "RAFTKV.READ", "READONLY", "READWRITE", "RESET", "SELECT", "SSUBSCRIBE", "SUBSCRIBE", "SUNSUBSCRIBE", "SYNC", "UNSUBSCRIBE", "UNWATCH",
     "WATCH",
 }  # fmt: skip
-"""Commands that change what a connection is. Connections are shared, so a client has other ways for what these are for, or none."""
+"""Commands that change connection state. Pooled connections are shared, so `execute` rejects them."""
 _STATEFUL_OPTIONS = (b"REPLY", b"TRACKING")
-"""What CLIENT can change of it, so that an answer would be missing, or one come that nobody asked for."""
+"""CLIENT subcommands that would suppress replies or cause unsolicited ones."""
 _WAIT_AT = {
     "BLMOVE": -1, "BLMPOP": 1, "BLPOP": -1, "BRPOP": -1, "BRPOPLPUSH": -1, "BZMPOP": 1, "BZPOPMAX": -1, "BZPOPMIN": -1,
 }  # fmt: skip
-"""Which argument says how many seconds a command may wait. XREAD and XREADGROUP say it in milliseconds, behind BLOCK."""
+"""Position of each blocking command's timeout in seconds. XREAD and XREADGROUP give theirs in ms after BLOCK."""
 
 
 def any_command(args: tuple[Value, ...]) -> Command[Answer, Answer]:
-    """The command that `execute` was given.
+    """Build a command from the arguments of `execute`.
 
     Raises:
-        InvalidRequest: there is none, or it changes the state of a connection.
+        InvalidRequest: `args` is empty, or the command changes connection state.
     """
     if not args:
         raise InvalidRequest("execute needs the name of a command")
@@ -40,13 +40,13 @@ def any_command(args: tuple[Value, ...]) -> Command[Answer, Answer]:
 
 
 def _waiting(command: Command[Answer, Answer]) -> Command[Answer, Answer]:
-    """`command` with the time that it may wait, if it says so: then that is no part of the time of its call, as in the methods."""
+    """Return `command` with its blocking timeout filled in, if it has one, so that the wait extends the deadline."""
     args = command.args
     in_ms = command.name in ("XREAD", "XREADGROUP")
     try:
         at = _behind_block(args) if in_ms else _WAIT_AT[command.name] % len(args)
         seconds = float(args[at]) / (1000 if in_ms else 1)
-    except (KeyError, ValueError, IndexError):  # it does not wait, or a node says what is wrong
+    except (KeyError, ValueError, IndexError):  # not blocking, or malformed, which the node will report
         return command
     if not SHORTEST_WAIT_S <= seconds <= LONGEST_WAIT_S:
         return command
@@ -54,7 +54,7 @@ def _waiting(command: Command[Answer, Answer]) -> Command[Answer, Answer]:
 
 
 def _behind_block(args: Sequence[bytes]) -> int:
-    """Where XREAD or XREADGROUP says how long it may wait. A group, a consumer or a stream may be called BLOCK, too."""
+    """Return the position of the BLOCK value in XREAD or XREADGROUP. A group, consumer or stream may be named BLOCK."""
     at = 1
     while args[at].upper() != b"BLOCK":
         if args[at].upper() == b"STREAMS":
@@ -64,7 +64,7 @@ def _behind_block(args: Sequence[bytes]) -> int:
 
 
 def delivered(outcome: object, decode: bool) -> Any:
-    """An outcome as a method returns it: raised if it is an error."""
+    """Return the result in `outcome`, decoded if requested, or raise it if it is an error."""
     value = _as_text(outcome) if decode else outcome
     if isinstance(value, RaftkvError):
         raise value
@@ -72,12 +72,12 @@ def delivered(outcome: object, decode: bool) -> Any:
 
 
 def all_delivered(outcomes: list[Any], decode: bool) -> list[Any]:
-    """The outcomes of a queue, errors among them."""
+    """Return `outcomes`, decoded if requested. Errors stay in the list."""
     return [_as_text(outcome) for outcome in outcomes] if decode else outcomes
 
 
 def _as_text(outcome: object) -> object:
-    """`outcome` with text in the place of bytes, or the error that tells that it is none. The others of its queue are not lost by that."""
+    """Decode `outcome` as UTF-8. A failure is returned as `Undecodable`, so that the other outcomes are not lost."""
     try:
         return outcome if isinstance(outcome, RaftkvError) else decoded(outcome)
     except UnicodeDecodeError as error:
@@ -85,11 +85,14 @@ def _as_text(outcome: object) -> object:
 
 
 def raise_error(commands: Sequence[AnyCommand], outcomes: Sequence[object]) -> None:
-    """Raise one of the errors among the outcomes of `commands`, if there are any: the first that leaves something open, else the first. Who
-    is told of it alone takes it for all of them. So it says that nothing happened only if that is so, and that it did only if all has.
+    """Raise one error for a batch, if any of its `outcomes` is an error.
+
+    The caller takes this error to describe the whole batch, so it must not claim too much. The first indefinite error
+    takes precedence. An error that says "applied" comes last. A refusal is raised as it is only if all writes were
+    refused.
 
     Raises:
-        Uncertain: some commands did not happen, and others that have an effect have, or may have.
+        Uncertain: Some commands were refused, but other writes were applied or may have been.
     """
     errors = [outcome for outcome in outcomes if isinstance(outcome, RaftkvError)]
     if not errors:
@@ -102,14 +105,14 @@ def raise_error(commands: Sequence[AnyCommand], outcomes: Sequence[object]) -> N
 
 
 def whole(outcomes: list[Any] | RaftkvError) -> list[Any]:
-    """The outcomes of a transaction's commands, unless it failed as a whole: then that is raised."""
+    """Return the outcomes of a transaction's commands, or raise the error of the transaction as a whole."""
     if isinstance(outcomes, RaftkvError):
         raise outcomes
     return outcomes
 
 
 class CommandQueue(Queue, Commands):
-    """Keeps commands; every method returns the object itself, so that calls can be chained. `len()` says how many there are."""
+    """A list of queued commands. Command methods return the queue for chaining, and `len()` counts the commands."""
 
     def __init__(self) -> None:
         self._commands: list[AnyCommand] = []
@@ -118,15 +121,15 @@ class CommandQueue(Queue, Commands):
         return len(self._commands)
 
     def run(self, command: AnyCommand) -> Any:
-        """Keep `command`."""
+        """Queue `command` and return self."""
         self._commands.append(command)
         return self
 
     def add(self, *args: Value) -> Any:
-        """Keep any command, by its name and arguments; its result is the plain answer."""
+        """Queue any command by name and arguments, and return self. Its result is the unconverted reply."""
         return self.run(any_command(args))
 
     def take(self) -> list[AnyCommand]:
-        """Take out everything that was kept."""
+        """Remove and return all queued commands."""
         commands, self._commands = self._commands, []
         return commands

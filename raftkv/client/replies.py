@@ -1,7 +1,8 @@
-"""From bytes to answers, and from an answer to what a method returns.
+"""Parse RESP3 replies with hiredis and convert them to the results of command methods.
 
-hiredis reads RESP3. An error reply is a value here, `ReplyError`; who raises it decides. The `as_…` functions say what a command is
-answered; anything else is not the protocol, and would otherwise surface far from here as a strange value.
+An error reply is parsed to a `ReplyError` value, and the caller decides whether to raise it. Each ``as_*`` converter
+checks the shape of a reply and raises `ProtocolError` on a mismatch, so that a wrong value cannot surface far from its
+cause.
 """
 
 from __future__ import annotations
@@ -14,36 +15,37 @@ import hiredis
 from raftkv.errors import ProtocolError, ReplyError
 
 Answer = None | bool | int | float | bytes | ReplyError | list["Answer"] | dict["Answer", "Answer"]
-"""What a node answers."""
+"""A parsed reply."""
 
 _MORE: Final = object()
 
 
 class ReplyReader:
-    """The answers on one connection."""
+    """Incremental parser for the replies on one connection."""
 
     def __init__(self) -> None:
         self._reader = hiredis.Reader(replyError=ReplyError, protocolError=ProtocolError, notEnoughData=_MORE)
 
     def feed(self, data: bytes) -> None:
-        """Some bytes have come."""
+        """Add received bytes to the buffer."""
         self._reader.feed(data)
 
     @property
     def pending(self) -> bool:
-        """Whether there is something that has not been taken."""
+        """Whether the buffer holds unconsumed data."""
         return self._reader.has_data()
 
     def take(self, answers: list[Answer], count: int) -> None:
-        """Append to `answers` what is complete, until there are `count`.
+        """Append complete replies to `answers` until it holds `count` or the buffer is exhausted.
 
         Raises:
-            ProtocolError: the bytes are not RESP.
+            ProtocolError: The data is not valid RESP.
         """
         while len(answers) < count:
             try:
                 answer = self._reader.gets()
-            except (TypeError, MemoryError, ValueError) as error:  # maps without values, impossible lengths
+            # hiredis raises these for incomplete maps and bad lengths
+            except (TypeError, MemoryError, ValueError) as error:
                 raise ProtocolError(f"the node did not speak RESP: {error or type(error).__name__}") from error
             if answer is _MORE:
                 return
@@ -51,16 +53,16 @@ class ReplyReader:
 
 
 def encode_request(args: Iterable[bytes]) -> bytes:
-    """A request: an array of bulk strings."""
-    request: bytes = hiredis.pack_command(tuple(args))  # type: ignore[arg-type]  # its stub knows commands of one word
+    """Encode a request as a RESP array of bulk strings."""
+    request: bytes = hiredis.pack_command(tuple(args))  # type: ignore[arg-type]  # the stub allows only 1-tuples
     return request
 
 
 def decoded(value: object) -> object:
-    """`value` with every string in it as text.
+    """Return `value` with all nested bytes decoded as UTF-8.
 
     Raises:
-        UnicodeDecodeError: one of them is not UTF-8.
+        UnicodeDecodeError: A string is not valid UTF-8.
     """
     if isinstance(value, bytes):
         return value.decode()
@@ -80,39 +82,39 @@ def _unexpected(answer: Answer) -> ProtocolError:
 
 
 def as_is(answer: Answer) -> Answer:
-    """Whatever it is."""
+    """Return the reply unchanged."""
     return answer
 
 
 def as_integer(answer: Answer) -> int:
-    """A number."""
+    """Expect an integer."""
     if not isinstance(answer, int):
         raise _unexpected(answer)
     return answer
 
 
 def as_integers(answer: Answer) -> list[int]:
-    """An array of numbers."""
+    """Expect an array of integers."""
     return [as_integer(item) for item in as_list(answer)]
 
 
 def as_integer_or_none(answer: Answer) -> int | None:
-    """A number, or nil."""
+    """Expect an integer or nil."""
     return None if answer is None else as_integer(answer)
 
 
 def as_flags(answer: Answer) -> list[bool]:
-    """An array of 1 and 0."""
+    """Convert an array of 1 and 0 to bools."""
     return [as_flag(item) for item in as_list(answer)]
 
 
 def as_flag(answer: Answer) -> bool:
-    """1 or 0."""
+    """Convert 1 or 0 to a bool."""
     return bool(as_integer(answer))
 
 
 def as_done(answer: Answer) -> bool:
-    """OK, or nil where a condition did not hold."""
+    """Convert OK to True, and nil (a failed condition) to False."""
     if answer is None:
         return False
     if answer != b"OK":
@@ -121,19 +123,19 @@ def as_done(answer: Answer) -> bool:
 
 
 def as_string(answer: Answer) -> bytes:
-    """A string."""
+    """Expect a string."""
     if not isinstance(answer, bytes):
         raise _unexpected(answer)
     return answer
 
 
 def as_string_or_none(answer: Answer) -> bytes | None:
-    """A string, or nil where there is none."""
+    """Expect a string or nil."""
     return None if answer is None else as_string(answer)
 
 
 def as_float(answer: Answer) -> float:
-    """A number with a fraction, which Redis writes as a string."""
+    """Convert a double or a numeric string to a float."""
     try:
         return float(answer) if isinstance(answer, float) else float(as_string(answer))
     except ValueError as error:
@@ -141,44 +143,44 @@ def as_float(answer: Answer) -> float:
 
 
 def as_float_or_none(answer: Answer) -> float | None:
-    """A number with a fraction, or nil."""
+    """Like `as_float`, but allow nil."""
     return None if answer is None else as_float(answer)
 
 
 def as_floats_or_none(answer: Answer) -> list[float | None]:
-    """An array of numbers with fractions, nil for each that is not there."""
+    """Expect an array of floats and nils."""
     return [as_float_or_none(item) for item in as_list(answer)]
 
 
 def as_list(answer: Answer) -> list[Answer]:
-    """An array."""
+    """Expect an array."""
     if not isinstance(answer, list):
         raise _unexpected(answer)
     return answer
 
 
 def as_strings(answer: Answer) -> list[bytes]:
-    """An array of strings."""
+    """Expect an array of strings."""
     return [as_string(item) for item in as_list(answer)]
 
 
 def as_strings_or_none(answer: Answer) -> list[bytes | None]:
-    """An array of strings, nil for each that is not there."""
+    """Expect an array of strings and nils."""
     return [as_string_or_none(item) for item in as_list(answer)]
 
 
 def as_strings_if_any(answer: Answer) -> list[bytes]:
-    """An array of strings, or nil for none."""
+    """Expect an array of strings, and treat nil as empty."""
     return [] if answer is None else as_strings(answer)
 
 
 def as_set(answer: Answer) -> set[bytes]:
-    """A set of strings."""
+    """Convert an array of strings to a set."""
     return set(as_strings(answer))
 
 
 def as_map(answer: Answer) -> dict[bytes, bytes]:
-    """A map of strings."""
+    """Expect a map from strings to strings."""
     if not isinstance(answer, dict):
         raise _unexpected(answer)
     return {as_string(key): as_string(value) for key, value in answer.items()}
@@ -193,28 +195,28 @@ def _pair(answer: Answer) -> tuple[Answer, Answer]:
 
 
 def as_pairs(answer: Answer) -> list[tuple[bytes, bytes]]:
-    """An array of pairs of strings."""
+    """Expect an array of string pairs."""
     return [(as_string(first), as_string(second)) for first, second in map(_pair, as_list(answer))]
 
 
 def as_scored(answer: Answer) -> list[tuple[bytes, float]]:
-    """An array of members with their scores."""
+    """Expect an array of (member, score) pairs."""
     return [(as_string(member), as_float(score)) for member, score in map(_pair, as_list(answer))]
 
 
 def as_entries(answer: Answer) -> list[tuple[bytes, dict[bytes, bytes]]]:
-    """Entries of a stream: the ID of each, and its fields."""
+    """Convert stream entries to (ID, fields) pairs."""
     return [(as_string(entry), _fields(fields)) for entry, fields in map(_pair, as_list(answer))]
 
 
 def _fields(answer: Answer) -> dict[bytes, bytes]:
-    """Fields with their values; none of an entry that is pending and no longer there."""
+    """Convert a flat list of fields and values to a dict. A pending entry that was deleted has nil instead."""
     strings = as_strings_if_any(answer)
     return dict(zip(strings[::2], strings[1::2], strict=True))
 
 
 def as_streams(answer: Answer) -> dict[bytes, list[tuple[bytes, dict[bytes, bytes]]]]:
-    """Entries of several streams, by the key of each; nil for none."""
+    """Convert an XREAD reply to entries by stream key, and treat nil as empty."""
     if answer is None:
         return {}
     if not isinstance(answer, dict):
@@ -223,13 +225,13 @@ def as_streams(answer: Answer) -> dict[bytes, list[tuple[bytes, dict[bytes, byte
 
 
 def as_claimed(answer: Answer) -> tuple[bytes, list[tuple[bytes, dict[bytes, bytes]]], list[bytes]]:
-    """What XAUTOCLAIM is answered: where to go on, the entries, and the IDs of those that are gone."""
+    """Convert an XAUTOCLAIM reply to (next ID, claimed entries, IDs of deleted entries)."""
     following, entries, gone = _three(answer)
     return as_string(following), as_entries(entries), as_strings(gone)
 
 
 def as_claimed_ids(answer: Answer) -> tuple[bytes, list[bytes], list[bytes]]:
-    """The same with JUSTID."""
+    """Convert an XAUTOCLAIM JUSTID reply to (next ID, claimed IDs, IDs of deleted entries)."""
     following, found, gone = _three(answer)
     return as_string(following), as_strings(found), as_strings(gone)
 
@@ -243,14 +245,14 @@ def _three(answer: Answer) -> tuple[Answer, Answer, Answer]:
 
 
 def as_told(answer: Answer) -> dict[str, bytes | int | None]:
-    """A map of names, which are text whatever the client decodes, with strings and numbers."""
+    """Convert an XINFO map of strings and integers. Its keys always become `str`."""
     if not isinstance(answer, dict):
         raise _unexpected(answer)
     return {as_string(name).decode(): value if isinstance(value, int | None) else as_string(value) for name, value in answer.items()}
 
 
 def as_stream_told(answer: Answer) -> dict[str, bytes | int | tuple[bytes, dict[bytes, bytes]] | None]:
-    """The same, where some are an entry of a stream."""
+    """Like `as_told`, but values may also be stream entries."""
     if not isinstance(answer, dict):
         raise _unexpected(answer)
     plain = as_told({name: value for name, value in answer.items() if not isinstance(value, list)})
@@ -258,12 +260,12 @@ def as_stream_told(answer: Answer) -> dict[str, bytes | int | tuple[bytes, dict[
 
 
 def as_all_told(answer: Answer) -> list[dict[str, bytes | int | None]]:
-    """An array of such maps."""
+    """Convert an array of XINFO maps."""
     return [as_told(item) for item in as_list(answer)]
 
 
 def as_popped(answer: Answer) -> tuple[bytes, bytes] | None:
-    """A key and what was taken from it, or nil."""
+    """Expect (key, popped element) or nil."""
     if answer is None:
         return None
     key, element = _pair(answer)
@@ -271,7 +273,7 @@ def as_popped(answer: Answer) -> tuple[bytes, bytes] | None:
 
 
 def as_scored_pop(answer: Answer) -> tuple[bytes, bytes, float] | None:
-    """A key, what was taken from it, and its score; or nil."""
+    """Expect (key, popped member, score) or nil."""
     match answer:
         case None:
             return None
@@ -282,19 +284,19 @@ def as_scored_pop(answer: Answer) -> tuple[bytes, bytes, float] | None:
 
 
 def as_map_page(answer: Answer) -> tuple[int, dict[bytes, bytes]]:
-    """What HSCAN is answered: where to go on, and fields and values in turn."""
+    """Convert an HSCAN reply to (cursor, values by field)."""
     cursor, found = as_page(answer)
     return cursor, dict(zip(found[::2], found[1::2], strict=True))
 
 
 def as_scored_page(answer: Answer) -> tuple[int, list[tuple[bytes, float]]]:
-    """What ZSCAN is answered: where to go on, and members and scores in turn."""
+    """Convert a ZSCAN reply to (cursor, list of (member, score))."""
     cursor, found = as_page(answer)
     return cursor, list(zip(found[::2], map(as_float, found[1::2]), strict=True))
 
 
 def as_page(answer: Answer) -> tuple[int, list[bytes]]:
-    """What a SCAN is answered: where to go on, 0 at the end, and what was found."""
+    """Convert a SCAN reply to (cursor, items)."""
     match answer:
         case [bytes(cursor), list(found)] if cursor.isdigit():
             return int(cursor), as_strings(found)

@@ -1,12 +1,11 @@
-"""Which node to ask: who the nodes are, who leads, and which of them are left alone for now.
+"""The client's view of the cluster: the members, the leader, and which nodes are in backoff.
 
-A client begins with the addresses of its URL. The nodes tell the others; that is trusted where their own addresses and those that the
-client knows are in one world, that is, if at least one is in both. It is not so behind NAT, or where nodes are in containers: there a
-client keeps to its URL. No address is ever thrown away for a newer one: the URL's, and the last that were told, are tried when all others
-fail.
+A client starts with the addresses in its URL and discovers the others from the nodes. It trusts a reported member list
+only if the list shares an address with those already known. Behind NAT or in containers it does not, and the client
+keeps to its URL. The URL's addresses and recent former members stay as fallbacks.
 
-Every node serves every request, and one of another cluster is left when it greets, before it is asked anything. So nothing here can make an
-answer wrong; it only makes answers come sooner.
+Every node serves every request, and the handshake rejects nodes of other clusters. Routing therefore affects only
+latency, never correctness.
 """
 
 from __future__ import annotations
@@ -20,27 +19,26 @@ from raftkv.client.policies import Candidate, Policy
 from raftkv.client.url import Address
 
 AVOID_S: Final = 1.0
-"""How long a node that failed is left alone while there are others; twice as long each time that it fails again, up to
-`LONGEST_AVOID_S`."""
+"""Initial backoff for a failed node. It doubles with each consecutive failure, up to `LONGEST_AVOID_S`."""
 LONGEST_AVOID_S: Final = 4.0
 ASK_S: Final = 1.0
-"""How long what was told of the members is good, while the client is in use."""
+"""Interval between refreshes of the member list while the client is in use."""
 MOST_KEPT: Final = 16
-"""Addresses of former members that are kept."""
+"""Maximum number of former members kept as fallbacks."""
 FIRST_PAUSE_S: Final = 0.01
 LONGEST_PAUSE_S: Final = 0.32
 
 SLOW_S: Final = 0.05
 SLOW_TIMES: Final = 5.0
-"""A node is too slow that takes longer than `SLOW_S`, and so many times as long as the fastest."""
+"""A node counts as slow if its latency exceeds both `SLOW_S` and this multiple of the fastest node's."""
 NEWEST_SHARE: Final = 0.2
-"""What the newest answer counts for in the moving average of how long a node takes."""
+"""Weight of the newest sample in the moving average of latency."""
 HALF_LIFE_S: Final = 5.0
-"""An average is worth half when nothing has been added to it for so long: so a node that was slow once is asked again some time."""
+"""Half-life of a latency average without new samples. The decay gives a once-slow node another chance."""
 
 
 class _Standing:
-    """What came of asking a node. `failures` are those in a row; it is left alone until `rests_until_s`."""
+    """The health of one node. `failures` counts consecutive failures, and the backoff ends at `rests_until_s`."""
 
     __slots__ = ("asked_s", "failures", "latency_s", "rests_until_s")
 
@@ -51,51 +49,51 @@ class _Standing:
         self.asked_s = 0.0
 
     def fail(self, now_s: float) -> None:
-        """Leave it alone for a while. What fails meanwhile was asked before, and counts as one."""
+        """Start a backoff. Failures during a backoff come from earlier requests and are not counted again."""
         if now_s >= self.rests_until_s:
             self.failures += 1
         self.rests_until_s = now_s + min(AVOID_S * (1 << min(self.failures - 1, 16)), LONGEST_AVOID_S)
         self.latency_s = 0.0
 
     def latency_at(self, now_s: float) -> float:
-        """How long it takes to answer, as far as that is known."""
+        """Return the decayed average latency in seconds, or 0 if unknown."""
         return self.latency_s * math.exp2(-max(now_s - self.asked_s, 0.0) / HALF_LIFE_S)
 
 
 class Routes:
-    """The nodes of a cluster, as one client knows them. Times are of a monotonic clock, in seconds.
+    """The nodes of a cluster as one client knows them. Times are seconds on a monotonic clock.
 
     Args:
-        addresses: the nodes that the client was told; at least one.
-        start: which of them to begin with, so that many clients do not all begin with the same.
-        discover: whether to go to others that the nodes tell of.
+        addresses: The seed addresses from the URL, at least one.
+        start: The index of the first address to try, so that clients do not all start with the same node.
+        discover: Whether to use members that the nodes report.
     """
 
     def __init__(self, addresses: tuple[Address, ...], start: int = 0, discover: bool = True) -> None:
         self._first = addresses
         self.members = addresses
-        """Those that are in use, as far as the client knows."""
+        """The current members, as far as the client knows."""
         self.addresses = addresses
-        """All that the client knows, the members first."""
+        """All known addresses, members first."""
         self._turn = start % len(addresses)
         self._spread_turn = start
         self._leader: Address | None = None
         self._standings: dict[Address, _Standing] = {}
         self._discover = discover
         self._ask_again_s: float | None = float("-inf") if discover else None
-        """When the members are to be asked for, None if the answer would be of no use."""
+        """When to refresh the member list, or None if discovery is off or the reported addresses are unusable."""
         self._numbers: dict[Address, Address] = {}
-        """Where names have led to."""
+        """The IP address that each seed address resolved to."""
 
     @property
     def leader(self) -> Address | None:
-        """The node that was said to lead, unless it has failed since."""
+        """The last reported leader, or None if it is unknown or has failed since."""
         return self._leader
 
-    # Who there is.
+    # Discovery.
 
     def told(self, members: Sequence[Address], now_s: float) -> None:
-        """A node has told its members, or none where it knows of no such thing."""
+        """Record the member list that a node reported. It is empty if the server has no such list."""
         if not self._discover:
             return
         known = {*self.addresses, *self._numbers.values()}
@@ -111,32 +109,32 @@ class Routes:
         self._standings = {address: standing for address, standing in self._standings.items() if address in self.addresses}
 
     def leads_to(self, address: Address, numbers: Address) -> None:
-        """A connection to `address` has led to `numbers`, which are what nodes may know it by."""
+        """Record that `address` resolved to `numbers`, the IP address that member lists may use for it."""
         if address in self._first:
             self._numbers[address] = numbers
 
     def is_due(self, now_s: float) -> bool:
-        """Whether it is time to ask again who the members are."""
+        """Return whether the member list should be refreshed."""
         return self._ask_again_s is not None and now_s >= self._ask_again_s
 
     def asks(self, now_s: float) -> None:
-        """A call asks who the members are, so no other one need."""
+        """Record that a refresh has started, so that other calls skip it."""
         if self._ask_again_s is not None:
             self._ask_again_s = now_s + ASK_S
 
     def leads(self, address: Address) -> None:
-        """`address` leads."""
+        """Record that `address` is the leader."""
         self._leader = address
 
     def follows(self, address: Address) -> None:
-        """`address` does not lead."""
+        """Record that `address` is not the leader."""
         if self._leader == address:
             self._leader = None
 
-    # Which to ask.
+    # Choosing a node.
 
     def pick(self, now_s: float) -> Address:
-        """The node to connect to: the leader when it is known; else one after the other, none that rests while there are others."""
+        """Return the leader if it is known. Otherwise return the next node in turn, avoiding those in backoff."""
         if self._leader is not None:
             return self._leader
 
@@ -146,7 +144,8 @@ class Routes:
         return min(self.addresses[self._turn :] + self.addresses[: self._turn], key=rank)
 
     def spread(self, policy: Policy, now_s: float, rng: random.Random) -> Address:
-        """The node to read from. One whose rest is over is tried by one call, and takes part again when that is answered."""
+        """Return the node for a load-balanced read. After a backoff, a node gets one probe and rejoins if it replies.
+        """
         awake = [address for address in self.members if not self._rests(address, now_s)]
         if not awake:
             return min(self.addresses, key=lambda address: self._standing(address).rests_until_s)
@@ -159,20 +158,20 @@ class Routes:
         return chosen
 
     def worth_following(self, leader: Address, now_s: float) -> bool:
-        """A node that does not lead has named `leader`: whether to go there."""
+        """Return whether to connect to the `leader` that a follower reported: it must be known and not in backoff."""
         return leader in self.addresses and not self._rests(leader, now_s)
 
-    # What came of it.
+    # Health.
 
     def failed(self, address: Address, now_s: float) -> None:
-        """`address` cannot be reached, or does not serve."""
+        """Record that `address` is unreachable or refuses requests."""
         self._standing(address).fail(now_s)
         self.follows(address)
         if self.addresses[self._turn] == address:
             self._turn = (self._turn + 1) % len(self.addresses)
 
     def answered(self, address: Address, now_s: float, took_s: float | None = None) -> None:
-        """`address` has answered, within `took_s` if that says something of how fast it is. One that is too slow rests."""
+        """Record a reply from `address`, with a latency sample if `took_s` is given. A slow node enters backoff."""
         standing = self._standing(address)
         if took_s is not None:
             before_s = standing.latency_at(now_s)
@@ -186,11 +185,11 @@ class Routes:
         standing.rests_until_s = float("-inf")
 
     def pause_s(self, failures: int, share: float) -> float:
-        """How long to wait after that many failures in a row: not at all before every node had its turn, then longer each time.
+        """Return the delay before a retry: none until every node has been tried, then exponential backoff.
 
         Args:
-            failures: how many attempts of one call have failed so far.
-            share: a random number from 0 to 1, so that clients that failed together do not come back together.
+            failures: The number of failed attempts of this call.
+            share: A random number from 0 to 1 for jitter, so that clients do not retry in lockstep.
         """
         rounds = failures - len(self.addresses)
         if rounds < 0:

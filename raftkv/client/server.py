@@ -1,4 +1,4 @@
-"""Commands that concern a node or all of the data. What each does: https://redis.io/docs/latest/commands/ has a page for each."""
+"""Commands that concern a node or the whole database. See https://redis.io/docs/latest/commands/."""
 
 from __future__ import annotations
 
@@ -7,40 +7,41 @@ from raftkv.client.replies import as_done, as_integer, as_string
 
 
 class ServerCommands:
-    """PING, DBSIZE and their like."""
+    """Commands that concern a node or the whole database, such as PING and DBSIZE."""
 
     @method
     def ping(self) -> Command[bytes, str]:
-        """PING: ``PONG``, if a node is there."""
+        """PING: return ``PONG``."""
         return about_node(as_string, "PING")
 
     @method
     def echo(self, message: Value) -> Command[bytes, str]:
-        """ECHO: `message`, as a string."""
+        """ECHO: return `message` as a string."""
         return about_node(as_string, "ECHO", message)
 
     @method
     def info(self, *sections: str) -> Command[bytes, str]:
-        """INFO: what the node that was asked tells of itself, as lines of ``name:value``; `sections` chooses."""
+        """INFO: return the connected node's statistics as ``name:value`` lines, limited to `sections` if given."""
         return about_node(as_string, "INFO", *sections)
 
     @method
     def publish(self, channel: Key, message: Value) -> Command[int, int]:
-        """PUBLISH: hand `message` to who listens to `channel` now; how many that are at the node that was asked.
+        """PUBLISH: send `message` to the subscribers of `channel`. Return how many are on the connected node.
 
-        It is no part of the data: in a transaction it is done when that has happened. Nobody hears it twice: it is not sent again.
+        Messages are not stored. In a transaction, this command runs after the commit. It is never resent, so no
+        subscriber receives a duplicate.
 
         Raises:
-            Uncertain: the connection broke; it may have been heard.
+            Uncertain: The connection broke. The message may have been delivered.
         """
         return Command((b"PUBLISH", encode(channel), encode(message)), Kind.OTHER, as_integer)
 
     @method
     def dbsize(self) -> Command[int, int]:
-        """DBSIZE: how many keys there are."""
+        """DBSIZE: return the number of keys."""
         return read(as_integer, "DBSIZE")
 
     @method
     def flushall(self) -> Command[bool, bool]:
-        """FLUSHALL: delete everything; True."""
+        """FLUSHALL: delete all keys and return True."""
         return write(as_done, "FLUSHALL")

@@ -1,9 +1,11 @@
-"""The session of one connection: the numbers that make a write that is asked for again happen once.
+"""Client sessions: sequence numbers that let nodes deduplicate retried writes (Raft thesis, section 6.3).
 
-The session belongs to a place in the client's pool, not to a socket: it outlives the connection, and goes on at another node. What
-always holds: a number means one command. It is given to another only when every node that was asked for it has said that the command had
-no effect; a command whose outcome stays open takes its session with it, and the next write begins another. A name is asked to be opened
-once, so nothing brings back a session that the nodes have forgotten.
+A session belongs to a pool slot, not to a socket, so it survives failover to another node.
+
+Invariants:
+- A sequence number identifies one command. It is reused only after every node that received it has refused it.
+- If a command's outcome stays unknown, its session is abandoned and the next write opens a new one.
+- Each session ID is opened at most once, so a delayed request cannot revive an expired session.
 """
 
 from __future__ import annotations
@@ -16,10 +18,10 @@ SESSION_BYTES = 16
 
 
 class Session:
-    """Numbers for writes. `opened` says whether a node has confirmed that the session is there.
+    """A session ID and its sequence numbers. `opened` is true once a node has confirmed the session.
 
     Args:
-        draw: returns that many random bytes.
+        draw: Returns the given number of random bytes.
     """
 
     def __init__(self, draw: Callable[[int], bytes]) -> None:
@@ -31,35 +33,35 @@ class Session:
 
     @property
     def name(self) -> bytes:
-        """What nodes know it by: 32 hexadecimal digits."""
+        """The session ID: 32 hexadecimal digits."""
         return self._name
 
     def renew(self) -> None:
-        """Leave the session behind, with everything that may still happen in it; the next one has not been opened."""
+        """Abandon the session with any writes still in flight, and switch to a new, unopened ID."""
         self._name = self._draw(SESSION_BYTES).hex().encode()
         self.opened = False
         self._next = 1
 
     def number(self) -> int:
-        """The number for the next command."""
+        """Allocate the next sequence number."""
         number = self._next
         self._next += 1
         return number
 
     def give_back(self, number: int) -> None:
-        """`number` and those above it surely did not happen, and never will."""
+        """Release `number` and all higher numbers. The caller guarantees that they were not applied and cannot be."""
         self._next = min(self._next, number)
 
     def opening(self) -> bytes:
-        """The request that opens the session."""
+        """Return the request that opens the session."""
         return encode_request((b"RAFTKV.SESSION", self._name))
 
     def once(self, number: int, floor: int, args: tuple[bytes, ...]) -> bytes:
-        """The request for a command.
+        """Return the RAFTKV.ONCE request that wraps a command.
 
         Args:
-            number: its number.
-            floor: the replies to the numbers up to this one have arrived.
-            args: its name and arguments.
+            number: The command's sequence number.
+            floor: The highest number up to which all replies have been received.
+            args: The command name and its arguments.
         """
         return encode_request((b"RAFTKV.ONCE", self._name, b"%d" % number, b"%d" % floor, *args))

@@ -1,8 +1,7 @@
-"""Commands on sorted sets: https://redis.io/docs/latest/commands/?group=sorted-set has a page for each. Names are redis-py's, but that a
-method returns one type whatever its arguments are: `zrange` members, `zrange_with_scores` members with scores.
+"""Sorted set commands. See https://redis.io/docs/latest/commands/?group=sorted-set.
 
-Every method may raise `ReplyError` with the code WRONGTYPE if a key holds something else; then nothing happened. A bound of scores is a
-number, or text as Redis reads it: ``"-inf"``, ``"+inf"``, ``"(1.5"`` for what is above or below 1.5.
+Names follow redis-py, except that each method has one return type: `zrange` returns members and `zrange_with_scores`
+returns pairs.
 """
 
 from __future__ import annotations
@@ -33,36 +32,39 @@ def _limit(start: int | None, num: int | None) -> list[Value]:
 
 
 def _sources(keys: Key | Iterable[Key] | Scored) -> list[Value]:
-    """The sets that are put together, with their weights if there are any."""
+    """Return the key count, keys and optional WEIGHTS for ZUNIONSTORE and ZINTERSTORE."""
     names = listed(keys)
     weights: list[Value] = ["WEIGHTS", *keys.values()] if isinstance(keys, Mapping) else []
     return [len(names), *names, *weights]
 
 
 class SortedSetCommands:
-    """ZADD, ZRANGE and their like, and those that wait."""
+    """Sorted set commands. Each raises `ReplyError` (WRONGTYPE), without effect, if a key holds another type.
+
+    A score bound is a number or a string in Redis syntax: ``"-inf"``, ``"+inf"``, or ``"(1.5"`` to exclude 1.5.
+    """
 
     @method
     def zadd(
         self, key: Key, mapping: Scored, *, nx: bool = False, xx: bool = False, gt: bool = False, lt: bool = False, ch: bool = False
     ) -> Command[int, int]:
-        """ZADD: give each member in `mapping` its score.
+        """ZADD: add members or update their scores.
 
         Args:
-            key: the sorted set.
-            mapping: scores by member; at least one.
-            nx: only members that are new.
-            xx: only members that are there.
-            gt: of those that are there, only where the score grows.
-            lt: of those that are there, only where the score shrinks.
-            ch: count also members whose score changed.
+            key: The sorted set.
+            mapping: Scores by member, at least one.
+            nx: Only add new members.
+            xx: Only update existing members.
+            gt: Update an existing member only if its score increases.
+            lt: Update an existing member only if its score decreases.
+            ch: Also count members whose score changed.
 
         Returns:
-            How many members are new.
+            The number of members added, or with `ch`, added or changed.
 
         Raises:
             InvalidRequest: `mapping` is empty.
-            ReplyError: the options contradict each other, or a score is no number.
+            ReplyError: The options conflict, or a score is not a number.
         """
         if not mapping:
             raise InvalidRequest("zadd was given nothing to add")
@@ -71,116 +73,126 @@ class SortedSetCommands:
 
     @method
     def zincrby(self, key: Key, amount: float, member: Value) -> Command[float, float]:
-        """ZINCRBY: add `amount` to the score of `member`, which counts from 0, and return it."""
+        """ZINCRBY: add `amount` to the score of `member` and return the result. A missing member starts at 0."""
         return write(as_float, "ZINCRBY", key, amount, member)
 
     @method
     def zrem(self, key: Key, *members: Value) -> Command[int, int]:
-        """ZREM: delete `members`; how many of them there were."""
+        """ZREM: remove `members` and return how many existed."""
         return write(as_integer, "ZREM", key, *members)
 
     @method
     def zcard(self, key: Key) -> Command[int, int]:
-        """ZCARD: how many members there are."""
+        """ZCARD: return the number of members."""
         return read(as_integer, "ZCARD", key)
 
     @method
     def zscore(self, key: Key, member: Value) -> Command[float | None, float | None]:
-        """ZSCORE: the score of `member`, or None."""
+        """ZSCORE: return the score of `member`, or None."""
         return read(as_float_or_none, "ZSCORE", key, member)
 
     @method
     def zmscore(self, key: Key, members: Key | Iterable[Value]) -> Command[list[float | None], list[float | None]]:
-        """ZMSCORE: the scores of `members`, in their order; None for those that are not there."""
+        """ZMSCORE: return the scores of `members` in order, with None for missing members."""
         return read(as_floats_or_none, "ZMSCORE", key, *listed(members))
 
     @method
     def zrank(self, key: Key, member: Value) -> Command[int | None, int | None]:
-        """ZRANK: how many members come before `member`; None when it is not there."""
+        """ZRANK: return the 0-based rank of `member` by ascending score, or None if it is missing."""
         return read(as_integer_or_none, "ZRANK", key, member)
 
     @method
     def zrevrank(self, key: Key, member: Value) -> Command[int | None, int | None]:
-        """ZREVRANK: how many members come behind `member`; None when it is not there."""
+        """ZREVRANK: return the 0-based rank of `member` by descending score, or None if it is missing."""
         return read(as_integer_or_none, "ZREVRANK", key, member)
 
     @method
     def zcount(self, key: Key, min: Value, max: Value) -> Command[int, int]:
-        """ZCOUNT: how many members have scores from `min` to `max`."""
+        """ZCOUNT: return the number of members with a score from `min` to `max`."""
         return read(as_integer, "ZCOUNT", key, min, max)
 
     @method
     def zlexcount(self, key: Key, min: Value, max: Value) -> Command[int, int]:
-        """ZLEXCOUNT: how many members are from `min` to `max`, where all scores are equal: ``"[a"``, ``"(b"``, ``"-"``, ``"+"``."""
+        """ZLEXCOUNT: return the number of members from `min` to `max` in byte order. All scores must be equal.
+
+        A bound is ``"[a"`` (inclusive), ``"(a"`` (exclusive), ``"-"`` or ``"+"``.
+        """
         return read(as_integer, "ZLEXCOUNT", key, min, max)
 
     @method
     def zrange(self, key: Key, start: int, end: int, *, desc: bool = False) -> Command[list[bytes], list[str]]:
-        """ZRANGE: the members from rank `start` to `end`, both included; from 0, or from the end with -1 for the last. With `desc` the
-        highest score comes first."""
+        """ZRANGE: return the members from rank `start` to `end` inclusive.
+
+        Negative ranks count from the end. With `desc`, the highest score comes first.
+        """
         return read(as_strings, "ZRANGE", key, start, end, *["REV"] * desc)
 
     @method
     def zrange_with_scores(
         self, key: Key, start: int, end: int, *, desc: bool = False
     ) -> Command[list[tuple[bytes, float]], list[tuple[str, float]]]:
-        """ZRANGE … WITHSCORES: as `zrange`, each with its score."""
+        """ZRANGE WITHSCORES: like `zrange`, but return (member, score) pairs."""
         return read(as_scored, "ZRANGE", key, start, end, *["REV"] * desc, "WITHSCORES")
 
     @method
     def zrangebyscore(
         self, key: Key, min: Value, max: Value, *, start: int | None = None, num: int | None = None
     ) -> Command[list[bytes], list[str]]:
-        """ZRANGEBYSCORE: the members with scores from `min` to `max`; with `start` and `num`, so many of them behind the first `start`."""
+        """ZRANGEBYSCORE: return the members with a score from `min` to `max`.
+
+        With `start` and `num`, skip `start` members and return at most `num`.
+        """
         return read(as_strings, "ZRANGEBYSCORE", key, min, max, *_limit(start, num))
 
     @method
     def zrangebyscore_with_scores(
         self, key: Key, min: Value, max: Value, *, start: int | None = None, num: int | None = None
     ) -> Command[list[tuple[bytes, float]], list[tuple[str, float]]]:
-        """ZRANGEBYSCORE … WITHSCORES: as `zrangebyscore`, each with its score."""
+        """ZRANGEBYSCORE WITHSCORES: like `zrangebyscore`, but return (member, score) pairs."""
         return read(as_scored, "ZRANGEBYSCORE", key, min, max, "WITHSCORES", *_limit(start, num))
 
     @method
     def zrevrangebyscore(
         self, key: Key, max: Value, min: Value, *, start: int | None = None, num: int | None = None
     ) -> Command[list[bytes], list[str]]:
-        """ZREVRANGEBYSCORE: as `zrangebyscore`, the highest score first."""
+        """ZREVRANGEBYSCORE: like `zrangebyscore`, with the highest score first."""
         return read(as_strings, "ZREVRANGEBYSCORE", key, max, min, *_limit(start, num))
 
     @method
     def zrangebylex(
         self, key: Key, min: Value, max: Value, *, start: int | None = None, num: int | None = None
     ) -> Command[list[bytes], list[str]]:
-        """ZRANGEBYLEX: the members from `min` to `max`, where all scores are equal; bounds as in `zlexcount`."""
+        """ZRANGEBYLEX: return the members from `min` to `max` in byte order. See `zlexcount` for the bounds."""
         return read(as_strings, "ZRANGEBYLEX", key, min, max, *_limit(start, num))
 
     @method
     def zpopmin(self, key: Key, count: int = 1) -> Command[list[tuple[bytes, float]], list[tuple[str, float]]]:
-        """ZPOPMIN: take away up to `count` members with the lowest scores, and return them with these."""
+        """ZPOPMIN: remove and return up to `count` (member, score) pairs with the lowest scores."""
         return write(as_scored, "ZPOPMIN", key, count)
 
     @method
     def zpopmax(self, key: Key, count: int = 1) -> Command[list[tuple[bytes, float]], list[tuple[str, float]]]:
-        """ZPOPMAX: take away up to `count` members with the highest scores, and return them with these."""
+        """ZPOPMAX: remove and return up to `count` (member, score) pairs with the highest scores."""
         return write(as_scored, "ZPOPMAX", key, count)
 
     @method
     def bzpopmin(
         self, keys: Key | Iterable[Key], timeout: float
     ) -> Command[tuple[bytes, bytes, float] | None, tuple[str, str, float] | None]:
-        """BZPOPMIN: take the member with the lowest score from the first of `keys` that has one, or wait for one.
+        """BZPOPMIN: pop the lowest-scored member of the first non-empty sorted set, waiting if necessary.
+
+        Inside a transaction it does not wait.
 
         Args:
-            keys: one sorted set or several.
-            timeout: how many seconds to wait, more than 0; the call may take so much longer than others.
+            keys: One sorted set or several.
+            timeout: Seconds to wait, from 0.001 to 86,400. This time is added to the call's own timeout.
 
         Returns:
-            The key, the member and its score; None when there was none in time. In a transaction it does not wait.
+            (key, member, score), or None on timeout.
 
         Raises:
-            Uncertain: no node told in time whether it was given a member, which may be lost then.
-            InvalidRequest: `timeout` is no such time. A call has an end: wait again.
+            Uncertain: A member may have been popped. If so, it is lost.
+            InvalidRequest: `timeout` is out of range. To wait indefinitely, call this in a loop.
         """
         return blocking(as_scored_pop, timeout, "BZPOPMIN", *listed(keys))
 
@@ -188,38 +200,40 @@ class SortedSetCommands:
     def bzpopmax(
         self, keys: Key | Iterable[Key], timeout: float
     ) -> Command[tuple[bytes, bytes, float] | None, tuple[str, str, float] | None]:
-        """BZPOPMAX: as `bzpopmin`, with the highest score."""
+        """BZPOPMAX: like `bzpopmin`, but pop the highest-scored member."""
         return blocking(as_scored_pop, timeout, "BZPOPMAX", *listed(keys))
 
     @method
     def zremrangebyrank(self, key: Key, start: int, end: int) -> Command[int, int]:
-        """ZREMRANGEBYRANK: delete the members from rank `start` to `end`, as `zrange` counts them; how many it were."""
+        """ZREMRANGEBYRANK: remove the members from rank `start` to `end` inclusive and return their number."""
         return write(as_integer, "ZREMRANGEBYRANK", key, start, end)
 
     @method
     def zremrangebyscore(self, key: Key, min: Value, max: Value) -> Command[int, int]:
-        """ZREMRANGEBYSCORE: delete the members with scores from `min` to `max`; how many it were."""
+        """ZREMRANGEBYSCORE: remove the members with a score from `min` to `max` and return their number."""
         return write(as_integer, "ZREMRANGEBYSCORE", key, min, max)
 
     @method
     def zremrangebylex(self, key: Key, min: Value, max: Value) -> Command[int, int]:
-        """ZREMRANGEBYLEX: delete the members from `min` to `max`, as in `zrangebylex`; how many it were."""
+        """ZREMRANGEBYLEX: remove the members that `zrangebylex` selects and return their number."""
         return write(as_integer, "ZREMRANGEBYLEX", key, min, max)
 
     @method
     def zunionstore(self, target: Key, keys: Key | Iterable[Key] | Scored) -> Command[int, int]:
-        """ZUNIONSTORE: store what is in any of `keys` in `target`, whatever was there, with the sums of their scores; how many it are. If
-        `keys` are a mapping, it says by how much the scores of each are multiplied."""
+        """ZUNIONSTORE: overwrite `target` with the union of `keys`, summing the scores, and return its size.
+
+        If `keys` is a mapping, its values are weights that multiply the scores of each set.
+        """
         return write(as_integer, "ZUNIONSTORE", target, *_sources(keys))
 
     @method
     def zinterstore(self, target: Key, keys: Key | Iterable[Key] | Scored) -> Command[int, int]:
-        """ZINTERSTORE: store what is in all of `keys` in `target`, as `zunionstore` does."""
+        """ZINTERSTORE: like `zunionstore`, but store the intersection."""
         return write(as_integer, "ZINTERSTORE", target, *_sources(keys))
 
     @method
     def zdiffstore(self, target: Key, keys: Key | Iterable[Key]) -> Command[int, int]:
-        """ZDIFFSTORE: store what is in the first of `keys` and in no other in `target`, whatever was there; how many it are."""
+        """ZDIFFSTORE: overwrite `target` with the first sorted set minus the others, and return its size."""
         names = listed(keys)
         return write(as_integer, "ZDIFFSTORE", target, len(names), *names)
 
@@ -227,5 +241,5 @@ class SortedSetCommands:
     def zscan(
         self, key: Key, cursor: int = 0, *, match: Key | None = None, count: int | None = None
     ) -> Command[tuple[int, list[tuple[bytes, float]]], tuple[int, list[tuple[str, float]]]]:
-        """ZSCAN: some of the members with their scores; arguments and result are otherwise as in `scan`."""
+        """ZSCAN: return the next cursor and one page of (member, score) pairs. See `scan` for the arguments."""
         return read(as_scored_page, "ZSCAN", key, cursor, *scan_options(match, count))

@@ -1,7 +1,6 @@
-"""Commands on streams: https://redis.io/docs/latest/commands/?group=stream has a page for each. Names and arguments are redis-py's, but
-that `block` is in seconds, and that a method returns one type whatever its arguments are.
+"""Stream commands. See https://redis.io/docs/latest/commands/?group=stream.
 
-Every method may raise `ReplyError` with the code WRONGTYPE if a key holds something else; then nothing happened.
+Names and arguments follow redis-py, except that `block` is in seconds and each method has one return type.
 """
 
 from __future__ import annotations
@@ -31,27 +30,27 @@ from raftkv.errors import InvalidRequest, ProtocolError
 
 Entries = list[tuple[bytes, dict[bytes, bytes]]]
 TextEntries = list[tuple[str, dict[str, str]]]
-"""The ID of each entry, and its fields."""
+"""Stream entries as (ID, fields) pairs."""
 
 
 Told = dict[str, bytes | int | None]
 TextTold = dict[str, str | int | None]
-"""What is told of a group or a consumer, by Redis's names for it."""
+"""XINFO output for a group or a consumer, keyed by Redis's field names."""
 
 StreamTold = dict[str, bytes | int | tuple[bytes, dict[bytes, bytes]] | None]
 TextStreamTold = dict[str, str | int | tuple[str, dict[str, str]] | None]
-"""What is told of a stream: the first and the last entry are an ID with fields."""
+"""XINFO output for a stream. The first and last entries are (ID, fields) pairs."""
 
 
 class OwnerPending(TypedDict, Generic[Text]):
-    """A consumer, and how many entries are pending for it."""
+    """A consumer and its number of pending entries."""
 
     name: Text
     pending: int
 
 
 class Pending(TypedDict, Generic[Text]):
-    """What is pending in a group: how many entries, the least and the greatest of their IDs, and for whom."""
+    """The XPENDING summary of a group: the count, the lowest and highest pending ID, and the counts by consumer."""
 
     pending: int
     min: Text | None
@@ -60,7 +59,7 @@ class Pending(TypedDict, Generic[Text]):
 
 
 class PendingEntry(TypedDict, Generic[Text]):
-    """An entry that is pending: for whom, for how many milliseconds since it was delivered last, and how often it was."""
+    """A pending entry with its consumer, the milliseconds since its last delivery, and its delivery count."""
 
     message_id: Text
     consumer: Text
@@ -69,7 +68,7 @@ class PendingEntry(TypedDict, Generic[Text]):
 
 
 class StreamCommands:
-    """XADD, XREAD and their like, and consumer groups."""
+    """Stream commands. Each raises `ReplyError` (WRONGTYPE), without effect, if a key holds another type."""
 
     @method
     def xadd(
@@ -82,18 +81,18 @@ class StreamCommands:
         minid: Key | None = None,
         nomkstream: bool = False,
     ) -> Command[bytes | None, str | None]:
-        """XADD: put an entry behind the others.
+        """XADD: append an entry.
 
         Args:
-            key: the stream.
-            fields: what the entry holds; something at least.
-            id: its ID, which must be greater than the last one; the stream makes one itself.
-            maxlen: how many entries to keep; the oldest are removed.
-            minid: remove the entries with a lower ID.
-            nomkstream: do nothing if there is no such stream.
+            key: The stream.
+            fields: The entry's fields, at least one.
+            id: The entry's ID, which must exceed the last one. By default the stream generates it.
+            maxlen: Trim the stream to this many entries.
+            minid: Trim entries with a lower ID.
+            nomkstream: Do not create the stream if it is missing.
 
         Returns:
-            The ID; None if there is no such stream and `nomkstream` is said.
+            The entry's ID, or None if `nomkstream` is set and the stream is missing.
         """
         parts: list[Value] = [part for pair in fields.items() for part in pair]
         options: list[Value] = ["NOMKSTREAM"] if nomkstream else []
@@ -101,48 +100,48 @@ class StreamCommands:
 
     @method
     def xlen(self, key: Key) -> Command[int, int]:
-        """XLEN: how many entries there are."""
+        """XLEN: return the number of entries."""
         return read(as_integer, "XLEN", key)
 
     @method
     def xrange(self, key: Key, min: Key = "-", max: Key = "+", count: int | None = None) -> Command[Entries, TextEntries]:
-        """XRANGE: the entries with IDs from `min` to `max`, both included unless they begin with ``(``; the first `count` of them."""
+        """XRANGE: return up to `count` entries with IDs from `min` to `max`. A ``(`` prefix excludes a bound."""
         return read(as_entries, "XRANGE", key, min, max, *_count(count))
 
     @method
     def xrevrange(self, key: Key, max: Key = "+", min: Key = "-", count: int | None = None) -> Command[Entries, TextEntries]:
-        """XREVRANGE: as `xrange`, the newest first."""
+        """XREVRANGE: like `xrange`, with the newest entry first."""
         return read(as_entries, "XREVRANGE", key, max, min, *_count(count))
 
     @method
     def xread(
         self, streams: Mapping[Any, Key], count: int | None = None, block: float = 0.0
     ) -> Command[dict[bytes, Entries], dict[str, TextEntries]]:
-        """XREAD: what has come behind the entries that are known.
+        """XREAD: read the entries that follow the given IDs.
 
         Args:
-            streams: the ID of the last entry that is known of each stream; ``0`` for all there is, ``$`` for what comes from now on. When a
-                node dies, "now" is when the next one is asked: who must miss nothing begins with an ID.
-            count: how many entries of each to return at most.
-            block: how many seconds to wait for some, where there are none; the call may take so much longer than others.
+            streams: The last seen ID by stream. ``0`` reads from the start, and ``$`` reads only new entries. After a
+                failover, ``$`` is evaluated again, so pass an explicit ID if no entry may be missed.
+            count: The maximum number of entries per stream.
+            block: Seconds to wait if there are none, or 0 not to wait. This time is added to the call's timeout.
 
         Returns:
-            The new entries, by stream; empty if there are none.
+            The entries by stream, or an empty dict if there are none.
 
         Raises:
-            InvalidRequest: `block` is no such time. A call has an end: read again.
+            InvalidRequest: `block` is neither 0 nor from 0.001 to 86,400.
         """
         args = [*_count(count), "STREAMS", *streams, *streams.values()]
         return waiting_read(as_streams, block, "XREAD", "BLOCK", *args) if block else read(as_streams, "XREAD", *args)
 
     @method
     def xdel(self, key: Key, *ids: Key) -> Command[int, int]:
-        """XDEL: remove entries; how many there were."""
+        """XDEL: delete entries and return how many existed."""
         return write(as_integer, "XDEL", key, *ids)
 
     @method
     def xtrim(self, key: Key, *, maxlen: int | None = None, minid: Key | None = None) -> Command[int, int]:
-        """XTRIM: keep only the newest `maxlen` entries, or those from the ID `minid` on; how many were removed."""
+        """XTRIM: keep only the newest `maxlen` entries, or those from `minid` on. Return the number removed."""
         return write(as_integer, "XTRIM", key, *_cut(maxlen, minid))
 
     # Consumer groups.
@@ -151,39 +150,39 @@ class StreamCommands:
     def xgroup_create(
         self, key: Key, groupname: Key, id: Key = "$", mkstream: bool = False, entries_read: int | None = None
     ) -> Command[bool, bool]:
-        """XGROUP CREATE: make a consumer group.
+        """XGROUP CREATE: create a consumer group and return True.
 
         Args:
-            key: the stream.
-            groupname: the group.
-            id: it is given what comes behind this entry; ``$`` for what comes from now on, ``0`` for all there is.
-            mkstream: make the stream, too, if there is none.
-            entries_read: how many entries it has read, for its lag.
+            key: The stream.
+            groupname: The group's name.
+            id: Deliver the entries after this ID. ``$`` means only new entries, and ``0`` means all.
+            mkstream: Create the stream if it is missing.
+            entries_read: The number of entries that count as read, used to compute the group's lag.
 
         Raises:
-            ReplyError: BUSYGROUP if there is such a group, ERR if there is no stream.
+            ReplyError: The group exists (BUSYGROUP), or the stream does not (ERR).
         """
         options: list[Value] = ["MKSTREAM"] if mkstream else []
         return write(as_done, "XGROUP", "CREATE", key, groupname, id, *options, *_read(entries_read))
 
     @method
     def xgroup_setid(self, key: Key, groupname: Key, id: Key, entries_read: int | None = None) -> Command[bool, bool]:
-        """XGROUP SETID: the group is given what comes behind this entry, also what it was given before."""
+        """XGROUP SETID: deliver the entries after `id` next, even if they were delivered before. Return True."""
         return write(as_done, "XGROUP", "SETID", key, groupname, id, *_read(entries_read))
 
     @method
     def xgroup_destroy(self, key: Key, groupname: Key) -> Command[bool, bool]:
-        """XGROUP DESTROY: remove a group with all that is pending in it; whether there was one."""
+        """XGROUP DESTROY: delete a group and its pending entries list. Return whether it existed."""
         return write(as_flag, "XGROUP", "DESTROY", key, groupname)
 
     @method
     def xgroup_createconsumer(self, key: Key, groupname: Key, consumername: Key) -> Command[bool, bool]:
-        """XGROUP CREATECONSUMER: make a consumer, which reading does, too; whether there was none."""
+        """XGROUP CREATECONSUMER: create a consumer and return whether it is new. Reading also creates one."""
         return write(as_flag, "XGROUP", "CREATECONSUMER", key, groupname, consumername)
 
     @method
     def xgroup_delconsumer(self, key: Key, groupname: Key, consumername: Key) -> Command[int, int]:
-        """XGROUP DELCONSUMER: remove a consumer; how many entries were pending for it, which nobody will be given."""
+        """XGROUP DELCONSUMER: delete a consumer. Return its number of pending entries, which are not redelivered."""
         return write(as_integer, "XGROUP", "DELCONSUMER", key, groupname, consumername)
 
     @method
@@ -196,22 +195,23 @@ class StreamCommands:
         block: float = 0.0,
         noack: bool = False,
     ) -> Command[dict[bytes, Entries], dict[str, TextEntries]]:
-        """XREADGROUP: be given entries that nobody in the group has been given.
+        """XREADGROUP: read entries that have not been delivered to any consumer of the group.
 
         Args:
-            groupname: the group, of each of the streams.
-            consumername: who asks. The entries are pending for him until he acknowledges them (`xack`).
-            streams: ``>`` for each stream; or an ID, behind which he is told again what is pending for him.
-            count: how many entries of each to return at most.
-            block: how many seconds to wait for some, where there are none; the call may take so much longer than others.
-            noack: they need not be acknowledged.
+            groupname: The group, which must exist in every stream.
+            consumername: The consumer. Entries stay pending for it until `xack` acknowledges them.
+            streams: For each stream, ``>`` for new entries, or an ID to reread the consumer's pending entries after it.
+            count: The maximum number of entries per stream.
+            block: Seconds to wait if there are none, or 0 not to wait. This time is added to the call's timeout.
+            noack: Treat the entries as acknowledged on delivery.
 
         Returns:
-            The entries, by stream; empty if there are none. One that is pending and no longer in the stream has no fields.
+            The entries by stream, or an empty dict. A pending entry that has been deleted has no fields.
 
         Raises:
-            InvalidRequest: `block` is no such time. A call has an end: read again.
-            ReplyError: NOGROUP if there is no such group, also while it waits; UNBLOCKED if the stream is deleted meanwhile.
+            InvalidRequest: `block` is neither 0 nor from 0.001 to 86,400.
+            ReplyError: The group is missing or is deleted during the wait (NOGROUP), or the stream is deleted during
+                the wait (UNBLOCKED).
         """
         options: list[Value] = [*_count(count), *(["NOACK"] if noack else [])]
         args: list[Value] = ["GROUP", groupname, consumername, *options, "STREAMS", *streams, *streams.values()]
@@ -219,20 +219,22 @@ class StreamCommands:
 
     @method
     def xack(self, key: Key, groupname: Key, *ids: Key) -> Command[int, int]:
-        """XACK: entries are done with; how many of them were pending."""
+        """XACK: acknowledge entries and return how many were pending."""
         return write(as_integer, "XACK", key, groupname, *ids)
 
     @method
     def xpending(self, key: Key, groupname: Key) -> Command[Pending[bytes], Pending[str]]:
-        """XPENDING: what is pending in a group, and for whom."""
+        """XPENDING: return a summary of the group's pending entries."""
         return read(_as_pending, "XPENDING", key, groupname)
 
     @method
     def xpending_range(
         self, key: Key, groupname: Key, min: Key, max: Key, count: int, consumername: Key | None = None, idle: int | None = None
     ) -> Command[list[PendingEntry[bytes]], list[PendingEntry[str]]]:
-        """XPENDING: the first `count` entries that are pending, with IDs from `min` to `max`; of one consumer only, or only what was
-        delivered at least `idle` milliseconds ago."""
+        """XPENDING: return up to `count` pending entries with IDs from `min` to `max`.
+
+        `consumername` selects one consumer, and `idle` selects entries idle for at least that many milliseconds.
+        """
         options: list[Value] = [] if idle is None else ["IDLE", idle]
         consumer = [] if consumername is None else [consumername]
         return read(_as_pending_entries, "XPENDING", key, groupname, *options, min, max, count, *consumer)
@@ -250,21 +252,18 @@ class StreamCommands:
         retrycount: int | None = None,
         force: bool = False,
     ) -> Command[Entries, TextEntries]:
-        """XCLAIM: take over what is pending for somebody else.
+        """XCLAIM: transfer pending entries to a consumer and return the claimed entries.
 
         Args:
-            key: the stream.
-            groupname: the group.
-            consumername: who takes it over.
-            min_idle_time: only what was delivered at least so many milliseconds ago.
-            message_ids: the entries.
-            idle: as if they had been delivered so many milliseconds ago; now if neither this nor `time` is said.
-            time: as if they had been delivered then, in milliseconds since the epoch.
-            retrycount: as if they had been delivered so often; once more if this is not said.
-            force: also what is not pending.
-
-        Returns:
-            Those that are his now.
+            key: The stream.
+            groupname: The group.
+            consumername: The new owner.
+            min_idle_time: Claim only entries idle for at least this many milliseconds.
+            message_ids: The IDs of the entries.
+            idle: Set their idle time, in milliseconds. It is reset to 0 unless this or `time` is given.
+            time: Set their last delivery to this Unix time in milliseconds.
+            retrycount: Set their delivery count. By default it is incremented.
+            force: Also claim entries that are not pending.
         """
         options = _as_if(idle, time, retrycount, force)
         return write(as_entries, "XCLAIM", key, groupname, consumername, min_idle_time, *listed(message_ids), *options)
@@ -273,18 +272,18 @@ class StreamCommands:
     def xclaim_ids(
         self, key: Key, groupname: Key, consumername: Key, min_idle_time: int, message_ids: Key | Iterable[Key]
     ) -> Command[list[bytes], list[str]]:
-        """XCLAIM with JUSTID: as `xclaim`; the IDs alone, and it does not count as a delivery."""
+        """XCLAIM JUSTID: like `xclaim`, but return only IDs and leave the delivery count unchanged."""
         return write(as_strings, "XCLAIM", key, groupname, consumername, min_idle_time, *listed(message_ids), "JUSTID")
 
     @method
     def xautoclaim(
         self, key: Key, groupname: Key, consumername: Key, min_idle_time: int, start_id: Key = "0-0", count: int | None = None
     ) -> Command[tuple[bytes, Entries, list[bytes]], tuple[str, TextEntries, list[str]]]:
-        """XAUTOCLAIM: take over what has been pending for at least `min_idle_time` milliseconds, from the ID `start_id` on.
+        """XAUTOCLAIM: claim entries idle for at least `min_idle_time` milliseconds, scanning from `start_id`.
 
         Returns:
-            From which ID to go on, ``0-0`` at the end; the entries that are his now; and the IDs of those that are no longer in the stream,
-            which are pending no more.
+            The ID to continue from (``0-0`` at the end), the claimed entries, and the IDs of deleted entries that were
+            dropped from the pending list.
         """
         return write(as_claimed, "XAUTOCLAIM", key, groupname, consumername, min_idle_time, start_id, *_count(count))
 
@@ -292,22 +291,22 @@ class StreamCommands:
     def xautoclaim_ids(
         self, key: Key, groupname: Key, consumername: Key, min_idle_time: int, start_id: Key = "0-0", count: int | None = None
     ) -> Command[tuple[bytes, list[bytes], list[bytes]], tuple[str, list[str], list[str]]]:
-        """XAUTOCLAIM with JUSTID: as `xautoclaim`; the IDs alone, and it does not count as a delivery."""
+        """XAUTOCLAIM JUSTID: like `xautoclaim`, but return only IDs and leave the delivery count unchanged."""
         return write(as_claimed_ids, "XAUTOCLAIM", key, groupname, consumername, min_idle_time, start_id, *_count(count), "JUSTID")
 
     @method
     def xinfo_stream(self, key: Key) -> Command[StreamTold, TextStreamTold]:
-        """XINFO STREAM: the length of a stream, its first and its last entry, and what it remembers."""
+        """XINFO STREAM: return the stream's length, first and last entries, and other metadata."""
         return read(as_stream_told, "XINFO", "STREAM", key)
 
     @method
     def xinfo_groups(self, key: Key) -> Command[list[Told], list[TextTold]]:
-        """XINFO GROUPS: the consumer groups of a stream, how far each of them is, and how much is pending."""
+        """XINFO GROUPS: return each consumer group's position and number of pending entries."""
         return read(as_all_told, "XINFO", "GROUPS", key)
 
     @method
     def xinfo_consumers(self, key: Key, groupname: Key) -> Command[list[Told], list[TextTold]]:
-        """XINFO CONSUMERS: the consumers of a group, how much is pending for each, and for how many milliseconds it has been idle."""
+        """XINFO CONSUMERS: return each consumer's number of pending entries and idle time in milliseconds."""
         return read(as_all_told, "XINFO", "CONSUMERS", key, groupname)
 
 

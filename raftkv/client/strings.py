@@ -1,4 +1,4 @@
-"""Commands on strings. What each does, and its errors, is Redis's: https://redis.io/docs/latest/commands/ has a page for each."""
+"""String commands. See https://redis.io/docs/latest/commands/?group=string."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftkv.errors import InvalidRequest
 
 
 def _expiry(ex: int | None, px: int | None, exat: int | None, pxat: int | None, keep_ttl: bool) -> list[Value]:
-    """The options of SET that say how long the value lives."""
+    """Return the expiry options of SET."""
     given: list[Value] = ["KEEPTTL"] if keep_ttl else []
     for name, amount in (("EX", ex), ("PX", px), ("EXAT", exat), ("PXAT", pxat)):
         if amount is not None:
@@ -19,14 +19,14 @@ def _expiry(ex: int | None, px: int | None, exat: int | None, pxat: int | None, 
 
 
 class StringCommands:
-    """GET, SET and what else treats a value as a string or as a number."""
+    """String and counter commands, such as GET, SET and INCR."""
 
     @method
     def get(self, key: Key) -> Command[bytes | None, str | None]:
-        """GET: the value of `key`, or None.
+        """GET: return the value of `key`, or None.
 
         Raises:
-            ReplyError: the value is no string (WRONGTYPE).
+            ReplyError: The key holds another type (WRONGTYPE).
         """
         return read(as_string_or_none, "GET", key)
 
@@ -44,34 +44,34 @@ class StringCommands:
         nx: bool = False,
         xx: bool = False,
     ) -> Command[bool, bool]:
-        """SET: store `value`, whatever was there.
+        """SET: store `value` under `key`, replacing a value of any type.
 
         Args:
-            key: where.
-            value: what.
-            ex: seconds to live.
-            px: milliseconds to live.
-            exat: seconds since the epoch until which it lives.
-            pxat: milliseconds since the epoch until which it lives.
-            keep_ttl: let it live as long as the value that was there.
-            nx: only if there is no value.
-            xx: only if there is one.
+            key: The key.
+            value: The value.
+            ex: Expire after this many seconds.
+            px: Expire after this many milliseconds.
+            exat: Expire at this Unix time in seconds.
+            pxat: Expire at this Unix time in milliseconds.
+            keep_ttl: Keep the key's current expiry.
+            nx: Store only if the key does not exist.
+            xx: Store only if the key exists.
 
         Returns:
-            Whether it was stored, which only `nx` and `xx` can prevent.
+            False if `nx` or `xx` prevented the write, otherwise True.
 
         Raises:
-            ReplyError: the options contradict each other, or a time is out of range.
+            ReplyError: The options conflict, or a time is out of range.
         """
         condition = ["NX"] * nx + ["XX"] * xx
         return write(as_done, "SET", key, value, *condition, *_expiry(ex, px, exat, pxat, keep_ttl))
 
     @method
     def getset(self, key: Key, value: Value) -> Command[bytes | None, str | None]:
-        """SET … GET: store `value`, which stays, and return the value before it, or None.
+        """SET GET: store `value` without an expiry and return the previous value, or None.
 
         Raises:
-            ReplyError: the value before is no string (WRONGTYPE); nothing was stored.
+            ReplyError: The key holds another type (WRONGTYPE). Nothing was stored.
         """
         return write(as_string_or_none, "SET", key, value, "GET")
 
@@ -80,24 +80,18 @@ class StringCommands:
         """GETDEL: delete `key` and return its value, or None.
 
         Raises:
-            ReplyError: the value is no string (WRONGTYPE).
+            ReplyError: The key holds another type (WRONGTYPE).
         """
         return write(as_string_or_none, "GETDEL", key)
 
     @method
     def mget(self, *keys: Key) -> Command[list[bytes | None], list[str | None]]:
-        """MGET: the values of `keys`, in their order; None for what is not there, or is no string."""
+        """MGET: return the values of `keys` in order, with None for keys that are missing or not strings."""
         return read(as_strings_or_none, "MGET", *keys)
 
     @method
     def mset(self, values: Mapping[str, Value] | Mapping[bytes, Value]) -> Command[bool, bool]:
-        """MSET: store all of `values`, at once.
-
-        Args:
-            values: what to store, by key; at least one.
-
-        Returns:
-            True.
+        """MSET: store all the keys and values in `values` atomically, and return True.
 
         Raises:
             InvalidRequest: `values` is empty.
@@ -108,55 +102,55 @@ class StringCommands:
 
     @method
     def append(self, key: Key, value: Value) -> Command[int, int]:
-        """APPEND: add `value` to the end of the string, which may be missing; its length in bytes is returned.
+        """APPEND: append `value` to the string, creating it if necessary. Return the new length in bytes.
 
         Raises:
-            ReplyError: the value is no string (WRONGTYPE), or would be too long.
+            ReplyError: The key holds another type (WRONGTYPE), or the result would be too long.
         """
         return write(as_integer, "APPEND", key, value)
 
     @method
     def strlen(self, key: Key) -> Command[int, int]:
-        """STRLEN: the length of the string in bytes; 0 when it is missing.
+        """STRLEN: return the length of the string in bytes, or 0 if the key is missing.
 
         Raises:
-            ReplyError: the value is no string (WRONGTYPE).
+            ReplyError: The key holds another type (WRONGTYPE).
         """
         return read(as_integer, "STRLEN", key)
 
     @method
     def incr(self, key: Key) -> Command[int, int]:
-        """INCR: add 1 to the number in `key`, which counts from 0, and return it.
+        """INCR: add 1 to the integer in `key` and return the result. A missing key counts as 0.
 
         Raises:
-            ReplyError: the value is no integer of 64 bits, or would not be one.
+            ReplyError: The value or the result is not a 64-bit integer.
         """
         return write(as_integer, "INCR", key)
 
     @method
     def incr_by(self, key: Key, amount: int) -> Command[int, int]:
-        """INCRBY: add `amount` to the number in `key` and return it.
+        """INCRBY: add `amount` to the integer in `key` and return the result.
 
         Raises:
-            ReplyError: the value is no integer of 64 bits, or would not be one.
+            ReplyError: The value or the result is not a 64-bit integer.
         """
         return write(as_integer, "INCRBY", key, amount)
 
     @method
     def incr_by_float(self, key: Key, amount: float) -> Command[float, float]:
-        """INCRBYFLOAT: add `amount` to the number in `key`, which may have a fraction, and return it.
+        """INCRBYFLOAT: add `amount` to the number in `key` and return the result.
 
         Raises:
-            ReplyError: the value is no number, or would not be a finite one.
+            ReplyError: The value is not a number, or the result is not finite.
         """
         return write(as_float, "INCRBYFLOAT", key, amount)
 
     @method
     def decr(self, key: Key) -> Command[int, int]:
-        """DECR: take 1 from the number in `key` and return it. Errors as `incr`."""
+        """DECR: subtract 1 from the integer in `key` and return the result. See `incr` for errors."""
         return write(as_integer, "DECR", key)
 
     @method
     def decr_by(self, key: Key, amount: int) -> Command[int, int]:
-        """DECRBY: take `amount` from the number in `key` and return it. Errors as `incr_by`."""
+        """DECRBY: subtract `amount` from the integer in `key` and return the result. See `incr_by` for errors."""
         return write(as_integer, "DECRBY", key, amount)

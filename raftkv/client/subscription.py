@@ -1,12 +1,12 @@
-"""A subscription to channels, as steps that a shell carries out: messages as they come, and word of where some may be missing.
+"""The sans-I/O protocol of a pub/sub subscription, with reconnection.
 
-What always holds: the messages of one connection are delivered in their order, each once. A message is for those who are connected when it
-is published, and for nobody later. So when the connection breaks, the subscription goes on at another node, and before the first message
-from there it delivers `Missed`: what was published in between is lost. Then the new connection listens already, so who looks for himself
-what has changed misses nothing after that.
+The messages of one connection are delivered once and in order. A message reaches only the subscribers that are
+connected when it is published. When the connection breaks, the subscription moves to another node and delivers `Missed`
+before any new message. The new connection is subscribed by then, so an application that rereads its state on `Missed`
+loses no later update.
 
-A connection on which nothing comes is asked for a sign of life now and then, so that a node that hangs is noticed; and what is asked is who
-the members are, so that a subscription finds another node when all that it began with are gone.
+An idle connection is probed periodically to detect a hung node. The probe also refreshes the member list, so that a
+subscription survives the replacement of all the nodes that it started with.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ from raftkv.client.replies import Answer, encode_request
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Undecodable
 
 PULSE_S: Final = 5.0
-"""How long nothing may come before the node is asked for a sign of life."""
+"""Idle time before the connection is probed."""
 _SHORTEST_LOOK_S: Final = 0.001
-"""How long is looked for what has come where there is no time to wait."""
+"""Minimum wait for data, so that a zero timeout still polls the socket."""
 ENDED: Final = "this subscription has been closed"
 _PING: Final = encode_request((b"PING",))
 
 
 @dataclass(frozen=True, slots=True)
 class Message(Generic[Text]):
-    """What was published. `pattern` is the one by which it was found, None if it was found by the name of its channel."""
+    """A published message. `pattern` is the pattern that matched `channel`, or None for a direct subscription."""
 
     channel: Text
     data: Text
@@ -41,7 +41,7 @@ class Message(Generic[Text]):
 
 @dataclass(frozen=True, slots=True)
 class Missed:
-    """Messages may be missing here: the connection broke, for this reason, and there is another one now."""
+    """Marks a gap: the connection broke for `reason` and was replaced, so messages may have been lost."""
 
     reason: str
 
@@ -51,16 +51,17 @@ EventFlow = Generator[Effect, Outcome, Event | None]
 
 
 class Listener:
-    """One subscription, on a connection of its own.
+    """One subscription on its own connection.
 
     Args:
-        core, lane: where; nobody else uses the lane.
-        channels: names of channels.
-        patterns: patterns of such names.
-        timeout_s: how long it may take to have a connection, and to have a sign of life.
+        core: Finds and connects to nodes.
+        lane: The slot to use exclusively.
+        channels: Channel names.
+        patterns: Glob patterns for channel names.
+        timeout_s: Seconds allowed for connecting and for the reply to a probe.
 
     Raises:
-        InvalidRequest: there is nothing to listen to.
+        InvalidRequest: There are neither channels nor patterns.
     """
 
     def __init__(self, core: Core, lane: Lane, channels: Sequence[bytes], patterns: Sequence[bytes], timeout_s: float) -> None:
@@ -77,27 +78,27 @@ class Listener:
         self._confirmed = 0
         self._refusal: ReplyError | None = None
         self._lost: str | None = None
-        """Why there is no connection any more."""
+        """Why the connection was lost."""
         self._heard_s = 0.0
-        """When something came last."""
+        """When data last arrived."""
         self._asked_s: float | None = None
-        """When a sign of life was asked for, if nothing has come since then."""
+        """When the unanswered probe was sent, or None."""
 
     @property
     def ended(self) -> bool:
-        """Whether nobody listens any more: then no connection is replaced."""
+        """Whether the subscription is closed and will not reconnect."""
         return self._lane.ended is not None
 
     def begin(self) -> EventFlow:
-        """Subscribe, on whatever connection there is or can be had. What is published from then on is delivered.
+        """Connect if necessary and subscribe. Messages published after this returns are delivered.
 
         Raises:
-            Unavailable: no node could be reached in time, or the subscription has ended.
-            ReplyError: a node refused it in words of its own.
+            Unavailable: No node was reachable in time, or the subscription is closed.
+            ReplyError: A node rejected the subscription.
         """
         try:
             problem = yield from self._core.insist(self._subscribe, self._core.clock() + self._timeout_s)
-        except GeneratorExit:  # who waits gave up, and the node has not confirmed it
+        except GeneratorExit:  # the caller gave up before the node confirmed
             self._lane.address = None
             raise
         if problem is not None:
@@ -109,11 +110,11 @@ class Listener:
         return None
 
     def next(self, timeout_s: float | None) -> EventFlow:
-        """What comes next; None when nothing has come within `timeout_s`, which may be None for any time.
+        """Return the next event, or None after `timeout_s` seconds. A timeout of None waits indefinitely.
 
         Raises:
-            Unavailable: the connection broke, and no node could be reached in time. It can be called again. Or the subscription has ended.
-            ReplyError: the connection broke, and a node refused the subscription in words of its own.
+            Unavailable: The subscription is closed, or reconnecting timed out and may be retried.
+            ReplyError: A node rejected the subscription during a reconnection.
         """
         clock = self._core.clock
         end_s = None if timeout_s is None else clock() + timeout_s
@@ -132,14 +133,16 @@ class Listener:
         return self._events.popleft()
 
     def _check(self) -> None:
-        """Raise `Unavailable` if there is nobody who listens, or nobody to listen to."""
+        """Raise `Unavailable` if the subscription is closed or its embedded node has stopped."""
         ended = self._lane.ended or self._core.ended
         if ended is not None:
             raise Unavailable(ended)
 
     def _look(self, now_s: float, end_s: float | None) -> Generator[Effect, Outcome, None]:
-        """Hear what comes until `end_s`, or until it is time for a sign of life. That is asked for when nothing has come for a while, and
-        a node that gives none is left. How long that is counts from call to call, so that many short ones notice it too."""
+        """Receive until `end_s` or the next probe deadline. Probe an idle node, and leave one that does not reply.
+
+        The probe timers persist across calls, so that many short polls also detect a hung node.
+        """
         routes = self._core.routes
         if self._asked_s is None and (routes.is_due(now_s) or now_s >= self._heard_s + PULSE_S):
             self._asked_s = now_s
@@ -151,16 +154,16 @@ class Listener:
         due_s = self._heard_s + PULSE_S if self._asked_s is None else self._asked_s + self._timeout_s
         left_s = (due_s if end_s is None else min(due_s, end_s)) - now_s
         yield from self._take((yield Listen(max(left_s, _SHORTEST_LOOK_S))))
-        if self._asked_s is not None and self._core.clock() >= due_s:  # and nothing had come meanwhile either
+        if self._asked_s is not None and self._core.clock() >= due_s:  # the probe is still unanswered
             yield from self._take(Broken(f"the node gave no sign of life within {self._timeout_s:g} s"))
 
     def _subscribe(self, left_s: float) -> Generator[Effect, Outcome, str | None]:
-        self._check()  # each time: it may have ended since the last attempt
+        self._check()  # it may have been closed since the last attempt
         problem = yield from self._core.connect(self._lane, left_s)
         if problem is not None:
             return problem
         self._confirmed = 0
-        self._events.clear()  # of an attempt that failed: they are among what is missing
+        self._events.clear()  # left from a failed attempt; the Missed event covers them
         self._refusal = None
         end_s = self._core.clock() + left_s
         yield from self._take((yield Exchange(self._request, 1, left_s)))
@@ -179,7 +182,7 @@ class Listener:
         return self._lost if self._lane.address is None else None
 
     def _take(self, outcome: Outcome) -> Generator[Effect, Outcome, None]:
-        """Note what has come, or that the connection has broken."""
+        """Process received replies and a broken connection."""
         answers = outcome.answers if isinstance(outcome, Broken) else outcome or []
         if answers:
             self._heard_s, self._asked_s = self._core.clock(), None
@@ -202,14 +205,14 @@ class Listener:
             case ReplyError():
                 self._refusal = answer
             case _:
-                pass  # the sign of life
+                pass  # the reply to a probe
 
 
 def heard(event: Event | None, decode: bool) -> object:
-    """An event as a subscription delivers it, with text in the place of bytes if that is asked for.
+    """Return `event`, decoded as UTF-8 if requested.
 
     Raises:
-        Undecodable: a message is not UTF-8. The error has it; the next one can be heard.
+        Undecodable: The message is not UTF-8. The error carries it, and the subscription continues.
     """
     if not decode or not isinstance(event, Message):
         return event

@@ -1,16 +1,17 @@
-"""Transactions, as steps that a shell carries out: what they rest on is watched and read, and then all of it happens together.
+"""The sans-I/O protocol of optimistic transactions.
 
-What always holds: what a transaction rests on is read once, when it begins. It happens once or not at all, and not if a watched key has
-changed since then.
+A transaction is applied at most once, and only if no watched key has changed since it began.
 
-The client keeps what keys had when they were watched, and sends that along with the commands, as one write in its session. So a transaction
-is bound to no connection, and is asked for again like any write: at whatever node, with the same number and the same revisions. What
-concerns the node, and not keys, is done when the transaction has happened.
+With raftkv, the client reads the revisions of the watched keys once, at the start. It then sends them with the commands
+as a single RAFTKV.EXEC write in its session. The transaction is thus not tied to a connection and is retried like any
+write, on any node, with the same sequence number and revisions. Commands that concern the node instead of keys run
+after the commit.
 
-Nodes without sessions, such as a Redis server, know what is watched for one connection only. There a transaction that watches lives and
-dies with its connection: when that breaks before EXEC has been sent, nothing happened, and it has to begin again. One that watches nothing
-is sent whole, MULTI to EXEC, and begins again by itself as long as it was refused. After EXEC has been sent, a connection that breaks
-leaves the outcome open: `Uncertain`.
+With a server that has no sessions, such as Redis, the client falls back to WATCH, MULTI and EXEC:
+- A transaction that watches keys is tied to its connection. If that breaks before EXEC is sent, nothing was applied and
+  the caller must start again.
+- A transaction without watched keys is sent in one piece and is retried for as long as it is refused.
+- If the connection breaks after EXEC was sent, the outcome is `Uncertain`.
 """
 
 from __future__ import annotations
@@ -31,23 +32,24 @@ from raftkv.errors import ProtocolError, RaftkvError, ReplyError, Unavailable, U
 
 Outcomes = list[Any]
 TransactionFlow = Generator[Effect, Outcome, Outcomes | RaftkvError]
-"""Returns the outcome of each command, or the error of the whole."""
+"""A flow that returns the outcome of each command, or an error for the whole transaction."""
 
 _UNKNOWN = re.compile(r"ERR unknown command ['`]RAFTKV\.", re.IGNORECASE)
-"""Redis 6 and 7 quote a name differently."""
+"""Redis 6 and 7 quote the command name differently."""
 _GONE = "the connection that watched is gone, and nothing of the transaction happened"
 _CHANGED = "a watched key has changed, and nothing of the transaction happened"
 
 
 class Attempt:
-    """One transaction, from its beginning to its end.
+    """One attempt at a transaction.
 
     Args:
-        core, lane: where; nobody else uses the lane meanwhile.
-        keys: what is watched.
-        timeout_s: how long each step may take.
-        view: how safe the writes are to be. What a transaction rests on is read as it is for everybody, whatever the view says of reads.
-        end_s: when all of it must be over, by the clock of the core.
+        core: Finds and connects to nodes.
+        lane: The slot to use exclusively.
+        keys: The keys to watch.
+        timeout_s: Seconds allowed per step.
+        view: Supplies the write acknowledgement level. A transaction's reads are always linearizable.
+        end_s: The overall deadline on the core's clock.
     """
 
     def __init__(
@@ -60,16 +62,16 @@ class Attempt:
         self._view = replace(PLAIN, writes=view.writes)
         self._end_s = end_s
         self._looks = 0
-        """How often something was read."""
+        """The number of commands run immediately."""
         self._wrote = False
-        """Whether something was changed at once: then what is watched may have changed by that."""
+        """Whether an immediate command had an effect, which may itself have changed a watched key."""
         self._revisions: list[int] = []
         self._bound = False
-        """Whether the connection knows what is watched, and nobody else."""
+        """Whether the keys are watched with WATCH, which ties the transaction to its connection."""
         self._result: Outcomes | RaftkvError = []
 
     def begin(self) -> TransactionFlow:
-        """Watch the keys from now on."""
+        """Start watching the keys."""
         if not self._keys:
             return []
         if self._core.sessions is not False:
@@ -88,15 +90,15 @@ class Attempt:
         return self._result
 
     def _seconds(self) -> float:
-        """How long the next step may take."""
+        """Return the seconds allowed for the next step."""
         return min(self._timeout_s, self._end_s - self._core.clock())
 
     def _patience_s(self) -> float:
-        """The same, where it has to be tried in any case."""
+        """Like `_seconds`, but always positive, for a step that must be attempted."""
         return self._core.left_s(self._core.clock() + self._seconds())
 
     def _read_revisions(self, timeout_s: float) -> Generator[Effect, Outcome, object]:
-        """The numbers that tell whether what is watched has changed, or why they are not known."""
+        """Return the revisions of the watched keys, or an error."""
         revisions: AnyCommand = read(as_integers, "RAFTKV.REVISIONS", *self._keys)
         [outcome] = yield from self._core.perform(self._lane, [revisions], timeout_s, self._view)
         return outcome
@@ -113,7 +115,7 @@ class Attempt:
         return problem if answer is None else None if answer == b"OK" else str(answer)
 
     def look(self, command: AnyCommand) -> TransactionFlow:
-        """Do `command` at once: as any call does, or on the connection that watches, if one does."""
+        """Run `command` immediately: as a normal call, or on the watching connection if there is one."""
         self._looks += 1
         self._wrote |= not command.kind.harmless
         if not self._bound:
@@ -129,16 +131,19 @@ class Attempt:
         return Uncertain(f"the connection broke; {command.name} may have happened")
 
     def abandon(self) -> TransactionFlow:
-        """Watch nothing any more, and leave the connection as it was."""
+        """Abort the transaction and clear any WATCH on the connection."""
         if self._bound and self._lane.address is not None:
             yield from self._core.ask(self._lane, encode_request((b"UNWATCH",)), self._patience_s())
         return []
 
-    # The end.
+    # Committing.
 
     def commit(self, commands: Sequence[AnyCommand]) -> TransactionFlow:
-        """Do all of `commands`, with nothing in between, or nothing if a watched key was changed. Without commands this tells whether what
-        was read was there together, which one read needs not be told, nor who has changed something meanwhile."""
+        """Apply `commands` atomically, unless a watched key has changed.
+
+        Without commands, only verify that the transaction's reads were consistent. That check is skipped after a single
+        read, and after an immediate write, which may itself have changed a watched key.
+        """
         if not commands and (not self._keys or self._looks < 2 or self._wrote):
             return (yield from self.abandon())
         core = self._core
@@ -154,12 +159,12 @@ class Attempt:
                 return Unavailable("a node without sessions was asked; nothing of the transaction happened")
         problem = yield from core.insist(partial(self._commit_on_connection, commands), deadline_s)
         if problem is not None:
-            yield from self.abandon()  # else the next transaction on this connection would have what this one watched
+            yield from self.abandon()  # otherwise the next transaction would inherit the WATCH
             return Unavailable(f"{problem}; the transaction did not happen within {self._timeout_s:g} s")
         return self._result
 
     def _commit_once(self, commands: Sequence[AnyCommand], deadline_s: float) -> TransactionFlow:
-        """As one write in the session, and then what is about the node. A node that does not know a command refuses all of it."""
+        """Commit with one RAFTKV.EXEC write, then run the node commands. An unknown command fails the whole write."""
         core, lane = self._core, self._lane
         together = [command for command in commands if _is_part(command)]
         answers: list[Answer] = []
@@ -181,7 +186,7 @@ class Attempt:
         return [next(inside if _is_part(command) else after) for command in commands]
 
     def _perform_behind(self, commands: Sequence[AnyCommand], deadline_s: float) -> Generator[Effect, Outcome, Outcomes]:
-        """Do what is about the node. The rest has happened, so that the client is let in no more is an outcome of these alone."""
+        """Run the node commands after the commit. An authentication failure now fails only these commands."""
         try:
             return (yield from self._core.perform(self._lane, commands, deadline_s - self._core.clock()))
         except ReplyError as error:
@@ -196,14 +201,14 @@ class Attempt:
         return tuple(parts)
 
     def _commit_on_connection(self, commands: Sequence[AnyCommand], left_s: float) -> Generator[Effect, Outcome, str | None]:
-        """MULTI … EXEC; the result is noted, or why it has to be tried again is returned."""
+        """Commit with MULTI and EXEC. Store the result and return None, or return the reason to retry."""
         core, lane = self._core, self._lane
         end_s = core.clock() + left_s
         problem = None if self._bound else (yield from core.connect(lane, left_s))
         if problem is not None:
             return problem
         left_s = end_s - core.clock()
-        if left_s <= 0:  # what is not sent surely does not happen
+        if left_s <= 0:  # send nothing, so that the failure stays definite
             return f"{lane.address} took all of the time to let the client in"
         if lane.address is None:
             self._result = Unavailable(_GONE)
@@ -223,12 +228,12 @@ class Attempt:
 
 
 def _is_part(command: AnyCommand) -> bool:
-    """Whether a command happens with the others, and not behind them. What nodes do not know, they are to refuse with all the others."""
+    """Return whether `command` belongs in the atomic part. Unknown commands do, so that the node rejects it all."""
     return command.kind.of_keys or command.kind is Kind.UNKNOWN
 
 
 def _result(commands: Sequence[AnyCommand], answers: list[Answer]) -> Outcomes | RaftkvError:
-    """What the answers from MULTI to EXEC come to."""
+    """Interpret the replies from MULTI to EXEC."""
     executed = answers[-1]
     if executed is None:
         return WatchFailed(_CHANGED)
@@ -243,7 +248,7 @@ def _result(commands: Sequence[AnyCommand], answers: list[Answer]) -> Outcomes |
 
 
 def _is_unknown(outcome: object) -> bool:
-    """Whether a node has said that it does not know a command of raftkv's own."""
+    """Return whether `outcome` says that the server does not know a RAFTKV.* command."""
     return isinstance(outcome, ReplyError) and _UNKNOWN.match(str(outcome)) is not None
 
 
@@ -252,7 +257,7 @@ def _unexpected(answer: object) -> Uncertain:
 
 
 def _looked(command: AnyCommand, answer: Answer) -> object:
-    """What was done at once has come to this. There is nothing to try again on: what is watched is known to this connection only."""
+    """Interpret the reply to an immediate command. It cannot be retried, because only this connection has the WATCH."""
     if isinstance(answer, ReplyError) and answer.code in REFUSALS:
         return Unavailable(f"{answer}; {command.name} did not happen")
     if isinstance(answer, ReplyError) and answer.code == "UNCERTAIN":

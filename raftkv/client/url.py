@@ -1,7 +1,6 @@
-"""Where the nodes are and how to talk to them, from a URL: ``raftkv://h1:7001,h2:7001?timeout=5``.
+"""Parse a client URL such as ``raftkv://h1:7001,h2:7001?timeout=5`` into validated settings.
 
-Everything is checked here, at the border: what comes out can be used. ``redis://`` means the same. An error never shows what may be a
-password.
+``redis://`` is accepted as a synonym. Error messages never include text that may be a password.
 """
 
 from __future__ import annotations
@@ -24,11 +23,11 @@ LONGEST_TIMEOUT_S: Final = 86_400.0
 
 _SCHEMES: Final = ("raftkv", "redis")
 _ESCAPED_ZONE: Final = re.compile(r"%25(?=.)")
-"""The percent sign between an IPv6 address and its zone, as RFC 6874 has it in a URL."""
+"""The escaped percent sign before the zone of an IPv6 address (RFC 6874)."""
 
 
 class Address(Struct, frozen=True, order=True):
-    """Where a node takes clients."""
+    """The client address of a node."""
 
     host: str
     port: int
@@ -38,10 +37,10 @@ class Address(Struct, frozen=True, order=True):
 
 
 class Settings(Struct, frozen=True, kw_only=True):
-    """What a client is told.
+    """The settings of a client.
 
     Raises:
-        InvalidSettings: a value cannot be used.
+        InvalidSettings: A value is out of range.
     """
 
     addresses: tuple[Address, ...]
@@ -61,37 +60,35 @@ class Settings(Struct, frozen=True, kw_only=True):
 
 
 def check_timeout(timeout_s: float) -> float:
-    """`timeout_s`, if it is a time that a call may take.
-
-    Raises:
-        InvalidSettings: it is not.
-    """
+    """Return `timeout_s`. Raise `InvalidSettings` unless it is positive and at most one day."""
     if not 0 < timeout_s <= LONGEST_TIMEOUT_S:
         raise InvalidSettings(f"timeout is {timeout_s}; it must be more than 0 and at most {LONGEST_TIMEOUT_S:g} seconds")
     return timeout_s
 
 
 def parse_url(url: str, *, timeout_s: float | None = None, max_connections: int | None = None) -> Settings:
-    """The settings in `url`; an argument that is not None takes the place of what the URL says.
+    """Parse `url`. Arguments other than None override the URL's options.
 
     Args:
-        url: ``raftkv://[user:password@]host[:port][,host[:port]…][/0][?timeout=seconds&max_connections=n&spread=policy&discover=no]``.
-        timeout_s: how long a call may take.
-        max_connections: how many connections there may be at a time.
+        url: ``raftkv://[user:password@]host[:port][,host[:port]…][/0][?option=value&…]``. The options are ``timeout``
+            (seconds), ``max_connections``, ``spread`` (a policy) and ``discover`` (yes or no).
+        timeout_s: Seconds allowed per call.
+        max_connections: The pool size.
 
     Raises:
-        InvalidSettings: the URL is something else; the message says what.
+        InvalidSettings: The URL is malformed. The message says how.
     """
     try:
-        # Newer releases of all versions of Python refuse an IPv6 address behind another node, so they get to see no brackets.
+        # Recent Python patch releases reject an IPv6 address that follows another host, so hide the brackets.
         parts = urlsplit(url.replace("[", "%5B").replace("]", "%5D"))
     except ValueError as error:
-        reason = "it has a character that would stand for another" if "@" in str(error) else error  # which quotes all of the URL
+        # The original message quotes the URL, including any password.
+        reason = "it has a character that would stand for another" if "@" in str(error) else error
         raise InvalidSettings(f"the URL that ends in {url.rpartition('@')[2][:80]!r} cannot be read: {reason}") from None
     if parts.scheme not in _SCHEMES:
         begins = f"begins with {parts.scheme!r}" if parts.scheme else "has no scheme"
         raise InvalidSettings(f"the URL {begins}; it must begin with raftkv:// or redis://")
-    if "@" in parts.path + parts.query + parts.fragment:  # then what is before it is a part of a password
+    if "@" in parts.path + parts.query + parts.fragment:  # the text before it may be part of a password
         raise InvalidSettings("the URL has an @ behind /, ? or #; write these in a user or password as %2F, %3F and %23")
     if not parts.netloc or parts.fragment:
         raise InvalidSettings(f"the URL {'names no node' if not parts.netloc else 'has a part behind #'}; write raftkv://host:port")
@@ -136,7 +133,7 @@ def _number(name: str, text: str | None, default: float) -> float:
 
 def _address(place: str) -> Address:
     host, colon, port = place.rpartition(":")
-    if place.endswith("]") or not colon:  # an IPv6 address alone, or a host alone
+    if place.endswith("]") or not colon:  # no port
         host, port = place, str(DEFAULT_PORT)
     if not port.isascii() or not port.isdigit() or len(port) > 5 or not 0 < int(port) < 65536:
         raise InvalidSettings(f"the URL names the node {place!r}; its port must be from 1 to 65535")

@@ -1,8 +1,10 @@
-"""Answers that remember how a node wrote them, for a program that shows them: a status is not a string, a set is not an array.
+"""A RESP parser that preserves wire types, for programs that display replies.
 
-They are what `replies.py` makes of the same bytes, in a finer type: `Status` is bytes, `Set`, `Map` and `Push` are lists. What always
-holds: the answers do not depend on how the bytes were cut into pieces, and nothing is kept for a length before its bytes have come. hiredis
-does not tell these things apart; for a program that stores and counts it is the faster reader.
+hiredis is faster, but it does not distinguish a status from a bulk string or a set from an array. This parser returns
+subclasses instead: `Status` is bytes, and `Set`, `Map` and `Push` are lists.
+
+The result does not depend on how the input is split into chunks, and no memory is reserved for a declared length before
+the data arrives.
 """
 
 from __future__ import annotations
@@ -14,61 +16,61 @@ from raftkv.client.replies import Answer
 from raftkv.errors import ProtocolError, ReplyError
 
 DEEPEST: Final = 64
-"""How many arrays may stand in each other."""
+"""Maximum nesting depth of aggregates."""
 LONGEST_LINE: Final = 1 << 20
 _INTEGER: Final = re.compile(rb"[+-]?[0-9]{1,19}")
 _MORE: Final = object()
 
 
 class Status(bytes):
-    """A simple string, such as ``OK``; or a number too big for an integer."""
+    """A simple string such as ``OK``, or a big number."""
 
 
 class Verbatim(bytes):
-    """A text that is made to be read, without the three letters that say in which format."""
+    """A verbatim string without its format prefix."""
 
 
 class Double(bytes):
-    """A number with a fraction, as the node spelled it."""
+    """A double in the server's own spelling."""
 
 
 class Set(list[Answer]):
-    """A set, in the order in which it came."""
+    """A set, in the order received."""
 
 
 class Map(list[Answer]):
-    """A map: a key, its value, the next key, ….  (A key may be a list, which a dict would not take.)"""
+    """A map as a flat list of keys and values. A dict would not accept a key that is a list."""
 
 
 class Push(list[Answer]):
-    """What was not asked for, such as a message on a channel."""
+    """An out-of-band push, such as a pub/sub message."""
 
 
 _LISTS: Final[dict[bytes, type[list[Answer]]]] = {b"*": list, b"%": Map, b"~": Set, b">": Push}
 
 
 class VerbatimReader:
-    """The answers on one connection; used as `ReplyReader` is."""
+    """Incremental parser with the same interface as `ReplyReader`."""
 
     def __init__(self) -> None:
         self._data = bytearray()
         self._open: list[tuple[list[Answer], int]] = []
-        """The lists that are not complete, outermost first, and how long each will be."""
+        """The incomplete aggregates with their expected lengths, outermost first."""
 
     def feed(self, data: bytes) -> None:
-        """Some bytes have come."""
+        """Add received bytes to the buffer."""
         self._data += data
 
     @property
     def pending(self) -> bool:
-        """Whether there is something that has not been taken."""
+        """Whether there is unconsumed data."""
         return bool(self._data or self._open)
 
     def take(self, answers: list[Answer], count: int) -> None:
-        """Append to `answers` what is complete, until there are `count`.
+        """Append complete replies to `answers` until it holds `count` or the buffer is exhausted.
 
         Raises:
-            ProtocolError: the bytes are not RESP.
+            ProtocolError: The data is not valid RESP.
         """
         while len(answers) < count:
             answer = self._next()
@@ -77,13 +79,13 @@ class VerbatimReader:
             answers.append(answer)  # type: ignore[arg-type] # it is an Answer unless it is _MORE
 
     def _next(self) -> object:
-        """The next answer that is complete."""
+        """Return the next complete reply, or `_MORE`."""
         while True:
             value = self._value()
             if value is _MORE:
                 return _MORE
             if self._open and value is self._open[-1][0]:
-                continue  # it has just begun
+                continue  # an aggregate has just been opened
             while self._open:
                 inside, length = self._open[-1]
                 inside.append(value)  # type: ignore[arg-type] # as above
@@ -94,7 +96,7 @@ class VerbatimReader:
                 return value
 
     def _value(self) -> object:
-        """The next value, or the list that begins."""
+        """Return the next scalar, a newly opened aggregate, or `_MORE`."""
         end = self._data.find(b"\r\n", 0, LONGEST_LINE)
         if end < 0:
             if len(self._data) >= LONGEST_LINE:

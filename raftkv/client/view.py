@@ -1,9 +1,8 @@
-"""What the calls of one view of a client ask for beyond their commands: how new what they read must be, how safe what they write, and who
-may be asked.
+"""Per-view options of a client: read consistency, write acknowledgement level and load balancing.
 
-The nodes keep the first two for each connection, and connections are shared by all views. What always holds: a connection is told what a
-call needs before it is given the commands, unless it was told the same last; so no call ever has what another one has asked for. An answer
-counts only if the connection has confirmed that; one that has not is left.
+Nodes store the first two per connection, and all views of a client share its connections. A call therefore sets its
+options before its commands, unless the connection already has them, so no call inherits another call's options. Replies
+count only if the node confirmed the options. Otherwise the connection is dropped.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ Writes = Literal["quorum", "all", "leader"]
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """See the module. `bound_ms` belongs to bounded reads; without `spread` the leader is asked."""
+    """The options of one view. `bound_ms` is the staleness limit of bounded reads. No `spread` means the leader."""
 
     reads: Reads = "linearizable"
     bound_ms: int = 0
@@ -31,14 +30,14 @@ class View:
 
 
 PLAIN: Final = View()
-"""What any node that speaks the protocol of Redis can do."""
+"""The default options, which any Redis-compatible server supports."""
 
 LINEARIZABLE: Final = (b"RAFTKV.READ", b"linearizable")
 QUORUM: Final = (b"RAFTKV.ACK", b"quorum")
 
 
 class Told:
-    """What one connection was told last: at first, what holds by itself."""
+    """The options last set on one connection, initially the server's defaults."""
 
     __slots__ = ("reads", "writes")
 
@@ -48,11 +47,13 @@ class Told:
 
 
 class Seen:
-    """The entry of the log up to which it holds everything that a client has written, and read in a session: `index`, None while that is
-    not known. Then the next read in a session is linearizable, which holds as much, and tells it.
+    """The log index that a session read must wait for.
 
-    It is asked for behind the commands, and only from the first read in a session on. So there are writes whose entry nobody has told;
-    `lost` counts their answers. An index that was asked for before such an answer came says nothing of that write.
+    `index` covers all the client's writes and session reads. While it is None, the next session read is linearizable,
+    which is at least as strong, and learns the index.
+
+    The client requests the index after its commands, but only once session reads are in use. `lost` counts the replies
+    that came without an index. An index requested before such a reply may not cover that write.
     """
 
     __slots__ = ("index", "lost")
@@ -62,18 +63,18 @@ class Seen:
         self.lost = 0
 
     def lose(self) -> None:
-        """Something was written, or read in a session, and it is not known where."""
+        """Record a write or session read whose log index is unknown."""
         self.index = None
         self.lost += 1
 
     def learn(self, index: int, lost: int) -> None:
-        """A node has told `index`; `lost` is what it was when that was asked."""
+        """Record a reported `index`. `lost` is the value of `self.lost` when the index was requested."""
         if self.index is not None or lost == self.lost:
             self.index = max(index, self.index or 0)
 
 
 def reads_request(view: View, seen: Seen) -> tuple[bytes, ...]:
-    """What a connection has to be told before it reads."""
+    """Return the RAFTKV.READ command that sets the view's read consistency."""
     match view.reads:
         case "bounded":
             return b"RAFTKV.READ", b"bounded", b"%d" % view.bound_ms
@@ -84,31 +85,37 @@ def reads_request(view: View, seen: Seen) -> tuple[bytes, ...]:
 
 
 def writes_request(view: View, patience_s: float) -> tuple[bytes, ...]:
-    """What a connection has to be told before it writes. It is waited for as long as `patience_s`: where all nodes must have a write, the
-    answer comes before that."""
+    """Return the RAFTKV.ACK command that sets the view's acknowledgement level.
+
+    For ``all``, the node waits 80% of `patience_s`, so that its reply arrives before the client gives up.
+    """
     if view.writes == "all":
         return b"RAFTKV.ACK", b"all", b"%d" % max(1, int(patience_s * 800))
     return b"RAFTKV.ACK", view.writes.encode()
 
 
 class Views:
-    """The ways to a view of the same client, which shares its connections."""
+    """Methods that return a view: a copy of the client with other options and the same connections."""
 
     _view: View
 
     def reading(self, level: Reads, seconds: float | None = None) -> Self:
-        """The same client, whose reads see less than everything, and cost less for it: ``client.reading("local").get("k")``.
+        """Return a view with another read consistency: ``client.reading("local").get("k")``.
+
+        The levels, from strongest to cheapest:
+
+        - ``linearizable`` (default): sees every write that a majority acknowledged before the read.
+        - ``lease``: the same, provided that the nodes' clocks run at about the same rate.
+        - ``bounded``: sees every write acknowledged at least `seconds` earlier.
+        - ``session``: sees this client's own writes, and nothing older than its earlier session reads.
+        - ``local``: sees whatever the connected node has applied.
 
         Args:
-            level: ``linearizable``, the default: everything that was acknowledged anywhere by a majority before the read.
-                ``lease``: the same, as long as the clocks of the nodes run about equally fast.
-                ``bounded``: everything that was acknowledged `seconds` before.
-                ``session``: everything that this client has written, and nothing older than what it has read in a session.
-                ``local``: whatever the node has that is asked.
-            seconds: how old it may be, for ``bounded``.
+            level: One of the levels above.
+            seconds: The maximum staleness. Required for ``bounded`` and not allowed otherwise.
 
         Raises:
-            InvalidSettings: there is no such level, or `seconds` are missing or too many.
+            InvalidSettings: The level is unknown, or `seconds` is missing, not allowed or out of range.
         """
         if level not in get_args(Reads):
             raise InvalidSettings(f"reads are none of {', '.join(get_args(Reads))}: {level!r}")
@@ -119,32 +126,33 @@ class Views:
         return self._viewed(replace(self._view, reads=level, bound_ms=int((seconds or 0) * 1000)))
 
     def writing(self, ack: Writes) -> Self:
-        """The same client, whose writes are acknowledged later or earlier: ``client.writing("all").set("k", "v")``.
+        """Return a view with another write acknowledgement level: ``client.writing("all").set("k", "v")``.
 
-        Args:
-            ack: ``quorum``, the default: when a majority of the voters has it on disk.
-                ``all``: when all voters and standbys have it; `UnderReplicated` says that it has happened and some do not have it in time.
-                ``leader``: when the leader has it, if it is a SET without a condition or an MSET, and alone in its call. Such a write is
-                lost if the leader dies before another node has it, and is sent once: when the connection breaks, it is `Uncertain`. Others
-                are as with ``quorum``.
+        - ``quorum`` (default): a majority of the voters has the write on disk.
+        - ``all``: all voters and standbys have it. `UnderReplicated` means that the write was applied but did not reach
+          all of them in time.
+        - ``leader``: the leader has it. This applies only to an unconditional SET or an MSET that is the only command
+          of its call, and other writes use ``quorum``. The write is lost if the leader fails before replicating it. It
+          is sent without a session, so a broken connection raises `Uncertain`.
 
         Raises:
-            InvalidSettings: there is no such acknowledgement.
+            InvalidSettings: `ack` is not one of these levels.
         """
         if ack not in get_args(Writes):
             raise InvalidSettings(f"writes are acknowledged by none of {', '.join(get_args(Writes))}: {ack!r}")
         return self._viewed(replace(self._view, writes=ack))
 
     def spreading(self, policy: str) -> Self:
-        """The same client, whose reads go to all nodes: ``client.spreading("round-robin").get("k")``. A node that fails, is behind or slow
-        is left alone for a while.
+        """Return a view that balances reads over all nodes: ``client.spreading("round-robin").get("k")``.
+
+        A node that fails, lags or is slow is skipped for a while.
 
         Args:
-            policy: ``round-robin``, ``random``, ``least-latency``, ``weighted:10.0.0.1=3,10.0.0.2=1``, ``near:10.0.0.1,10.0.0.2``; or
-                ``leader``, the default.
+            policy: ``round-robin``, ``random``, ``least-latency``, ``weighted:10.0.0.1=3,10.0.0.2=1``,
+                ``near:10.0.0.1,10.0.0.2``, or ``leader`` (the default) for no load balancing.
 
         Raises:
-            InvalidSettings: there is no such policy.
+            InvalidSettings: The policy is unknown or malformed.
         """
         return self._viewed(replace(self._view, spread=policy_of(policy)))
 
