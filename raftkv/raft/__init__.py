@@ -1,67 +1,94 @@
-"""The Raft core: what one node of a replicated log decides, and nothing else.
+"""The Raft consensus core: the decisions of one node, without any I/O.
 
-This is Raft as Diego Ongaro and John Ousterhout describe it ("In Search of an Understandable Consensus Algorithm", extended version; "the
-paper") and as Ongaro's dissertation extends it ("the thesis"), built as a pure function of its inputs: no clock, no disk, no network, no
-randomness but the source that it is given.
+This is Raft as described by Diego Ongaro and John Ousterhout in "In Search of an Understandable Consensus Algorithm"
+(extended version; cited as "the paper") and extended in Ongaro's dissertation ("the thesis"). The core is a pure
+function of its inputs. It has no clock, disk or network, and draws random numbers only from the generator that it is
+given. The code that drives it and performs the I/O is called the *runtime*.
 
-The verbs
-    `Raft(config, stored, rng)` starts from what the disk holds. Time comes in as `tick`, messages as `step`, wishes as `propose`,
-    `read_index`, `transfer_leadership`, `request_snapshot`. What is to be done comes out of `ready`, numbered. The shell reports back with
-    `persisted` (a Ready is durable), `applied` (the state machine is there), `fetched` (older entries), `snapshot_finished` and
-    `compacted`.
+Interface
+    `Raft(config, stored, rng)` starts from the state on disk. The runtime feeds it time with `tick`, messages with
+    `step`, and requests with `propose`, `read_index`, `transfer_leadership` and `request_snapshot`. `ready` returns the
+    resulting work as numbered batches. The runtime reports progress with `persisted` (a Ready is durable), `applied`
+    (the state machine has reached an index), `fetched` (older entries were read), `snapshot_finished` and `compacted`.
 
-The life of a write
-    The leader appends an entry and hands it out in a Ready: to its own disk, and in `messages` to its followers, at the same time (thesis,
-    section 10.2.1). A follower checks that the entry before it is the same (paper, section 5.3), appends, and acknowledges in
-    `messages_after_persist`: the acknowledgement leaves when the entry is durable there. The leader's own acknowledgement takes the same
-    way, through a message to itself. When a quorum has acknowledged an entry *of the present term*, it is committed, and everything before
-    it (paper, section 5.4.2). A node applies committed entries that its own disk holds.
+Writes
+    The leader appends an entry and emits it in one Ready both for its own disk and, in `messages`, for its followers
+    (thesis, section 10.2.1). A follower checks that the preceding entry matches (paper, section 5.3), appends, and
+    acknowledges in `messages_after_persist`, so the acknowledgement is sent only once the entry is durable. The leader
+    acknowledges its own entries the same way, with a message to itself. When a quorum has acknowledged an entry *of the
+    current term*, that entry and all earlier ones are committed (paper, section 5.4.2). A node applies a committed
+    entry only when the entry is on its own disk.
 
-The life of a read
-    The leader notes its commit index and starts a round of heartbeats. When a quorum has answered, nobody else can have committed anything
-    before the round began, so the read is served as soon as that index is applied (thesis, section 6.4). All reads that wait share a round.
-    With lease reads on, the last confirmed round stands for the next `lease_ticks`.
+Reads
+    The leader records its commit index and starts a round of heartbeats. Replies from a quorum prove that no other
+    leader had committed anything when the round began, so the read is served once the recorded index is applied
+    (ReadIndex; thesis, section 6.4). All waiting reads share one round. With lease reads enabled, a confirmed round
+    stays valid for `lease_ticks`.
 
-The life of an election
-    A follower that hears nothing asks first whether it could win (PreVote; thesis, section 9.6), which changes nothing anywhere. A node
-    that hears from a leader says nothing to that (stickiness; section 4.2.3), and a leader that hears from no quorum steps down
-    (CheckQuorum; section 6.2). Term and vote are durable before anything that reveals them leaves. When the shell reports that the
-    connection to the leader broke, followers need not wait for the timeout: each waits by its rank and asks at once.
+Elections
+    A follower whose election timer expires first asks whether it could win, which changes no state on any node
+    (PreVote; thesis, section 9.6). A node that hears from a leader ignores the request (leader stickiness; section
+    4.2.3), and a leader that does not hear from a quorum steps down (CheckQuorum; section 6.2). Term and vote are
+    durable before any message that reveals them is sent. When the runtime reports that the connection to the leader
+    broke, followers skip the timeout and campaign after a short delay, staggered by their rank in the sorted voter
+    list.
 
-The life of a cluster
-    A new cluster's configuration has no incarnations; it forms when *every* member votes for one leader, which then writes the voters'
-    incarnations into the first entry. From then on a majority decides, and a node that returns with an empty disk under an old name is
-    served and not counted.
+Bootstrap
+    The initial configuration of a cluster has no incarnations (random ids that identify data directories). The cluster
+    *forms* when every voter votes for one leader, which records the voters' incarnations in its first entry. From then
+    on a majority decides, and a node that returns under its old name with an empty disk receives the log but does not
+    count towards a quorum.
 
-The life of a change
-    `propose_change` adds, removes, replaces, promotes and demotes members, any number at once (thesis, chapter 4). A configuration is in
-    force when its entry is in the log. If who votes changes, the first one is joint: old and new voters decide, each by a majority of
-    their own. When it is committed the leader appends the one that leaves the old voters behind; a new leader finishes what it finds. A
-    node begins as a learner and votes as soon as it keeps up, unless it is a standby. A leader that loses its vote hands over when that
-    is committed.
+Membership changes
+    `propose_change` adds, removes, replaces, promotes and demotes any number of members at once (thesis, chapter 4). A
+    configuration takes effect as soon as its entry is in the log. A change of the voters uses joint consensus:
+    decisions need a majority of the old voters and a majority of the new ones. Once the joint configuration is
+    committed, the leader appends the final one; a new leader completes a change that it inherits. A new node starts as
+    a learner and is promoted when it has caught up, unless it is a standby. A leader that loses its vote transfers
+    leadership once the change is committed.
 
-What always holds
-    * One leader a term; a leader never overwrites or deletes its own entries; two logs that agree on an entry agree on everything before
-      it; a committed entry is in the log of every later leader; no two nodes apply different entries at an index (paper, figure 3).
-    * begin <= applied <= committed <= last, and applied <= persisted <= last, where `begin` is the last snapshot.
-    * Nothing that speaks of a term, a vote or an entry leaves before that is durable on the node that speaks.
-    * The same inputs give the same outputs, to the byte: peers are visited in sorted order.
+Invariants
+    * There is at most one leader per term. A leader never overwrites or deletes its own entries. Two logs that agree on
+      an entry agree on all earlier entries. A committed entry is in the log of every later leader. No two nodes apply
+      different entries at one index (paper, figure 3).
+    * begin <= applied <= committed <= last, and applied <= persisted <= last, where `begin` is the latest snapshot.
+    * No message that depends on a term, a vote or an acknowledged entry is sent before that is durable on the sender.
+    * The same inputs give byte-identical outputs: peers are visited in sorted order.
 
-What a node does when it doubts itself
-    *Suspect*: the end of its log was unreadable, so it may have acknowledged what it no longer has. It follows and stores, and neither
-    votes, campaigns nor counts, until a leader has brought it past everything that was committed. *Restored*: its directory may be an
-    old copy. It does not count either, and votes only by the rules in `restored`. *Fenced*: its state machine is lost or
-    wrong. It logs, votes and counts, and does not apply until a snapshot has replaced the state. It campaigns only as a last resort, when
-    nobody has led for so long that its log may be the only one with everything that was committed; as a leader it takes no proposals and
-    sends no snapshots, brings the others up to date, and hands over to the first that has a state. *A disk that hangs*: a leader steps
-    down, unless it is the only voter, and nobody campaigns on it.
+Degraded states
+    * Uncertain log tail (`Raft.suspect`): the end of the log was unreadable, so the node may have lost entries that it
+      acknowledged. It follows and stores entries, but does not vote, campaign or count towards a quorum until a leader
+      has replicated past everything that was committed.
+    * Restored (`Raft.restored`): the data directory may be an old copy. The node does not count towards a quorum, and
+      votes only under the rules in `restored`.
+    * Quarantined (`Raft.fenced`): the state machine is lost or wrong. The node stores entries, votes and counts, but
+      applies nothing until a snapshot has replaced its state. It campaigns only as a last resort, when there has been
+      no leader for so long that it may hold the only complete log. As leader it accepts no proposals and sends no
+      snapshots; it replicates its log and transfers leadership to the first caught-up voter with a usable state.
+    * Stalled disk (`Raft.disk_hangs`): the node does not campaign. A leader steps down unless it is the only voter.
 
-Caveats
-    Lease reads trust that no two clocks drift apart by more than the bound in `Config.lease_ticks`. A transport must not deliver what an
-    older process of a node sent after it has delivered something from a newer one; the peer protocol sees to that.
+Assumptions
+    Lease reads assume that no two clocks drift apart by more than the bound in `Config.lease_ticks`. The transport must
+    not deliver a message from an earlier process of a node after one from a later process; the peer protocol guarantees
+    this.
 
-Where to read on: `types` and `messages` for the nouns, `ready` for the contract with the shell, `node` for the verbs and the term gate,
-`follower`, `candidate` and `leader` for the roles, `log`, `progress`, `quorum`, `membership`, `changes` and `reads` for what they use.
+Modules
+    types         log entries, hard state, configurations, snapshot metadata
+    messages      the messages between nodes
+    config        settings
+    ready         `Ready`, the contract with the runtime
+    node          `Raft`: the interface, term checks, voting and role transitions
+    follower      the follower role
+    candidate     the pre-candidate and candidate roles
+    leader        the leader role
+    eligibility   whether a node may campaign
+    restored      voting rules for a node whose data directory may be an old copy
+    log           the in-memory view of the log
+    progress      the leader's replication state and flow control for each peer
+    read_index    ReadIndex rounds and leader leases
+    quorum        majority and joint-majority arithmetic
+    membership    the configurations in the log
+    changes       computing the next configuration
 """
 
 from raftkv.raft.changes import Change

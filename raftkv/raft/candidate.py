@@ -1,7 +1,7 @@
-"""What a node does that wants to lead: first it asks whether it could win (PreVote), then it asks for votes.
+"""The pre-candidate and candidate roles: a node first asks whether it could win (PreVote), then requests votes.
 
-A vote counts only if it was cast for this very election, by the node that the configuration means, and only once. The candidate's own
-vote is a message to itself that leaves after its term and vote are durable.
+A vote counts only once, only in the election for which it was cast, and only if the voter has the incarnation that the
+configuration records. The candidate's own vote is a message to itself, sent after its term and vote are durable.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class _Campaign:
-    """What PreVote and Vote rounds share: a timeout, and votes by node."""
+    """The base of both campaigning roles: an election timeout and the votes received."""
 
     has_output = False
     leader: NodeId | None = None
@@ -32,7 +32,7 @@ class _Campaign:
         self._timeout = raft.rng.randrange(raft.config.election_ticks, 2 * raft.config.election_ticks)
 
     def tick(self) -> None:
-        """At the end of the timeout try again, with a new PreVote round."""
+        """Advance the election timer. On timeout, start over with a new PreVote round."""
         self._elapsed += 1
         if self._elapsed >= self._timeout:
             if self._raft.may_campaign:
@@ -41,7 +41,7 @@ class _Campaign:
                 self._raft.become_follower(self._raft.term, None)
 
     def count(self, message: PreVoteResponse | VoteResponse) -> Tally:
-        """Count a vote, if its sender's votes count, and tell how the election stands."""
+        """Count the vote if its sender is a recognized voter, and return the state of the election."""
         view = self._raft.view
         if message.sender in view.voting and view.knows(message.sender, message.incarnation):
             self._votes.setdefault(message.sender, message.granted)
@@ -51,26 +51,26 @@ class _Campaign:
         return view.tally(self._votes)
 
     def peer_lost(self, peer: NodeId) -> None:
-        """No connection matters more than another to a candidate."""
+        """Do nothing: a broken connection does not affect a campaign."""
 
     def ask_for_snapshot(self) -> None:
-        """There is no leader to ask."""
+        """Do nothing: there is no leader to ask."""
 
     def flush(self) -> None:
-        """Everything was queued when the campaign began."""
+        """Do nothing: all messages were queued when the campaign began."""
 
     def handed_out(self, last: Index) -> None:
-        """A candidate appends nothing."""
+        """Do nothing: a candidate appends no entries."""
 
     def check_invariants(self) -> None:
-        """Nothing beyond what all roles promise."""
+        """Do nothing: a candidate has no invariants of its own."""
 
 
 class PreCandidate(_Campaign):
-    """Asks whether a majority would vote for it in the next term, and changes nothing meanwhile (thesis, section 9.6).
+    """Asks whether a majority would vote for it in the next term, without changing any state (thesis, section 9.6).
 
-    `insistent` is who campaigns because the connection to the leader broke, long before any timeout: another node may notice that
-    later, and keeps silent when it is asked before.
+    With `insistent`, the request is repeated every heartbeat interval. This is used when the connection to the leader
+    broke, long before any timeout: another node may notice the break later, and ignores PreVotes until it does.
     """
 
     role = Role.PRE_CANDIDATE
@@ -80,8 +80,11 @@ class PreCandidate(_Campaign):
         self._insistent = insistent
 
     def start(self) -> None:
-        """Ask everybody, this node included. What was asked before counts no more, whether the answer has come or is still to come: a
-        majority has to be without the leader at the same time."""
+        """Send a PreVote to every voter, including this node.
+
+        Replies to earlier rounds are discarded, whether they have arrived or not, because a majority must be without a
+        leader at the same time.
+        """
         raft = self._raft
         log = raft.log
         self._votes.clear()
@@ -92,14 +95,14 @@ class PreCandidate(_Campaign):
             )
 
     def tick(self) -> None:
-        """The timeout. Until then, if insistent, ask again with each heartbeat's time."""
+        """Advance the election timer. If insistent, repeat the PreVote every heartbeat interval until it expires."""
         later = self._elapsed + 1
         if self._insistent and later < self._timeout and later % self._raft.config.heartbeat_ticks == 0:
             self.start()
         super().tick()
 
     def step(self, message: Message) -> None:
-        """Handle a message of this term."""
+        """Handle a message of the current term."""
         if not isinstance(message, PreVoteResponse):
             if isinstance(message, TimeoutNow) and self._raft.may_campaign:
                 self._raft.become_candidate(transfer=True)
@@ -118,7 +121,7 @@ class PreCandidate(_Campaign):
 
 
 class Candidate(_Campaign):
-    """Stands for election in a term of its own (paper, section 5.2)."""
+    """Campaigns for leadership in a new term (paper, section 5.2)."""
 
     role = Role.CANDIDATE
 
@@ -127,7 +130,7 @@ class Candidate(_Campaign):
         self._transfer = transfer
 
     def start(self) -> None:
-        """Ask everybody, and vote for itself, once the term and the vote are durable."""
+        """Request votes from the other voters and vote for this node, once the term and vote are durable."""
         raft = self._raft
         for voter in sorted(raft.view.voting):
             if voter == raft.node:
@@ -138,12 +141,13 @@ class Candidate(_Campaign):
                 )
 
     def tick(self) -> None:
-        """The timeout. The only voter has none: it waits for nothing but its own disk, and to try again is to write once more."""
+        """Advance the election timer. A sole voter has none: it waits only for its disk, and a retry would add a write.
+        """
         if self._raft.view.voting != {self._raft.node}:
             super().tick()
 
     def step(self, message: Message) -> None:
-        """Handle a message of this term."""
+        """Handle a message of the current term."""
         if not isinstance(message, VoteResponse):
             self._raft.dropped["not for a candidate"] += 1
             return
@@ -157,7 +161,10 @@ class Candidate(_Campaign):
                     self._retry_soon()
 
     def _retry_soon(self) -> None:
-        """Most likely another node stands in the same term, and neither wins. Two that stand again at times drawn by chance seldom
-        collide twice, and need not be as far apart as election timeouts are: the refusal shows how fast votes travel."""
+        """Shorten the timeout after a rejection, which most likely means a split vote.
+
+        Two candidates that retry at random times rarely collide again. The retries need not be spread over a whole
+        election timeout, because the rejection shows that votes travel fast.
+        """
         raft = self._raft
         self._timeout = min(self._timeout, self._elapsed + raft.rng.randint(1, 2 * raft.config.heartbeat_ticks))

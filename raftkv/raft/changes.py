@@ -1,10 +1,11 @@
-"""Changes of the membership, as functions from one configuration to the next (thesis, chapter 4).
+"""Membership changes, as functions from one configuration to the next (thesis, chapter 4).
 
-Who votes changes in two steps. `begin` gives a joint configuration, in which both the old voters and the new ones decide, each by a
-majority of their own; when that is committed, `end` gives the one that leaves the old voters behind. So any number of voters can change
-at once, and at no time can two groups decide without each other. A change that concerns learners and addresses only needs one step.
+The voters change in two steps (joint consensus). `begin` returns a joint configuration, in which a decision needs a
+majority of the old voters and a majority of the new ones. Once that is committed, `end` returns the final
+configuration. Any number of voters can therefore change at once, and two disjoint groups can never both decide. A
+change that affects only learners or addresses takes one step.
 
-What is here knows nothing of logs and peers: whether a change is wise now is for the leader to judge.
+This module knows nothing about logs or peers. The leader decides whether a change is safe to start now.
 """
 
 from __future__ import annotations
@@ -19,27 +20,27 @@ from raftkv.raft.types import Configuration, Member, NodeId
 
 
 class Change(Struct, frozen=True, kw_only=True):
-    """What the membership is to become, all at once; whoever is not named stays what it is.
+    """An atomic membership change. Members that are not named keep their role.
 
-    A member that is known already keeps its incarnation and its address where these are left out (0 and ""). With another incarnation it
-    is replaced: the name goes to a new node, and the old one counts for nothing any more. To change an address only, name the member
-    with the new one under what it is.
+    An existing member keeps its incarnation and address if they are omitted (0 and ""). Giving a different incarnation
+    replaces the member: the name passes to a new node and the old node no longer counts. To change only an address,
+    list the member under its current role with the new address.
     """
 
     voters: tuple[Member, ...] = ()
-    """They vote from now on; they must be members that have caught up."""
+    """Nodes that become voters now. They must be members that have caught up."""
     joining: tuple[Member, ...] = ()
-    """They learn, and vote as soon as they have caught up; who votes already goes on voting."""
+    """Nodes that become learners and are promoted once they have caught up. An existing voter stays a voter."""
     standbys: tuple[Member, ...] = ()
-    """They learn and do not vote, however well they keep up."""
+    """Nodes that become learners and are never promoted automatically."""
     removed: tuple[NodeId, ...] = ()
     lease_reads: bool | None = None
-    """Whether leaders may read by a lease; None: as it is."""
+    """Whether to enable lease reads; None leaves the setting unchanged."""
     autopilot_paused: bool | None = None
-    """Whether leaders do nothing by themselves; None: as it is."""
+    """Whether to pause the autopilot; None leaves the setting unchanged."""
 
     def described(self) -> dict[str, object]:
-        """What becomes of whom, for a log."""
+        """Return the change as fields for a log event."""
         roles = {"voters": self.voters, "joining": self.joining, "standbys": self.standbys}
         facts: dict[str, object] = {role: [member.id for member in members] for role, members in roles.items() if members}
         if self.removed:
@@ -49,11 +50,11 @@ class Change(Struct, frozen=True, kw_only=True):
 
 
 def begin(configuration: Configuration, change: Change) -> Configuration:
-    """The configuration with which `change` begins: a joint one if it changes who votes, else the final one.
+    """Return the first configuration of `change`: a joint one if the voters change, otherwise the final one.
 
     Raises:
-        Busy: the configuration is joint: an earlier change is not over.
-        InvalidRequest: the change contradicts itself, or the membership.
+        Busy: `configuration` is joint, so an earlier change is still in progress.
+        InvalidRequest: The change contradicts itself or the current membership.
     """
     if configuration.outgoing:
         raise Busy("another change of the membership is under way; wait until it is done")
@@ -92,10 +93,10 @@ def begin(configuration: Configuration, change: Change) -> Configuration:
 
 
 def end(configuration: Configuration) -> Configuration:
-    """The configuration that leaves the joint phase of `configuration`.
+    """Return the final configuration that follows the joint `configuration`.
 
     Raises:
-        InvariantBroken: there is none to leave.
+        InvariantBroken: `configuration` is not joint.
     """
     if not configuration.outgoing:
         raise InvariantBroken("a configuration that is not joint has no joint phase to leave")
@@ -103,7 +104,7 @@ def end(configuration: Configuration) -> Configuration:
 
 
 def _without_strangers(configuration: Configuration) -> Configuration:
-    """Who neither votes nor learns is no member."""
+    """Return `configuration` without the members that are neither voters nor learners."""
     staying = {*configuration.voters, *configuration.outgoing, *configuration.learners}
     return replace(configuration, members=tuple(member for member in configuration.members if member.id in staying))
 

@@ -1,4 +1,4 @@
-"""Settings of the core. Every duration is in ticks; what a tick lasts is the shell's business."""
+"""Settings of the core. All durations are in ticks; the runtime decides how long a tick is."""
 
 from __future__ import annotations
 
@@ -8,38 +8,38 @@ from raftkv.errors import InvalidSettings
 
 
 class Config(Struct, frozen=True, kw_only=True):
-    """Validated settings of one `Raft`; every node of a cluster should use the same.
+    """Validated settings of one `Raft`. All nodes of a cluster should use the same values.
 
     Raises:
-        InvalidSettings: a value is out of range; the message names the field, the value and the rule.
+        InvalidSettings: A value is out of range. The message names the field, the value and the rule.
     """
 
     election_ticks: int = 50
-    """Silence after which a follower campaigns; each wait is drawn from [election_ticks, 2 * election_ticks)."""
+    """The minimum election timeout. Each timeout is drawn from [election_ticks, 2 * election_ticks)."""
     heartbeat_ticks: int = 5
-    """Time between two heartbeats of a leader; at most a third of election_ticks."""
+    """The leader's heartbeat interval; at most a third of election_ticks."""
     lease_ticks: int = 40
-    """How long a quorum's answer lets a leader read without a round, when lease reads are on. Below election_ticks by the bound on
-    clock drift: (election_ticks - lease_ticks) / election_ticks is the drift tolerated between any two nodes."""
+    """The length of a leader lease, during which reads need no heartbeat round. Must be below election_ticks: the
+    tolerated clock drift between any two nodes is (election_ticks - lease_ticks) / election_ticks."""
     lost_leader_ticks: int = 1
-    """Delay a rank before a follower whose connection to the leader broke starts a PreVote round."""
+    """A follower whose connection to the leader broke waits this long, times its rank, before it starts PreVote."""
     forming_ticks: int = 1
-    """How long a node without a log listens before it begins a new cluster with others: long enough for nodes to find it that know of a
-    cluster that has long been begun."""
+    """How long a node without a log waits before it helps to form a new cluster. Members of an existing cluster must
+    have time to contact it first."""
     max_append_bytes: int = 1 << 20
-    """Payload bytes in one append message (a single larger entry travels alone)."""
+    """Maximum payload bytes in one append message. A single larger entry is sent in a message of its own."""
     max_inflight_messages: int = 128
-    """Unacknowledged append messages to one peer."""
+    """Maximum number of unacknowledged append messages per peer."""
     max_inflight_bytes: int = 16 << 20
-    """Unacknowledged payload bytes to one peer."""
+    """Maximum unacknowledged payload bytes per peer."""
     max_uncommitted_bytes: int = 64 << 20
-    """Payload bytes of proposals not committed yet, beyond which `propose` raises Busy."""
+    """Maximum payload bytes of uncommitted proposals; beyond this, `propose` raises Busy."""
     max_page_bytes: int = 4 << 20
-    """Payload bytes in one page of committed entries."""
+    """Maximum payload bytes of committed entries in one Ready (a *page*)."""
     window_bytes: int = 16 << 20
-    """Payload bytes of durable entries kept in memory; older ones are fetched from the log."""
+    """Maximum payload bytes of durable entries kept in memory. Older entries are fetched from disk."""
     window_entries: int = 8192
-    """The same bound as a count of entries."""
+    """Maximum number of durable entries kept in memory."""
 
     def __post_init__(self) -> None:
         for name in self.__struct_fields__:

@@ -1,7 +1,8 @@
-"""Whether a node may stand for election: it votes, is the one that the configuration means, and has no doubt about itself.
+"""Decides whether a node may campaign.
 
-Three nodes may of which one would not think so: one that is about to leave, and, when nobody else seems to be electable, one without a
-state or without a vote. Each may be the only one that can be elected.
+Normally it must be a voter, have the incarnation that the configuration records, and not be in a degraded state. There
+are three exceptions, because each of these nodes may be the only electable one: a voter whose removal is not committed
+yet and, as a last resort, a quarantined node or a learner.
 """
 
 from __future__ import annotations
@@ -14,11 +15,12 @@ if TYPE_CHECKING:
     from raftkv.raft.node import Raft
 
 LAST_RESORT_TIMEOUTS: Final = 4
-"""How many least election timeouts nobody must have led before a fenced node campaigns: by then everybody else has tried twice."""
+"""A last-resort campaign starts after this many minimum election timeouts without a leader. By then every other node
+has campaigned twice."""
 
 
 def may_campaign(raft: Raft) -> bool:
-    """Whether `raft` could lead."""
+    """Return whether `raft` may start an election."""
     return (
         (raft.node in raft.view.voting or _is_leaving(raft) or _is_needed(raft))
         and raft.view.knows(raft.node, raft.incarnation)
@@ -33,25 +35,35 @@ def may_campaign(raft: Raft) -> bool:
 
 
 def _is_leaving(raft: Raft) -> bool:
-    """Whether this node had a vote until a configuration that may not be committed. It may be the only one that has that entry, and so the
-    only one that can be elected, though not by itself (thesis, section 4.2.2)."""
+    """Return whether this node lost its vote in a configuration that may not be committed.
+
+    It may be the only node with that entry and therefore the only electable one, although its own vote does not count
+    (thesis, section 4.2.2).
+    """
     index = raft.membership.index
     return index > raft.log.committed and raft.node in View(raft.membership.at(index - 1)).voting
 
 
 def _is_needed(raft: Raft) -> bool:
-    """Whether this node has no vote, and others cannot do without it all the same: it was asked for one, by a node whose log ends with a
-    configuration that never was committed, and refused, for its own log is newer. Then nobody but itself can be elected, by the others. It
-    hands the leadership over at once.
+    """Return whether this node is a learner that must campaign because no voter can win.
 
-    The configuration has to say which node of this name it means: of two that it may mean, only one can have been asked."""
+    This happens when a candidate's log ends in a configuration that was never committed and makes this node a voter,
+    and this node has rejected the candidate because its own log is newer. Only this node can then be elected, by the
+    other nodes' votes. It transfers leadership immediately.
+
+    The configuration must record this node's exact incarnation: if it could refer to two nodes of this name, only one
+    of them can have been asked for a vote.
+    """
     view = raft.view
     is_meant = raft.node in view.configuration.learners and view.incarnations[raft.node] == raft.incarnation
     return is_meant and raft.last_refusal > raft.last_led and is_last_resort(raft)
 
 
 def is_last_resort(raft: Raft) -> bool:
-    """Whether others have campaigned in vain, so that this node may be the only one with everything that is committed: it can bring another
-    node up to date, and hand over to it (HAZARDS 45)."""
+    """Return whether the cluster has been without a leader for so long that the other nodes must have failed to win.
+
+    This node may then hold the only log with all committed entries. As leader it can catch up another node and transfer
+    leadership to it. Otherwise PreVote would keep the only electable node from ever being elected.
+    """
     silence = raft.ticks - raft.last_led
     return silence >= LAST_RESORT_TIMEOUTS * raft.config.election_ticks and bool(raft.view.voting - {raft.node})

@@ -1,7 +1,7 @@
-"""What a follower does: it takes entries from its leader, and campaigns when it hears nothing.
+"""The follower role: accept entries from the leader, and campaign when the leader goes silent.
 
-A follower acknowledges only what the message at hand verified, and only when it is durable; it cuts its log only at an entry that
-conflicts, never because a message is short or late (paper, section 5.3).
+A follower acknowledges only what the current message verified, and only once it is durable. It truncates its log only
+at a conflicting entry, never because a message is short or late (paper, section 5.3).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class Follower:
-    """The state of a follower in one term under one leader, if it knows one."""
+    """The state of a follower in one term, under one leader or none."""
 
     role = Role.FOLLOWER
     has_output = False
@@ -36,20 +36,20 @@ class Follower:
         self._raft = raft
         self.leader = leader
         self.lost = False
-        """The leader's connection broke, or this node has just started, and nothing has been heard since."""
+        """True if the connection to the leader broke or this node just started, and no leader has been heard since."""
         self.announced_commit: Index = 0
-        """The newest commit index that the leader told of."""
+        """The highest commit index that the leader has announced."""
         self._silent_ticks = 0
         self._timeout = raft.rng.randrange(raft.config.election_ticks, 2 * raft.config.election_ticks)
         self._hurry: int | None = None
 
     @property
     def hears_leader(self) -> bool:
-        """Whether a leader was heard within the least election timeout, and has not been lost since."""
+        """Whether the leader was heard within the minimum election timeout and its connection has not broken since."""
         return self.leader is not None and self._silent_ticks < self._raft.config.election_ticks
 
     def tick(self) -> None:
-        """Count the silence; campaign at its end."""
+        """Advance the election timer, and campaign when it expires."""
         self._silent_ticks += 1
         if self._hurry is not None:
             self._hurry -= 1
@@ -69,8 +69,10 @@ class Follower:
             raft.become_pre_candidate(insistent=self.lost)
 
     def peer_lost(self, peer: NodeId) -> None:
-        """The connection to `peer` broke. If it is the leader: let go of it, and campaign after a delay by rank, so that survivors do
-        not collide. While lease reads are on, the promise not to vote stands: the leader may be alive and read on the strength of it.
+        """Handle a broken connection. If `peer` is the leader, forget it and schedule an early campaign.
+
+        Does nothing while lease reads are enabled: the leader may still be alive and serving reads under its lease, so
+        the promise not to vote must be kept.
         """
         raft = self._raft
         if peer != self.leader or raft.configuration.lease_reads:
@@ -80,7 +82,8 @@ class Follower:
         self.keep_hurrying()
 
     def keep_hurrying(self) -> None:
-        """Campaign after the delay of this node's rank."""
+        """Schedule a campaign before the election timeout, delayed by this node's rank so that survivors do not
+        collide."""
         raft = self._raft
         survivors = sorted(raft.view.voting)
         rank = survivors.index(raft.node) + 1 if raft.node in survivors else len(survivors) + 1
@@ -88,18 +91,18 @@ class Follower:
         self._hurry = raft.config.lost_leader_ticks * rank + raft.listening_ticks
 
     def voted(self) -> None:
-        """A vote was granted: give the candidate time to win (paper, section 5.2)."""
+        """Reset the election timer after granting a vote, to give the candidate time to win (paper, section 5.2)."""
         self._silent_ticks = 0
         self._hurry = None
         self.lost = False
 
     def ask_for_snapshot(self) -> None:
-        """Ask the leader for a snapshot, when there is one."""
+        """Request a snapshot from the leader, if one is known."""
         if self.leader is not None:
             self._raft.ask_for_snapshot(self.leader)
 
     def step(self, message: Message) -> None:
-        """Handle a message of this term."""
+        """Handle a message of the current term."""
         if type(message) is Append:
             self._heard()
             self._append(message)
@@ -132,7 +135,7 @@ class Follower:
         prev_index, prev_term, entries = message.prev_index, message.prev_term, message.entries
         verified = prev_index + len(entries)
         if prev_index < log.begin.index:
-            # What lies before the log's begin was committed, so it is the same here; look only at what comes after.
+            # Compacted entries were committed, so they match the leader's. Check only the entries after them.
             skipped = entries[: log.begin.index - prev_index]
             if (skipped[-1].term if skipped else prev_term) > log.begin.term:
                 raise _lost_commit(raft, prev_index + len(skipped))
@@ -143,13 +146,13 @@ class Follower:
             return
         self._take(entries)
         raft.commit_to(min(message.commit, verified))
-        counts = raft.suspect is None and raft.restored is None  # `raft.counts`, without a call on the hot path
+        counts = raft.suspect is None and raft.restored is None  # `raft.counts`, inlined for the hot path
         raft.send_after_persist(AppendResponse(raft.node, message.sender, raft.term, raft.incarnation, verified, counts))
         if raft.suspect is not None:
             raft.clear_suspicion()
 
     def _take(self, entries: tuple[Entry, ...]) -> None:
-        """Add what is new, cutting the log only at the first entry that conflicts."""
+        """Append the entries that are new, truncating the log only at the first conflict."""
         raft, log = self._raft, self._raft.log
         if entries and entries[0].index == log.last + 1:
             for entry in entries:
@@ -170,7 +173,7 @@ class Follower:
         self._refuse(message.sender, message.prev_index, self._raft.log.newest_not_above(message.prev_index, message.prev_term))
 
     def _refuse(self, leader: NodeId, index: Index, hint: Index) -> None:
-        """Tell the leader that the entry that it believes to be here at `index` is not; `hint` may be."""
+        """Report to the leader that this log does not match at `index`, but may match at `hint`."""
         raft, log = self._raft, self._raft.log
         hint_term = log.term_at(hint) or 0
         raft.send(AppendRejected(raft.node, leader, raft.term, raft.incarnation, index, hint, hint_term, log.last, raft.counts))
@@ -179,16 +182,17 @@ class Follower:
         raft = self._raft
         counts = raft.suspect is None and raft.restored is None
         if message.commit > raft.log.last:
-            # The leader believes that more was acknowledged than is here. Commit nothing of it; an append will tell the truth.
+            # The leader believes that this node acknowledged more than it holds. Commit nothing; an append will reveal
+            # the real match index.
             raft.dropped["heartbeat beyond the log"] += 1
             if not counts:
                 self._refuse(message.sender, message.commit, raft.log.last)
         elif raft.restored is not None and not raft.restored.has_target and message.commit:
-            self._refuse(message.sender, message.commit, message.commit)  # even an idle leader answers this with an append
+            self._refuse(message.sender, message.commit, message.commit)  # makes even an idle leader send an append
         else:
             if counts or raft.log.term_at(message.commit) == raft.term:
-                # The leader may mean what this node has acknowledged and forgotten, and what that had overwritten may be here again.
-                # An entry of this term is the leader's.
+                # If this node may have lost acknowledged entries, older entries that they overwrote may be back at the
+                # same indexes. In that case trust the commit index only if the entry there is of the leader's term.
                 raft.commit_to(message.commit)
             if message.commit > self.announced_commit:
                 self.announced_commit = message.commit
@@ -219,19 +223,20 @@ class Follower:
         )
 
     def flush(self) -> None:
-        """A follower sends nothing of its own accord."""
+        """Do nothing: a follower only sends replies."""
 
     def handed_out(self, last: Index) -> None:
-        """Entries up to `last` are on their way to the disk; the acknowledgements are queued already."""
+        """Do nothing: the acknowledgements for the entries up to `last` are already queued."""
 
     def check_invariants(self) -> None:
-        """A follower does not follow itself."""
+        """Verify that this node does not follow itself."""
         if self.leader == self._raft.node:
             raise InvariantBroken("a follower follows itself")
 
 
 def _lost_commit(raft: Raft, index: Index) -> InvariantBroken:
-    """The error for a leader whose log differs from this node's at the committed `index`. It is raised before the log is changed."""
+    """Return the error for a leader whose log conflicts with the committed entry `index`. The log is still unchanged.
+    """
     return InvariantBroken(
         f"an append conflicts with the committed entry {index}: the leader {raft.leader} lacks writes that {raft.node} has. A node has "
         f"probably voted from an old copy of its data directory. {raft.node} stops and keeps its data; save its directory, and see "
@@ -240,7 +245,7 @@ def _lost_commit(raft: Raft, index: Index) -> InvariantBroken:
 
 
 def _is_sound(message: Append) -> bool:
-    """Whether the entries of an append follow one another and the previous one."""
+    """Return whether the entries of an append have consecutive indexes and non-decreasing terms after `prev_index`."""
     if message.prev_index < 0 or message.commit < 0:
         return False
     index, term = message.prev_index, message.prev_term

@@ -1,16 +1,18 @@
-"""What a leader does: it replicates, commits, proves that it still leads, and hands over.
+"""The leader role: replication, commitment, ReadIndex, membership changes and leadership transfer.
 
-It commits only entries of its own term by counting (paper, section 5.4.2); what lies before comes with them. It counts itself like
-anybody else, by an acknowledgement that leaves after its own disk has the entry, so its followers may be faster than it. It steps down
-when it does not hear from a quorum for an election timeout (CheckQuorum, thesis section 6.2) or when its disk hangs and another has a vote.
+The leader commits by counting replicas only for entries of its own term (paper, section 5.4.2); earlier entries are
+committed with them. It counts itself like any other voter, by an acknowledgement sent after its own disk write, so
+followers may be ahead of it. It steps down when it has not heard from a quorum for an election timeout (CheckQuorum;
+thesis, section 6.2), or when its disk stalls and there is another voter.
 
-A fenced leader was elected because nobody else could be. It has the log and no state: it takes no proposals, sends no snapshots, and
-hands over to the first voter that has caught up.
+A quarantined leader (`Raft.fenced`) was elected because no other node could be. It has the log but no usable state
+machine, so it accepts no proposals, sends no snapshots, and transfers leadership to the first voter that catches up.
 
-It changes the membership one change at a time, each behind a committed entry of its own term, and ends what an earlier leader began
-(thesis, chapter 4). When that leaves it without a vote, it counts itself no more, and hands over once the change is committed.
+The leader makes one membership change at a time, only after it has committed an entry in its own term, and completes a
+change that an earlier leader began (thesis, chapter 4). If a change takes away its vote, it stops counting itself and
+transfers leadership once the change is committed.
 
-Appends are made when a Ready is taken (`flush`), so that all that was proposed since the last one shares a message.
+Appends are built when a Ready is taken (`flush`), so all proposals since the previous Ready share a message.
 """
 
 from __future__ import annotations
@@ -65,18 +67,19 @@ class Leader:
         self._ticks = 0
         self._transfer: NodeId | None = None
         self._transfer_ticks = 0
-        self._successor: NodeId = ""  # to whom this leader gave way last
-        self._stateless: set[NodeId] = set()  # who has asked a fenced leader for a snapshot
-        self._heard: set[NodeId] = set()  # who was heard in the election timeout before this one
-        self._lost: set[NodeId] = set()  # whose connection broke, and who was not heard since
-        self._lately: Index = 0  # what was committed when this election timeout began: who has that keeps up
+        self._successor: NodeId = ""  # the latest target chosen by `give_way`
+        self._stateless: set[NodeId] = set()  # peers that asked this quarantined leader for a snapshot
+        self._heard: set[NodeId] = set()  # peers heard from during the previous election timeout
+        self._lost: set[NodeId] = set()  # peers whose connection broke and that have been silent since
+        # A peer has caught up if it has this index: the commit index at the start of the current election timeout.
+        self._lately: Index = 0
         self.has_output = True
-        """Whether `flush` might send something."""
+        """Whether `flush` may have something to send."""
 
-    # The beginning.
+    # Start of the term.
 
     def start(self, incarnations: dict[NodeId, Incarnation]) -> None:
-        """Append the first entry of the term: a no-op (paper, section 8), or the configuration that forms the cluster."""
+        """Append the term's first entry: a no-op (paper, section 8), or the configuration that forms the cluster."""
         raft = self._raft
         self._first = self._lately = raft.log.last + 1
         if raft.view.formed:
@@ -88,25 +91,27 @@ class Leader:
         self._begin_round()
 
     def _match_members(self) -> None:
-        """Have a Progress for every other member, and for nobody else."""
+        """Keep a Progress for exactly the other members of the current configuration."""
         raft = self._raft
         members = [node for node in raft.view.nodes if node != raft.node]
         self.peers = {node: self.peers.get(node) or Progress(self._first) for node in members}
-        # What a node said before it was removed or replaced does not speak for the next one of its name.
+        # Acknowledgements from a removed or replaced node must not count for a later node with the same name.
         met = {raft.node, *(peer for peer, known in self.peers.items() if known.incarnation and raft.view.knows(peer, known.incarnation))}
         self._match = {node: match for node, match in self._match.items() if node in met}
         self._rounds = {node: round_ for node, round_ in self._rounds.items() if node in met}
         for peer, known in self.peers.items():
             known.counts = known.counts and (peer in met or not known.incarnation)
 
-    # Time.
+    # Timers.
 
     def tick(self) -> None:
-        """Heartbeats, the check for a quorum, the end of a transfer that takes too long, the wish to hand over when fenced, and the watch
-        on the own disk."""
+        """Run the timers: stalled-disk check, CheckQuorum, learner promotion, transfer timeout and heartbeats.
+
+        A quarantined leader also tries to transfer leadership on every tick.
+        """
         raft = self._raft
         self._ticks += 1
-        if raft.disk_hangs and raft.membership.view.voting != {raft.node}:  # nobody could take the place of the only voter
+        if raft.disk_hangs and raft.membership.view.voting != {raft.node}:  # no node could take over from a sole voter
             raft.become_follower(raft.term, None)
             return
         if self._ticks % raft.config.election_ticks == 0:
@@ -129,7 +134,8 @@ class Leader:
 
     def _hears_quorum(self) -> bool:
         raft = self._raft
-        # A suspect peer counts here: without it nobody else can be elected, and only a leader can relieve it.
+        # A peer with an uncertain log tail counts here: no other node could be elected without it, and only a leader
+        # can catch it up.
         view = raft.view
         self._heard = {peer for peer, known in self.peers.items() if known.recently_active}
         active = {peer: 1 for peer in self._heard if view.knows(peer, self.peers[peer].incarnation)}
@@ -156,14 +162,14 @@ class Leader:
         return entry.id
 
     def handed_out(self, last: Index) -> None:
-        """Entries up to `last` go to the own disk with this Ready: acknowledge them like everybody, when they are durable."""
+        """Acknowledge this node's own entries up to `last` once they are durable, as a follower would."""
         raft = self._raft
         raft.send_after_persist(AppendResponse(raft.node, raft.node, raft.term, raft.incarnation, last))
 
     # Membership.
 
     def propose_change(self, change: Change) -> EntryId:
-        """Append the configuration with which `change` begins."""
+        """Append the first configuration of `change`."""
         raft = self._raft
         if self._transfer is not None:
             raise Busy(f"leadership is being handed to {self._transfer}")
@@ -181,7 +187,7 @@ class Leader:
         return self._configure(configuration)
 
     def _with_incarnations(self, change: Change) -> Change:
-        """`change`, with the incarnations of new voters that have been met since they began to learn."""
+        """Return `change` with the incarnations filled in for new voters that first connected after they were added."""
         known = self._raft.view.incarnations
         voters = [
             Member(voter.id, self.peers[voter.id].incarnation, voter.peer_address)
@@ -192,7 +198,7 @@ class Leader:
         return replace(change, voters=tuple(voters))
 
     def _check_voters(self, view: View) -> None:
-        """Refuse what would stop the cluster: voters that are not ready, or a quorum that is not there."""
+        """Reject a change that would stall the cluster: a new voter is lagging, or the new quorum is unreachable."""
         raft, voters = self._raft, view.configuration.voters
         if not view.knows(raft.node, raft.incarnation):
             raise InvalidRequest(f"{raft.node} leads, and cannot replace itself: hand the leadership over first")
@@ -209,8 +215,11 @@ class Leader:
             )
 
     def _keeps_up(self, node: NodeId) -> bool:
-        """Whether `node` has what was committed when this election timeout began, and the configuration in force. By that it knows itself:
-        a node that its own log takes for its predecessor would refuse the votes that it owes."""
+        """Return whether `node` has the catch-up index and the current configuration.
+
+        It needs the configuration to recognize itself. While its log still lists its predecessor's incarnation, it
+        would refuse to vote.
+        """
         raft, progress = self._raft, self.peers.get(node)
         return (
             progress is not None
@@ -229,18 +238,19 @@ class Leader:
         return entry.id
 
     def _promote_learners(self) -> None:
-        """Let those learners vote that have kept up for an election timeout (thesis, section 4.2.1), unless they are standbys."""
+        """Promote the learners that have kept up for an election timeout (thesis, section 4.2.1), except standbys."""
         raft = self._raft
         configuration = raft.configuration
         joining = set(configuration.learners).difference(configuration.standbys, configuration.outgoing) & self._heard
         ready = [Member(node) for node in sorted(joining) if self.peers[node].counts and self._keeps_up(node)]
         self._lately = max(self._lately, raft.log.committed)
         if ready:
-            with suppress(Busy):  # the next election timeout asks again
+            with suppress(Busy):  # retried after the next election timeout
                 self.propose_change(Change(voters=tuple(ready)))
 
     def _go_on_changing(self) -> None:
-        """When the configuration in force is committed: leave the joint phase, or leave the lead if this node has no vote any more."""
+        """Once the current configuration is committed, leave the joint phase, or transfer leadership if this node lost
+        its vote."""
         raft = self._raft
         view = raft.membership.view
         if not view.configuration.outgoing and raft.node in view.voting:
@@ -256,14 +266,14 @@ class Leader:
 
     @property
     def _is_dismissed(self) -> bool:
-        """Whether it is committed that this node has no vote any more."""
+        """Whether a committed configuration has taken away this node's vote."""
         raft = self._raft
         return raft.node not in raft.view.voting and raft.membership.index <= raft.log.committed
 
     # Messages.
 
     def step(self, message: Message) -> None:
-        """Handle a message of this term."""
+        """Handle a message of the current term."""
         raft = self._raft
         if message.sender == raft.node and type(message) is AppendResponse:
             self._match[raft.node] = max(self._match.get(raft.node, 0), message.match)
@@ -288,7 +298,11 @@ class Leader:
             raft.dropped["not for a leader"] += 1
 
     def _know(self, progress: Progress, message: Message) -> None:
-        """Keep in mind who answers: a node without memory of its promises counts for nothing, and has to be met anew."""
+        """Record that the sender is active, and whether it counts towards a quorum.
+
+        If it is a new incarnation or may have lost entries, its earlier acknowledgements are discarded and it is probed
+        again.
+        """
         raft = self._raft
         counts = raft.membership.view.knows(message.sender, message.incarnation) and getattr(message, "counts", progress.counts)
         progress.recently_active = True
@@ -305,7 +319,8 @@ class Leader:
         progress.incarnation = message.incarnation
         progress.counts = counts
         if relieved and progress.match:
-            # What it acknowledged while it was suspect is as durable as the rest; nothing else would bring it up again.
+            # Entries that it acknowledged while it did not count are durable too, and it will not acknowledge them
+            # again.
             self._match[message.sender] = progress.match
             self._commit()
 
@@ -318,7 +333,7 @@ class Leader:
         caught_up = progress.state is SNAPSHOT and message.match >= raft.log.begin.index
         if (caught_up or progress.state is PROBE) and progress.match == message.match:
             progress.replicate()
-            progress.awaited = max(progress.awaited, raft.log.committed)  # `has_news` passed over it while it was probed
+            progress.awaited = max(progress.awaited, raft.log.committed)  # `has_news` skipped it while it was in PROBE
         if progress.counts and (news or self._match.get(message.sender, 0) < progress.match):
             self._match[message.sender] = progress.match
             if progress.match > raft.log.committed:
@@ -335,8 +350,10 @@ class Leader:
             return
         probed = progress.state is PROBE and message.rejected_index == progress.next - 1
         if (probed or not message.counts) and min(message.last_index + 1, message.rejected_index) <= progress.match:
-            # A suspect peer has lost still more, or holds again what that had overwritten; any other has got an old copy of its data back.
-            # Or this comes late and is an old story: so the same is asked again, and not what would lead to a snapshot.
+            # The peer lacks entries that it acknowledged. Either its log tail is uncertain and it has lost more, or
+            # older entries that they overwrote are back, or it was restored from an old copy. The rejection may also
+            # just be stale, so probe at the rejected index again rather than at the hint, which could trigger a
+            # needless snapshot.
             progress.forgot(min(message.rejected_index, log.last))
             self._match.pop(message.sender, None)
             self.has_output = True
@@ -362,10 +379,10 @@ class Leader:
             self._rounds[message.sender] = progress.round
             self._confirm_rounds()
 
-    # Commit.
+    # Commitment.
 
     def _commit(self) -> None:
-        """Count copies of entries of the own term (paper, sections 5.3 and 5.4.2)."""
+        """Commit the highest entry of the current term that a quorum has stored (paper, sections 5.3 and 5.4.2)."""
         raft = self._raft
         index = raft.membership.view.agreed(self._match)
         if index <= raft.log.committed or index < self._first:
@@ -385,8 +402,10 @@ class Leader:
     # Reads.
 
     def read_index(self, context: int, lease: bool) -> None:
-        """Serve a read by the lease if a `lease` will do, is allowed and held, else by a round that begins now or when the present one
-        ends."""
+        """Serve a read from the lease if `lease` allows it and the lease is valid; otherwise queue it for a round.
+
+        The round begins now, or when the current one is confirmed.
+        """
         raft = self._raft
         if lease and raft.configuration.lease_reads and self._committed_own_term and self._reads.has_lease(raft.ticks):
             raft.answer_read(context, raft.log.committed)
@@ -396,11 +415,12 @@ class Leader:
             self._begin_round()
 
     def _begin_round(self) -> None:
-        """Broadcast heartbeats: they keep followers quiet and prove leadership."""
+        """Broadcast heartbeats, which reset the followers' election timers and confirm leadership."""
         raft = self._raft
         number = self._reads.begin(raft.ticks, raft.log.committed, self._committed_own_term, raft.configuration.lease_reads)
         for peer, progress in self.peers.items():
-            # After a connection was lost another node may answer to the name, whose log nobody has compared yet.
+            # Send no commit index outside REPLICATE: after a reconnect the peer may be a different node with the same
+            # name, whose log has not been matched yet.
             commit = min(raft.log.committed, progress.match) if progress.state is REPLICATE else 0
             raft.send(Heartbeat(raft.node, peer, raft.term, raft.incarnation, commit, number))
         self._rounds[raft.node] = number
@@ -418,10 +438,10 @@ class Leader:
         if self._reads.waiting and not self._reads.serving and self._committed_own_term:
             self._begin_round()
 
-    # Handing over.
+    # Leadership transfer.
 
     def transfer(self, to: NodeId) -> None:
-        """Bring `to` up to date, then tell it to campaign (thesis, section 3.10)."""
+        """Catch up `to`, then tell it to campaign (thesis, section 3.10)."""
         raft = self._raft
         if to == raft.node:
             raise InvalidRequest(f"{to} leads already")
@@ -438,8 +458,10 @@ class Leader:
         self._hand_over()
 
     def give_way(self, able: Set[NodeId]) -> NodeId | None:
-        """Hand over to one of the voters that are `able` to do what this leader cannot, if one has caught up; when it does not take over
-        in time and this is asked again, to the next one. Returns whom it has asked now."""
+        """Start a transfer to a caught-up voter in `able`. Return the target, or None if no transfer was started.
+
+        Successive calls rotate through the candidates, in case a target fails to take over in time.
+        """
         if self._transfer is not None:
             return None
         raft = self._raft
@@ -461,14 +483,16 @@ class Leader:
             raft.send(TimeoutNow(raft.node, self._transfer, raft.term, raft.incarnation))
 
     def snapshot_finished(self, peer: NodeId, ok: bool) -> None:
-        """The transfer of a snapshot to `peer` has ended. The log may have been cut meanwhile, but not beyond what was sent."""
+        """Resume probing `peer` after a snapshot transfer. The log may have been compacted, but not past that snapshot.
+        """
         progress = self.peers.get(peer)
         if progress is not None and progress.state is SNAPSHOT:
             progress.snapshot_finished(self._raft.log.begin.index if ok else 0)
             self.has_output = True
 
     def peer_lost(self, peer: NodeId) -> None:
-        """What was on its way to `peer` is lost: find out anew where the logs meet, and what state the peer has when it returns."""
+        """Handle a broken connection: messages in flight are lost, so probe `peer` again and forget its snapshot
+        request."""
         self._stateless.discard(peer)
         self._lost.add(peer)
         progress = self.peers.get(peer)
@@ -477,12 +501,12 @@ class Leader:
             self.has_output = True
 
     def ask_for_snapshot(self) -> None:
-        """A leader steps down before it asks."""
+        """Do nothing: a leader steps down before it requests a snapshot."""
 
     # Replication.
 
     def flush(self) -> None:
-        """Send every peer what it may get now."""
+        """Send each peer the appends that flow control allows."""
         if not self.has_output:
             return
         self.has_output = False
@@ -490,7 +514,7 @@ class Leader:
             self._replicate(peer, progress)
 
     def _wants_more(self, progress: Progress) -> bool:
-        """Whether there may be something to send to a peer: the question is asked far more often than the answer is yes."""
+        """Return whether there may be something to send to a peer. A cheap filter, because the answer is usually no."""
         if progress.state is REPLICATE:
             log = self._raft.log
             return progress.next <= log.last or progress.is_owed_news(log.committed)
@@ -511,19 +535,20 @@ class Leader:
                 raft.fetch(peer, progress.next, log.window_first - 1, config.max_append_bytes)
                 return
             self._append(peer, progress, entries)
-        if progress.is_owed_news(log.committed):  # nothing else has carried it; round 0 wants no answer
+        if progress.is_owed_news(log.committed):  # no append carried the commit index; round 0 gets no reply
             progress.commit_sent = min(log.committed, progress.match)
             raft.send(Heartbeat(raft.node, peer, raft.term, raft.incarnation, progress.commit_sent, 0))
 
     def has_news(self, committed: Index) -> bool:
-        """Whether a peer that keeps up is yet to hear that the entry `committed` is."""
+        """Return whether a peer in REPLICATE has been neither sent nor scheduled to be sent the commit index
+        `committed`."""
         for progress in self.peers.values():
             if progress.state is REPLICATE and progress.commit_sent < committed and progress.awaited < committed:
                 return True
         return False
 
     def tell_commit(self, peer: NodeId | None, index: Index) -> None:
-        """Let `peer`, or all, hear that `index` is committed as soon as they have it and it is."""
+        """Notify `peer` (all peers if None) as soon as `index` is committed and the peer has that entry."""
         for node, progress in self.peers.items():
             if peer in (node, None) and progress.awaited < index:
                 progress.awaited = index
@@ -542,19 +567,20 @@ class Leader:
         if progress.next > self._raft.log.begin.index:
             self._append(peer, progress, ())
         else:
-            # The log no longer holds what comes next, and flow control may wait for an acknowledgement of what was lost.
+            # The next entry has been compacted, and flow control may be waiting for the acknowledgement of a lost
+            # append.
             progress.probe(progress.match + 1)
             self.has_output = True
 
     def _snapshot(self, peer: NodeId, progress: Progress) -> None:
         raft = self._raft
         if not progress.recently_active or raft.fenced is not None:
-            return  # it could not receive one now, or there is none to send
+            return  # the peer is unreachable, or this node has no usable state to send
         progress.snapshot()
         raft.send(InstallSnapshot(raft.node, peer, raft.term, raft.incarnation, raft.log.begin))
 
     def fetched(self, peer: NodeId, entries: tuple[Entry, ...]) -> None:
-        """Older entries for a lagging peer have been read."""
+        """Send a lagging peer the older entries that were read from disk for it."""
         progress = self.peers.get(peer)
         self.has_output = True
         if progress is None or not entries or entries[0].index != progress.next:
@@ -566,7 +592,7 @@ class Leader:
             self._append(peer, progress, entries)
 
     def check_invariants(self) -> None:
-        """`match` is below `next` for every peer, and nothing is acknowledged beyond the log."""
+        """Verify that every peer's `match` is below its `next` and within the log."""
         for peer, progress in self.peers.items():
             if not progress.match < progress.next or progress.match > self._raft.log.last:
                 raise InvariantBroken(f"{peer}: match {progress.match}, next {progress.next}, last {self._raft.log.last}")

@@ -1,14 +1,15 @@
-"""The core's picture of the log: a bounded window of entries, the terms of all of them, and the marks.
+"""The core's view of the log: a bounded window of recent entries, the terms of all entries, and the key indexes.
 
-The durable log is the shell's. Here are the newest entries, as many as a bound allows; older ones are fetched when somebody needs them.
-What is needed of *every* entry, its term, costs a few bytes for each run of equal terms, so `term_at` never needs the disk.
+The runtime owns the durable log. This module keeps the newest entries in memory, and older ones are fetched on demand.
+Terms are run-length encoded, so `term_at` never needs the disk.
 
-The marks, which `check` compares after every event in tests::
+The indexes satisfy these invariants, which tests verify with `check` after every event::
 
     begin <= applied <= committed <= last        applied <= persisted <= last
 
-`persisted` says what would survive a crash now. It must not be fooled by an append that is overwritten while it is on its way to the
-disk, so each batch of entries that is handed out is remembered with its last index, and cutting the log lowers all of them.
+`persisted` is the last entry that would survive a crash now. An append can be overwritten while its write is still in
+flight, and that write must not advance `persisted` over the new entries. So each pending write records its last index,
+and truncating the log lowers all of these.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from raftkv.errors import InvariantBroken
 from raftkv.raft.types import Entry, EntryId, Index, SnapshotMeta, Stored, Term
 
 ENTRY_BYTES = 64
-"""What an entry costs beyond its payload, for the bounds."""
+"""The memory overhead of an entry, added to its payload size when bounding the window."""
 
 
 class _Write:
-    """One Ready on its way to the disk: after it, entries up to `last` are durable. Numbers rise."""
+    """A Ready that is being written. Once it is durable, so are the entries up to `last`."""
 
     __slots__ = ("last", "number", "term", "tick")
 
@@ -39,8 +40,8 @@ class Log:
     """One node's log.
 
     Args:
-        stored: what the disk holds.
-        window_bytes, window_entries: how much of the durable log is kept in memory.
+        stored: The state read from disk.
+        window_bytes, window_entries: How much of the durable log to keep in memory.
     """
 
     def __init__(self, stored: Stored, window_bytes: int, window_entries: int) -> None:
@@ -51,31 +52,31 @@ class Log:
         self.applied: Index = max(stored.applied, self.begin.index) if stored.fenced is not None else stored.applied
         self.persisted: Index = self.last
         self.handed: Index = self.last
-        """The newest entry that a Ready has carried."""
+        """The newest entry that has been emitted in a Ready for writing."""
         self._runs: list[EntryId] = list(stored.term_runs)
         self._run_starts: list[Index] = [run.index for run in self._runs]
         self._window: list[Entry] = list(stored.tail)
         self.window_first: Index = self.last - len(self._window) + 1
-        """The oldest entry in memory; `last + 1` when there is none."""
+        """The index of the oldest entry in memory; `last + 1` if there is none."""
         self._window_size = sum(len(entry.payload) + ENTRY_BYTES for entry in self._window)
         self._window_bytes = window_bytes
         self._window_entries = window_entries
         self._writes: deque[_Write] = deque()
 
-    # Questions.
+    # Queries.
 
     @property
     def window_size(self) -> int:
-        """Bytes of the entries in memory."""
+        """The size of the entries in memory, in bytes."""
         return self._window_size
 
     @property
     def oldest_write_tick(self) -> int | None:
-        """When the oldest Ready that is still on its way to the disk was made; None when there is none."""
+        """The tick at which the oldest pending write was issued, or None if no write is pending."""
         return self._writes[0].tick if self._writes else None
 
     def term_at(self, index: Index) -> Term | None:
-        """The term of the entry at `index`; None before the log's begin and after its end."""
+        """Return the term of the entry at `index`, or None if it is before `begin` or after `last`."""
         if index == self.last:
             return self.last_term
         if index == self.begin.index:
@@ -85,15 +86,19 @@ class Log:
         return self._runs[bisect_right(self._run_starts, index) - 1].term
 
     def holds(self, index: Index, term: Term) -> bool:
-        """Whether the entry (`index`, `term`) is in the log or is its begin."""
+        """Return whether the entry (`index`, `term`) is in the log or is the snapshot position `begin`."""
         return self.term_at(index) == term
 
     def is_up_to_date(self, last_index: Index, last_term: Term) -> bool:
-        """Whether a log that ends with (`last_index`, `last_term`) is at least as up-to-date as this one (paper, section 5.4.1)."""
+        """Return whether a log ending at (`last_index`, `last_term`) is at least as up-to-date as this one (paper,
+        section 5.4.1)."""
         return (last_term, last_index) >= (self.last_term, self.last)
 
     def newest_not_above(self, index: Index, term: Term) -> Index:
-        """The largest index up to `index` whose term is not above `term`, where two logs may still agree; the begin at the least."""
+        """Return the largest index up to `index` whose term is at most `term`, but no less than `begin`.
+
+        This is the newest position at which this log can match one that has `term` at `index`.
+        """
         index = min(index, self.last)
         while index > self.begin.index:
             at = bisect_right(self._run_starts, index) - 1
@@ -103,7 +108,8 @@ class Log:
         return self.begin.index
 
     def entries(self, first: Index, last: Index, max_bytes: int) -> tuple[Entry, ...] | None:
-        """Entries `first` to `last` as far as `max_bytes` allows, but at least one; None when `first` is no longer in memory."""
+        """Return entries `first` to `last`, limited to `max_bytes` but at least one. Return None if `first` is not in
+        memory."""
         if first < self.window_first:
             return None
         start = first - self.window_first
@@ -116,10 +122,10 @@ class Log:
                 break
         return tuple(self._window[start:stop])
 
-    # Changes.
+    # Updates.
 
     def append(self, entry: Entry) -> None:
-        """Add one entry at the end."""
+        """Append one entry."""
         if entry.index != self.last + 1 or entry.term < self.last_term:
             raise InvariantBroken(f"entry {entry.index} of term {entry.term} cannot follow {self.last} of term {self.last_term}")
         if entry.term != self.last_term or not self._runs:
@@ -131,7 +137,7 @@ class Log:
         self.last_term = entry.term
 
     def truncate(self, last: Index) -> None:
-        """Cut off everything after `last` (paper, section 5.3: a conflicting suffix)."""
+        """Remove the entries after `last`, which conflict with the leader's (paper, section 5.3)."""
         if last < self.committed:
             raise InvariantBroken(f"the log would be cut at {last}, below the committed entry {self.committed}")
         if last >= self.last:
@@ -154,7 +160,7 @@ class Log:
             write.last = min(write.last, last)
 
     def reset(self, begin: SnapshotMeta) -> None:
-        """A snapshot takes the place of the whole log."""
+        """Replace the whole log with the snapshot `begin`."""
         self.begin = begin
         self.last = self.committed = self.applied = self.persisted = self.handed = begin.index
         self.last_term = begin.term
@@ -167,17 +173,20 @@ class Log:
             write.last = min(write.last, begin.index)
 
     def jump(self, state: SnapshotMeta) -> None:
-        """A snapshot takes the place of the state; the log holds its entry and stays. Where no Ready has carried that entry, the disk
-        does not have it: there the log begins after the snapshot, and so it does here."""
+        """Advance to a snapshot whose last entry is in the log, keeping the log.
+
+        If that entry has not been emitted for writing yet, the log on disk will start after the snapshot, so this log
+        is compacted to match.
+        """
         self.committed = max(self.committed, state.index)
-        self.persisted = max(self.persisted, state.index)  # the state itself would bring it back
+        self.persisted = max(self.persisted, state.index)  # the snapshot itself makes these entries durable
         self.applied = state.index
         if self.handed < state.index:
             self.handed = state.index
             self.compact(state)
 
     def compact(self, begin: SnapshotMeta) -> None:
-        """Forget everything up to `begin.index`, which has been applied."""
+        """Discard the entries up to `begin.index`, which must have been applied."""
         if not self.begin.index <= begin.index <= self.applied:
             raise InvariantBroken(f"the log would begin at {begin.index}: it begins at {self.begin.index}, {self.applied} is applied")
         at = bisect_right(self._run_starts, begin.index + 1) - 1
@@ -192,10 +201,10 @@ class Log:
         if gone > 0:
             self._evict(gone)
 
-    # The way to the disk.
+    # Persistence.
 
     def hand_out(self, number: int, term: Term, tick: int, must_persist: bool) -> tuple[Entry, ...]:
-        """The entries for Ready `number`: all that no Ready has carried."""
+        """Return the entries that Ready `number` must write, and record the write as pending."""
         entries = tuple(self._window[self.handed + 1 - self.window_first :]) if self.handed < self.last else ()
         self.handed = self.last
         if entries or must_persist:
@@ -203,7 +212,7 @@ class Log:
         return entries
 
     def written(self, number: int) -> Term | None:
-        """Ready `number` is durable, and all before it. Returns the newest term that is durable by that, if any is."""
+        """Mark Ready `number` and all earlier ones as durable. Return the term of the last completed write, if any."""
         term = None
         while self._writes and self._writes[0].number <= number:
             write = self._writes.popleft()
@@ -215,7 +224,7 @@ class Log:
         return term
 
     def _bound_window(self) -> None:
-        """Let the oldest durable entries go when there are too many; some more than needed, so that it is not done each time."""
+        """Evict the oldest durable entries, down to 3/4 of the limits so that eviction does not run on every write."""
         size, count = self._window_size, 0
         while self.window_first + count <= self.persisted and (
             size > self._window_bytes * 3 // 4 or len(self._window) - count > self._window_entries * 3 // 4
@@ -232,10 +241,10 @@ class Log:
         self.window_first = max(self.window_first, self.begin.index + 1)
 
     def check(self) -> None:
-        """Compare the marks.
+        """Verify the invariants between the indexes.
 
         Raises:
-            InvariantBroken: they contradict each other.
+            InvariantBroken: An invariant does not hold.
         """
         if not self.begin.index <= self.applied <= self.committed <= self.last:
             raise InvariantBroken(f"begin <= applied <= committed <= last does not hold: {self._marks()}")

@@ -1,12 +1,12 @@
-"""Configurations: who decides, as told by the log itself.
+"""The configurations in a log, and quorum decisions under the current one.
 
-A configuration is in force from the moment that its entry is in the log, committed or not (thesis, section 4.1), and no longer when the
-entry is cut off. `Membership` keeps those that the log holds. This module answers for whatever configuration an entry brings, joint ones
-and learners included; `changes` makes new ones.
+A configuration takes effect as soon as its entry is in the log, committed or not (thesis, section 4.1), and is rolled
+back if the entry is truncated. This module interprets any configuration, including joint ones and those with learners;
+`changes` creates new ones.
 
-Incarnations: a configuration in which every voter's incarnation is known is *formed*. Before, an election needs every voter, and the
-winner writes down which incarnations elected it; afterwards a node that returns under its name with another incarnation counts for
-nothing, because it has forgotten what it promised.
+A configuration is *formed* when the incarnation of every voter is known. Until then an election needs every voter, and
+the winner records the incarnations that elected it. Afterwards a node that returns under its name with a different
+incarnation does not count, because it has forgotten its votes and acknowledgements.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Configuration)
 
 _NOBODY: Final = ""
-"""The place of an outgoing voter that has been replaced: no node has this name."""
+"""A placeholder for an outgoing voter that has been replaced. No node has this name."""
 
 
 def encode_configuration(configuration: Configuration) -> bytes:
-    """The payload of a CONFIGURATION entry."""
+    """Return the payload of a CONFIGURATION entry."""
     return _encoder.encode(configuration)
 
 
 def decode_configuration(payload: bytes) -> Configuration:
-    """The configuration in the payload of a CONFIGURATION entry.
+    """Decode the payload of a CONFIGURATION entry.
 
     Raises:
-        InvariantBroken: the payload is no configuration, although its checksums were right.
+        InvariantBroken: The payload is not a configuration, although its checksums were valid.
     """
     try:
         return _decoder.decode(payload)
@@ -46,7 +46,7 @@ def decode_configuration(payload: bytes) -> Configuration:
 
 
 class View:
-    """A configuration with its questions answered quickly. Built once for each configuration that comes into force."""
+    """A configuration with precomputed lookups. Built once each time a configuration takes effect."""
 
     __slots__ = ("_members", "_outgoing", "configuration", "formed", "incarnations", "nodes", "voting")
 
@@ -61,29 +61,31 @@ class View:
         self.formed = all(self.incarnations.get(voter) for voter in self.voting)
 
     def member(self, node: NodeId) -> Member | None:
-        """The member called `node`, if there is one."""
+        """Return the member named `node`, or None."""
         return self._members.get(node)
 
     def knows(self, node: NodeId, incarnation: Incarnation) -> bool:
-        """Whether `node` is the one that this configuration means: its promises count. A node that is no member, or whose
-        incarnation is not known yet, is taken at its word."""
+        """Return whether `incarnation` is the one that this configuration records for `node`.
+
+        Also true if `node` is not a member or its incarnation is not recorded yet.
+        """
         known = self.incarnations.get(node, 0)
         return known in (0, incarnation)
 
     def agreed(self, reached: Mapping[NodeId, int]) -> int:
-        """The largest number that this configuration's quorum has reached."""
+        """Return the largest number that a quorum of this configuration has reached."""
         if not self._outgoing:
             return agreed(self.configuration.voters, reached)
         return agreed_jointly(self.configuration.voters, self._outgoing, reached)
 
     def tally(self, votes: Mapping[NodeId, bool]) -> Tally:
-        """How an election under this configuration stands."""
+        """Return the state of an election under this configuration."""
         if not self.formed:
             return tally_unanimous(sorted(self.voting), votes)
         return tally_jointly(self.configuration.voters, self._outgoing, votes)
 
     def formed_with(self, incarnations: Mapping[NodeId, Incarnation]) -> Configuration:
-        """This configuration with every unknown incarnation filled in from `incarnations`."""
+        """Return this configuration with unknown incarnations filled in from `incarnations`."""
         members = tuple(
             Member(member.id, member.incarnation or incarnations.get(member.id, 0), member.peer_address)
             for member in self.configuration.members
@@ -92,29 +94,35 @@ class View:
 
 
 class Membership:
-    """The configurations of one log, oldest first: the one at the log's begin, then one for each configuration entry."""
+    """The configuration history of one log: the configuration at its start, then one per configuration entry."""
 
     def __init__(self, begin: SnapshotMeta, entries: tuple[tuple[Index, Configuration], ...]) -> None:
         self._history: list[tuple[Index, Configuration]] = [(begin.index, begin.configuration), *entries]
         self._oldest: Index = begin.index
-        """The entry that brought the oldest configuration, which the log may have no more; as far as is known."""
+        """The index of the entry that introduced the oldest configuration, as far as known. It may be compacted."""
         self.view = View(self._history[-1][1])
 
     @property
     def index(self) -> Index:
-        """The entry that brought the configuration in force; where a log begins behind that, and nobody has told it, where it begins."""
+        """The index of the entry that introduced the current configuration.
+
+        If that entry precedes the snapshot that this node started from or installed, this is the snapshot's index.
+        """
         return self._history[-1][0] if len(self._history) > 1 else self._oldest
 
     def at(self, index: Index) -> Configuration:
-        """The configuration in force at `index`."""
+        """Return the configuration in effect at `index`."""
         for start, configuration in reversed(self._history):
             if start <= index:
                 return configuration
         raise InvariantBroken(f"no configuration is known at index {index}; the oldest is at {self._history[0][0]}")
 
     def last_naming(self, node: NodeId, incarnation: Incarnation, last: Index) -> Index:
-        """The index of the newest configuration that the log holds, up to index `last`, and that has this `incarnation` of `node` as a
-        member; 0 if there is none. What a node was told before it had any entry does not count."""
+        """Return the index of the newest configuration up to `last` that includes this `incarnation` of `node`.
+
+        Returns 0 if there is none. The initial configuration, which a node is given before it has any entry, has index
+        0 and so does not count.
+        """
         naming = (
             start
             for start, configuration in self._history
@@ -123,8 +131,11 @@ class Membership:
         return max(naming, default=0)
 
     def last_meaning(self, node: NodeId, incarnation: Incarnation, last: Index) -> Index:
-        """The same, where a configuration also counts that names `node` without an incarnation, because nobody had come yet. It means who
-        came first, so it does not count when a later one has another incarnation."""
+        """Like `last_naming`, but also match a configuration that lists `node` without an incarnation.
+
+        Such a configuration was written before the node first connected, and refers to the first node that connected
+        under the name. It therefore does not match if a later configuration records another incarnation.
+        """
         beforehand = 0
         for start, configuration in self._history:
             named = next((member.incarnation for member in configuration.members if member.id == node), None)
@@ -133,12 +144,12 @@ class Membership:
         return max(beforehand, self.last_naming(node, incarnation, last))
 
     def append(self, index: Index, configuration: Configuration) -> None:
-        """The entry at `index` brings `configuration` into force."""
+        """Record that the entry at `index` puts `configuration` into effect."""
         self._history.append((index, configuration))
         self.view = View(configuration)
 
     def truncate(self, last: Index) -> None:
-        """Entries after `last` are gone, and the configurations that they brought."""
+        """Roll back the configurations of the entries after `last`."""
         before = len(self._history)
         while len(self._history) > 1 and self._history[-1][0] > last:
             self._history.pop()
@@ -146,13 +157,13 @@ class Membership:
             self.view = View(self._history[-1][1])
 
     def compact(self, index: Index) -> None:
-        """The log begins after `index`: forget what came into force before the configuration there."""
+        """Discard the configurations older than the one in effect at `index`, the new start of the log."""
         at = self.at(index)
         self._oldest = max([self._oldest, *(start for start, _ in self._history[1:] if start <= index)])
         self._history = [(index, at), *(item for item in self._history if item[0] > index)]
 
     def reset(self, begin: SnapshotMeta) -> None:
-        """The log has been replaced by a snapshot, and every configuration with it."""
+        """Replace the whole history with the configuration of the snapshot `begin`."""
         self._history = [(begin.index, begin.configuration)]
         self._oldest = begin.index
         self.view = View(begin.configuration)

@@ -1,8 +1,8 @@
-"""What nodes say to each other: one small class a message.
+"""The messages that Raft nodes exchange.
 
-Every message names its sender (with the incarnation, because a wiped node that returns under its old name has forgotten its
-promises), its receiver, and the sender's current term. Every acknowledgement carries what *it* verified, never more. The tags and
-the field order are part of the peer protocol.
+Every message carries its sender, its receiver and the sender's current term. It also carries the sender's incarnation,
+because a wiped node that returns under its old name has forgotten its votes and acknowledgements. An acknowledgement
+covers only what the message that it answers verified. The tags and the field order are part of the peer protocol.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from raftkv.raft.types import Entry, Incarnation, Index, NodeId, SnapshotMeta, T
 
 
 class MessageBase(Struct, frozen=True, array_like=True, gc=False):
-    """The envelope that all messages share."""
+    """The fields that all messages share."""
 
     sender: NodeId
     to: NodeId
@@ -22,8 +22,10 @@ class MessageBase(Struct, frozen=True, array_like=True, gc=False):
 
 
 class PreVote(MessageBase, frozen=True, array_like=True, gc=False, tag=1):
-    """Would you vote for me in `campaign_term`? Changes no state at the receiver (thesis, section 9.6). `round` numbers the times that
-    the sender's process has asked, from 1 on."""
+    """Asks whether the receiver would vote for the sender in `campaign_term` (thesis, section 9.6).
+
+    It changes no state at the receiver. `round` counts the PreVote rounds of the sender's process, starting at 1.
+    """
 
     campaign_term: Term
     last_index: Index
@@ -32,7 +34,7 @@ class PreVote(MessageBase, frozen=True, array_like=True, gc=False, tag=1):
 
 
 class LogReport(Struct, frozen=True, array_like=True, gc=False):
-    """Where a node's log ends, and who votes according to it."""
+    """The last position of a node's log, and the voters according to that log."""
 
     last_term: Term
     last_index: Index
@@ -40,8 +42,10 @@ class LogReport(Struct, frozen=True, array_like=True, gc=False):
 
 
 class PreVoteResponse(MessageBase, frozen=True, array_like=True, gc=False, tag=2):
-    """Answer to the `PreVote` of `round` for `campaign_term`; `term` is the voter's own. Only the answer to a poll has `log`: see
-    `raft.restored`."""
+    """The reply to the `PreVote` with this `round` and `campaign_term`.
+
+    `term` is the voter's own term. `log` is set only in the reply to a poll; see `raft.restored`.
+    """
 
     campaign_term: Term
     granted: bool
@@ -50,7 +54,10 @@ class PreVoteResponse(MessageBase, frozen=True, array_like=True, gc=False, tag=2
 
 
 class Vote(MessageBase, frozen=True, array_like=True, gc=False, tag=3):
-    """Vote for me in `term` (paper, section 5.2). `transfer`: the old leader asked for this, so stickiness does not apply."""
+    """Requests a vote in `term` (RequestVote; paper, section 5.2).
+
+    `transfer` is set if the old leader asked for this election, in which case leader stickiness does not apply.
+    """
 
     last_index: Index
     last_term: Term
@@ -58,13 +65,16 @@ class Vote(MessageBase, frozen=True, array_like=True, gc=False, tag=3):
 
 
 class VoteResponse(MessageBase, frozen=True, array_like=True, gc=False, tag=4):
-    """Answer to a `Vote` of the same term."""
+    """The reply to a `Vote` of the same term."""
 
     granted: bool
 
 
 class Append(MessageBase, frozen=True, array_like=True, gc=False, tag=5):
-    """Replicate `entries`, which follow the entry (`prev_index`, `prev_term`) (paper, section 5.3). Empty `entries` is a probe."""
+    """Replicates `entries`, which follow the entry (`prev_index`, `prev_term`) (AppendEntries; paper, section 5.3).
+
+    An append without entries is a probe.
+    """
 
     prev_index: Index
     prev_term: Term
@@ -73,9 +83,11 @@ class Append(MessageBase, frozen=True, array_like=True, gc=False, tag=5):
 
 
 class AppendResponse(MessageBase, frozen=True, array_like=True, gc=False, tag=6):
-    """My durable log equals yours up to and including `match`, which is what your message verified.
+    """Acknowledges that the sender's durable log equals the leader's up to and including `match`.
 
-    `counts` is false while the sender is suspect or restored: it may have forgotten an acknowledgement, so this one decides nothing.
+    `match` is the last index that the append verified. `counts` is false while the sender's log tail is uncertain or
+    its directory may be an old copy: it may have forgotten earlier acknowledgements, so this one must not count towards
+    a quorum.
     """
 
     match: Index
@@ -83,10 +95,11 @@ class AppendResponse(MessageBase, frozen=True, array_like=True, gc=False, tag=6)
 
 
 class AppendRejected(MessageBase, frozen=True, array_like=True, gc=False, tag=7):
-    """I do not have the entry (`rejected_index`, …) that your append follows.
+    """Rejects an append because the sender lacks the entry at `rejected_index`, which precedes the new entries.
 
-    `hint_index` and `hint_term` name the newest entry of mine that may still match: the largest index not above `rejected_index`
-    whose term is not above the leader's term there. `last_index` is the end of my log. `counts` as in `AppendResponse`.
+    `hint_index` and `hint_term` identify the sender's newest entry that may still match: the largest index up to
+    `rejected_index` whose term is not above the leader's term at `rejected_index`. `last_index` is the end of the
+    sender's log. For `counts`, see `AppendResponse`.
     """
 
     rejected_index: Index
@@ -97,39 +110,41 @@ class AppendRejected(MessageBase, frozen=True, array_like=True, gc=False, tag=7)
 
 
 class Heartbeat(MessageBase, frozen=True, array_like=True, gc=False, tag=8):
-    """I lead. `commit` is never above what the receiver acknowledged. `round` numbers the leader's rounds in this term: an answer
-    proves leadership at the time that the round started (thesis, section 6.4). Round 0 only tells of the commit index, and is not
-    answered."""
+    """Asserts leadership and carries the commit index, capped at what the receiver has acknowledged.
+
+    `round` numbers the leader's heartbeat rounds in this term. Replies from a quorum prove that it was the leader when
+    the round started (thesis, section 6.4). Round 0 only announces the commit index and gets no reply.
+    """
 
     commit: Index
     round: int
 
 
 class HeartbeatResponse(MessageBase, frozen=True, array_like=True, gc=False, tag=9):
-    """Answer to the heartbeat of `round`. `counts` as in `AppendResponse`."""
+    """The reply to the heartbeat of `round`. For `counts`, see `AppendResponse`."""
 
     round: int
     counts: bool = True
 
 
 class InstallSnapshot(MessageBase, frozen=True, array_like=True, gc=False, tag=10):
-    """Your log begins before mine: take this snapshot.
+    """Installs a snapshot on a follower that needs entries the leader has compacted, or that asked for one.
 
-    The core says only *that* a snapshot is due. The shell of the leader moves the files, replaces `snapshot` by what it really sent,
-    and delivers this message at the receiver when the files are there and verified.
+    The core decides only *that* a snapshot is needed. The leader's runtime transfers the files and replaces `snapshot`
+    with the metadata of what it actually sent. The message is delivered once the receiver has verified the files.
     """
 
     snapshot: SnapshotMeta
 
 
 class SnapshotRequest(MessageBase, frozen=True, array_like=True, gc=False, tag=11):
-    """A follower without usable state asks its leader for a snapshot, whatever its log holds."""
+    """Sent by a follower without a usable state machine to request a snapshot, whatever its log holds."""
 
     reason: str
 
 
 class TimeoutNow(MessageBase, frozen=True, array_like=True, gc=False, tag=12):
-    """Leadership transfer: campaign now, without PreVote (thesis, section 3.10)."""
+    """Tells the target of a leadership transfer to campaign now, without PreVote (thesis, section 3.10)."""
 
 
 Message = (

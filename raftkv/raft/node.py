@@ -1,9 +1,9 @@
-"""`Raft`: the verbs, the term gate, and the transitions between roles.
+"""`Raft`: the core's interface, the term checks, voting, and the transitions between roles.
 
-The shell calls verbs and takes `Ready`s; see `raftkv.raft` for the protocol and `raftkv.raft.ready` for what to do with a Ready. What a
-role does with a message is in `follower`, `candidate` and `leader`; the state that only a role needs lives in its object and dies with
-it. Here is what every role shares: term and vote, the log, the configuration, what is on its way out, and the doubts that a node may
-have about itself (`suspect`, `restored`, `fenced`, a disk that hangs).
+The runtime calls its methods and takes `Ready` batches; see `raftkv.raft` for the protocol and `raftkv.raft.ready` for
+how to handle a Ready. Role-specific behaviour is in `follower`, `candidate` and `leader`, and state that only one role
+needs lives in that role's object and is discarded with it. This module holds what all roles share: term and vote, the
+log, the configuration, the pending output, and the degraded states (`suspect`, `restored`, `fenced`, `disk_hangs`).
 """
 
 from __future__ import annotations
@@ -56,15 +56,15 @@ _FROM_LEADER = (Append, Heartbeat, InstallSnapshot)
 
 
 class Raft:
-    """One node's part in one Raft group.
+    """One node of a Raft group.
 
     Args:
-        config: settings; durations in ticks.
-        stored: what the node's disk holds.
-        rng: where election timeouts are drawn from; the only source of chance.
+        config: The settings, with durations in ticks.
+        stored: The state read from the node's disk.
+        rng: The source of election timeouts, and the only source of randomness.
 
     Raises:
-        InvariantBroken: `stored` contradicts itself.
+        InvariantBroken: `stored` is inconsistent.
     """
 
     def __init__(self, config: Config, stored: Stored, rng: random.Random) -> None:
@@ -77,29 +77,30 @@ class Raft:
         self.dropped: Counter[str] = Counter()
         self.ticks = 0
         self.pre_vote_round = 0
-        """How often this process has asked for PreVotes: the number of the newest round."""
+        """The number of PreVote rounds that this process has started, which identifies the newest round."""
         self.term: Term = max(stored.hard_state.term, stored.last.term)
-        """The node's term."""
+        """The current term."""
         self._vote: NodeId | None = stored.hard_state.vote if self.term == stored.hard_state.term else None
         self._vote_incarnation: Incarnation | None = None
-        """Which node of that name it was, if the vote was given since the start."""
+        """The incarnation of the candidate in `_vote`, if the vote was granted since this process started."""
         self._durable_term: Term = stored.hard_state.term
         self._hard_state = stored.hard_state
         self.suspect: Index | None = stored.suspect
-        """Set while an acknowledged entry may be missing here; the largest index that may be."""
+        """Set while the log tail is uncertain: the largest index that may have been acknowledged and lost."""
         self._suspect_term: Term = stored.hard_state.term
         self.restored: Restored | None = None
         """Set while the data directory may be an old copy."""
-        # Whom this node promised what before it was started is forgotten, unless it never was in a term.
+        # A lease promise made before the restart is not on disk, so assume one, unless the node has never seen a term.
         self._promised_until = self._promise_ticks if stored.hard_state.term else 0
         self.fenced: str | None = stored.fenced
-        """Why the state machine here cannot be used, if so."""
+        """Set while the node is quarantined: the reason why its state machine cannot be used."""
         self.cluster_exists = False
-        """Whether somebody has told that the cluster has formed: then nobody without a log is elected, though this node has none either."""
+        """Whether a peer has reported that the cluster has formed. If so, this node never votes for an empty log, even
+        if its own log is empty too."""
         self.last_led = 0
-        """The tick at which somebody was last known to lead."""
+        """The last tick at which a leader was known to exist."""
         self.last_refusal = 0
-        """The tick at which a node with an older log last asked whether this one would vote for it."""
+        """The last tick at which this node rejected a PreVote because the candidate's log was older."""
         self._number = 0
         self._messages: list[Message] = []
         self._after_persist: list[Message] = []
@@ -107,114 +108,117 @@ class Raft:
         self._fetches: list[Fetch] = []
         self._fetching: set[NodeId] = set()
         self.snapshot: SnapshotMeta | None = None
-        """What the next Ready puts in the place of the state, if anything."""
+        """The snapshot that the next Ready installs, if any."""
         self._snapshot_in = 0
-        """The Ready that carries the newest snapshot, while it is not durable."""
+        """The number of the Ready that carries the newest snapshot, until it is durable; otherwise 0."""
         self._paged: Index = self.log.applied
         self._self_page: tuple[Entry, ...] = ()
         self._role: Follower | PreCandidate | Candidate | Leader = Follower(self, None)
         self._reported = RoleChange(Role.FOLLOWER, 0, None)
         self.check_invariants()
 
-    # Questions.
+    # Queries.
 
     @property
     def role(self) -> Role:
-        """The node's role."""
+        """The current role."""
         return self._role.role
 
     @property
     def vote(self) -> NodeId | None:
-        """Whom the node voted for in its term."""
+        """The candidate that this node voted for in the current term."""
         return self._vote
 
     @property
     def leader(self) -> NodeId | None:
-        """Who leads this term, as far as known."""
+        """The leader of the current term, if known."""
         return self._role.leader
 
     @property
     def committed(self) -> Index:
-        """The newest entry known to be committed."""
+        """The commit index."""
         return self.log.committed
 
     @property
     def last_index(self) -> Index:
-        """The end of the log."""
+        """The index of the last entry in the log."""
         return self.log.last
 
     @property
     def applied_index(self) -> Index:
-        """The newest entry that the shell said to be applied."""
+        """The last index that the runtime has reported as applied."""
         return self.log.applied
 
     @property
     def persisted_index(self) -> Index:
-        """The newest entry that would survive a crash."""
+        """The last index that would survive a crash."""
         return self.log.persisted
 
     @property
     def configuration(self) -> Configuration:
-        """The configuration in force."""
+        """The current configuration."""
         return self.membership.view.configuration
 
     @property
     def view(self) -> View:
-        """The configuration in force, with its questions answered."""
+        """The current configuration, with precomputed lookups."""
         return self.membership.view
 
     @property
     def durable_term(self) -> Term:
-        """The newest term that is on disk: only that may be shown to others."""
+        """The newest term on disk. Only this term may be revealed to other nodes."""
         return self._durable_term
 
     @property
     def disk_hangs(self) -> bool:
-        """Whether something has been on its way to the disk for longer than an election takes."""
+        """Whether a disk write has been pending for longer than the minimum election timeout."""
         oldest = self.log.oldest_write_tick
         return oldest is not None and self.ticks - oldest > self.config.election_ticks
 
     @property
     def counts(self) -> bool:
-        """Whether a leader may count this node's acknowledgements: it has no reason to think that it forgot a promise."""
+        """Whether this node's acknowledgements count towards a quorum: it has no reason to think that it lost any."""
         return self.suspect is None and self.restored is None
 
     @property
     def durable_commit(self) -> Index:
-        """A committed index that the log will reach after any crash; 0 while a snapshot is on its way to the disk."""
+        """A committed index that the log will still reach after a crash; 0 while a snapshot is being persisted."""
         return 0 if self.snapshot is not None or self._snapshot_in else min(self.log.committed, self.log.persisted)
 
     @property
     def may_campaign(self) -> bool:
-        """Whether this node could lead: see `eligibility`."""
+        """Whether this node may start an election; see `eligibility`."""
         return eligibility.may_campaign(self)
 
     @property
     def listening_ticks(self) -> int:
-        """How long this node has yet to listen before it may begin a cluster, because there may be one that it has forgotten. One that
-        begins a cluster alone could hear of no other."""
+        """The ticks that this node must still wait before it may form a cluster.
+
+        It waits because it may belong to an existing cluster and have lost its data. A sole initial voter does not
+        wait, because it has no peers to hear from.
+        """
         return 0 if self.view.formed or len(self.view.voting) == 1 else max(self.config.forming_ticks - self.ticks, 0)
 
     def progress(self) -> dict[NodeId, PeerProgress]:
-        """What the leader knows of each peer; empty on other nodes."""
+        """Return the replication progress of each peer. Empty unless this node is the leader."""
         role = self._role
         return {peer: progress.view() for peer, progress in role.peers.items()} if isinstance(role, Leader) else {}
 
     def snapshot_meta(self, index: Index) -> SnapshotMeta:
-        """What a snapshot of the state at `index` stands for.
+        """Return the metadata for a snapshot of the state at `index`.
 
         Raises:
-            InvariantBroken: the log does not know the term of `index`.
+            InvariantBroken: The log does not know the term of `index`.
         """
         term = self.log.term_at(index)
         if term is None:
             raise InvariantBroken(f"the log, from {self.log.begin.index} to {self.log.last}, has no entry {index}")
         return SnapshotMeta(index, term, self.membership.at(index))
 
-    # Verbs.
+    # Inputs.
 
     def tick(self) -> None:
-        """One tick of time has passed."""
+        """Advance time by one tick."""
         self.ticks += 1
         if self.restored is not None:
             self.restored.tick()
@@ -222,7 +226,7 @@ class Raft:
         self._role.tick()
 
     def step(self, message: Message) -> None:
-        """A message has arrived. One that makes no sense is dropped and counted in `dropped`."""
+        """Handle an incoming message. An invalid or irrelevant one is dropped and counted in `dropped`."""
         if message.to != self.node:
             self.dropped["for another node"] += 1
         elif message.term < 0 or (message.sender == self.node and message.incarnation != self.incarnation):
@@ -243,100 +247,116 @@ class Raft:
         """Append a BATCH entry to the replicated log.
 
         Returns:
-            The entry's name. It is committed when an entry of that name is applied; if another entry is applied at its index, it
-            surely is not.
+            The entry's id. The proposal is committed when an entry with this id is applied. If a different entry is
+            applied at its index, the proposal was definitely not committed.
 
         Raises:
-            NotLeader, Busy: the entry does not exist.
+            NotLeader, Busy: No entry was appended.
         """
         return self._leading().propose(payload)
 
     def propose_change(self, change: Change) -> EntryId:
-        """Change the membership. The leader carries the change through by itself, and its successor if it fails.
+        """Start a membership change. The leader completes it, or its successor does if the leader fails.
 
         Returns:
-            The name of the entry that begins the change. If another entry is applied at its index, nothing of the change happens; if it
-            is applied, the change is done when the configuration in force is committed and not joint.
+            The id of the entry that begins the change. If a different entry is applied at its index, the change had no
+            effect. Otherwise the change is complete once the current configuration is committed and not joint.
 
         Raises:
-            NotLeader: ask the leader.
-            Busy: another change is under way, a new voter has not caught up, or no quorum would be left; nothing happens.
-            InvalidRequest: the change makes no sense; the message says why.
+            NotLeader: This node is not the leader.
+            Busy: Another change is in progress, a new voter has not caught up, or no quorum would remain. Nothing was
+                changed.
+            InvalidRequest: The change is invalid; the message says why.
         """
         return self._leading().propose_change(change)
 
     def read_index(self, context: int, *, lease: bool = True) -> None:
-        """Ask for a linearizable read point; `Ready.reads` answers it while this node leads the present term.
+        """Request a read index. The result arrives in `Ready.reads`, provided that this node stays leader in this term.
 
         Args:
-            context: comes back with the answer.
-            lease: whether a leader's lease will do, if the configuration allows leases: then clocks must run about equally fast.
+            context: Identifies the request, and is returned with the result.
+            lease: Whether the leader's lease may serve the read if lease reads are enabled. This relies on bounded
+                clock drift.
 
         Raises:
-            NotLeader: ask the leader.
+            NotLeader: This node is not the leader.
         """
         self._leading().read_index(context, lease)
 
     def has_news(self, committed: Index) -> bool:
-        """Whether peers are yet to hear that the entry `committed` is. The next append tells them, or `tell_commit`."""
+        """Return whether some peer has yet to be notified that index `committed` is committed.
+
+        The next append notifies it, or `tell_commit` does.
+        """
         return isinstance(self._role, Leader) and self._role.has_news(committed)
 
     def tell_commit(self, peer: NodeId | None = None, index: Index | None = None) -> None:
-        """Let `peer` hear at once when `index` is committed, or all of what is; it waits for no append. Does nothing on other nodes."""
+        """Notify `peer` as soon as `index` is committed, without waiting for the next append.
+
+        The defaults are all peers and the current commit index. Does nothing unless this node is the leader.
+        """
         if isinstance(self._role, Leader):
             self._role.tell_commit(peer, self.log.committed if index is None else index)
 
     def transfer_leadership(self, to: NodeId) -> None:
-        """Hand the leadership to `to`: proposals are refused until it has won or an election timeout has passed.
+        """Transfer leadership to `to`. Proposals are rejected until it has won or an election timeout has passed.
 
         Raises:
-            NotLeader: only the leader can.
-            InvalidRequest: `to` cannot lead.
+            NotLeader: This node is not the leader.
+            InvalidRequest: `to` cannot become the leader, or a transfer is already in progress.
         """
         self._leading().transfer(to)
 
     def give_way(self, able: Set[NodeId]) -> NodeId | None:
-        """Hand the leadership to one of `able` that has caught up, if there is one: they can do what this node cannot. Does nothing on
-        other nodes, and while a transfer is under way. Asked again and again, it asks one after the other. Returns whom it has asked
-        now."""
+        """Transfer leadership to a caught-up voter in `able`, the nodes that can do something that this one cannot.
+
+        Successive calls rotate through the candidates. Returns the target, or None if there is none, a transfer is in
+        progress, or this node is not the leader.
+        """
         return self._role.give_way(able) if isinstance(self._role, Leader) else None
 
     def step_down(self) -> None:
-        """Stop leading; another node will be elected. Does nothing on other nodes."""
+        """Become a follower so that another node can be elected. Does nothing unless this node is the leader."""
         if isinstance(self._role, Leader):
             self.become_follower(self.term, None)
 
     def look_for_leader(self) -> None:
-        """This node has just begun to hear others. If nobody leads it campaigns soon: to wait until a leader must be gone is for those who
-        have heard one. A leader that there is stays, because whoever hears it refuses a PreVote."""
+        """Campaign soon if no leader is known. Called when this node has just become able to reach its peers.
+
+        A node that has never heard a leader need not wait for the election timeout. An existing leader is not
+        disturbed, because its followers ignore the PreVote.
+        """
         if isinstance(self._role, Follower) and self._role.leader is None:
             self._role.keep_hurrying()
 
     def peer_lost(self, peer: NodeId) -> None:
-        """The connection to `peer` broke. If it leads, this node may campaign soon."""
+        """Report that the connection to `peer` broke. If `peer` is the leader, this node may campaign early."""
         self._role.peer_lost(peer)
 
     def request_snapshot(self, reason: str) -> None:
-        """The state machine here is lost or wrong: fence this node and ask the leader for a snapshot until one is installed."""
+        """Quarantine this node because its state machine is lost or wrong, and request snapshots until one is
+        installed."""
         if not isinstance(self._role, Follower):
             self.become_follower(self.term, None)
         self.fenced = reason
         self._role.ask_for_snapshot()
 
     def mark_restored(self) -> None:
-        """The data directory may be an old copy: follow the rules of `raft.restored` until a leader has caught this node up."""
+        """Report that the data directory may be an old copy. The rules of `raft.restored` apply until the node catches
+        up."""
         if self.restored is None:
             self.restored = Restored(self)
             if not isinstance(self._role, Follower):
                 self.become_follower(self.term, None)
 
     def snapshot_finished(self, peer: NodeId, ok: bool) -> None:
-        """The transfer of a snapshot to `peer` has ended."""
+        """Report that the snapshot transfer to `peer` has ended."""
         if isinstance(self._role, Leader):
             self._role.snapshot_finished(peer, ok)
 
     def fetched(self, peer: NodeId, entries: Sequence[Entry]) -> None:
-        """The answer to a `Fetch` for `peer`; empty when the log no longer holds what was asked for."""
+        """Deliver the result of a `Fetch` for `peer`. `entries` is empty if the requested entries have been compacted.
+        """
         self._fetching.discard(peer)
         if peer == self.node:
             if entries and entries[0].index == self._paged + 1 and self.fenced is None:
@@ -345,10 +365,10 @@ class Raft:
             self._role.fetched(peer, tuple(entries))
 
     def persisted(self, number: int) -> None:
-        """Everything in Ready `number`, and in those before it, is durable.
+        """Report that Ready `number` and all earlier ones are durable.
 
         Raises:
-            InvariantBroken: there is no such Ready.
+            InvariantBroken: No such Ready has been emitted.
         """
         if number > self._number:
             raise InvariantBroken(f"Ready {number} is said to be durable; the newest is {self._number}")
@@ -361,17 +381,18 @@ class Raft:
             self.clear_suspicion()
 
     def applied(self, index: Index) -> None:
-        """The state machine holds everything up to `index`.
+        """Report that the state machine has applied everything up to `index`.
 
         Raises:
-            InvariantBroken: that was never handed out.
+            InvariantBroken: `index` has not been emitted for applying, or is below the applied index.
         """
         if not self.log.applied <= index <= self._paged:
             raise InvariantBroken(f"{index} is said to be applied after {self.log.applied}; entries up to {self._paged} were handed out")
         self.log.applied = index
 
     def compacted(self, index: Index) -> SnapshotMeta:
-        """The shell has cut the log behind `index`, whose state is durable elsewhere. Returns the log's new begin."""
+        """Report that the runtime has compacted the log up to `index`, whose state is durable. Return the log's new
+        start."""
         meta = self.snapshot_meta(index)
         self.log.compact(meta)
         self.membership.compact(index)
@@ -380,7 +401,7 @@ class Raft:
     # Output.
 
     def has_ready(self) -> bool:
-        """Whether `ready` would have something to say."""
+        """Return whether `ready` has any work to emit."""
         log, role, reported, hard_state = self.log, self._role, self._reported, self._hard_state
         return bool(
             self._messages
@@ -398,7 +419,7 @@ class Raft:
         )
 
     def ready(self) -> Ready:
-        """The next batch of effects, with the next number."""
+        """Return the next batch of work, with the next number."""
         self._role.flush()
         self._number += 1
         hard_state = None
@@ -440,7 +461,7 @@ class Raft:
         return bool(self._self_page) or self._paged + 1 >= log.window_first or self.node not in self._fetching
 
     def _take_page(self) -> tuple[Entry, ...]:
-        """The next page of entries to apply; asks for a fetch when they are no longer in memory."""
+        """Return the next page of committed entries to apply, or request a fetch if they are no longer in memory."""
         if not self._has_page():
             return ()
         first, last = self._paged + 1, min(self.log.committed, self.log.persisted)
@@ -454,51 +475,51 @@ class Raft:
             self.fetch(self.node, first, min(last, self.log.window_first - 1), self.config.max_page_bytes)
         return page
 
-    # What the roles share.
+    # Services for the roles.
 
     def send(self, message: Message) -> None:
-        """Let `message` leave: at once if its term is durable already, else after this Ready is."""
+        """Queue `message` for sending: immediately if its term is durable, otherwise once the next Ready is durable."""
         (self._messages if message.term <= self._durable_term else self._after_persist).append(message)
 
     def send_after_persist(self, message: Message) -> None:
-        """Let `message` leave when everything up to now is durable."""
+        """Queue `message` for sending once all changes made so far are durable."""
         self._after_persist.append(message)
 
     def answer_read(self, context: int, index: Index) -> None:
-        """The read `context` may be served once `index` is applied."""
+        """Emit `index` as the read index for the request `context`."""
         self._reads.append(ReadPoint(context, index))
 
     def fetch(self, peer: NodeId, first: Index, last: Index, max_bytes: int) -> None:
-        """Ask the shell for entries that are no longer in memory, once at a time for each peer."""
+        """Ask the runtime for entries that are no longer in memory. At most one fetch per peer is outstanding."""
         if peer not in self._fetching:
             self._fetching.add(peer)
             self._fetches.append(Fetch(peer, first, last, max_bytes))
 
     def append(self, kind: EntryKind, payload: bytes) -> Entry:
-        """Append an entry of the present term; a configuration comes into force with it."""
+        """Create and append an entry of the current term. A configuration entry takes effect immediately."""
         entry = Entry(self.log.last + 1, self.term, kind, payload)
         self.accept(entry)
         return entry
 
     def accept(self, entry: Entry) -> None:
-        """Add `entry` to the log; a configuration comes into force with it."""
+        """Append `entry` to the log. A configuration entry takes effect immediately."""
         self.log.append(entry)
         if entry.kind is _CONFIGURATION:
             self.membership.append(entry.index, decode_configuration(entry.payload))
 
     def truncate(self, last: Index) -> None:
-        """Cut off what conflicts; configurations that it brought are rolled back."""
+        """Remove the conflicting entries after `last`, and roll back their configurations."""
         self.log.truncate(last)
         self.membership.truncate(last)
 
     def commit_to(self, index: Index) -> None:
-        """Everything up to `index` is committed. Never goes back."""
+        """Advance the commit index to `index`, capped at the end of the log. It never decreases."""
         index = min(index, self.log.last)
         if index > self.log.committed:
             self.log.committed = index
 
     def take_snapshot(self, meta: SnapshotMeta) -> None:
-        """Put the snapshot at `meta` in the place of the state, and of the log where the log does not hold that entry."""
+        """Install a received snapshot. It replaces the state, and also the log unless the log holds its last entry."""
         if self.log.holds(meta.index, meta.term) and meta.index >= self.log.begin.index:
             self.log.jump(meta)
             self.membership.compact(self.log.begin.index)
@@ -513,14 +534,18 @@ class Raft:
         self.fenced = None
 
     def clear_suspicion(self) -> None:
-        """A leader of the present term has brought this node past everything that it may have forgotten, so it counts again.
+        """Clear `suspect` if the current leader has replicated past everything that this node may have lost.
 
-        The leader's log holds all that was committed in earlier terms, before the first entry of its own; so does this one once it holds
-        such an entry, committed or not. (To wait for the commit might be to wait for ever: it may need this node.) If this node forgot in
-        the present term, the leader may have committed entries of that on the strength of what is forgotten: then it has to come past
-        all that the leader has committed and past `suspect`. While a snapshot is on its way to the disk, that still holds the old log:
-        a crash would bring it back, and must bring the doubt back with it. After a restart nobody knows in which term it forgot, so the
-        term of the restart counts.
+        Everything committed in earlier terms precedes the leader's first entry, so it is enough to hold one durable
+        entry of the current term, committed or not. Waiting for its commit could deadlock, because the commit may need
+        this node.
+
+        If the loss happened in the current term, the leader may have committed entries of this term by counting the
+        lost acknowledgements. The log must then reach both the leader's commit index and `suspect`. After a restart the
+        term of the loss is unknown, so the term at the restart is assumed.
+
+        The mark stays while a snapshot is being persisted: the disk still holds the old log, which a crash would bring
+        back.
         """
         if self.suspect is None or self.snapshot is not None or self._snapshot_in or not isinstance(self._role, Follower):
             return
@@ -533,20 +558,22 @@ class Raft:
             self.suspect = None
 
     def _check_caught_up(self) -> None:
-        """End the rules for a restored node once its durable log has what the current leader may rely on."""
+        """Clear `restored` once the durable log has everything that the current leader may rely on."""
         restored = self.restored
         if restored is None or self.snapshot is not None or self._snapshot_in:
             return
         if restored.has_leaders_log() and restored.is_term_current():
             self.restored = None
 
-    # The term gate and votes.
+    # Term checks and voting.
 
     def _pass_term_gate(self, message: Message) -> bool:
-        """What a message of another term means, before anything else is looked at (paper, section 5.1). False: it ends here."""
+        """Apply the term rules to a message of another term (paper, section 5.1). Return whether to process it further.
+        """
         if message.term < self.term:
             if isinstance(message, PreVoteResponse) and isinstance(self._role, PreCandidate):
-                return True  # a voter that slept through elections answers in its own term, and says for which it would vote
+                # a voter that missed elections replies with its own term; `campaign_term` identifies the election
+                return True
             self._answer_old_term(message)
             return False
         if isinstance(message, Vote):
@@ -561,7 +588,8 @@ class Raft:
         return True
 
     def _answer_old_term(self, message: Message) -> None:
-        """Tell a sender that is behind which term it is, so that an old leader steps down and a lone candidate catches up."""
+        """Reply to a stale sender with the current term, so that an old leader steps down and a stale candidate catches
+        up."""
         if isinstance(message, Vote):
             self.send(VoteResponse(self.node, message.sender, self.term, self.incarnation, False))
         elif isinstance(message, _FROM_LEADER):
@@ -570,30 +598,43 @@ class Raft:
             self.dropped["old term"] += 1
 
     def _holds_to_leader(self, transfer: bool) -> bool:
-        """Stickiness (thesis, section 4.2.3): a node that hears from a leader helps nobody to depose it, unless the leader asked."""
+        """Return whether to ignore a vote request because of leader stickiness (thesis, section 4.2.3).
+
+        A node that hears from a leader does not help to depose it, unless the leader asked for a transfer.
+        """
         return not transfer and (self._role.hears_leader or self.keeps_promise)
 
     @property
     def lease_ticks(self) -> int:
-        """For how long a leader may read after a round has begun: less than all promise who have answered it."""
+        """The length of the lease from the start of a round. It is shorter than the promise of every node that replied.
+        """
         replicated = self.configuration.promise_ticks
         return min(self.config.lease_ticks, replicated * 4 // 5) if replicated else self.config.lease_ticks
 
     @property
     def _promise_ticks(self) -> int:
-        """For how long this node votes for nobody else after it has heard a leader: what the others rely on may be longer than its own
-        election timeout."""
+        """How long this node refuses to vote after hearing from a leader.
+
+        The replicated value, on which the leader relies, may be longer than this node's own election timeout.
+        """
         return max(self.config.election_ticks, self.membership.view.configuration.promise_ticks)
 
     @property
     def keeps_promise(self) -> bool:
-        """Whether a leader may read on the strength of this node's silence: that outlives a new term and a restart (section 6.4.1)."""
+        """Whether this node must not vote because a leader's lease may depend on it.
+
+        The promise outlasts a term change and a restart (thesis, section 6.4.1).
+        """
         return self.ticks < self._promised_until and self.configuration.lease_reads
 
     def _would_vote_for(self, last_index: Index, last_term: Term) -> bool:
-        """Whether a candidate whose log ends so may have this node's vote. Who may stand is for the candidate's own log to say, which is at
-        least as new: this one may still name the node that the candidate has replaced, and nobody else may be electable (HAZARDS 40). One
-        that was replaced itself is not elected, for its log lacks the committed entry that says so."""
+        """Return whether this node may vote for a candidate whose log ends at (`last_index`, `last_term`).
+
+        The candidate's membership is deliberately not checked: its own log is at least as new and decides whether it
+        may campaign. This node's configuration may still list the node that the candidate replaced, and refusing could
+        leave no node electable. A candidate that was itself replaced cannot win, because its log lacks the committed
+        entry that replaced it.
+        """
         return (
             self.suspect is None
             and self.view.knows(self.node, self.incarnation)
@@ -633,7 +674,7 @@ class Raft:
 
     def _answer_vote(self, message: Vote) -> None:
         granted = (
-            # Of a name there may be two, one of which takes the place of the other: a vote is repeated to the same one only.
+            # A node and its replacement share a name, so a vote is repeated only for the same incarnation.
             (
                 (self._vote, self._vote_incarnation) == (message.sender, message.incarnation)
                 or (self._vote is None and self._role.leader is None)
@@ -659,10 +700,10 @@ class Raft:
         self.last_led = self.ticks
         self._role.step(message)
 
-    # Transitions.
+    # Role transitions.
 
     def become_follower(self, term: Term, leader: NodeId | None) -> None:
-        """Follow, in `term`; the vote is forgotten only when the term is new (paper, section 5.2)."""
+        """Become a follower in `term`. The vote is cleared only if the term is new (paper, section 5.2)."""
         if term < self.term:
             raise InvariantBroken(f"the term would go back from {self.term} to {term}")
         if term > self.term:
@@ -676,14 +717,14 @@ class Raft:
             self._role.keep_hurrying()
 
     def become_pre_candidate(self, insistent: bool = False) -> None:
-        """Ask whether an election could be won, without disturbing anybody (thesis, section 9.6); `insistent`: again and again."""
+        """Start a PreVote round (thesis, section 9.6). With `insistent`, repeat it every heartbeat interval."""
         if isinstance(self._role, Leader):
             raise InvariantBroken("a leader cannot become a pre-candidate")
         self._role = PreCandidate(self, insistent)
         self._role.start()
 
     def become_candidate(self, transfer: bool = False) -> None:
-        """Begin an election in the next term (paper, section 5.2)."""
+        """Start an election in the next term (paper, section 5.2)."""
         if isinstance(self._role, Leader):
             raise InvariantBroken("a leader cannot become a candidate")
         self.term += 1
@@ -692,10 +733,10 @@ class Raft:
         self._role.start()
 
     def become_leader(self, incarnations: dict[NodeId, Incarnation]) -> None:
-        """The election is won; `incarnations` are those of the voters."""
+        """Become the leader after winning an election. `incarnations` are those of the voters that replied."""
         if not isinstance(self._role, Candidate):
             raise InvariantBroken(f"a {self._role.role} cannot become leader")
-        self.restored = None  # it campaigned with the newest log of all voters
+        self.restored = None  # its log was at least as new as that of every voter
         self._role = Leader(self)
         self._role.start(incarnations)
 
@@ -705,15 +746,15 @@ class Raft:
         return self._role
 
     def ask_for_snapshot(self, leader: NodeId) -> None:
-        """Tell the leader that this node has no usable state."""
+        """Request a snapshot from `leader` if this node is quarantined."""
         if self.fenced is not None:
             self.send(SnapshotRequest(self.node, leader, self.term, self.incarnation, self.fenced))
 
     def check_invariants(self) -> None:
-        """Everything that always holds; tests and the simulator call it after every event.
+        """Verify the core's invariants. Tests and the simulator call this after every event.
 
         Raises:
-            InvariantBroken: something does not.
+            InvariantBroken: An invariant does not hold.
         """
         self.log.check()
         if self._paged < self.log.applied:

@@ -1,11 +1,13 @@
-"""What a leader knows of one peer, and how much it may send to it.
+"""The leader's replication state and flow control for one peer.
 
-A peer is in one of three states. PROBE: where the logs meet is not known; one append at a time, and the next only after an answer or a
-heartbeat's answer; a large one is repeated without its entries. REPLICATE: they met; appends are pipelined within a bound of messages
-and bytes. SNAPSHOT: what the peer needs is no longer in the log; nothing is appended until the snapshot has been dealt with.
+A peer is in one of three states:
 
-`match` never goes back and `next` is always above it, with one exception, which has its own verb: a peer that has lost something, or
-says that it may have (`forgot`).
+- PROBE: the point where the logs match is unknown. The leader sends one append and waits for a reply to it or to a
+  heartbeat. A large probe is repeated without its entries.
+- REPLICATE: the logs match. Appends are pipelined, up to a limit on messages and bytes in flight.
+- SNAPSHOT: the peer needs entries that have been compacted. No appends are sent until the snapshot transfer ends.
+
+`next` is always above `match`. `match` never decreases, except when the peer has or may have lost entries (`reset`).
 """
 
 from __future__ import annotations
@@ -19,15 +21,22 @@ from raftkv.raft.types import Incarnation, Index
 PROBE: Final = PeerState.PROBE
 REPLICATE: Final = PeerState.REPLICATE
 SNAPSHOT: Final = PeerState.SNAPSHOT
-"""The states by themselves: looking a member up on its enum costs several times what comparing it does."""
+"""Module-level aliases, because looking up an enum member costs several times as much as comparing it."""
 
 REPEATED_PROBE_BYTES: Final = 1024
-"""The largest probe that is repeated with its entries. Heartbeats overtake appends, so an answered heartbeat does not show that the probe
-was lost: on a slow link it may still be on its way. An empty append follows it in order, and finds out the same."""
+"""The largest probe that is repeated with its entries.
+
+Heartbeats overtake appends, so a heartbeat reply does not prove that the probe was lost; on a slow link it may still be
+in transit. An empty append is delivered after it and yields the same information.
+"""
 
 
 class Progress:
-    """One peer, seen by the leader of one term. It was told that `commit_sent` is committed, and waits to hear it of `awaited`."""
+    """The leader's state for one peer in one term.
+
+    `commit_sent` is the last commit index sent to the peer. `awaited` is the index whose commit the peer should be
+    notified of without waiting for the next append.
+    """
 
     __slots__ = (
         "_inflight",
@@ -58,21 +67,22 @@ class Progress:
         self.awaited: Index = 0
         self._inflight: deque[tuple[Index, int]] = deque()
         self._inflight_bytes = 0
-        self._large_probe: Index = 0  # the first entry of the last large probe
+        self._large_probe: Index = 0  # the first index of the latest large probe
 
     @property
     def probes_without_entries(self) -> bool:
-        """Whether the next append must be empty, because a large probe with the same entries may be on its way."""
+        """Whether the next append must be empty, because a large probe with the same entries may still be in transit.
+        """
         return self._large_probe == self.next
 
     def may_send(self, max_messages: int, max_bytes: int) -> bool:
-        """Whether flow control lets another append leave."""
+        """Return whether flow control allows another append."""
         if self.state is REPLICATE:
             return len(self._inflight) < max_messages and self._inflight_bytes < max_bytes
         return self.state is PROBE and not self.probe_sent
 
     def sent(self, last: Index, size: int, commit: Index) -> None:
-        """An append that ends with entry `last` and carries `size` bytes left."""
+        """Record that an append was sent that ends at index `last` and carries `size` payload bytes."""
         self.commit_sent = commit
         if self.state is REPLICATE:
             if last >= self.next:
@@ -85,12 +95,13 @@ class Progress:
                 self._large_probe = self.next
 
     def is_owed_news(self, committed: Index) -> bool:
-        """Whether the peer is to hear by a message of its own what is committed: somebody there waits for an entry that it has."""
+        """Return whether to send the commit index in a message of its own, because the peer awaits an entry that it
+        has."""
         told = self.commit_sent
         return told < self.awaited and told < committed and told < self.match and self.state is REPLICATE
 
     def acknowledged(self, index: Index) -> bool:
-        """The peer holds everything up to `index`. Returns whether that is news."""
+        """Record that the peer holds everything up to `index`. Return whether `match` advanced."""
         while self._inflight and self._inflight[0][0] <= index:
             self._inflight_bytes -= self._inflight.popleft()[1]
         self.probe_sent = False
@@ -101,7 +112,10 @@ class Progress:
         return True
 
     def rejected(self, rejected: Index, meeting_point: Index) -> bool:
-        """The peer does not hold the entry at `rejected`; the logs may meet at `meeting_point`. False: an old story, nothing changes."""
+        """Record that the peer lacks the entry at `rejected`, and that the logs may match at `meeting_point`.
+
+        Returns False, and changes nothing, if the rejection is stale.
+        """
         if self.state is REPLICATE:
             if rejected <= self.match:
                 return False
@@ -114,37 +128,39 @@ class Progress:
         return True
 
     def alive(self) -> None:
-        """The peer answered a heartbeat: a probe that was lost may be sent again."""
+        """Record a heartbeat reply, after which a lost probe may be sent again."""
         self.probe_sent = False
 
     def probe(self, next_index: Index) -> None:
-        """Find out anew where the logs meet, beginning at `next_index`."""
+        """Enter PROBE and search for the match point again, starting at `next_index`."""
         self.state = PROBE
         self.next = max(next_index, self.match + 1)
         self.probe_sent = False
         self._clear()
 
     def replicate(self) -> None:
-        """The logs meet at `match`: pipeline from there."""
+        """Enter REPLICATE and pipeline from `match`."""
         self.state = REPLICATE
         self.next = self.match + 1
         self.probe_sent = False
         self._clear()
 
     def snapshot(self) -> None:
-        """The peer needs a snapshot."""
+        """Enter SNAPSHOT."""
         self.state = SNAPSHOT
         self.probe_sent = False
         self._clear()
 
     def snapshot_finished(self, index: Index) -> None:
-        """The transfer has ended, and brought the peer to `index` at least; 0: it failed. The next append waits for the peer's
-        acknowledgement or a heartbeat's answer."""
+        """Return to PROBE after a snapshot transfer that brought the peer to at least `index` (0 if it failed).
+
+        The next append waits for the peer's acknowledgement or for a heartbeat reply.
+        """
         self.probe(max(self.match, index) + 1)
         self.probe_sent = True
 
     def forgot(self, last: Index) -> None:
-        """The peer is another than before, or has lost the end of its log, or may have: nothing it said before holds."""
+        """Discard all earlier acknowledgements: the peer is a new incarnation, or may have lost the end of its log."""
         self.match = 0
         self.round = 0
         self.probe(last + 1)
@@ -155,5 +171,5 @@ class Progress:
         self._inflight_bytes = 0
 
     def view(self) -> PeerProgress:
-        """What others may see of it."""
+        """Return an immutable copy for callers outside the core."""
         return PeerProgress(self.match, self.next, self.state, self.recently_active, self.counts, self.incarnation)

@@ -1,7 +1,7 @@
-"""Quorum arithmetic: what a majority, or two of them, has agreed on. Pure functions over plain values.
+"""Quorum arithmetic for simple and joint configurations, as pure functions.
 
-A joint configuration decides only what a majority of *each* half decides (thesis, section 4.3); counting the union would be wrong. A
-half without voters decides everything: it imposes no condition.
+A joint configuration needs a majority of *each* half (thesis, section 4.3); a majority of their union is not enough. An
+empty half imposes no condition.
 """
 
 from __future__ import annotations
@@ -21,34 +21,34 @@ class Tally(enum.Enum):
 
 
 UNBOUNDED = (1 << 63) - 1
-"""The agreed number where nobody has to agree."""
+"""The result of `agreed` for an empty set of voters."""
 
 
 def majority(count: int) -> int:
-    """The least number of `count` voters that any two of such groups share a voter."""
+    """Return the size of a majority of `count` voters."""
     return count // 2 + 1
 
 
 def agreed(voters: Sequence[NodeId], reached: Mapping[NodeId, int]) -> int:
-    """The largest number that a majority of `voters` has reached; who is not in `reached` has reached 0.
+    """Return the largest number that a majority of `voters` has reached. Voters missing from `reached` count as 0.
 
-    Used for indices (what is committed, paper section 5.3) and for heartbeat rounds (thesis, section 6.4).
+    The numbers are match indexes (paper, section 5.3) or heartbeat rounds (thesis, section 6.4).
     """
     if not voters:
         return UNBOUNDED
     numbers = sorted([reached.get(voter, 0) for voter in voters])
-    return numbers[(len(numbers) - 1) // 2]  # a majority has reached this one or more
+    return numbers[(len(numbers) - 1) // 2]  # a majority has reached at least this number
 
 
 def agreed_jointly(voters: Sequence[NodeId], outgoing: Sequence[NodeId], reached: Mapping[NodeId, int]) -> int:
-    """The largest number that a majority of each half has reached."""
+    """Return the largest number that a majority of each half has reached."""
     if not outgoing:
         return agreed(voters, reached)
     return min(agreed(voters, reached), agreed(outgoing, reached))
 
 
 def tally(voters: Sequence[NodeId], votes: Mapping[NodeId, bool]) -> Tally:
-    """How an election among `voters` stands with these `votes`."""
+    """Return the state of an election among `voters`, given the `votes` so far."""
     if not voters:
         return Tally.WON
     granted = sum(1 for voter in voters if votes.get(voter) is True)
@@ -61,7 +61,7 @@ def tally(voters: Sequence[NodeId], votes: Mapping[NodeId, bool]) -> Tally:
 
 
 def tally_jointly(voters: Sequence[NodeId], outgoing: Sequence[NodeId], votes: Mapping[NodeId, bool]) -> Tally:
-    """How an election stands that has to be won in both halves."""
+    """Return the state of an election that must be won in both halves."""
     halves = (tally(voters, votes), tally(outgoing, votes))
     if Tally.LOST in halves:
         return Tally.LOST
@@ -69,7 +69,7 @@ def tally_jointly(voters: Sequence[NodeId], outgoing: Sequence[NodeId], votes: M
 
 
 def tally_unanimous(voters: Sequence[NodeId], votes: Mapping[NodeId, bool]) -> Tally:
-    """How an election stands that needs every voter, as the first one of a cluster does."""
+    """Return the state of an election that needs every voter, as a cluster's first election does."""
     if any(votes.get(voter) is False for voter in voters):
         return Tally.LOST
     return Tally.WON if all(votes.get(voter) for voter in voters) else Tally.PENDING

@@ -1,13 +1,15 @@
-"""Linearizable reads without the log: ReadIndex rounds, and leases.
+"""Linearizable reads that bypass the log: ReadIndex rounds and leader leases.
 
-A *round* is a broadcast of heartbeats with a number. When a quorum has answered round r, this node led at the time when r began: no
-other leader had committed anything by then (thesis, section 6.4). Every read that was asked for before r began is therefore
-linearizable at the commit index that r began with, once that is applied; all such reads share the round. Numbers only grow within a
-term, and a new term begins with a new object, so an answer can never be taken for that to another round.
+A *round* is a numbered broadcast of heartbeats. Replies from a quorum to round r prove that this node was the leader
+when r began, so no other leader had committed anything by then (thesis, section 6.4). Every read requested before r
+began is therefore linearizable once the commit index at the start of r is applied, and all such reads share the round.
+Round numbers only grow within a term and each term has its own tracker, so a reply is never credited to the wrong
+round.
 
-The lease: for some ticks after the *beginning* of a round no other leader can exist, if a quorum promised then not to vote for an
-election timeout. Who promises is who has the replicated configuration that says so, and answered the round: the leader counts only those. A
-lease holds only while clocks drift less than the bound, and it is given up for the rest of the term when leadership is handed over.
+A *lease* starts at the beginning of a round. If a quorum then promised not to vote for an election timeout, no other
+leader can exist until the lease ends. The leader counts a node's reply as a promise only if the node has the
+configuration entry that enables leases. A lease is safe only while clock drift stays within the configured bound.
+Starting a leadership transfer revokes it for the rest of the term.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from raftkv.raft.types import Index
 
 
 class Round:
-    """One broadcast: the commit index when it began, and the reads that it serves."""
+    """One heartbeat round: the commit index at its start, and the reads that it serves."""
 
     __slots__ = ("contexts", "index", "number")
 
@@ -29,7 +31,7 @@ class Round:
 
 
 class Reads:
-    """The reads of one leader in one term."""
+    """The pending reads, heartbeat rounds and lease of one leader in one term."""
 
     def __init__(self) -> None:
         self.newest = 0
@@ -39,28 +41,28 @@ class Reads:
         self._waiting: list[int] = []
         self._rounds: deque[Round] = deque()
         self._began: deque[tuple[int, int]] = deque()
-        """When rounds began by which the lease may yet be renewed: numbers and ticks."""
+        """The number and start tick of each round that may still renew the lease."""
 
     @property
     def waiting(self) -> bool:
-        """Whether reads wait for a round to begin."""
+        """Whether any reads are waiting for a round to begin."""
         return bool(self._waiting)
 
     @property
     def serving(self) -> bool:
-        """Whether a round that serves reads is not confirmed yet."""
+        """Whether an unconfirmed round has reads attached to it."""
         return any(round_.contexts for round_ in self._rounds)
 
     def ask(self, context: int) -> None:
-        """A read wants to be served by the next round."""
+        """Queue a read for the next round."""
         self._waiting.append(context)
 
     def begin(self, tick: int, committed: Index, may_serve: bool, leases: bool) -> int:
-        """A new round begins. It serves every read that waits, if the leader has committed in its own term. With `leases` it may renew the
-        lease.
+        """Begin a round and return its number.
 
-        Returns:
-            The number of the round.
+        Args:
+            may_serve: Whether the leader has committed an entry in its term. If so, the round takes all waiting reads.
+            leases: Whether the round may renew the lease.
         """
         self.newest += 1
         if leases:
@@ -72,26 +74,26 @@ class Reads:
         return self.newest
 
     def confirmed(self, number: int) -> list[Round]:
-        """A quorum has answered round `number`: the rounds up to it, with their reads."""
+        """Remove and return the rounds up to `number`, to which a quorum has replied."""
         done: list[Round] = []
         while self._rounds and self._rounds[0].number <= number:
             done.append(self._rounds.popleft())
         return done
 
     def promised(self, number: int, lease_ticks: int) -> None:
-        """A quorum that knows of leases, and promises more than `lease_ticks`, has answered round `number`."""
+        """Renew the lease: a quorum replied to round `number` and promised not to vote for more than `lease_ticks`."""
         while self._began and self._began[0][0] <= number:
             self._lease_until = self._began.popleft()[1] + lease_ticks
 
     def forget_leases(self) -> None:
-        """Nobody need promise anything from now on."""
+        """Drop the lease and pending renewals, because lease reads are being disabled."""
         self._began.clear()
         self._lease_until = -1
 
     def has_lease(self, tick: int) -> bool:
-        """Whether no other leader can exist at `tick`."""
+        """Return whether the lease is valid at `tick`."""
         return not self._lease_given_up and tick < self._lease_until
 
     def give_up_lease(self) -> None:
-        """Leadership may pass to another node with this node's consent: the promise of the others is void."""
+        """Revoke the lease for the rest of the term: in a leadership transfer, nodes vote despite their promise."""
         self._lease_given_up = True

@@ -1,9 +1,14 @@
-"""`Ready`: the core's only output, and the small values in it.
+"""`Ready`, the core's only output, and the values that it contains.
 
-The shell handles a Ready in this order: persist (`hard_state`, `snapshot`, `entries`, in that order, one durable step), send
-`messages` at any time, send `messages_after_persist` once it is durable, then call `Raft.persisted(number)`; apply `committed` and
-call `Raft.applied`. Several Readies may be in flight; they become durable in the order of their numbers. A message whose receiver
-is the node itself is handed back to `Raft.step`.
+The runtime handles a Ready as follows:
+
+1. Persist `hard_state`, `snapshot` and `entries`, in that order, as one durable step.
+2. Send `messages` at any time.
+3. Once step 1 is durable, send `messages_after_persist`, then call `Raft.persisted(number)`.
+4. Apply `committed` and call `Raft.applied`.
+
+Several Readies may be in flight; they must become durable in the order of their numbers. A message addressed to the
+node itself is passed back to `Raft.step`.
 """
 
 from __future__ import annotations
@@ -17,7 +22,7 @@ from raftkv.raft.types import Entry, HardState, Incarnation, Index, NodeId, Snap
 
 
 class Role(enum.StrEnum):
-    """What a node is in its current term."""
+    """A node's role in its current term."""
 
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre_candidate"
@@ -26,8 +31,11 @@ class Role(enum.StrEnum):
 
 
 class RoleChange(Struct, frozen=True):
-    """The node's role, its term, or the leader it knows has changed. Reads that were asked for and not answered are void when
-    `role` is not LEADER or the term is new; the shell asks again."""
+    """A change of the node's role, term or known leader.
+
+    If `role` is not LEADER or the term is new, pending read index requests are dropped and the runtime must repeat
+    them.
+    """
 
     role: Role
     term: Term
@@ -35,9 +43,12 @@ class RoleChange(Struct, frozen=True):
 
 
 class Fetch(Struct, frozen=True):
-    """Read entries `first` to `last` (both included, fewer if they exceed `max_bytes`, at least one) from the durable log and hand
-    them to `Raft.fetched(peer, entries)`. `peer` is the node itself when they are wanted for applying. At most one fetch a peer is
-    outstanding. An empty answer says that the log no longer holds `first`."""
+    """A request to read entries from the durable log and pass them to `Raft.fetched(peer, entries)`.
+
+    The range `first` to `last` is inclusive. The runtime returns fewer entries if they exceed `max_bytes`, but at least
+    one; an empty result means that `first` has been compacted. `peer` is the node itself if the entries are needed for
+    applying. At most one fetch per peer is outstanding.
+    """
 
     peer: NodeId
     first: Index
@@ -46,21 +57,21 @@ class Fetch(Struct, frozen=True):
 
 
 class ReadPoint(Struct, frozen=True):
-    """The read asked for as `context` is linearizable once the state machine has applied `index`."""
+    """A confirmed read index: the read identified by `context` is linearizable once `index` has been applied."""
 
     context: int
     index: Index
 
 
 class Ready(Struct, frozen=True, gc=False):
-    """One numbered batch of effects."""
+    """One numbered batch of work for the runtime."""
 
     number: int
     hard_state: HardState | None = None
     snapshot: SnapshotMeta | None = None
     entries: tuple[Entry, ...] = ()
     commit: Index = 0
-    """The commit index known when this Ready was made: written with the entries, so that a restart knows it."""
+    """The commit index when this Ready was created. It is written with the entries so that it survives a restart."""
     messages: tuple[Message, ...] = ()
     messages_after_persist: tuple[Message, ...] = ()
     committed: tuple[Entry, ...] = ()
@@ -75,7 +86,7 @@ class Ready(Struct, frozen=True, gc=False):
 
 
 class PeerState(enum.StrEnum):
-    """How the leader sends to one peer: one message at a time until the logs are known to meet, then pipelined, or by snapshot."""
+    """How the leader replicates to a peer: one append at a time until the logs match, pipelined, or by snapshot."""
 
     PROBE = "probe"
     REPLICATE = "replicate"
@@ -83,7 +94,7 @@ class PeerState(enum.StrEnum):
 
 
 class PeerProgress(Struct, frozen=True):
-    """What the leader knows of one peer, for operators, WAIT and autopilot."""
+    """The leader's view of one peer, for status reports, WAIT and the autopilot."""
 
     match: Index
     next: Index
@@ -91,4 +102,4 @@ class PeerProgress(Struct, frozen=True):
     recently_active: bool
     counts: bool
     incarnation: Incarnation = 0
-    """Of whom was heard last under this name; 0 before that."""
+    """The incarnation in the latest message from this peer; 0 before the first message."""

@@ -1,16 +1,20 @@
 """The rules for a node whose data directory may be an old copy.
 
-Such a node may have forgotten any number of votes and acknowledgements, which Raft's proofs assume it never does. Each of them went to a
-voter, whose term and log still reflect it. So the node polls the voters, and until a leader has caught it up:
+Such a node may have forgotten any number of votes and acknowledgements, which Raft's proofs assume never happens. Each
+of them went to a voter whose term and log still reflect it. So the node polls the voters, and until a leader has caught
+it up:
 
-- It votes, for itself too, only when every voter has answered, only for a log as new as all of theirs, and only in a term above the terms
-  that they first reported. When all nodes were copied, they still elect a leader as soon as all of them run.
-- It follows a leader and stores entries, but its acknowledgements do not count: it may have helped to depose that leader.
+- It votes, even for itself, only after every voter has replied, only for a log at least as new as all of theirs, and
+  only in a term above the terms that they first reported. If all nodes were restored from copies, they still elect a
+  leader as soon as all of them are running.
+- It follows a leader and stores entries, but its acknowledgements do not count, because it may have helped to depose
+  that leader.
 
-The poll is a PreVote for term 0, which every release refuses with its own term, even while it hears a leader. Format version 1 adds no
-log position to the refusal; the position of such a voter is taken from the PreVotes that it sends while there is no leader.
+The poll is a PreVote for term 0, which every release rejects with its own term, even while it has a leader. Format
+version 1 does not include the log position in the rejection; the position of such a voter is taken from the PreVotes
+that it sends while there is no leader.
 
-How a copy is noticed, and how the mark survives a restart, is the job of `raftkv.old_copy`.
+`raftkv.old_copy` detects old copies and keeps the mark across restarts.
 """
 
 from __future__ import annotations
@@ -36,7 +40,7 @@ class Restored:
         self._answered_at: dict[NodeId, int] = {}
         self._logs: dict[NodeId, LogReport] = {}
         self._term_floor: Term = raft.term
-        """No forgotten vote is of a later term, once every voter has answered."""
+        """Once every voter has replied, no forgotten vote can be from a later term than this."""
         self._target: tuple[Term | None, Index] = (None, 0)
         """The term of the leader, and the index up to which it may rely on this node."""
 
@@ -49,7 +53,7 @@ class Restored:
         self._ticks += 1
 
     def observe(self, message: PreVote | PreVoteResponse) -> None:
-        """Record the term and the log of the sender. A node that lost its directory cannot answer for its predecessor."""
+        """Record the sender's term and log position. A wiped node is ignored: it cannot speak for its predecessor."""
         sender = message.sender
         if sender == self._raft.node or not self._raft.view.knows(sender, message.incarnation):
             return
@@ -63,29 +67,31 @@ class Restored:
             self._logs[sender] = message.log
 
     def _voters(self) -> set[NodeId]:
-        """The other voters, including those that only a newer log knows: members may have been added since the copy was made."""
+        """Return the other voters, including those that only a newer log lists: they were added after the copy was
+        made."""
         raft = self._raft
-        logs = tuple(self._logs.values())  # an embedding program's thread may ask what the node waits for
+        # copied because a thread of an embedding program may call this for a status report
+        logs = tuple(self._logs.values())
         newer = (log for log in logs if (log.last_term, log.last_index) > (raft.log.last_term, raft.log.last))
         return set(raft.view.voting).union(*(log.voters for log in newer)) - {raft.node}
 
     # Voting.
 
     def unanswered(self) -> list[NodeId]:
-        """The voters whose log position is not known yet."""
+        """Return the voters whose log position is not known yet."""
         return sorted(self._voters() - self._logs.keys())
 
     def newer_than(self, last_index: Index, last_term: Term) -> list[NodeId]:
-        """The voters that have reported a log newer than one that ends with this entry."""
+        """Return the voters that reported a log newer than one ending at (`last_index`, `last_term`)."""
         logs = {voter: self._logs[voter] for voter in self._voters() & self._logs.keys()}
         return sorted(voter for voter, log in logs.items() if (log.last_term, log.last_index) > (last_term, last_index))
 
     def is_new_term(self, term: Term) -> bool:
-        """Whether this node cannot have voted in `term` before it was restored."""
+        """Return whether `term` is later than any term in which this node can have voted before it was restored."""
         return term > self._term_floor
 
     def allows_vote(self, term: Term, last_index: Index, last_term: Term) -> bool:
-        """Whether a candidate of `term` whose log ends with this entry may have this node's vote."""
+        """Return whether this node may vote in `term` for a candidate whose log ends at (`last_index`, `last_term`)."""
         return not self.unanswered() and not self.newer_than(last_index, last_term) and self.is_new_term(term)
 
     # Catching up.
@@ -96,22 +102,31 @@ class Restored:
         return self._target[0] == self._raft.term
 
     def saw_append(self, message: Append) -> None:
-        """The first append of a leader bounds what it may have counted: it starts at or after the match index that the leader holds."""
+        """Set the catch-up target from a leader's first append.
+
+        That append starts at or after the leader's match index for this node, so it bounds what the leader may have
+        counted.
+        """
         if not self.has_target:
             self._target = (message.term, max(message.prev_index, message.commit))
 
     def has_leaders_log(self) -> bool:
-        """Whether the durable log reaches the target, and an entry of the leader's term, before which lies all that earlier terms
-        committed."""
+        """Return whether the durable log reaches the target and includes an entry of the leader's term.
+
+        Everything committed in earlier terms precedes such an entry.
+        """
         log, (term, index) = self._raft.log, self._target
         return self.has_target and log.persisted >= index and log.term_at(log.persisted) == term
 
     def silent(self) -> list[NodeId]:
-        """The other voters that have not reported their term."""
+        """Return the other voters that have not reported their term."""
         return sorted(self._raft.view.voting - {self._raft.node} - self._answered_at.keys())
 
     def is_term_current(self) -> bool:
-        """Whether no forgotten vote can have elected the leader of a later term. This node adopts the term of every answer, so answers from
-        all voters prove it. So do answers from a quorum of the others, once an election that was under way has timed out."""
+        """Return whether it is certain that no forgotten vote elected a leader of a later term.
+
+        This node adopts the term of every reply, so replies from all voters prove it. So do replies from a quorum of
+        the other nodes, once any election that was in progress has timed out.
+        """
         raft = self._raft
         return not self.silent() or raft.view.agreed(self._answered_at) >= 2 * raft.config.election_ticks

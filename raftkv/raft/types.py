@@ -1,7 +1,7 @@
-"""The nouns of the protocol: identifiers, log entries, hard state, configurations, snapshot metadata.
+"""The value types of the protocol: identifiers, log entries, hard state, configurations and snapshot metadata.
 
-Everything here is a value: frozen, comparable, and without behaviour beyond questions about itself. The field order of every
-`array_like` class is part of the formats on disk and on the wire; new fields go at the end, with a default.
+All of them are frozen and comparable. The field order of every `array_like` class is part of the disk and wire formats,
+so new fields go at the end and need a default.
 """
 
 from __future__ import annotations
@@ -15,32 +15,35 @@ NodeId = str
 """The name of a node, unique in its cluster, for example ``n1``. Compared and sorted as text."""
 
 _Counter = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
-# What is decoded has to fit in where it goes next, and the next number after it too: fields of 64 bits, in files and in messages.
+# Bounded so that a decoded value, and that value plus 1, fit the 64-bit fields of files and messages.
 
 Term = _Counter
-"""A logical clock for elections (Raft paper, section 5.1). The first election starts term 1; 0 means that there was none."""
+"""A logical clock for elections (paper, section 5.1). The first election starts term 1; 0 means none was held."""
 
 Index = _Counter
 """A position in the log. The first entry has index 1; 0 is the position before it."""
 
 Incarnation = _Counter
-"""A random number in [1, 2**63) that a node draws when its data directory is created: the same name with another incarnation is
-another node, whose promises are unknown. 0 means "not known yet" and matches every incarnation."""
+"""A random number in [1, 2**63) that a node draws when its data directory is created.
+
+The same name with a different incarnation is a different node, which knows nothing of its predecessor's votes and
+acknowledgements. 0 means "not known yet" and matches every incarnation.
+"""
 
 
 class EntryKind(enum.IntEnum):
-    """What the payload of a log entry is."""
+    """The type of a log entry's payload."""
 
     NOOP = 1
-    """Empty: lets a new leader commit in its own term (paper, section 8)."""
+    """An empty entry that lets a new leader commit in its own term (paper, section 8)."""
     BATCH = 2
     """Commands for the state machines, opaque to the core."""
     CONFIGURATION = 3
-    """An encoded `Configuration`, in force from the moment that it is in the log (thesis, section 4.1)."""
+    """An encoded `Configuration`. It takes effect as soon as it is in the log (thesis, section 4.1)."""
 
 
 class EntryId(Struct, frozen=True, array_like=True, gc=False, order=True):
-    """Names one entry for ever: two entries with the same index and term are the same entry (paper, section 5.3)."""
+    """The identity of an entry: two entries with the same index and term are identical (paper, section 5.3)."""
 
     index: Index
     term: Term
@@ -56,19 +59,19 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def id(self) -> EntryId:
-        """The name of this entry."""
+        """The index and term of this entry."""
         return EntryId(self.index, self.term)
 
 
 class HardState(Struct, frozen=True, array_like=True, gc=False):
-    """What a node must never forget: its term and whom it voted for in that term (paper, figure 2)."""
+    """The state that must survive a crash: the current term and the vote cast in it (paper, figure 2)."""
 
     term: Term = 0
     vote: NodeId | None = None
 
 
 class Member(Struct, frozen=True, array_like=True, gc=False, order=True):
-    """One node of a configuration, with the address at which its peers reach it (``host:port``)."""
+    """One node of a configuration, with its peer address (``host:port``)."""
 
     id: NodeId
     incarnation: Incarnation = 0
@@ -76,17 +79,23 @@ class Member(Struct, frozen=True, array_like=True, gc=False, order=True):
 
 
 class Configuration(Struct, frozen=True, array_like=True):
-    """Who takes part in decisions.
+    """The members of the cluster, their roles, and the settings that are replicated with them.
 
-    `members` lists every node, sorted by id. While `outgoing` is not empty the configuration is joint (thesis, section 4.3) and a
-    decision needs a majority of `voters` and a majority of `outgoing`. `learners` receive the log and decide nothing; who is among the
-    outgoing voters too becomes one when the joint phase is over.
-    `lease_reads` is replicated with the membership, because a promise not to vote binds all members or none.
-    `standbys` are the learners that stay learners; the others vote as soon as they have caught up.
-    `promise_ticks` is for how long who has heard a leader votes for nobody else while leases are on, whatever the election timeout of a
-    node is; 0: for that.
-    `replaced` are the outgoing voters whose names have gone to new nodes: in that half they are missed, and nobody counts for them.
-    `autopilot_paused` tells leaders to do nothing by themselves (`raftkv.autopilot`); it is here so that the next leader knows it too.
+    Attributes:
+        members: Every node, sorted by id.
+        voters: The nodes that vote; during a change, the new voters.
+        outgoing: The old voters during a change. While this is not empty the configuration is joint (thesis, section
+            4.3), and a decision needs a majority of `voters` and a majority of `outgoing`.
+        learners: Nodes that receive the log but do not vote. A node that is also in `outgoing` becomes a learner when
+            the joint phase ends.
+        lease_reads: Whether leader leases are enabled. Replicated because a lease is safe only if all members promise
+            not to vote while it runs.
+        standbys: Learners that are never promoted. Other learners become voters once they have caught up.
+        replaced: Outgoing voters whose names now belong to new nodes. They still count in the size of the outgoing set,
+            but no node can vote or acknowledge for them.
+        autopilot_paused: Whether the autopilot is paused. Replicated so that the next leader knows it too.
+        promise_ticks: With leases enabled, how long a node refuses to vote after hearing from a leader, even if its own
+            election timeout is shorter. 0 means the node's own election timeout.
     """
 
     members: tuple[Member, ...] = ()
@@ -101,7 +110,8 @@ class Configuration(Struct, frozen=True, array_like=True):
 
 
 class SnapshotMeta(Struct, frozen=True, array_like=True):
-    """The position in the log that a snapshot stands for, and the configuration in force there. Index 0 is the empty state."""
+    """The last log position that a snapshot covers, and the configuration at that position. Index 0 is the empty state.
+    """
 
     index: Index = 0
     term: Term = 0
@@ -109,14 +119,18 @@ class SnapshotMeta(Struct, frozen=True, array_like=True):
 
 
 class Stored(Struct, frozen=True):
-    """What a node finds on its disk when it starts: the second argument of `Raft`.
+    """The state that a node reads from disk at startup; the second argument of `Raft`.
 
-    `snapshot` is where the log begins: the log holds the entries after it. For a new node it is index 0 with the bootstrap
-    configuration (incarnations 0). `term_runs` names the first entry of each run of equal terms after the snapshot, and `tail`
-    holds the newest entries, as many as fit in the window; `last` is the newest entry (equal to the snapshot's id when the log is
-    empty). `configurations` are the configuration entries after the snapshot, oldest first. `applied` is the index that the state
-    machines hold, `snapshot.index <= applied` unless `fenced`, which says why that state cannot be used, if so. `suspect` is set when
-    the end of the log was unreadable and an acknowledged entry may be missing: the largest index that may be.
+    Attributes:
+        snapshot: Where the log begins; the log holds the entries after it. For a new node this is index 0 with the
+            bootstrap configuration, whose incarnations are 0.
+        term_runs: The first entry of each run of equal terms after the snapshot.
+        tail: The newest entries, as many as fit in the in-memory window.
+        last: The newest entry, or the snapshot's position if the log is empty.
+        configurations: The configuration entries after the snapshot, oldest first.
+        applied: The index that the state machines have reached. At least `snapshot.index` unless `fenced` is set.
+        suspect: Set if the end of the log was unreadable: the largest index that may have been acknowledged and lost.
+        fenced: Set if the node is quarantined: the reason why its state machine cannot be used.
     """
 
     node: NodeId
