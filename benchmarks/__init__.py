@@ -1,1 +1,18 @@
-"""Measurements of raftkv on the machine at hand, as programs that print what they measured."""
+"""The benchmark suite behind `raftkv bench`. benchmarks/README.md explains how to run it and read the results.
+
+A suite is a list of scenarios. A scenario runs for a number of rounds, and each round has one trial per system.
+
+    command        the `raftkv bench` command line
+    suites         the scenarios that make up `quick`, `full`, `against` and `soak`
+    scenarios      runs scenarios, rounds and trials
+    workloads/     the measurements
+    systems/       starts and controls the servers of each system
+    loads/         load generators and helper processes
+    results        the results.json schema, and the recorder that workloads write to
+    legacy_labels  translates the labels of release 0.1.0
+    targets        performance targets and their verdicts
+    compare        compares two runs or two versions
+    tables, report, plots, plot_backend, terminal    output
+    histogram, interpreter, machine, polling, resp   utilities
+    guarantees, spread                               standalone programs, run with `python -m`
+"""

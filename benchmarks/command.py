@@ -1,4 +1,4 @@
-"""`raftkv bench`: measure raftkv and its peers side by side on this machine."""
+"""The `raftkv bench` commands."""
 
 from __future__ import annotations
 
@@ -15,111 +15,120 @@ import click
 import msgspec
 
 from raftkv.server.stop_signals import take_for_ctrl_c
+from raftkv_bench import legacy_labels
 from raftkv_bench.polling import BenchmarkFailed
 
 if TYPE_CHECKING:
     from raftkv_bench.results import Results
-    from raftkv_bench.scenarios import Chapter, System
+    from raftkv_bench.scenarios import Scenario, System
 
 PACKAGES = {"hdrh": "hdrhistogram", "kazoo": "kazoo", "matplotlib": "matplotlib"}
-"""The modules that the suite needs beyond what raftkv does, and the packages that have them."""
+"""The extra modules that the suite needs, mapped to the packages that provide them."""
 
 output_option = click.option(
     "--output",
     type=click.Path(file_okay=False, writable=True, path_type=Path),
-    help="Write results.json, report.md and the plots into this directory; raftkv-bench-DATE-TIME if not given.",
+    help="Directory for results.json, report.md and the plots. Default: raftkv-bench-DATE-TIME.",
 )
 data_dir_option = click.option(
     "--data-dir",
     type=click.Path(file_okay=False, exists=True, path_type=Path),
-    help="The servers keep their data below this directory, so its disk is measured; that of temporary files if not given.",
+    help="Directory for the servers' data; its disk is the one measured. Default: the temporary directory.",
 )
 system_option = click.option(
-    "--system", "systems", multiple=True, help="Measure only this one, such as raftkv or etcd; repeatable."
+    "--system", "systems", multiple=True, help="Measure only this system, such as raftkv or etcd. Repeatable."
 )
-chapter_option = click.option(
+scenario_option = click.option(
+    "--scenario",
     "--chapter",
     "titles",
     multiple=True,
-    help="Measure only the chapters with this in their title, such as neighbours; repeatable.",
+    help="Run only the scenarios whose title contains this text, such as 'pipelined'. Repeatable.",
 )
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 
 
 @click.group()
 def bench() -> None:
-    """Measure raftkv and its peers, side by side, on this machine.
+    """Benchmark raftkv and comparable systems on this machine.
 
-    Every system runs as real server processes with what makes its acknowledged writes durable. What is not installed is skipped, with a
-    line that says how to install it.
+    Each system runs as real server processes, configured so that acknowledged writes are durable. A system that is not
+    installed is skipped, with instructions for installing it.
     """
 
 
 @bench.command()
 @system_option
-@chapter_option
+@scenario_option
 @output_option
 @data_dir_option
 @json_option
 def quick(
     systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
 ) -> None:
-    """Measure the most telling figures, in less than two minutes."""
+    """Measure the key figures in under 2 minutes."""
     _check_packages()
     from raftkv_bench import suites
 
-    _show(_measure("quick", *_chosen(suites.quick(), systems, titles), output, data_dir), as_json)
+    _show(_measure("quick", *_select(suites.quick(), systems, titles), output, data_dir), as_json)
 
 
 @bench.command()
 @system_option
-@chapter_option
+@scenario_option
 @output_option
 @data_dir_option
 @json_option
 def full(
     systems: Sequence[str], titles: Sequence[str], output: Path | None, data_dir: Path | None, as_json: bool
 ) -> None:
-    """Measure everything, in less than forty minutes."""
+    """Run all scenarios in under 40 minutes."""
     _check_packages()
     from raftkv_bench import suites
 
-    _show(_measure("full", *_chosen(suites.full(), systems, titles), output, data_dir), as_json)
+    _show(_measure("full", *_select(suites.full(), systems, titles), output, data_dir), as_json)
 
 
 @bench.command()
 @click.option(
-    "--minutes", type=click.FloatRange(min=0, min_open=True), default=60.0, show_default=True, help="How long."
+    "--minutes",
+    type=click.FloatRange(min=0, min_open=True),
+    default=60.0,
+    show_default=True,
+    help="Duration of the test.",
 )
 @click.option(
     "--rate",
     type=click.IntRange(min=0),
     default=1_000,
     show_default=True,
-    help="Requests a second; 0 for all it can take.",
+    help="Requests per second; 0 for maximum load.",
 )
 @output_option
 @data_dir_option
 @json_option
 def soak(minutes: float, rate: int, output: Path | None, data_dir: Path | None, as_json: bool) -> None:
-    """Load raftkv for an hour, and watch its latency, its memory and its leader."""
+    """Run a long load test, tracking latency, memory and elections."""
     _check_packages()
     from raftkv_bench import suites
 
-    _show(_measure("soak", *_chosen(suites.soak(minutes, rate), ()), output, data_dir), as_json)
+    _show(_measure("soak", *_select(suites.soak(minutes, rate), ()), output, data_dir), as_json)
 
 
 @bench.command()
 @click.argument("python", type=click.Path(dir_okay=False, exists=True))
-@click.option("--rounds", type=click.IntRange(min=2), default=5, show_default=True, help="How often each has its turn.")
+@click.option(
+    "--rounds", type=click.IntRange(min=2), default=5, show_default=True, help="Number of trials per version."
+)
 @output_option
 @data_dir_option
 @json_option
 def against(python: str, rounds: int, output: Path | None, data_dir: Path | None, as_json: bool) -> None:
-    """Measure this raftkv against another version, in turns.
+    """Compare this raftkv with another version in alternating trials.
 
-    PYTHON is the interpreter that has the other one installed. Ends with exit code 1 if this one needs more processor time for a request,
-    by more than the rounds were apart. The other figures depend on who else is busy on this machine.
+    PYTHON is the interpreter that has the other version installed. The exit code is 1 if this version needs more CPU
+    time per request, by more than the spread of the rounds. The other figures depend on other load on this machine and
+    do not affect the exit code.
     """
     _check_packages()
     from raftkv_bench import suites, terminal
@@ -138,7 +147,7 @@ def against(python: str, rounds: int, output: Path | None, data_dir: Path | None
         click.echo(f"FAILED: {line}", err=True)
     verdicts = {change.verdict for change in changes if change.unit == CPU_UNIT}
     if not (verdicts or run.results.failed):
-        raise click.ClickException(f"no processor time was measured: {'; '.join(run.results.skipped)}")
+        raise click.ClickException(f"no CPU time was measured: {'; '.join(run.results.skipped)}")
     sys.exit(1 if run.results.failed or "worse" in verdicts else 0)
 
 
@@ -147,7 +156,7 @@ def against(python: str, rounds: int, output: Path | None, data_dir: Path | None
 @click.argument("after", type=click.Path(dir_okay=False, exists=True, path_type=Path))
 @json_option
 def compare(before: Path, after: Path, as_json: bool) -> None:
-    """Show what changed between two runs, whose results.json are BEFORE and AFTER."""
+    """Compare two runs. BEFORE and AFTER are their results.json files."""
     from raftkv_bench import terminal
     from raftkv_bench.compare import compare as changes
     from raftkv_bench.results import read
@@ -158,7 +167,7 @@ def compare(before: Path, after: Path, as_json: bool) -> None:
         raise click.ClickException(str(error)) from error
     found = changes(old, new)
     if not found:
-        raise click.ClickException("the two runs have no figure of raftkv in common")
+        raise click.ClickException("the two runs have no raftkv figure in common")
     if as_json:
         _print_json(found)
     else:
@@ -167,86 +176,94 @@ def compare(before: Path, after: Path, as_json: bool) -> None:
 
 
 def _check_packages() -> None:
-    """Say what to install, if anything is missing."""
+    """Fail with installation instructions if a required package is missing."""
     if missing := [package for module, package in PACKAGES.items() if find_spec(module) is None]:
-        raise click.ClickException(f"this needs {', '.join(missing)}: pip install {' '.join(missing)}")
+        raise click.ClickException(f"missing packages; run pip install {' '.join(missing)}")
 
 
 def _print_json(value: object) -> None:
     click.echo(msgspec.json.format(msgspec.json.encode(value), indent=2).decode())
 
 
-def _chosen(
-    planned: list[Chapter], names: Sequence[str], titles: Sequence[str] = ()
-) -> tuple[list[Chapter], list[System]]:
-    """The chapters that have one of `titles` in theirs, with the systems that are called `names`, and these systems; all where none is
-    named."""
-    from raftkv_bench.suites import only, taking_part
+def _select(
+    planned: list[Scenario], names: Sequence[str], titles: Sequence[str] = ()
+) -> tuple[list[Scenario], list[System]]:
+    """Return the scenarios whose title contains one of `titles`, restricted to the systems in `names`, and those
+    systems.
+
+    An empty filter selects everything. The titles and names of release 0.1.0 are accepted too.
+    """
+    from raftkv_bench.suites import only, participants
 
     if titles:
-        wanted = [chapter for chapter in planned if any(title.lower() in chapter.title.lower() for title in titles)]
+        wanted = [scenario for scenario in planned if _matches(scenario, titles)]
         if not wanted:
             raise click.UsageError(
-                f"no chapter has that in its title; there are {'; '.join(chapter.title for chapter in planned)}"
+                f"no scenario title matches; choose from: {'; '.join(scenario.title for scenario in planned)}"
             )
         planned = wanted
-    known = {system.name for system in taking_part(planned)}
+    names = [legacy_labels.SYSTEMS.get(name, name) for name in names]
+    known = {system.name for system in participants(planned)}
     if unknown := sorted(set(names) - known):
-        raise click.UsageError(f"there is no system {', '.join(unknown)}; there are {', '.join(sorted(known))}")
+        raise click.UsageError(f"unknown system {', '.join(unknown)}; choose from: {', '.join(sorted(known))}")
     chosen = only(planned, names)
-    return chosen, taking_part(chosen)
+    return chosen, participants(chosen)
+
+
+def _matches(scenario: Scenario, parts: Sequence[str]) -> bool:
+    """Return whether the scenario's current or former title contains any of `parts`, ignoring case."""
+    return any(part.lower() in title.lower() for title in legacy_labels.titles_of(scenario.title) for part in parts)
 
 
 class _Run(NamedTuple):
-    """What came of it, and the directory that has it."""
+    """A run's results and its output directory."""
 
     results: Results
-    place: Path
+    directory: Path
 
 
 def _measure(
-    suite: str, chapters: Sequence[Chapter], systems: Sequence[System], output: Path | None, data_dir: Path | None
+    suite: str, scenarios: Sequence[Scenario], systems: Sequence[System], output: Path | None, data_dir: Path | None
 ) -> _Run:
-    """Run, and write what came of it."""
+    """Run the scenarios and write the output files."""
     from raftkv_bench import terminal
     from raftkv_bench.scenarios import run
     from raftkv_bench.suites import LIMIT_S
 
-    take_for_ctrl_c()  # the servers are ended, and what was measured is written
-    place = output or Path(f"raftkv-bench-{datetime.now():%Y%m%d-%H%M%S}")
-    place.mkdir(parents=True, exist_ok=True)  # who may not write there is told so now, not when everything was measured
+    take_for_ctrl_c()  # on a stop signal, kill the servers and write the partial results
+    directory = output or Path(f"raftkv-bench-{datetime.now():%Y%m%d-%H%M%S}")
+    directory.mkdir(parents=True, exist_ok=True)  # fail on an unwritable path now, not after the whole run
     parent = Path(tempfile.mkdtemp(prefix="raftkv-bench-", dir=data_dir))
     try:
-        with terminal.progress(sum(len(chapter.turns) * chapter.rounds for chapter in chapters)) as progress:
-            results = run(suite, chapters, systems, parent, progress, LIMIT_S.get(suite, float("inf")))
+        with terminal.progress(sum(len(scenario.trials) * scenario.rounds for scenario in scenarios)) as progress:
+            results = run(suite, scenarios, systems, parent, progress, LIMIT_S.get(suite, float("inf")))
             return _Run(
-                results, _write(results, place)
-            )  # before the progress ends, which a terminal that is closed does not take
+                results, _write(results, directory)
+            )  # Write inside the block: closing the progress bar fails if the terminal is gone.
     except BenchmarkFailed as error:
         raise click.ClickException(str(error)) from error
     finally:
-        if not any(parent.iterdir()):  # else it holds the logs of what failed
+        if not any(parent.iterdir()):  # otherwise it holds the logs of failed trials
             parent.rmdir()
-        with suppress(OSError):  # it holds the results
-            place.rmdir()
+        with suppress(OSError):  # fails if the directory holds results
+            directory.rmdir()
 
 
 def _show(run: _Run, as_json: bool) -> NoReturn:
-    """Print the results. Ends with exit code 1 if anything failed."""
+    """Print the results and exit, with code 1 if any trial failed."""
     from raftkv_bench import terminal
 
     if as_json:
         _print_json(run.results)
     else:
         terminal.print_results(run.results)
-        click.echo(
-            f"\n{run.place / 'report.md'} has this with plots; raftkv bench compare takes {run.place / 'results.json'}"
-        )
+        click.echo(f"\nReport with plots: {run.directory / 'report.md'}")
+        click.echo(f"Input for raftkv bench compare: {run.directory / 'results.json'}")
     sys.exit(1 if run.results.failed else 0)
 
 
 def _write(results: Results, directory: Path) -> Path:
-    """Everything about a run in files of `directory`, first what the others are made of."""
+    """Write results.json to `directory`, then the plots and the report, which are derived from it."""
     from raftkv_bench.results import write
 
     write(results, directory / "results.json")

@@ -1,7 +1,7 @@
-"""Two runs beside each other: what got better, what got worse, and what cannot be told.
+"""Compare two runs and classify each change as better, worse, same or unclear.
 
-Runs on different machines, or on one that was busy, differ for that reason alone. So a change counts only where the other systems,
-measured in turns with raftkv, stayed what they were.
+Runs on different or busy machines differ for that reason alone. A change therefore counts only if the other systems,
+which alternated with raftkv, did not change too.
 """
 
 from __future__ import annotations
@@ -11,22 +11,27 @@ from typing import Literal
 
 from msgspec import Struct
 
-from raftkv_bench.results import HIGHER_IS_BETTER, Figure, Results
+from raftkv_bench.results import HIGHER_IS_BETTER, JSON_NAMES, Figure, Results
 from raftkv_bench.tables import REFERENCE
 
 Verdict = Literal["better", "worse", "same", "unclear"]
-LEAST = 0.1
-"""A smaller change is none: a run is never repeated that exactly."""
-LEAST_OF_ONE_ROUND = 1.0
-"""Nobody knows how far a second round would have been from the only one."""
+MIN_CHANGE = 0.1
+"""Relative changes below this are noise: no run is that repeatable."""
+MIN_CHANGE_ONE_ROUND = 1.0
+"""The threshold for a figure with a single round, whose spread is unknown."""
 
 
-class Change(Struct, frozen=True):
-    """A figure of raftkv in both runs. `ratio`: after by before, None where that was 0. `others`: the median of that ratio for the other
-    systems, if any has the figure in both. `verdict`: `same` when the change is no larger than the spread of the rounds, `unclear` when
-    others changed too."""
+class Change(Struct, frozen=True, rename=JSON_NAMES):
+    """A figure of raftkv in two runs.
 
-    chapter: str
+    Attributes:
+        scenario: The scenario's title. Its JSON name is "chapter", as in release 0.1.0.
+        ratio: `after / before`, or None if `before` is 0.
+        others: The median of that ratio over the other systems, or None if none has the figure in both runs.
+        verdict: "same" if the change is within the spread of the rounds; "unclear" if the other systems changed too.
+    """
+
+    scenario: str
     label: str
     unit: str
     before: float
@@ -37,7 +42,7 @@ class Change(Struct, frozen=True):
 
 
 def compare(before: Results, after: Results) -> list[Change]:
-    """All figures of raftkv that both runs have, in the order of the first."""
+    """Compare all figures of raftkv that both runs have, in the order of `before`."""
     found = {(figure.system, figure.key): figure for figure in after.figures}
     pairs = [
         (figure, found[figure.system, figure.key]) for figure in before.figures if (figure.system, figure.key) in found
@@ -45,23 +50,23 @@ def compare(before: Results, after: Results) -> list[Change]:
     changes = []
     for old, new in pairs:
         if old.system == REFERENCE:
-            others = _of_others([pair for pair in pairs if pair[0].key == old.key])
+            others = _others_ratio([pair for pair in pairs if pair[0].key == old.key])
             verdict = _verdict(old, new, others)
             changes.append(
-                Change(old.chapter, old.label, old.unit, old.median, new.median, _ratio(old, new), others, verdict)
+                Change(old.scenario, old.label, old.unit, old.median, new.median, _ratio(old, new), others, verdict)
             )
     return changes
 
 
 def between(results: Results, before: str, after: str) -> list[Change]:
-    """How the system `after` differs from `before`, which took turns in one run."""
+    """Compare the system `after` with the system `before` within one run."""
     found = {figure.key: figure for figure in results.figures if figure.system == before}
     pairs = [
         (found[figure.key], figure) for figure in results.figures if figure.system == after and figure.key in found
     ]
     return [
         Change(
-            old.chapter, old.label, old.unit, old.median, new.median, _ratio(old, new), None, _verdict(old, new, None)
+            old.scenario, old.label, old.unit, old.median, new.median, _ratio(old, new), None, _verdict(old, new, None)
         )
         for old, new in pairs
     ]
@@ -71,16 +76,16 @@ def _ratio(old: Figure, new: Figure) -> float | None:
     return new.median / old.median if old.median else None
 
 
-def _of_others(pairs: list[tuple[Figure, Figure]]) -> float | None:
+def _others_ratio(pairs: list[tuple[Figure, Figure]]) -> float | None:
     ratios = [ratio for old, new in pairs if not old.system.startswith(REFERENCE) and (ratio := _ratio(old, new))]
     return statistics.median(ratios) if ratios else None
 
 
 def _verdict(old: Figure, new: Figure, others: float | None) -> Verdict:
-    least = LEAST if min(len(old.values), len(new.values)) > 1 else LEAST_OF_ONE_ROUND
-    margin = 1 + max(least, old.spread + new.spread)
+    threshold = MIN_CHANGE if min(len(old.values), len(new.values)) > 1 else MIN_CHANGE_ONE_ROUND
+    margin = 1 + max(threshold, old.spread + new.spread)
     if old.median <= new.median * margin and new.median <= old.median * margin:
         return "same"
-    if others is not None and not 1 / (1 + LEAST) <= others <= 1 + LEAST:
+    if others is not None and not 1 / (1 + MIN_CHANGE) <= others <= 1 + MIN_CHANGE:
         return "unclear"
     return "better" if (new.median > old.median) == (old.unit in HIGHER_IS_BETTER) else "worse"

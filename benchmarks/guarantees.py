@@ -1,7 +1,9 @@
-"""What the guarantees of writes and reads cost, and what a killed leader loses: `python -m raftkv_bench.guarantees [--json] [--plot FILE]`.
+"""Measure the latency of each write and read guarantee, and the writes lost when the leader is killed.
 
-One client asks for one thing after the other, at the leader and at another node, of three nodes on this machine. Then the leader is killed
-with SIGKILL under load, again and again, and every write that it had acknowledged is looked for at the nodes that are left.
+Usage: `python -m raftkv_bench.guarantees [--json] [--plot FILE]`.
+
+One client sends sequential requests to the leader and to a follower of a local three-node cluster. Then the leader is
+killed repeatedly with SIGKILL under load, and every write that it acknowledged is looked up on its successor.
 """
 
 from __future__ import annotations
@@ -34,12 +36,12 @@ READS = ("local", "session 0", "bounded 1000", "lease", "linearizable")
 
 
 def main() -> None:
-    """Measure, print a table, draw a plot if asked to."""
+    """Run the measurement, print the results, and plot them if requested."""
     parser = argparse.ArgumentParser(
-        prog="raftkv_bench.guarantees", description="What the guarantees of writes and reads cost."
+        prog="raftkv_bench.guarantees", description="Measure the cost of each write and read guarantee."
     )
     parser.add_argument("--json", action="store_true", help="print JSON instead of a table")
-    parser.add_argument("--plot", type=Path, help="draw the latencies into this file (SVG, PNG)")
+    parser.add_argument("--plot", type=Path, help="plot the latencies to this file (SVG or PNG)")
     arguments = parser.parse_args()
     results = in_new_directory(measure)
     if arguments.plot is not None:
@@ -48,24 +50,27 @@ def main() -> None:
         print(json.dumps(asdict(results), indent=2))
         return
     print(
-        f"{platform.system()} {platform.machine()}, {os.cpu_count()} CPUs; one request after the other, for {SECONDS:g} s each"
+        f"{platform.system()} {platform.machine()}, {os.cpu_count()} CPUs; sequential requests for {SECONDS:g} s each"
     )
-    print(f"An fsync of the disk takes {results.fsync_ms:.2f} ms.\n")
+    print(f"Median fsync latency: {results.fsync_ms:.2f} ms.\n")
     print("| | at the leader: p50, p99 | at another node: p50, p99 |\n|---|---|---|")
     for name, places in results.latency_ms.items():
         cells = " | ".join(f"{place['p50']:.2f} ms, {place['p99']:.2f} ms" for place in places.values())
         print(f"| {name} | {cells} |")
-    print(
-        f"\n| acknowledged by | writes lost in {KILLS} kills of the leader | of so many acknowledged |\n|---|---|---|"
-    )
+    print(f"\n| acknowledged by | writes lost in {KILLS} leader kills | writes acknowledged |\n|---|---|---|")
     for name, row in results.lost.items():
         print(f"| {name} | {row['lost']:,} | {row['acknowledged']:,} |")
 
 
 @dataclass(frozen=True)
 class Results:
-    """`fsync_ms`: of the disk, at the median. `latency_ms`: by what was asked and where, p50 and p99. `lost`: by the acknowledgement,
-    writes lost and acknowledged."""
+    """The results of one run.
+
+    Attributes:
+        fsync_ms: Median fsync latency of the disk.
+        latency_ms: p50 and p99 latency, by request and by the node that received it.
+        lost: Numbers of lost and acknowledged writes, by acknowledgement level.
+    """
 
     fsync_ms: float
     latency_ms: dict[str, dict[str, dict[str, float]]]
@@ -73,10 +78,10 @@ class Results:
 
 
 def measure(directory: Path) -> Results:
-    """All latencies and losses, on one cluster with its data in `directory`."""
+    """Measure all latencies and losses on one cluster that stores its data in `directory`."""
     with Raftkv(directory) as cluster:
         leader = cluster.wait_for_leader()
-        switch_leases_on(cluster, leader)
+        enable_leases(cluster, leader)
         other = next(node for node in cluster.nodes if node != leader)
         places = {"leader": leader, "another node": other}
         latencies: dict[str, dict[str, dict[str, float]]] = {
@@ -93,16 +98,16 @@ def measure(directory: Path) -> Results:
         return Results(fsync_ms(directory), latencies, {ack: losses(cluster, ack) for ack in ACKS})
 
 
-def switch_leases_on(cluster: Raftkv, leader: Node) -> None:
-    """Let leaders read by a lease: without that, `lease` costs what `linearizable` does."""
+def enable_leases(cluster: Raftkv, leader: Node) -> None:
+    """Enable leader leases. Without them a `lease` read costs as much as a `linearizable` one."""
     status = cluster.status(leader) or {}
     answer = ask(leader.client_port, b"RAFTKV.CHANGE", str(status.get("configuration")).encode(), b"leases", b"on")
     if answer is None or not answer.startswith(b":"):
-        raise BenchmarkFailed(f"leases could not be switched on: {answer!r}")
+        raise BenchmarkFailed(f"could not enable leases: {answer!r}")
 
 
 def latency(node: Node, setting: str, request: Sequence[bytes]) -> dict[str, float]:
-    """The latencies of `request` at `node`, asked again and again on one connection that said `setting`, in ms."""
+    """Return the p50 and p99 latency of `request` in ms, on a connection configured by the command `setting`."""
     data = encode(*request)
     taken = []
     with (
@@ -120,25 +125,25 @@ def latency(node: Node, setting: str, request: Sequence[bytes]) -> dict[str, flo
                 stream.readline()
             taken.append((time.perf_counter() - began) * 1000)
             if line.startswith(b"-"):
-                raise BenchmarkFailed(f"{request[0].decode()} was answered {line!r}")
+                raise BenchmarkFailed(f"{request[0].decode()} failed with {line!r}")
     cuts = statistics.quantiles(taken, n=100)
     return {"p50": cuts[49], "p99": cuts[98]}
 
 
 def expect(line: bytes, wanted: bytes) -> None:
     if not line.startswith(wanted):
-        raise BenchmarkFailed(f"{wanted!r} was expected, and {line!r} came")
+        raise BenchmarkFailed(f"expected {wanted!r}, got {line!r}")
 
 
 def losses(cluster: Raftkv, ack: str) -> dict[str, int]:
-    """Kill the leader under load, `KILLS` times; how many writes that it acknowledged the others do not have."""
+    """Kill the leader under load `KILLS` times, and count the acknowledged writes that its successors lack."""
     acknowledged = lost = 0
     for kill in range(KILLS):
         leader = cluster.wait_for_leader()
         keys: list[bytes] = []
         writers = [
             threading.Thread(
-                target=write_until_it_breaks, args=(leader, ack, b"%s:%d:%d:" % (ack.encode(), kill, number), keys)
+                target=write_until_failure, args=(leader, ack, b"%s:%d:%d:" % (ack.encode(), kill, number), keys)
             )
             for number in range(WRITERS)
         ]
@@ -150,14 +155,14 @@ def losses(cluster: Raftkv, ack: str) -> dict[str, int]:
             writer.join()
         successor = cluster.wait_for_leader(but_not=leader)
         acknowledged += len(keys)
-        lost += sum(ask_for(successor, keys))
+        lost += sum(find_missing(successor, keys))
         cluster.start(leader)
         cluster.wait_until_caught_up(leader)
     return {"lost": lost, "acknowledged": acknowledged}
 
 
-def write_until_it_breaks(node: Node, ack: str, prefix: bytes, keys: list[bytes]) -> None:
-    """Write keys of its own at `node`, and note those that it acknowledges."""
+def write_until_failure(node: Node, ack: str, prefix: bytes, keys: list[bytes]) -> None:
+    """Write unique keys to `node` until a write fails, and append the acknowledged ones to `keys`."""
     try:
         with (
             socket.create_connection((HOST, node.client_port), timeout=30) as connection,
@@ -177,11 +182,11 @@ def write_until_it_breaks(node: Node, ack: str, prefix: bytes, keys: list[bytes]
         return
 
 
-def ask_for(node: Node, keys: Sequence[bytes]) -> list[bool]:
-    """For each of `keys`, whether `node` does not have it.
+def find_missing(node: Node, keys: Sequence[bytes]) -> list[bool]:
+    """Return, for each of `keys`, whether it is missing on `node`.
 
     Raises:
-        BenchmarkFailed: it does not say. A write that it tells nothing of is not counted as kept.
+        BenchmarkFailed: The node replied with an error. A write that cannot be checked must not count as kept.
     """
     lost = []
     with (
@@ -191,13 +196,13 @@ def ask_for(node: Node, keys: Sequence[bytes]) -> list[bool]:
         connection.sendall(b"".join(encode(b"EXISTS", key) for key in keys))
         for _ in keys:
             if (line := stream.readline()) not in (b":0\r\n", b":1\r\n"):
-                raise BenchmarkFailed(f"EXISTS was answered {line!r}")
+                raise BenchmarkFailed(f"EXISTS failed with {line!r}")
             lost.append(line == b":0\r\n")
     return lost
 
 
 def draw(results: Results, path: Path) -> None:
-    """Bars for the latencies, one group a guarantee."""
+    """Plot the latencies as a bar chart with one group per guarantee."""
     rows = results.latency_ms
     figure, axes = pyplot().subplots(figsize=(8, 4.2), layout="constrained")
     for offset, (place, colour) in enumerate((("leader", "#2b6cb0"), ("another node", "#dd6b20"))):
@@ -205,7 +210,7 @@ def draw(results: Results, path: Path) -> None:
         tops = [row[place]["p99"] for row in rows.values()]
         places = [number + (offset - 0.5) * 0.38 for number in range(len(rows))]
         axes.barh(
-            places, heights, height=0.36, color=colour, label=f"asked at {'the ' if place == 'leader' else ''}{place}"
+            places, heights, height=0.36, color=colour, label=f"sent to {'the ' if place == 'leader' else ''}{place}"
         )
         axes.hlines(places, heights, tops, colors=colour, linewidth=1.2)
         axes.plot(tops, places, "|", color=colour, markersize=6)
@@ -213,7 +218,7 @@ def draw(results: Results, path: Path) -> None:
     axes.invert_yaxis()
     axes.set_xscale("log")
     axes.xaxis.set_major_formatter("{x:g}")
-    axes.set_xlabel("milliseconds; the bar is the median, the line ends at the 99th percentile")
+    axes.set_xlabel("latency in ms (bar: median, whisker: p99)")
     axes.spines[["top", "right"]].set_visible(False)
     axes.legend(frameon=False, loc="lower right")
     save(figure, path)

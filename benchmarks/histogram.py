@@ -1,4 +1,4 @@
-"""Latencies in HDR histograms: microseconds up to an hour, three digits kept. A text holds one, and texts can be merged."""
+"""Latencies as HDR histograms (1 µs to 1 hour, 3 significant digits), encoded as strings that can be merged."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ DIGITS = 3
 
 
 def encoded(latencies_s: Iterable[float]) -> str:
-    """The histogram of latencies that are given in seconds, in the format that HdrHistogram's tools read."""
+    """Return a histogram of `latencies_s` in the standard HdrHistogram encoding."""
     histogram = HdrHistogram(1, HIGHEST_US, DIGITS)
     for latency in latencies_s:
         histogram.record_value(max(1, round(latency * 1_000_000)))
@@ -20,7 +20,7 @@ def encoded(latencies_s: Iterable[float]) -> str:
 
 
 def percentiles_ms(texts: Iterable[str], percentiles: Iterable[float]) -> list[float]:
-    """What the latencies in all of `texts` are at `percentiles`, in milliseconds; 100 is the slowest."""
+    """Merge the encoded histograms and return their `percentiles` in milliseconds. Percentile 100 is the maximum."""
     merged = HdrHistogram(1, HIGHEST_US, DIGITS)
     for text in texts:
         merged.decode_and_add(text.encode())

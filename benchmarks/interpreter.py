@@ -1,7 +1,7 @@
-"""How the Python that runs the servers was built, on which their speed depends (docs/performance.md).
+"""Detect the build options of the Python interpreter, which affect server speed (see docs/performance.md).
 
-Profile-guided optimisation (PGO) arranges the interpreter for what ran while it was built; link-time optimisation (LTO) looks across its
-source files. Neither is the default of a build from source.
+Profile-guided optimisation (PGO) tunes the interpreter for a training workload, and link-time optimisation (LTO)
+optimises across source files. A build from source enables neither by default.
 """
 
 from __future__ import annotations
@@ -9,22 +9,25 @@ from __future__ import annotations
 import re
 
 OPTIONS = {"PGO": "--enable-optimizations", "LTO": "--with-lto"}
-"""What each is called when an interpreter is configured."""
-OF_A_SYSTEM = "--prefix=/usr'"
-"""Interpreters that are a part of Linux. Debian's and Ubuntu's have both, but tell the arguments of another build, which has neither."""
-ADVICE = "this Python was built without PGO, and all of raftkv is slower for it: docs/performance.md says what to do"
+"""The `configure` option that enables each optimisation."""
+DISTRIBUTION_PREFIX = "--prefix=/usr'"
+"""Marks a Linux distribution's interpreter. Debian's and Ubuntu's have PGO and LTO, but report the arguments of a
+different build that has neither."""
+ADVICE = "this Python was built without PGO, which makes raftkv slower; see docs/performance.md"
 
 
 def optimizations(arguments: str | None) -> list[str] | None:
-    """Which of PGO and LTO an interpreter has that was configured with `arguments`; None where these do not tell, or there are none, as
-    on Windows."""
+    """Return which of PGO and LTO the `configure` `arguments` enable.
+
+    Return None if the arguments are inconclusive or absent, as on Windows.
+    """
     if not arguments:
         return None
     found = [name for name, option in OPTIONS.items() if re.search(f"{option}(?!=no)", arguments)]
-    return None if not found and OF_A_SYSTEM in arguments else found
+    return None if not found and DISTRIBUTION_PREFIX in arguments else found
 
 
 def named(version: str, found: list[str] | None) -> str:
-    """For a report. `found`: see `optimizations`."""
-    built = "how it was built is not known" if found is None else " and ".join(found) or "neither PGO nor LTO"
+    """Describe an interpreter for a report. `found` is the result of `optimizations`."""
+    built = "build options unknown" if found is None else " and ".join(found) or "neither PGO nor LTO"
     return f"Python {version} ({built})"

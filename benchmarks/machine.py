@@ -1,4 +1,4 @@
-"""The machine at hand: what it is, and how long its disk takes to make something durable, which bounds every system that is measured."""
+"""Describe this machine and measure its CPU use and its fsync latency, which bounds every durable write."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ BLOCK_BYTES = 4096
 FSYNC_SECONDS = 0.3
 PAUSE_SECONDS = 0.005
 NO_DISK_MS = 0.01
-"""An fsync that takes less has reached no disk."""
+"""A faster fsync cannot have reached a disk."""
 _STAT = Path("/proc/stat")
 
 
 def describe(directory: Path) -> Machine:
-    """This machine, for servers with their data in `directory`."""
+    """Describe this machine. `directory` is where the servers store their data."""
     pages = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") if hasattr(os, "sysconf") else 0
     system = f"{platform.system()} {platform.release()} {platform.machine()}"
     return Machine(
@@ -47,27 +47,29 @@ def _processor() -> str:
 
 
 def fsync_ms(directory: Path, size_bytes: int = BLOCK_BYTES) -> float:
-    """The median time that it takes to append `size_bytes` to a file in `directory` and have them on the disk.
+    """Return the median time to append `size_bytes` to a file in `directory` and fsync it.
 
     Raises:
-        BenchmarkFailed: the disk does not take them.
+        BenchmarkFailed: The write failed, for example because the disk is full.
     """
     end = time.perf_counter() + FSYNC_SECONDS
     return statistics.median(_fsyncs_ms(directory, lambda: time.perf_counter() < end, size_bytes))
 
 
 @contextmanager
-def fsyncs_beside(directory: Path) -> Iterator[list[float]]:
-    """How long others wait for the disk of `directory` meanwhile: every few milliseconds somebody appends 4 KiB to a file there. The list
-    has what that took him, in milliseconds, when this is over.
+def concurrent_fsyncs(directory: Path) -> Iterator[list[float]]:
+    """Append and fsync 4 KiB in `directory` every few milliseconds while the context is open.
+
+    This shows how long an unrelated writer waits for the disk. On exit, the yielded list receives the latencies in
+    milliseconds.
 
     Raises:
-        BenchmarkFailed: the disk did not take them. That is said when this is over.
+        BenchmarkFailed: A write failed. Raised on exit.
     """
     over = threading.Event()
     taken: list[float] = []
-    with ThreadPoolExecutor(1) as somebody:
-        fsyncs = somebody.submit(_fsyncs_ms, directory, lambda: not over.wait(PAUSE_SECONDS))
+    with ThreadPoolExecutor(1) as executor:
+        fsyncs = executor.submit(_fsyncs_ms, directory, lambda: not over.wait(PAUSE_SECONDS))
         try:
             yield taken
         finally:
@@ -76,7 +78,7 @@ def fsyncs_beside(directory: Path) -> Iterator[list[float]]:
 
 
 def _fsyncs_ms(directory: Path, again: Callable[[], bool], size_bytes: int = BLOCK_BYTES) -> list[float]:
-    """What each takes: one, and more as long as `again` says so."""
+    """Time one append and fsync, repeat while `again()` is true, and return the times."""
     path, block = directory / "fsync", os.urandom(size_bytes)
     taken: list[float] = []
     sync = getattr(os, "fdatasync", os.fsync)
@@ -91,20 +93,18 @@ def _fsyncs_ms(directory: Path, again: Callable[[], bool], size_bytes: int = BLO
     except OSError as error:
         with suppress(OSError):
             path.unlink()
-        raise BenchmarkFailed(
-            f"the disk of {directory} does not take {size_bytes >> 10:,} KiB more: {error.strerror}"
-        ) from error
+        raise BenchmarkFailed(f"cannot write {size_bytes >> 10:,} KiB in {directory}: {error.strerror}") from error
     return taken
 
 
 @contextmanager
-def processors_at_work(period_s: float = 0.2) -> Iterator[list[float]]:
-    """A list that gets, for each `period_s` meanwhile, how many processors were not idle. It stays empty where /proc does not tell."""
+def busy_cores(period_s: float = 0.2) -> Iterator[list[float]]:
+    """Yield a list that receives the number of busy cores every `period_s`. It stays empty without /proc."""
     found: list[float] = []
     end = threading.Event()
 
     def ticks() -> tuple[int, int, int]:
-        """Those at work and all since the start, and the processors; see proc_stat(5)."""
+        """Return the busy ticks and total ticks since boot, and the number of cores. See proc_stat(5)."""
         together, *each = [line.split()[1:9] for line in _STAT.read_text().splitlines() if line.startswith("cpu")]
         spent = list(map(int, together))
         return sum(spent) - spent[3] - spent[4], sum(spent), len(each)

@@ -1,4 +1,4 @@
-"""matplotlib, for all that draw: into files, the same bytes each time."""
+"""Shared matplotlib setup: plots are written to files, and the same data gives the same bytes."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from raftkv_bench.polling import BenchmarkFailed
 
 
 def pyplot() -> Any:
-    """matplotlib's.
+    """Return `matplotlib.pyplot` with a non-interactive backend.
 
     Raises:
-        BenchmarkFailed: it is not installed.
+        BenchmarkFailed: matplotlib is not installed.
     """
     try:
         import matplotlib
@@ -25,6 +25,6 @@ def pyplot() -> Any:
 
 
 def save(figure: Any, path: Path) -> None:
-    """Write a picture, and forget it."""
+    """Write `figure` to `path` and close it."""
     figure.savefig(path, dpi=120, metadata={"Date": None} if path.suffix == ".svg" else None)
     pyplot().close(figure)

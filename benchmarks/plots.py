@@ -1,4 +1,4 @@
-"""Results as pictures: figures by how many clients, bytes or keys there were; latencies by percentile; what happened over time."""
+"""Plot results: figures against clients, bytes or keys; latency by percentile; and time series."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftkv_bench.results import Curve, Distribution, Figure, Results
 
 COLOURS: Final = {
     "raftkv": "#2b6cb0", "etcd": "#dd6b20", "Redis": "#c53030", "ZooKeeper": "#2f855a", "PySyncObj": "#805ad5",
-    "sketch": "#d69e2e", "nothing": "#a0aec0",
+    "baseline": "#d69e2e", "null": "#a0aec0",
 }  # fmt: skip
 PERCENTILES: Final = (
     0.0,
@@ -40,11 +40,11 @@ Drawn = TypeVar("Drawn", Figure, Distribution, Curve)
 
 
 def draw(results: Results, directory: Path) -> list[Path]:
-    """Everything that is worth a picture, as PNG files whose names begin with the `file_name` of the chapter."""
+    """Write all plots as PNG files and return their paths. Each name starts with the `file_name` of its scenario."""
     paths: list[Path] = []
 
     def page(
-        chapter: str, kind: str, parts: dict[str, list[Drawn]], draw_part: Callable[[Any, list[Drawn]], None]
+        scenario: str, kind: str, parts: dict[str, list[Drawn]], draw_part: Callable[[Any, list[Drawn]], None]
     ) -> None:
         rows = -(-len(parts) // COLUMNS)
         figure, grid = pyplot().subplots(
@@ -62,39 +62,39 @@ def draw(results: Results, directory: Path) -> list[Path]:
             axes.set_title(title, fontsize=10)
             axes.spines[["top", "right"]].set_visible(False)
             axes.legend(frameon=False, fontsize=8)
-        figure.suptitle(chapter, fontsize=12)
-        paths.append(directory / f"{file_name(chapter)}.{kind}.png")
+        figure.suptitle(scenario, fontsize=12)
+        paths.append(directory / f"{file_name(scenario)}.{kind}.png")
         save(figure, paths[-1])
 
-    for chapter, figures in _by(
-        lambda one: one.chapter, (one for one in results.figures if one.at is not None)
+    for scenario, figures in _group_by(
+        lambda one: one.scenario, (one for one in results.figures if one.at is not None)
     ).items():
-        for unit, own in _by(lambda one: one.unit, figures).items():
+        for unit, own in _group_by(lambda one: one.unit, figures).items():
             series = {
                 name: found
-                for name, found in _by(lambda one: one.name, own).items()
+                for name, found in _group_by(lambda one: one.name, own).items()
                 if len({one.at for one in found}) > 1
             }
             if series:
-                page(chapter, {"/s": "throughput", "ms": "latency"}.get(unit, file_name(unit)), series, _by_at)
-    for chapter, distributions in _by(lambda one: one.chapter, results.distributions).items():
-        page(chapter, "percentiles", _by(lambda one: one.name, distributions), _percentiles)
-    for chapter, curves in _by(lambda one: one.chapter, results.curves).items():
-        page(chapter, "time", _by(lambda one: one.name, curves), _over_time)
+                page(scenario, {"/s": "throughput", "ms": "latency"}.get(unit, file_name(unit)), series, _by_parameter)
+    for scenario, distributions in _group_by(lambda one: one.scenario, results.distributions).items():
+        page(scenario, "percentiles", _group_by(lambda one: one.name, distributions), _percentiles)
+    for scenario, curves in _group_by(lambda one: one.scenario, results.curves).items():
+        page(scenario, "time", _group_by(lambda one: one.name, curves), _over_time)
     return paths
 
 
-def _by(key: Callable[[Drawn], str], found: Iterable[Drawn]) -> dict[str, list[Drawn]]:
-    """`found` by their `key`, in their order."""
+def _group_by(key: Callable[[Drawn], str], found: Iterable[Drawn]) -> dict[str, list[Drawn]]:
+    """Group `found` by `key`, preserving order."""
     groups: dict[str, list[Drawn]] = {}
     for one in found:
         groups.setdefault(key(one), []).append(one)
     return groups
 
 
-def _by_at(axes: Any, figures: Sequence[Figure]) -> None:
-    """A line a system: the medians, with the range of the rounds."""
-    for system, own in _by(lambda one: one.system, figures).items():
+def _by_parameter(axes: Any, figures: Sequence[Figure]) -> None:
+    """Draw each system's medians as a line, with the range of the rounds as a band."""
+    for system, own in _group_by(lambda one: one.system, figures).items():
         own = sorted(own, key=lambda one: one.at or 0)
         x, medians = [one.at for one in own], [one.median for one in own]
         colour = COLOURS.get(system)
@@ -107,7 +107,7 @@ def _by_at(axes: Any, figures: Sequence[Figure]) -> None:
     axes.set_xticks(ticks, [f"{tick:,.0f}" for tick in ticks], fontsize=8)
     axes.minorticks_off()
     axes.set_xlabel(figures[0].at_unit)
-    axes.set_ylabel({"/s": "a second"}.get(figures[0].unit, figures[0].unit))
+    axes.set_ylabel({"/s": "per second"}.get(figures[0].unit, figures[0].unit))
     if figures[0].unit == "ms":
         axes.set_yscale("log")
     else:
@@ -116,7 +116,7 @@ def _by_at(axes: Any, figures: Sequence[Figure]) -> None:
 
 
 def _percentiles(axes: Any, distributions: Sequence[Distribution]) -> None:
-    """A line a system, over percentiles that are further apart the closer they are to 100."""
+    """Draw each system's latency by percentile, on an axis that stretches the tail."""
     for one in distributions:
         x = [1 / (1 - percentile / 100) for percentile in PERCENTILES]
         axes.plot(x, percentiles_ms(one.histograms, PERCENTILES), color=COLOURS.get(one.system), label=one.system)
@@ -127,8 +127,8 @@ def _percentiles(axes: Any, distributions: Sequence[Distribution]) -> None:
         [1 / (1 - percentile / 100) for percentile in MARKED], [f"{percentile:g} %" for percentile in MARKED]
     )
     axes.minorticks_off()
-    axes.set_xlabel("of the requests")
-    axes.set_ylabel("took at most so many ms")
+    axes.set_xlabel("percentile")
+    axes.set_ylabel("latency (ms)")
 
 
 def _over_time(axes: Any, curves: Sequence[Curve]) -> None:

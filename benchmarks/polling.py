@@ -1,4 +1,4 @@
-"""Waiting for a condition in another process, and the error for all that keeps a measurement from being made."""
+"""Polling for a condition in another process, and the suite's two exceptions."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ WAIT_SECONDS = 120.0
 
 
 class BenchmarkFailed(Exception):
-    """Servers or tools did not do what a measurement needs; what was measured before still holds."""
+    """A server or tool failed during a measurement. Earlier measurements remain valid."""
 
 
 class NotMeasured(Exception):
-    """What is needed for this measurement is not there. The message says what, and how to get it."""
+    """A prerequisite of this measurement is missing. The message names it and says how to get it."""
 
 
 def wait_for(what: str, probe: Callable[[], Found | None], timeout_s: float = WAIT_SECONDS) -> Found:
-    """The first answer of `probe` that is true.
+    """Call `probe` until it returns a true value, and return that value.
 
     Raises:
-        BenchmarkFailed: there was none in time; the message names `what`.
+        BenchmarkFailed: `timeout_s` elapsed. The message names `what`.
     """
     deadline = time.monotonic() + timeout_s
     while time.monotonic() < deadline:
@@ -30,4 +30,4 @@ def wait_for(what: str, probe: Callable[[], Found | None], timeout_s: float = WA
         if found:
             return found
         time.sleep(0.01)
-    raise BenchmarkFailed(f"waited {timeout_s:g} s in vain for {what}")
+    raise BenchmarkFailed(f"timed out after {timeout_s:g} s waiting for {what}")

@@ -1,4 +1,4 @@
-"""A run as a Markdown page: what was measured where, the tables, the plots, and what is missing."""
+"""Render a run as a Markdown report: the environment, tables, plots, and skipped or failed measurements."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from raftkv_bench.targets import target_tables
 
 
 def markdown(results: Results, plots: Sequence[Path]) -> str:
-    """The page. `plots` lie beside it."""
+    """Return the report. It links to `plots`, which must be in the same directory."""
     lines = [f"# raftkv bench {results.suite}, {results.began[:10]}", ""]
     lines += [f"- {line}" for line in facts(results)]
     lines += ["", *(f"{note}  " for note in NOTES)]
@@ -26,9 +26,9 @@ def markdown(results: Results, plots: Sequence[Path]) -> str:
     if clients := client_tables(results):
         lines += [
             "",
-            "## What the load generators used",
+            "## Load generator CPU use",
             "",
-            "Processors, on average. etcd's tools use all that there are, others one.",
+            "Average cores used. etcd's tools can use all cores; the other generators use at most one.",
         ]
         for table in clients:
             lines += _table(table, "###")
@@ -39,7 +39,7 @@ def markdown(results: Results, plots: Sequence[Path]) -> str:
 
 
 def facts(results: Results) -> list[str]:
-    """Where and how it was measured, a line each."""
+    """Return lines that describe the machine and the measured systems."""
     machine = results.machine
     python = interpreter.named(machine.python, machine.python_built_with)
     found = [
@@ -48,11 +48,9 @@ def facts(results: Results) -> list[str]:
     ]
     if results.fsync_ms:
         low, median, high = min(results.fsync_ms), statistics.median(results.fsync_ms), max(results.fsync_ms)
-        found.append(f"4 KiB are on disk after {median:.2f} ms ({low:.2f} to {high:.2f} during the run)")
+        found.append(f"a 4 KiB fsync takes {median:.2f} ms ({low:.2f} to {high:.2f} during the run)")
         if median < NO_DISK_MS:
-            found.append(
-                f"**that is no disk: {machine.directory} keeps nothing, so no figure here says what durable writes cost**"
-            )
+            found.append(f"**{machine.directory} is not on a disk, so these figures omit the cost of durability**")
     if machine.python_built_with is not None and "PGO" not in machine.python_built_with:
         found.append(interpreter.ADVICE)
     return found + [
@@ -61,16 +59,16 @@ def facts(results: Results) -> list[str]:
 
 
 def client_cost(results: Results) -> str:
-    """What the load generators used at most, for each system; nothing when there were none."""
+    """Return a line with the load generator's peak CPU use for each system, or "" if there was no generator."""
     most: dict[str, float] = {}
     for figure in results.figures:
         most[figure.system] = max([most.get(figure.system, 0.0), *figure.client_cores])
-    told = ", ".join(f"{system} {cores:.2f}" for system, cores in most.items() if cores)
-    return f"Processors that the load generators used at most: {told}." if told else ""
+    summary = ", ".join(f"{system} {cores:.2f}" for system, cores in most.items() if cores)
+    return f"Peak cores used by the load generators: {summary}." if summary else ""
 
 
 def file_name(title: str) -> str:
-    """`title` as the beginning of the name of a file."""
+    """Convert `title` to a file name prefix."""
     return "".join(letter if letter.isalnum() else "-" for letter in title.lower()).strip("-")
 
 

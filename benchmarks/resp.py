@@ -1,4 +1,4 @@
-"""As much of Redis's protocol as measurements need: requests, and the answer to one of them."""
+"""A minimal RESP client for setting up and probing servers."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ BATCH = 1_000
 
 
 def encode(*arguments: bytes) -> bytes:
-    """A request."""
+    """Encode a request."""
     return b"*%d\r\n" % len(arguments) + b"".join(b"$%d\r\n%b\r\n" % (len(part), part) for part in arguments)
 
 
 def ask(port: int, *arguments: bytes, timeout_s: float = 10.0) -> bytes | None:
-    """The answer to one request on a connection of its own: a line as it is, the content of a bulk string, None without an answer."""
+    """Send one request on a new connection.
+
+    Return the content of a bulk string reply, the raw first line of any other reply, or None if there is no reply.
+    """
     try:
         with (
             socket.create_connection((HOST, port), timeout=timeout_s) as connection,
@@ -27,23 +30,24 @@ def ask(port: int, *arguments: bytes, timeout_s: float = 10.0) -> bytes | None:
             line = stream.readline().rstrip()
             if line.startswith(b"$") and line != b"$-1":
                 content = stream.read(size := int(line[1:]))
-                return content if len(content) == size else None  # the server ended in the middle of it
+                return content if len(content) == size else None  # None: the server closed in mid-reply
             return line or None
     except OSError:
         return None
 
 
 def key(number: int) -> bytes:
-    """The key that redis-benchmark gives to `number`: 16 bytes."""
+    """Return the 16-byte key that redis-benchmark uses for `number`."""
     return b"key:%012d" % number
 
 
 def fill(port: int, keys: range, value_bytes: int) -> None:
-    """Set `keys` on one connection, some at a time, with the next ones on their way before these are answered. Their values are random
-    bytes, which no database can compress: one letter again and again would take hardly any space or time.
+    """Write `keys` on one connection in pipelined batches.
+
+    The values are random, so they do not compress. A repeated byte would take almost no disk space or time.
 
     Raises:
-        BenchmarkFailed: a SET was refused.
+        BenchmarkFailed: A SET was rejected.
     """
     values = random.Random(value_bytes)
     batch = max(1, min(BATCH, (4 << 20) // value_bytes))
@@ -54,5 +58,5 @@ def fill(port: int, keys: range, value_bytes: int) -> None:
             connection.sendall(b"".join(encode(b"SET", key(number), values.randbytes(value_bytes)) for number in part))
             for _ in range(unanswered):
                 if (line := stream.readline()) != b"+OK\r\n":
-                    raise BenchmarkFailed(f"a SET was answered {line!r}")
+                    raise BenchmarkFailed(f"SET failed with {line!r}")
             unanswered = len(part)

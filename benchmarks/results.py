@@ -1,28 +1,39 @@
-"""What a run of the suite came to, as it is written to JSON, and the notebook in which workloads note it."""
+"""The schema of results.json, and the recorder through which workloads add to it."""
 
 from __future__ import annotations
 
 import statistics
 from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
+from raftkv_bench import legacy_labels
 from raftkv_bench.polling import BenchmarkFailed
 
 FORMAT = 1
+JSON_NAMES = {"scenario": "chapter"}
+"""Attributes that keep their name of release 0.1.0 in JSON."""
 SATURATED_CORES = 0.9
-"""A load generator of one thread that uses more than this has hardly more to give."""
+"""A single-threaded load generator that uses more of a core than this is close to saturation."""
 HIGHER_IS_BETTER = {"/s", "MB/s"}
-"""Units of which more is better; of all others less is."""
+"""Units in which a higher value is better. In all others, lower is better."""
 
 
-class Figure(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One thing that was measured of one system. `values`: one a round. `at`: for how many of `at_unit` (clients, bytes, keys), where
-    the same was measured for several. `client_cores`: the processors that the load generator used, one a round, where there was one."""
+class Figure(Struct, frozen=True, kw_only=True, omit_defaults=True, rename=JSON_NAMES):
+    """One measured quantity of one system.
 
-    chapter: str
+    Attributes:
+        values: One value per round.
+        at: The parameter value, if the quantity was measured at several.
+        at_unit: The unit of `at`: clients, bytes or keys.
+        client_cores: Cores that the load generator used in each round; empty if there was no generator.
+    """
+
+    scenario: str
     name: str
     system: str
     unit: str
@@ -33,12 +44,12 @@ class Figure(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def key(self) -> tuple[str, str, str, float | None]:
-        """What other systems, or other runs, have under the same key can be compared."""
-        return self.chapter, self.name, self.unit, self.at
+        """Figures with equal keys are comparable across systems and runs."""
+        return self.scenario, self.name, self.unit, self.at
 
     @property
     def label(self) -> str:
-        """The name, and for how many."""
+        """The name, followed by the parameter value if there is one."""
         if self.at is None:
             return self.name
         return f"{self.name}, {self.at:,.0f} {self.at_unit if self.at != 1 else self.at_unit.removesuffix('s')}"
@@ -50,28 +61,28 @@ class Figure(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def spread(self) -> float:
-        """How far the rounds were from the median at most, as a part of it."""
+        """The largest deviation of a round from the median, as a fraction of the median."""
         return max(abs(value - self.median) for value in self.values) / self.median if self.median else 0.0
 
     @property
     def limited_by_client(self) -> bool:
-        """Whether the load generator may have been the limit, and not the system."""
+        """Whether the load generator, rather than the system, may have been the bottleneck."""
         return bool(self.client_cores) and statistics.median(self.client_cores) > SATURATED_CORES
 
 
-class Distribution(Struct, frozen=True):
-    """Latencies of one system: a histogram a round, see `raftkv_bench.histogram`."""
+class Distribution(Struct, frozen=True, rename=JSON_NAMES):
+    """Latencies of one system, as one histogram per round. See `raftkv_bench.histogram`."""
 
-    chapter: str
+    scenario: str
     name: str
     system: str
     histograms: list[str]
 
 
-class Curve(Struct, frozen=True):
-    """Something of one system over time: for each of `x`, a value in `unit`."""
+class Curve(Struct, frozen=True, rename=JSON_NAMES):
+    """A time series of one system. `x` is in `x_unit`, and `y` in `unit`."""
 
-    chapter: str
+    scenario: str
     name: str
     system: str
     x_unit: str
@@ -81,7 +92,7 @@ class Curve(Struct, frozen=True):
 
 
 class Machine(Struct, frozen=True):
-    """Where it was measured. `python_built_with`: PGO, LTO, both or neither; None where that is not known, as in older results."""
+    """The machine of a run. `python_built_with` lists PGO and LTO, and is None if unknown, as in older results."""
 
     system: str
     processor: str
@@ -93,7 +104,7 @@ class Machine(Struct, frozen=True):
 
 
 class SystemFacts(Struct, frozen=True):
-    """What was measured. `settings`: what it ran with."""
+    """A measured system, its version and its configuration."""
 
     name: str
     version: str
@@ -101,7 +112,12 @@ class SystemFacts(Struct, frozen=True):
 
 
 class Results(Struct, kw_only=True):
-    """A whole run. `fsync_ms`: what it took to get 4 KiB onto the disk, once before each part of the run. `skipped` says why."""
+    """A whole run.
+
+    Attributes:
+        fsync_ms: Latency of a 4 KiB fsync, measured before each scenario.
+        skipped: Measurements that were skipped, each with the reason.
+    """
 
     format: int = FORMAT
     suite: str
@@ -118,18 +134,41 @@ class Results(Struct, kw_only=True):
 
 
 def read(path: Path) -> Results:
-    """The results in the file `path`.
+    """Read a results file, translating any labels of release 0.1.0 to the current ones.
 
     Raises:
-        BenchmarkFailed: it holds none that this version can read.
+        BenchmarkFailed: The file holds no results that this version can read.
     """
     try:
         found = msgspec.json.decode(path.read_bytes(), type=Results)
     except msgspec.MsgspecError as error:
-        raise BenchmarkFailed(f"{path} holds no results of raftkv bench: {error}") from error
+        raise BenchmarkFailed(f"{path} is not a raftkv bench results file: {error}") from error
     if found.format != FORMAT:
-        raise BenchmarkFailed(f"{path} has format {found.format}, and this version reads {FORMAT}: measure again")
-    return found
+        raise BenchmarkFailed(
+            f"{path} has format {found.format}, but this version reads format {FORMAT}; run the benchmark again"
+        )
+    return _with_current_labels(found)
+
+
+_Labelled = TypeVar("_Labelled", Figure, Distribution, Curve)
+
+
+def _with_current_labels(results: Results) -> Results:
+    def relabel(item: _Labelled) -> _Labelled:
+        return replace(
+            item,
+            scenario=legacy_labels.SCENARIOS.get(item.scenario, item.scenario),
+            name=legacy_labels.current_name(item.name),
+            system=legacy_labels.SYSTEMS.get(item.system, item.system),
+        )
+
+    return replace(
+        results,
+        systems=[replace(one, name=legacy_labels.SYSTEMS.get(one.name, one.name)) for one in results.systems],
+        figures=[replace(relabel(one), unit=legacy_labels.UNITS.get(one.unit, one.unit)) for one in results.figures],
+        distributions=[relabel(one) for one in results.distributions],
+        curves=[relabel(one) for one in results.curves],
+    )
 
 
 def write(results: Results, path: Path) -> None:
@@ -137,21 +176,21 @@ def write(results: Results, path: Path) -> None:
     path.write_bytes(msgspec.json.format(msgspec.json.encode(results), indent=1) + b"\n")
 
 
-class Notebook:
-    """Where the workloads of one system in one chapter note what they measure; each round adds to what the ones before it noted.
+class Recorder:
+    """Records the measurements of one system in one scenario. Each round appends to the earlier rounds' figures.
 
     Args:
-        results: of the whole run.
-        chapter: the title.
-        system: whose turn it is.
-        say: shows people what happens now.
+        results: The results of the whole run.
+        scenario: The scenario's title.
+        system: The system's name.
+        set_status: Shows the user what the trial is doing.
     """
 
-    def __init__(self, results: Results, chapter: str, system: str, say: Callable[[str], None]) -> None:
+    def __init__(self, results: Results, scenario: str, system: str, set_status: Callable[[str], None]) -> None:
         self._results = results
-        self._chapter = chapter
+        self._chapter = scenario
         self._system = system
-        self.say = say
+        self.set_status = set_status
 
     def figure(
         self,
@@ -162,9 +201,9 @@ class Notebook:
         at_unit: str = "",
         client_cores: float | None = None,
     ) -> None:
-        """Note a figure; see `Figure`."""
+        """Record one round's value of a figure. See `Figure`."""
         new = Figure(
-            chapter=self._chapter,
+            scenario=self._chapter,
             name=name,
             system=self._system,
             unit=unit,
@@ -181,22 +220,22 @@ class Notebook:
             figure.client_cores.append(client_cores)
 
     def latencies(self, name: str, histogram: str) -> None:
-        """Note a histogram."""
+        """Record one round's latency histogram."""
         found = (
             one
             for one in self._results.distributions
-            if (one.chapter, one.name, one.system) == (self._chapter, name, self._system)
+            if (one.scenario, one.name, one.system) == (self._chapter, name, self._system)
         )
         if (distribution := next(found, None)) is None:
             self._results.distributions.append(distribution := Distribution(self._chapter, name, self._system, []))
         distribution.histograms.append(histogram)
 
     def point(self, name: str, x_unit: str, unit: str, x: float, y: float) -> None:
-        """Note the next point of a curve."""
+        """Append a point to a curve."""
         found = (
             one
             for one in self._results.curves
-            if (one.chapter, one.name, one.system) == (self._chapter, name, self._system)
+            if (one.scenario, one.name, one.system) == (self._chapter, name, self._system)
         )
         if (curve := next(found, None)) is None:
             self._results.curves.append(curve := Curve(self._chapter, name, self._system, x_unit, unit, [], []))
@@ -204,7 +243,7 @@ class Notebook:
         curve.y.append(y)
 
     def skip(self, why: str) -> None:
-        """Note that something of this system was not measured, once."""
+        """Record why a measurement was skipped. Duplicates are ignored."""
         line = f"{self._system}: {why}"
         if line not in self._results.skipped:
             self._results.skipped.append(line)

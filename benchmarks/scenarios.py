@@ -1,6 +1,7 @@
-"""The order of a run: chapter by chapter, in each round after round, and in each round one system after the other, A B A B.
+"""Run scenarios. Each scenario has rounds, and each round has one trial per system.
 
-So a machine that gets slower meanwhile does so for all. Only the system whose turn it is runs, with new data.
+The systems alternate (A B A B), so a machine that slows down during the run affects all of them alike. Only one system
+runs at a time, and each trial starts with empty data directories.
 """
 
 from __future__ import annotations
@@ -16,80 +17,82 @@ from typing import Protocol, TypeVar
 
 from raftkv_bench.machine import describe, fsync_ms
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured
-from raftkv_bench.results import Notebook, Results, SystemFacts
+from raftkv_bench.results import Recorder, Results, SystemFacts
 from raftkv_bench.systems.servers import Servers
 
-Measure = Callable[[Path, Notebook], None]
-"""One turn of a system: its data goes into an empty directory, what it comes to into the notebook."""
+Measure = Callable[[Path, Recorder], None]
+"""One trial. It stores its data in the given empty directory and writes its figures to the recorder."""
 Kind = TypeVar("Kind", bound=Servers)
 
 
 @dataclass(frozen=True)
-class Chapter:
-    """What is measured together. `turns`: by the names of the systems."""
+class Scenario:
+    """A measurement of several systems. `trials` maps each system's name to its trial."""
 
     title: str
-    turns: Mapping[str, Measure]
+    trials: Mapping[str, Measure]
     rounds: int = 1
 
 
 class System(Protocol):
-    """What takes part: a class of servers, or anything that says the same of itself."""
+    """A measured system: a `Servers` class, or any object with the same descriptive members."""
 
     name: str
     settings: str
 
     def missing(self) -> str | None:
-        """What keeps it from being measured here, and how to install it."""
+        """Return why the system cannot be measured here and how to install it, or None if it can."""
 
     def version(self) -> str:
-        """The version that is installed."""
+        """Return the installed version."""
 
 
 class Progress(Protocol):
-    """Shows how far a run is."""
+    """Displays the progress of a run."""
 
-    def turn(self, title: str, system: str, round_: str) -> None:
-        """The next turn begins."""
+    def trial(self, title: str, system: str, round_: str) -> None:
+        """Report the start of a trial."""
 
-    def say(self, text: str) -> None:
-        """What happens in this turn now."""
+    def set_status(self, text: str) -> None:
+        """Report what the current trial is doing."""
 
 
-def on(workload: Callable[[Kind, Notebook], None], *systems: type[Kind]) -> dict[str, Measure]:
-    """Turns in which `workload` measures new servers of each of `systems`."""
+def on(workload: Callable[[Kind, Recorder], None], *systems: type[Kind]) -> dict[str, Measure]:
+    """Return one trial per system. Each starts new servers and runs `workload` on them."""
 
-    def turn(system: type[Kind]) -> Measure:
-        def measure(directory: Path, notebook: Notebook) -> None:
+    def trial(system: type[Kind]) -> Measure:
+        def measure(directory: Path, recorder: Recorder) -> None:
             with system(directory) as servers:
-                workload(servers, notebook)
+                workload(servers, recorder)
 
         return measure
 
-    return {system.name: turn(system) for system in systems}
+    return {system.name: trial(system) for system in systems}
 
 
 def run(
     suite: str,
-    chapters: Sequence[Chapter],
+    scenarios: Sequence[Scenario],
     systems: Sequence[System],
     parent: Path,
     progress: Progress,
     limit_s: float = float("inf"),
 ) -> Results:
-    """Measure all `chapters`. A turn that fails is noted with the place of its logs, and the others go on. An interrupt (Ctrl-C), or a
-    disk that is full, ends the run, and is noted; what was measured before is in the results.
+    """Run `scenarios` and return the results.
+
+    A failed trial is recorded with the location of its logs, and the run continues. Ctrl-C or a full disk is recorded
+    and ends the run; the results then hold everything measured so far.
 
     Args:
-        suite: the name, for the report.
-        chapters: in their order.
-        systems: all that have a turn in them. The turns of those that are not installed are left out, and noted.
-        parent: an existing directory, on the disk that is to be measured.
-        progress: is told what happens.
-        limit_s: after so long no turn begins. Those that are left out are noted.
+        suite: The suite's name, for the report.
+        scenarios: The scenarios, in order.
+        systems: All systems that have trials. Those that are not installed are recorded as skipped.
+        parent: An existing directory on the disk to measure.
+        progress: Receives progress updates.
+        limit_s: Time after which the remaining trials are recorded as skipped.
 
     Raises:
-        BenchmarkFailed: a system does not tell its version. Nothing was measured.
+        BenchmarkFailed: A system did not report its version. Nothing was measured.
     """
     began = time.monotonic()
     missing = {system.name: why for system in systems if (why := system.missing()) is not None}
@@ -101,36 +104,36 @@ def run(
     )
     results.skipped += [f"{name}: {why}" for name, why in missing.items()]
     try:
-        for chapter in chapters:
+        for scenario in scenarios:
             results.fsync_ms.append(fsync_ms(parent))
-            for round_, (name, measure) in product(range(1, chapter.rounds + 1), chapter.turns.items()):
-                progress.turn(chapter.title, name, f"round {round_} of {chapter.rounds}")
-                notebook = Notebook(results, chapter.title, name, progress.say)
+            for round_, (name, measure) in product(range(1, scenario.rounds + 1), scenario.trials.items()):
+                progress.trial(scenario.title, name, f"round {round_} of {scenario.rounds}")
+                recorder = Recorder(results, scenario.title, name, progress.set_status)
                 if name in missing:
                     continue
                 if time.monotonic() - began > limit_s:
-                    notebook.skip(f"no time was left for round {round_} of {chapter.title}")
+                    recorder.skip(f"time limit reached before round {round_} of {scenario.title}")
                 else:
-                    _take_turn(measure, notebook, parent, results, f"{chapter.title}, {name}")
+                    _run_trial(measure, recorder, parent, results, f"{scenario.title}, {name}")
     except KeyboardInterrupt:
         results.failed.append("interrupted")
-    except BenchmarkFailed as error:  # no turn ends so: the disk can take none
+    except BenchmarkFailed as error:  # raised by the fsync probe, not by a trial: the disk is unusable
         results.failed.append(str(error))
     results.seconds = time.monotonic() - began
     return results
 
 
-def _take_turn(measure: Measure, notebook: Notebook, parent: Path, results: Results, what: str) -> None:
-    directory = parent / f"turn-{time.monotonic_ns()}"
+def _run_trial(measure: Measure, recorder: Recorder, parent: Path, results: Results, what: str) -> None:
+    directory = parent / f"trial-{time.monotonic_ns()}"
     directory.mkdir()
     try:
-        measure(directory, notebook)
+        measure(directory, recorder)
     except NotMeasured as reason:
-        notebook.skip(str(reason))
+        recorder.skip(str(reason))
     except KeyboardInterrupt:
         shutil.rmtree(directory)
         raise
-    except Exception as error:  # whatever it is, half an hour of other turns is not lost for it
+    except Exception as error:  # no error in one trial may discard the results of the others
         why = str(error) if isinstance(error, BenchmarkFailed | OSError) else repr(error)
         results.failed.append(f"{what}: {' '.join(why.split())}; the logs are in {directory}")
         return

@@ -1,7 +1,9 @@
-"""Where reads go when a node dies and comes back: `python -m raftkv_bench.spread [--policy NAME] [--json] [--plot FILE]`.
+"""Show how the Python client spreads reads when a node dies and restarts.
 
-The Python client spreads reads over three nodes on this machine. One that follows is killed with SIGKILL and started again, meanwhile each
-node is asked how many reads it has served. The client reads at a steady pace, well below what the nodes can do.
+Usage: `python -m raftkv_bench.spread [--policy NAME] [--json] [--plot FILE]`.
+
+The client reads from three local nodes at a steady rate, well below their capacity. One follower is killed with SIGKILL
+and later restarted. Throughout, each node is polled for the number of reads it has served.
 """
 
 from __future__ import annotations
@@ -25,8 +27,8 @@ from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.systems.servers import HOST, Node, in_new_directory
 
 READERS = 4
-PACE_S = 0.02
-"""How often a reader reads. One that was kept waiting catches up."""
+READ_INTERVAL_S = 0.02
+"""Interval between one reader's requests. A delayed reader catches up."""
 STEP_S = 0.25
 KILL_S = 5.0
 START_S = 10.0
@@ -34,13 +36,13 @@ END_S = 25.0
 
 
 def main() -> None:
-    """Measure, print what each node served, draw it if asked to."""
+    """Run the measurement, print each node's read rate, and plot it if requested."""
     parser = argparse.ArgumentParser(
-        prog="raftkv_bench.spread", description="Where reads go when a node dies and comes back."
+        prog="raftkv_bench.spread", description="Show how reads are spread when a node dies and restarts."
     )
-    parser.add_argument("--policy", default="round-robin", help="how the client spreads its reads (docs/client.md)")
+    parser.add_argument("--policy", default="round-robin", help="the client's policy for spreading reads")
     parser.add_argument("--json", action="store_true", help="print JSON instead of a table")
-    parser.add_argument("--plot", type=Path, help="draw the reads of each node over time into this file (SVG, PNG)")
+    parser.add_argument("--plot", type=Path, help="plot each node's read rate to this file (SVG or PNG)")
     arguments = parser.parse_args()
     results = in_new_directory(lambda directory: measure(directory, arguments.policy))
     if arguments.plot is not None:
@@ -48,19 +50,19 @@ def main() -> None:
     if arguments.json:
         print(json.dumps(asdict(results), indent=2))
         return
-    print(f"reads a second of each node, spread by {results.policy}; {results.killed} is killed after {KILL_S:g} s\n")
-    phases = (("before", 0.0, KILL_S), ("while it is away", KILL_S, START_S), ("in the last 5 s", END_S - 5, END_S))
+    print(f"reads/s per node with {results.policy}; {results.killed} is killed after {KILL_S:g} s\n")
+    phases = (("before", 0.0, KILL_S), ("while it is down", KILL_S, START_S), ("in the last 5 s", END_S - 5, END_S))
     for name, begin_s, end_s in phases:
         rates = "  ".join(f"{node} {results.rate(node, begin_s, end_s):4.0f}" for node in results.served)
         print(f"{name:18} {rates}")
     print(
-        f"\n{results.answered:,} reads were answered, {results.failed} failed; the slowest took {results.slowest_ms:.0f} ms"
+        f"\n{results.answered:,} reads succeeded, {results.failed} failed; the slowest took {results.slowest_ms:.0f} ms"
     )
 
 
 @dataclass
 class Results:
-    """`served`: for each node, how many reads it served in each step that ended at `times_s`."""
+    """The results of one run. `served` has each node's read count in the intervals that end at `times_s`."""
 
     policy: str
     killed: str
@@ -71,7 +73,7 @@ class Results:
     slowest_ms: float = 0.0
 
     def rate(self, node: str, begin_s: float, end_s: float) -> float:
-        """Reads a second that `node` served from `begin_s` to `end_s`."""
+        """Return the reads per second that `node` served between `begin_s` and `end_s`."""
         found = [
             count for when_s, count in zip(self.times_s, self.served[node], strict=True) if begin_s < when_s <= end_s
         ]
@@ -79,7 +81,7 @@ class Results:
 
 
 def measure(directory: Path, policy: str) -> Results:
-    """Read, kill, start again, and count, on a cluster with its data in `directory`."""
+    """Run the measurement on a cluster that stores its data in `directory`."""
     with Raftkv(directory) as cluster:
         leader = cluster.wait_for_leader()
         victim = next(node for node in cluster.nodes if node != leader)
@@ -93,7 +95,7 @@ def measure(directory: Path, policy: str) -> Results:
 
 
 def watch(cluster: Raftkv, victim: Node, results: Results) -> None:
-    """Count step by step, and kill and start `victim` when it is time."""
+    """Sample the read counts every `STEP_S`, and kill and restart `victim` on schedule."""
     began = time.perf_counter()
     counts = {node.name: reads_of(node) or 0 for node in cluster.nodes}
     todo = [(KILL_S, cluster.kill), (START_S, cluster.start)]
@@ -110,7 +112,7 @@ def watch(cluster: Raftkv, victim: Node, results: Results) -> None:
 
 
 def reads_of(node: Node) -> int | None:
-    """How many GETs `node` has served since it started; None when it is away."""
+    """Return the number of GETs that `node` has served since it started, or None if it is down."""
     answer = ask(node.client_port, b"INFO", b"commandstats", timeout_s=1.0)
     found = re.search(rb"cmdstat_get:calls=(\d+)", answer or b"")
     return int(found[1]) if found else 0 if answer is not None else None
@@ -118,14 +120,14 @@ def reads_of(node: Node) -> int | None:
 
 @contextmanager
 def reading(client: Client[bytes], results: Results) -> Iterator[None]:
-    """Read all the while, in threads."""
+    """Read continuously in background threads while the context is open."""
     stop = threading.Event()
     lock = threading.Lock()
 
     def read() -> None:
         due = time.perf_counter()
         while not stop.wait(max(0.0, due - time.perf_counter())):
-            due += PACE_S
+            due += READ_INTERVAL_S
             began = time.perf_counter()
             try:
                 client.get("key")
@@ -149,7 +151,7 @@ def reading(client: Client[bytes], results: Results) -> Iterator[None]:
 
 
 def draw(results: Results, path: Path) -> None:
-    """One band a node, as high as the reads a second that it served."""
+    """Plot each node's reads per second as stacked bands."""
 
     def rates(counts: Sequence[int]) -> list[float]:
         return [count / STEP_S for count in (*counts, counts[-1])]
@@ -159,13 +161,13 @@ def draw(results: Results, path: Path) -> None:
     colours = ("#2b6cb0", "#dd6b20", "#718096")
     axes.stackplot([0.0, *results.times_s], bands, labels=results.served, colors=colours, step="post", linewidth=0)
     top = max(map(sum, zip(*bands, strict=True))) * 1.18
-    for when_s, what in ((KILL_S, "killed"), (START_S, "started again")):
+    for when_s, what in ((KILL_S, "killed"), (START_S, "restarted")):
         axes.axvline(when_s, color="black", linewidth=0.8, linestyle=":")
         axes.text(when_s + 0.15, top * 0.93, f"{results.killed} is {what}", fontsize=9)
     axes.set_xlim(0, END_S)
     axes.set_ylim(0, top)
     axes.set_xlabel("seconds")
-    axes.set_ylabel("reads served a second")
+    axes.set_ylabel("reads per second")
     axes.spines[["top", "right"]].set_visible(False)
     handles, names = axes.get_legend_handles_labels()
     figure.legend(handles[::-1], names[::-1], frameon=False, loc="outside right center")

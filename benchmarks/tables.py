@@ -1,4 +1,4 @@
-"""Results as tables: one a chapter, with a column for each system. The terminal and the report show the same."""
+"""Format results as one table per scenario with a column per system, for both the terminal and the report."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from raftkv_bench.results import Figure, Results
 
 REFERENCE = "raftkv"
 NOTES = (
-    "Each figure is the median of its rounds, and ± how far they were from it at most.",
+    "Each figure is the median of its rounds, ± the largest deviation from it.",
     f"[2.5]: {REFERENCE}'s figure is 2.5 times this one.",
-    "*: the load generator had hardly more to give, so the system may be able to do more.",
-    "~: with the best or the worst rounds, the verdict on a target would be the other one.",
+    "*: the load generator was nearly saturated, so the system may be faster than shown.",
+    "~: the best or worst round would reverse the verdict on this target.",
 )
 
 
 class Table(NamedTuple):
-    """`rows`: a label, a unit, and a cell for each of `systems`."""
+    """A table. Each row has a label, a unit, and a cell for each of `systems`."""
 
     title: str
     systems: list[str]
@@ -25,23 +25,23 @@ class Table(NamedTuple):
 
 
 def tables(results: Results) -> list[Table]:
-    """The figures of all chapters."""
-    return _made_of(results.figures, _cell)
+    """Return the figures of all scenarios as tables."""
+    return _build_tables(results.figures, _cell)
 
 
 def client_tables(results: Results) -> list[Table]:
-    """What the load generators used, for all figures that had one."""
+    """Return tables of the load generators' CPU use."""
     figures = [figure for figure in results.figures if figure.client_cores]
-    return _made_of(figures, lambda figure, _: f"{sum(figure.client_cores) / len(figure.client_cores):.2f}")
+    return _build_tables(figures, lambda figure, _: f"{sum(figure.client_cores) / len(figure.client_cores):.2f}")
 
 
-def _made_of(figures: Iterable[Figure], cell: Callable[[Figure, Figure | None], str]) -> list[Table]:
-    """One table for each chapter of `figures`. `cell` is told the figure, and that of the reference in the same row."""
-    chapters: dict[str, list[Figure]] = {}
+def _build_tables(figures: Iterable[Figure], cell: Callable[[Figure, Figure | None], str]) -> list[Table]:
+    """Build one table per scenario. `cell` receives a figure and raftkv's figure in the same row, if any."""
+    scenarios: dict[str, list[Figure]] = {}
     for figure in figures:
-        chapters.setdefault(figure.chapter, []).append(figure)
+        scenarios.setdefault(figure.scenario, []).append(figure)
     found = []
-    for title, own in chapters.items():
+    for title, own in scenarios.items():
         systems = list(dict.fromkeys(figure.system for figure in own))
         rows: dict[object, dict[str, Figure]] = {}
         for figure in own:
@@ -68,7 +68,7 @@ def _cell(figure: Figure, reference: Figure | None) -> str:
 
 
 def number(value: float) -> str:
-    """`value` with three digits that count, at least."""
+    """Format `value` with about three significant digits, keeping all digits before the decimal point."""
     if abs(value) >= 100 or value == 0:
         return f"{value:,.0f}"
     return f"{value:.{1 if abs(value) >= 10 else 2 if abs(value) >= 0.1 else 3}f}"

@@ -1,4 +1,4 @@
-"""What people see in a terminal: how far a run is, and what it came to."""
+"""Terminal output: progress, results and comparisons."""
 
 from __future__ import annotations
 
@@ -19,49 +19,49 @@ from raftkv_bench.scenarios import Progress
 from raftkv_bench.tables import NOTES, number, tables
 from raftkv_bench.targets import target_tables
 
-WIDE = 160
-"""Columns where there is no terminal, so that a log has whole lines."""
+LOG_WIDTH = 160
+"""Output width when not writing to a terminal, so that lines in a log are not wrapped."""
 COLOURS = {"better": "green", "worse": "red", "same": "dim", "unclear": "yellow"}
 
 
-class _Shown:
-    """A bar that counts turns, on standard error."""
+class _ProgressBar:
+    """Shows progress as a bar on standard error."""
 
-    def __init__(self, bar: Bar, turns: int) -> None:
+    def __init__(self, bar: Bar, trials: int) -> None:
         self._bar = bar
-        self._task = bar.add_task("", total=turns, now="", completed=-1)
-        self._turn = ""
+        self._task = bar.add_task("", total=trials, now="", completed=-1)
+        self._trial = ""
 
-    def turn(self, title: str, system: str, round_: str) -> None:
-        """The next turn begins."""
-        self._turn = f"{title}: {system}, {round_}"
-        self._bar.update(self._task, advance=1, description=self._turn, now="")
+    def start_trial(self, title: str, system: str, round_: str) -> None:
+        """Advance the bar."""
+        self._trial = f"{title}: {system}, {round_}"
+        self._bar.update(self._task, advance=1, description=self._trial, now="")
 
-    def say(self, text: str) -> None:
-        """What happens in it."""
+    def set_status(self, text: str) -> None:
+        """Show `text` next to the bar."""
         self._bar.update(self._task, now=text)
 
 
-class _Told:
-    """A line for each turn, with the seconds since the begin, where no terminal is."""
+class _ProgressLines:
+    """Prints one line per trial, with the elapsed seconds. Used when standard error is not a terminal."""
 
     def __init__(self) -> None:
         self._began = time.monotonic()
 
-    def turn(self, title: str, system: str, round_: str) -> None:
-        """The next turn begins."""
+    def start_trial(self, title: str, system: str, round_: str) -> None:
+        """Print the trial's line."""
         print(f"{time.monotonic() - self._began:5.0f} s  {title}: {system}, {round_}", file=sys.stderr, flush=True)
 
-    def say(self, text: str) -> None:
-        """Details are for terminals."""
+    def set_status(self, text: str) -> None:
+        """Do nothing: the status is shown only on terminals."""
 
 
 @contextmanager
-def progress(turns: int) -> Iterator[Progress]:
-    """Shows how far a run of so many turns is. It redraws seldom, since the load has the same processors."""
+def progress(trials: int) -> Iterator[Progress]:
+    """Yield a progress display for `trials` trials. It redraws rarely because it shares the CPUs with the load."""
     console = Console(stderr=True)
     if not console.is_terminal:
-        yield _Told()
+        yield _ProgressLines()
         return
     columns = (
         BarColumn(20),
@@ -70,16 +70,16 @@ def progress(turns: int) -> Iterator[Progress]:
         TextColumn("{task.description}  [dim]{task.fields[now]}"),
     )
     with Bar(*columns, console=console, refresh_per_second=2, transient=True) as bar:
-        yield _Shown(bar, turns)
+        yield _ProgressBar(bar, trials)
 
 
 def _output() -> Console:
     console = Console(highlight=False)
-    return console if console.is_terminal else Console(highlight=False, width=WIDE)
+    return console if console.is_terminal else Console(highlight=False, width=LOG_WIDTH)
 
 
 def print_results(results: Results) -> None:
-    """The machine, the tables, and what is missing."""
+    """Print the environment, the tables, and any skipped or failed measurements."""
     console = _output()
     for line in facts(results):
         console.print(line, markup=False)
@@ -100,7 +100,7 @@ def print_results(results: Results) -> None:
 
 
 def print_runs(before: Results, after: Results) -> None:
-    """When and where two runs were, and what failed in them: its figures are not among those that both have."""
+    """Print the time, machine and failures of both runs. Failed trials would otherwise drop out unnoticed."""
     console = _output()
     for name, results in (("before", before), ("after", after)):
         console.print(f"{name}: {results.began}, raftkv bench {results.suite}", markup=False)
@@ -111,18 +111,19 @@ def print_runs(before: Results, after: Results) -> None:
 
 
 def print_changes(changes: Sequence[Change]) -> None:
-    """The changes as a table."""
+    """Print `changes` as a table."""
     console = _output()
     shown = Table()
-    for title in ("", "", "before", "after", "times", "others", ""):
+    for title in ("", "", "before", "after", "ratio", "others", ""):
         shown.add_column(title, justify="right" if title else "left")
     for change in changes:
         others = "" if change.others is None else f"{change.others:.2f}"
         ratio = "" if change.ratio is None else f"{change.ratio:.2f}"
         cells = number(change.before), number(change.after), ratio, others
         verdict = f"[{COLOURS[change.verdict]}]{change.verdict}[/]"
-        shown.add_row(f"{change.chapter}: {change.label}", change.unit, *cells, verdict)
+        shown.add_row(f"{change.scenario}: {change.label}", change.unit, *cells, verdict)
     console.print(shown)
     console.print(
-        "times: after by before; others: the same of the other systems; unclear: those changed too, so it may be the machine"
+        "ratio: after / before; others: the same ratio for the other systems; "
+        "unclear: the other systems changed too, so the machine may be the cause"
     )

@@ -1,11 +1,11 @@
-"""A job that runs once in each minute, in one of three processes, whichever of them live.
+"""A job that runs once per minute in one of three processes, and survives the loss of any one of them.
 
     python examples/cron.py 1 &
     python examples/cron.py 2 &
     python examples/cron.py 3 &
 
-Who writes down first that the minute is his runs the job. The cluster decides who was first, so it is one, also while the node that leads
-dies. A process that dies in the middle of the job has had its turn: the job runs at most once in a minute, and again in the next.
+The first process to claim a minute runs the job. The cluster orders the claims, so exactly one wins, even during a
+failover. If the winner dies during the job, that minute is not retried: the job runs at most once per minute.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ JOB = "report"
 
 
 def is_mine(turns: raftkv.ReplicatedDict[Any], period: int, me: str) -> bool:
-    """Whether the process `me` is to run the job in `period`. Errors do not matter: what has been written down tells."""
+    """Try to claim `period` for the process `me`. After an error, the next read shows who won."""
     while True:
         try:
             last = turns.get(JOB, consistent=True)
@@ -30,12 +30,12 @@ def is_mine(turns: raftkv.ReplicatedDict[Any], period: int, me: str) -> bool:
                 return bool(last == {"period": period, "by": me})
             turns.compare_and_set(JOB, last, {"period": period, "by": me})
         except raftkv.RaftkvError as error:
-            print(f"not known yet: {error}", file=sys.stderr)
+            print(f"outcome unknown, retrying: {error}", file=sys.stderr)
             time.sleep(0.1)
 
 
 def main(number: int, base: int = 7001, seconds: int = 60) -> None:
-    """Be process `number` of three, and run the job every so many `seconds`."""
+    """Run process `number` of three, with one job every `seconds`."""
     node = raftkv.Node(
         f"cron-{number}",
         name=f"n{number}",
@@ -43,7 +43,7 @@ def main(number: int, base: int = 7001, seconds: int = 60) -> None:
         peer=f"{HOST}:{base + number + 99}",
         cluster={f"n{other + 1}": f"{HOST}:{base + other + 100}" for other in range(3)},
     )
-    me = secrets.token_hex(8)  # not the name: a process that is started again has not run what the one before it did
+    me = secrets.token_hex(8)  # not the node name: a restarted process must not inherit an earlier claim
     with node:
         turns = raftkv.ReplicatedDict(node, "turns")
         while True:

@@ -1,4 +1,4 @@
-"""A Flask application in three workers, each with a node: a session goes on at any worker, and a feature is switched for all at once.
+"""A Flask application whose three workers each embed a node, and share sessions and feature flags.
 
     python examples/flask_app.py 1 &
     python examples/flask_app.py 2 &
@@ -7,7 +7,7 @@
     curl -b jar http://127.0.0.1:7202/
     redis-cli -p 7003 hset features shout true
 
-There is no server for sessions beside them that could fail. Kill a worker, and those it served are still logged in at the others.
+There is no separate session server that could fail. Kill a worker, and its users stay logged in on the others.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ import raftkv
 
 
 class Session(SecureCookieSession):
-    """What is known of a visitor, under the `key` that his cookie has."""
+    """A visitor's session, stored under the `key` in the cookie."""
 
     key = ""
 
 
 class Sessions(SessionInterface):
-    """Keeps them in the cluster, as Flask writes them into cookies: they may hold what JSON has not, such as the tuples of `flash`."""
+    """Stores sessions in the cluster. Flask's serializer supports non-JSON values, such as the tuples of `flash`."""
 
     def __init__(self, node: raftkv.Node) -> None:
         self._kept, self._format = raftkv.ReplicatedDict(node, "sessions", str), TaggedJSONSerializer()
 
     def open_session(self, app: Flask, request: Request) -> Session:
         key = request.cookies.get(self.get_cookie_name(app), "")
-        known = self._kept.get(key, consistent=True) if key else None  # another worker may have written it just now
+        known = self._kept.get(key, consistent=True) if key else None  # another worker may have just written it
         found = Session(None if known is None else self._format.loads(known))
         found.key = key if known is not None else secrets.token_urlsafe()
         return found
@@ -49,7 +49,7 @@ class Sessions(SessionInterface):
 
 
 def make_app(node: raftkv.Node) -> Flask:
-    """The application of one worker."""
+    """Create the application of one worker."""
     app = Flask(__name__)
     app.session_interface = Sessions(node)
     features = raftkv.ReplicatedDict(node, "features", bool)
@@ -62,13 +62,13 @@ def make_app(node: raftkv.Node) -> Flask:
     @app.get("/")
     def greet() -> str:
         text = f"hello {session.get('name', 'stranger')}\n"
-        return text.upper() if features.get("shout") else text  # read from this worker's node: no request to anybody
+        return text.upper() if features.get("shout") else text  # a local read, with no network request
 
     return app
 
 
 def main(number: int, base: int = 7001) -> None:
-    """Run worker `number` of three. Clients find the nodes from port `base` on, they each other 100 above, and browsers 200 above."""
+    """Run worker `number` of three. Client ports start at `base`, peer ports at +100 and HTTP ports at +200."""
     host, me = "127.0.0.1", base + number - 1
     members = {f"n{other + 1}": f"{host}:{base + other + 100}" for other in range(3)}
     name, client = f"n{number}", f"{host}:{me}"

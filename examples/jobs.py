@@ -1,5 +1,7 @@
-"""PySyncObj's batteries in a program that ticks by hand, as a game does. Each process puts a job into a queue and takes one out. Start
-it as `votes.py`."""
+"""PySyncObj's batteries in a program that ticks manually, like a game loop.
+
+Each process adds one job to a queue and takes one out. Start it in the same way as `votes.py`.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +11,7 @@ from raftkv.objects.syncobj import ReplCounter, ReplDict, ReplQueue, SyncObj, Sy
 
 
 def main(address: str, *partners: str) -> None:
-    """Put a job, take a job, and wait until all are taken."""
+    """Add a job, take a job, and wait until all jobs are taken."""
     conf = SyncObjConf(autoTick=False, raftMinTimeout=0.4, raftMaxTimeout=0.8)
     started, taken, jobs = ReplCounter(), ReplDict(), ReplQueue()
     store = SyncObj(address, list(partners), conf, consumers=[started, taken, jobs])

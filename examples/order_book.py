@@ -1,10 +1,10 @@
-"""An exchange in three processes that keep one order book, and no other server. Each takes orders from its terminal.
+"""An exchange whose three processes replicate one order book, with no separate server. Each reads orders from stdin.
 
-    python examples/order_book.py 1      # and 2, and 3, each in a terminal of its own
+    python examples/order_book.py 1      # also 2 and 3, each in its own terminal
     sell ann 10 101
     buy bob 4 102
 
-Kill any with `kill -9`: the others trade on. Here, `raftkv verify machine order_book:OrderBook` tries whether all replicas stay the same.
+Trading survives `kill -9` of any process. Check determinism here with `raftkv verify machine order_book:OrderBook`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ Positive = Annotated[int, Meta(gt=0)]
 
 
 class Order(Struct):
-    """Somebody wants to trade `size` pieces at `price`, or at a better one. In a trade: with whom, how many, at which price."""
+    """An order for `size` units at `price` or better. As a trade: the counterparty, the size and the price."""
 
     who: str
     size: int
@@ -30,19 +30,19 @@ class Order(Struct):
 
 
 class OrderBook(raftkv.Machine):
-    """The orders that wait: the best first, and the older first among equals."""
+    """The resting orders, in price-time priority."""
 
     buyers: list[Order] = field(default_factory=list)
     sellers: list[Order] = field(default_factory=list)
 
     @raftkv.command
     def buy(self, who: str, size: Positive, price: Positive) -> list[Order]:
-        """Buy from the cheapest; what is left of the order waits. Returns the trades."""
+        """Buy from the cheapest sellers and return the trades. Any remainder rests in the book."""
         return self._trade(Order(who, size, price), self.buyers, self.sellers, -1)
 
     @raftkv.command
     def sell(self, who: str, size: Positive, price: Positive) -> list[Order]:
-        """Sell to those who pay most; what is left of the order waits. Returns the trades."""
+        """Sell to the highest bidders and return the trades. Any remainder rests in the book."""
         return self._trade(Order(who, size, price), self.sellers, self.buyers, 1)
 
     def _trade(self, order: Order, own: list[Order], others: list[Order], sign: int) -> list[Order]:
@@ -61,7 +61,7 @@ class OrderBook(raftkv.Machine):
 
 
 def main(number: int, base: int = 7001) -> None:
-    """Run process `number` of three. Clients find them from the port `base` on, they each other 100 above."""
+    """Run process `number` of three. Client ports start at `base`, and peer ports at `base` + 100."""
     members = {f"n{other + 1}": f"{HOST}:{base + other + 100}" for other in range(3)}
     name, client = f"n{number}", f"{HOST}:{base + number - 1}"
     with raftkv.Node(f"orders-{number}", name=name, client=client, peer=members[name], cluster=members) as node:

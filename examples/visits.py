@@ -1,12 +1,12 @@
-"""A web server that counts its visitors, in three processes that keep the count together, and no other server.
+"""A web server whose three processes share a replicated visit counter, with no separate database server.
 
     python examples/visits.py 1 &
     python examples/visits.py 2 &
     python examples/visits.py 3 &
     curl http://127.0.0.1:7201/tea http://127.0.0.1:7202/tea
 
-Kill one of them with `kill -9`: the others go on counting. Start it again, and it knows what it has missed. On three machines, only the
-addresses are others.
+Kill one process with `kill -9`, and the others keep counting. Restart it, and it catches up. To run on three machines,
+change only the addresses.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ HOST = "127.0.0.1"
 
 
 def main(number: int, base: int = 7001) -> None:
-    """Run server `number` of three. Clients find them from the port `base` on, they each other 100 above, and browsers 200 above."""
+    """Run server `number` of three. Client ports start at `base`, peer ports at +100 and HTTP ports at +200."""
     me = base + number - 1
     node = raftkv.Node(
         f"visits-{number}",
@@ -32,7 +32,7 @@ def main(number: int, base: int = 7001) -> None:
     pages = raftkv.ReplicatedSet(node, "pages")
 
     class Page(BaseHTTPRequestHandler):
-        """Any page: it is counted, and tells how often it was."""
+        """Counts a visit to any path and responds with the count."""
 
         def do_GET(self) -> None:
             try:

@@ -1,8 +1,10 @@
-"""A class in PySyncObj's manner. Start it three times, and each process has all votes:
+"""A replicated class in PySyncObj's style. Start three processes, and each sees all votes.
 
-python examples/votes.py 127.0.0.1:4321 127.0.0.1:4322 127.0.0.1:4323
-python examples/votes.py 127.0.0.1:4322 127.0.0.1:4321 127.0.0.1:4323
-python examples/votes.py 127.0.0.1:4323 127.0.0.1:4321 127.0.0.1:4322
+    python examples/votes.py 127.0.0.1:4321 127.0.0.1:4322 127.0.0.1:4323
+    python examples/votes.py 127.0.0.1:4322 127.0.0.1:4321 127.0.0.1:4323
+    python examples/votes.py 127.0.0.1:4323 127.0.0.1:4321 127.0.0.1:4322
+
+Each process exits when its standard input closes.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from raftkv.objects.syncobj import SyncObj, SyncObjConf, replicated
 
 
 class Votes(SyncObj):
-    """Who has how many."""
+    """Vote counts by candidate."""
 
     def __init__(self, address: str, partners: list[str]) -> None:
         super().__init__(address, partners, SyncObjConf(raftMinTimeout=0.4, raftMaxTimeout=0.8))
@@ -22,17 +24,17 @@ class Votes(SyncObj):
 
     @replicated
     def vote(self, name: str, count: int = 1) -> int:
-        """Some more for `name`."""
+        """Add `count` votes for `name` and return the new total."""
         self.__votes[name] = self.__votes.get(name, 0) + count
         return self.__votes[name]
 
     def votes(self) -> dict[str, int]:
-        """All."""
+        """Return all vote counts."""
         return dict(self.__votes)
 
 
 def main(address: str, *partners: str) -> None:
-    """Vote for two, and wait for the others."""
+    """Vote for two candidates, and wait for the other processes' votes."""
     votes = Votes(address, list(partners))
     while not votes.isReady():
         time.sleep(0.05)

@@ -1,1 +1,13 @@
-"""What puts load on servers: the tools that the systems bring, and a generator of our own. Each runs in a process of its own."""
+"""Load generators and helper programs. All but `lockstep` run in a separate process.
+
+closed_loop      types and warm-up logic shared by the closed-loop tools
+redis_benchmark  runs redis-benchmark
+etcd_tools       runs etcd's `benchmark` and `etcdctl check perf`
+kazoo_client     load generator for ZooKeeper
+generator        open-loop and closed-loop load generator for RESP
+noisy_neighbour  clients that overuse a server
+baseline_server  minimal replicated server
+null_server      server that replies OK to everything
+profiler         `raftkv node` with a sampling profiler
+lockstep         deterministic single-threaded cluster for counting instructions
+"""

@@ -1,12 +1,15 @@
-"""The least that three Python processes can do to keep a write on two disks: what is missing here to a system is what it has to offer.
+"""A minimal replicated server: the least work that three Python processes need to put a write on two disks.
 
-Nobody is elected, and nothing is recovered, checked or bounded. The first process leads. All that came in one iteration of its event loop
-is one entry, which it sends to the others and writes to its file; when that and one of the others' are durable, the entry is applied and
-answered. An entry of reads alone is empty, and goes to no disk: it only asks the others whether they still follow.
-Each process has the state on its disk, as raftkv does: a dict would be quicker, but neither bounded nor there after a restart.
+There are no elections, recovery, checks or limits. The first process is the leader. The requests that arrive in one
+event loop iteration form one entry, which the leader sends to the followers and writes to its log. Once the entry is
+durable on the leader and one follower, the leader applies it and replies. A batch of only reads becomes an empty entry,
+which is not written to disk and only confirms leadership.
 
-`python -m raftkv_bench.loads.baseline_server CLIENT_PORT DIRECTORY PEER_PORT…` leads those on PEER_PORT…;
-`… 0 DIRECTORY PEER_PORT` follows.
+Like raftkv, each process keeps its state on disk. A dict would be faster, but unbounded and lost on restart.
+
+Usage:
+    leader:   python -m raftkv_bench.loads.baseline_server CLIENT_PORT DIRECTORY PEER_PORT…
+    follower: python -m raftkv_bench.loads.baseline_server 0 DIRECTORY PEER_PORT
 """
 
 from __future__ import annotations
@@ -30,16 +33,16 @@ from raftkv.loopback import HOST
 from raftkv.storage.store import RocksStore
 
 ENTRY = struct.Struct("<QI")
-"""Before an entry: its number and its length. The answer to it is its number and 0."""
+"""Entry header: index and payload length. An acknowledgement is a header with length 0."""
 LOG_BYTES = 256 << 20
 decode = msgpack.Decoder(list[list[bytes]]).decode
 
 Answer = Callable[[bytes], None]
-Taken = tuple[Answer, list[list[bytes]]]
+Submission = tuple[Answer, list[list[bytes]]]
 
 
 class Disk:
-    """A log, in space that is its own already, for that takes the disk less; and the state, which is written without a log of its own."""
+    """A log file, preallocated to make fsync cheaper, and a state store that has no WAL of its own."""
 
     def __init__(self, directory: Path) -> None:
         self._state = RocksStore(directory / "state")
@@ -48,12 +51,12 @@ class Disk:
             os.posix_fallocate(self._file, 0, LOG_BYTES)
 
     def log(self, data: bytes) -> None:
-        """It is durable when this returns."""
+        """Append `data` to the log and fsync it."""
         os.write(self._file, data)
-        getattr(os, "fdatasync", os.fsync)(self._file)  # macOS and Windows have only the other
+        getattr(os, "fdatasync", os.fsync)(self._file)  # macOS and Windows have no fdatasync
 
     def apply(self, requests: list[list[bytes]]) -> list[bytes]:
-        """The replies to SET and GET."""
+        """Execute SET and GET requests and return their replies."""
         writes: dict[bytes, bytes | None] = {}
         replies = []
         for request in requests:
@@ -69,18 +72,18 @@ class Disk:
 
 
 class Follower(asyncio.Protocol):
-    """Writes what it is sent, says so, and applies it."""
+    """Persists, acknowledges and applies the leader's entries."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
         self._data = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """The leader is there."""
+        """Keep the leader's connection."""
         self._leader = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
-        """All entries that are whole are written with one fsync."""
+        """Write all complete entries with one fsync."""
         self._data += data
         number, end = 0, 0
         requests: list[list[bytes]] = []
@@ -99,18 +102,18 @@ class Follower(asyncio.Protocol):
 
 
 class Leader:
-    """Gives the clients' writes to all, and answers when one of the others has them."""
+    """Replicates client requests, and replies once one follower has acknowledged them."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
         self.followers: list[asyncio.Transport] = []
-        self._collected: list[Taken] = []
-        self._waiting: deque[tuple[int, list[Taken]]] = deque()
+        self._collected: list[Submission] = []
+        self._waiting: deque[tuple[int, list[Submission]]] = deque()
         self._number = 0
-        self._copied = 0
+        self._acknowledged = 0
 
     def take(self, answer: Answer, requests: list[list[bytes]]) -> None:
-        """Requests of a client. `answer` is called with all replies."""
+        """Queue a client's requests. `answer` is called once with all their replies."""
         if not self._collected:
             asyncio.get_running_loop().call_soon(self._replicate)
         self._collected.append((answer, requests))
@@ -118,7 +121,8 @@ class Leader:
     def _replicate(self) -> None:
         self._number += 1
         collected, self._collected = self._collected, []
-        writes = [request for _, requests in collected for request in requests if len(request) > 2]  # a SET has a value
+        # Only a SET has a third argument.
+        writes = [request for _, requests in collected for request in requests if len(request) > 2]
         data = msgpack.encode(writes)
         entry = ENTRY.pack(self._number, len(data)) + data
         for follower in self.followers:
@@ -128,58 +132,60 @@ class Leader:
             self._disk.log(entry)
         self._answer()
 
-    def copied(self, number: int) -> None:
-        """One of the others has the entries up to `number`."""
-        if number > self._copied:
-            self._copied = number
+    def acknowledged(self, number: int) -> None:
+        """Record that a follower has the entries up to `number`."""
+        if number > self._acknowledged:
+            self._acknowledged = number
             self._answer()
 
     def _answer(self) -> None:
-        while self._waiting and self._waiting[0][0] <= self._copied:
+        while self._waiting and self._waiting[0][0] <= self._acknowledged:
             _, collected = self._waiting.popleft()
             replies = iter(self._disk.apply([request for _, requests in collected for request in requests]))
             for answer, requests in collected:
                 answer(b"".join(islice(replies, len(requests))))
 
 
-class Copies(asyncio.Protocol):
-    """The answers of a follower."""
+class Acknowledgements(asyncio.Protocol):
+    """Reads a follower's acknowledgements."""
 
     def __init__(self, leader: Leader) -> None:
         self._leader = leader
         self._data = b""
 
     def data_received(self, data: bytes) -> None:
-        """The newest counts."""
+        """Pass the latest acknowledgement to the leader."""
         self._data += data
         whole = len(self._data) - len(self._data) % ENTRY.size
         if whole:
-            self._leader.copied(ENTRY.unpack_from(self._data, whole - ENTRY.size)[0])
+            self._leader.acknowledged(ENTRY.unpack_from(self._data, whole - ENTRY.size)[0])
             self._data = self._data[whole:]
 
 
 class Client(asyncio.Protocol):
-    """The requests of a client."""
+    """Reads a client's requests."""
 
     def __init__(self, leader: Leader) -> None:
         self._leader = leader
         self._reader = hiredis.Reader()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """A client is there."""
+        """Keep the client's connection."""
         self._transport = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
-        """Requests, whole or not."""
+        """Submit all complete requests to the leader."""
         self._reader.feed(data)
         self._leader.take(self._transport.write, list(iter(self._reader.gets, False)))
 
 
 async def connect(leader: Leader, port: int) -> asyncio.Transport:
-    """The connection to a follower, once it listens."""
+    """Connect to a follower, retrying until it listens."""
     while True:
         try:
-            transport, _ = await asyncio.get_running_loop().create_connection(lambda: Copies(leader), HOST, port)
+            transport, _ = await asyncio.get_running_loop().create_connection(
+                lambda: Acknowledgements(leader), HOST, port
+            )
         except OSError:
             await asyncio.sleep(0.05)
         else:
@@ -188,19 +194,19 @@ async def connect(leader: Leader, port: int) -> asyncio.Transport:
 
 
 async def lead(disk: Disk, peer_ports: list[int]) -> Leader:
-    """Lead those on `peer_ports`, once they listen."""
+    """Connect to the followers on `peer_ports` and return the leader."""
     leader = Leader(disk)
     leader.followers = [await connect(leader, port) for port in peer_ports]
     return leader
 
 
 async def follow(disk: Disk, port: int) -> None:
-    """Follow whoever connects to `port`."""
+    """Listen on `port` for the leader."""
     await asyncio.get_running_loop().create_server(lambda: Follower(disk), HOST, port)
 
 
 async def serve(client_port: int, disk: Disk, peer_ports: list[int]) -> None:
-    """Lead or follow until the input ends."""
+    """Run as leader or follower until standard input closes."""
     loop = asyncio.get_running_loop()
     if client_port:
         leader = await lead(disk, peer_ports)

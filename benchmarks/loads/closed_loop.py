@@ -1,7 +1,7 @@
-"""Load in a closed loop: so many clients, each of which asks again when it has its answer.
+"""Closed-loop load: each client sends its next request as soon as the previous one is answered.
 
-How many requests are made is found by a first run, which is the warm-up too: it is repeated with more of them until it takes long enough to
-tell how many the system answers in a second.
+The external tools take a request count rather than a duration. The count comes from a warm-up run, which is repeated
+with more requests until it is long enough to estimate the throughput.
 """
 
 from __future__ import annotations
@@ -20,16 +20,21 @@ from raftkv_bench.polling import BenchmarkFailed
 KEYS = 10_000
 VALUE_BYTES = 100
 WARM_UP_SHARE = 0.25
-NEAR_ENOUGH = 0.7
-"""A warm-up that was not shorter than so much of its share is not repeated."""
-FEWEST = 100
-"""Of fewer requests no percentiles can be told."""
+WARM_UP_TOLERANCE = 0.7
+"""A warm-up that reached this fraction of its intended length is not repeated."""
+MIN_REQUESTS = 100
+"""Fewer requests give no meaningful percentiles."""
 TOOL_SECONDS = 900.0
 
 
 class Load(Struct, frozen=True):
-    """What clients ask for. `pipeline`: requests that each client sends at a time. `keys`: among how many theirs are drawn.
-    `prefix_bytes`: by how much those of SETs are longer than the usual 16 bytes."""
+    """A closed-loop load.
+
+    Attributes:
+        pipeline: Requests that each client sends at a time.
+        keys: Size of the key space from which keys are drawn.
+        prefix_bytes: Bytes added to the usual 16-byte key of a SET.
+    """
 
     operation: Literal["SET", "GET"]
     clients: int
@@ -41,15 +46,19 @@ class Load(Struct, frozen=True):
 
     @property
     def label(self) -> str:
-        """Who asks for what."""
+        """The load's name in tables, such as "SET, 64 clients x 32"."""
         return f"{self.operation}, {self.clients:,} client{'s' * (self.clients > 1)}" + f" x {self.pipeline}" * (
             self.pipeline > 1
         )
 
 
 class Measured(Struct, frozen=True):
-    """What came of a load. `client_cores`: processors that the load generator kept busy, on average. `requests`: how many it has made,
-    with those of the warm-up; 0 where that is not known."""
+    """The result of a load.
+
+    Attributes:
+        client_cores: Average number of cores that the load generator used.
+        requests: Requests sent, including the warm-up; 0 if unknown.
+    """
 
     per_second: float
     p50_ms: float
@@ -59,7 +68,7 @@ class Measured(Struct, frozen=True):
 
 
 class Output(NamedTuple):
-    """What a tool has printed, and the processors that it kept busy in the `seconds` from its start to its end."""
+    """A tool's output, the average number of cores it used, and its running time."""
 
     text: str
     cores: float
@@ -67,11 +76,11 @@ class Output(NamedTuple):
 
 
 def timed(load: Load, run: Callable[[int], Measured]) -> Measured:
-    """What `run` measures when it is given as many requests as take about `load.seconds`."""
-    count = made = max(FEWEST, 2 * load.clients * load.pipeline)
+    """Warm up, then call `run` with a request count that takes about `load.seconds`, and return its result."""
+    count = made = max(MIN_REQUESTS, 2 * load.clients * load.pipeline)
     warm = run(count)
-    # A run that is too short to be timed has infinitely many a second.
-    while count < NEAR_ENOUGH * (more := int(min(warm.per_second * load.seconds * WARM_UP_SHARE, 20 * count))):
+    # A run that is too short to time reports an infinite rate.
+    while count < WARM_UP_TOLERANCE * (more := int(min(warm.per_second * load.seconds * WARM_UP_SHARE, 20 * count))):
         count = more
         made += count
         warm = run(count)
@@ -79,22 +88,23 @@ def timed(load: Load, run: Callable[[int], Measured]) -> Measured:
     return replace(run(count), requests=made + count)
 
 
-def run_tool(command: Sequence[str], accepted: Sequence[int] = (0,), said: bytes = b"") -> Output:
-    """Run a load generator to its end, with `said` as its input. No other child of this process may end meanwhile: the processors that it
-    has used would be counted too.
+def run_tool(command: Sequence[str], accepted: Sequence[int] = (0,), stdin: bytes = b"") -> Output:
+    """Run a load generator to completion, with `stdin` as its input.
+
+    No other child process may be reaped meanwhile, because its CPU time would be counted too.
 
     Raises:
-        BenchmarkFailed: it did not end in time, or its exit code is none of those `accepted`.
+        BenchmarkFailed: The tool timed out, or its exit code is not in `accepted`.
     """
     before, began = os.times(), time.perf_counter()
     try:
-        done = subprocess.run(command, capture_output=True, timeout=TOOL_SECONDS, check=False, input=said)
+        done = subprocess.run(command, capture_output=True, timeout=TOOL_SECONDS, check=False, input=stdin)
     except subprocess.TimeoutExpired as error:
-        raise BenchmarkFailed(f"{command[0]} did not end in {TOOL_SECONDS:g} s") from error
+        raise BenchmarkFailed(f"{command[0]} did not finish within {TOOL_SECONDS:g} s") from error
     seconds, after = time.perf_counter() - began, os.times()
     text = done.stdout.decode(errors="replace")
     if done.returncode not in accepted:
         why = (done.stderr.decode(errors="replace") or text).strip()[-500:]
-        raise BenchmarkFailed(f"{command[0]} ended with exit code {done.returncode}: {why}")
+        raise BenchmarkFailed(f"{command[0]} exited with code {done.returncode}: {why}")
     used = after.children_user + after.children_system - before.children_user - before.children_system
     return Output(text, used / seconds, seconds)

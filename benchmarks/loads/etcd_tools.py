@@ -1,6 +1,6 @@
-"""etcd's own load generators: `benchmark`, which comes with its sources, and `etcdctl check perf`, which everybody has.
+"""etcd's load generators: `benchmark`, built from etcd's sources, and `etcdctl check perf`, shipped with etcd.
 
-A Python client of etcd would measure itself, so there is none for throughput.
+Throughput is never measured with a Python client, because the client would be the bottleneck.
 """
 
 from __future__ import annotations
@@ -9,45 +9,48 @@ import re
 import shutil
 from functools import partial
 
-from raftkv_bench.loads.closed_loop import FEWEST, VALUE_BYTES, WARM_UP_SHARE, Load, Measured, run_tool, timed
+from raftkv_bench.loads.closed_loop import MIN_REQUESTS, VALUE_BYTES, WARM_UP_SHARE, Load, Measured, run_tool, timed
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 
 MAX_CONNECTIONS = 100
-"""More clients share these, as in the measurements that etcd publishes."""
+"""Additional clients share these connections, as in etcd's published benchmarks."""
 WRITING_CLIENTS = 1_000
 READ_KEY = "key:000000000000"
 CHECK_PERF_CLIENTS = 1_000
 CHECK_PERF_KEY_BYTES = 256
 CHECK_PERF_VALUE_BYTES = 1_024
 CHECK_PERF_LIMIT = 15_000
-"""`--load xl` asks for no more writes a second than this."""
+"""`--load xl` sends at most this many writes per second."""
 
 
 def etcd_benchmark(endpoints: str, load: Load) -> Measured:
-    """What `benchmark` measures at the node of `endpoints` that leads. Reads are linearizable, and all of `READ_KEY`.
+    """Run `benchmark` against the leader among `endpoints`. Reads are linearizable and all fetch `READ_KEY`.
 
     Raises:
-        NotMeasured: it is not on the path, or there is no such load.
+        NotMeasured: `benchmark` is not on the path, or does not support this load.
     """
     if load.pipeline != 1:
-        raise NotMeasured("etcd's clients have no pipelines")
+        raise NotMeasured("etcd's clients do not support pipelining")
     asked = ["put", *_written(load)] if load.operation == "SET" else ["range", READ_KEY, "--consistency", "l"]
     return timed(load, partial(_run, [*_benchmark(endpoints, load.clients), *asked]))
 
 
 def transactions(endpoints: str, load: Load, puts: int) -> Measured:
-    """The same for transactions, each of which is so many `puts` of `load`."""
+    """Run `benchmark` with transactions of `puts` puts each."""
     return timed(
         load, partial(_run, [*_benchmark(endpoints, load.clients), "txn-put", "--txn-ops", str(puts), *_written(load)])
     )
 
 
 def paced(endpoints: str, load: Load, rate: int) -> Measured:
-    """The same for no more than `rate` puts a second, after a warm-up. That is no open loop: a latency counts from when the request is
-    sent, and none is while all clients wait."""
+    """Warm up, then run `benchmark` limited to `rate` puts per second.
+
+    This is not an open loop: latency counts from the actual send time, and nothing is sent while all clients are
+    waiting.
+    """
     command = [*_benchmark(endpoints, load.clients), "put", "--rate", str(rate), *_written(load)]
-    _run(command, max(FEWEST, round(rate * load.seconds * WARM_UP_SHARE)))
-    return _run(command, max(FEWEST, round(rate * load.seconds)))
+    _run(command, max(MIN_REQUESTS, round(rate * load.seconds * WARM_UP_SHARE)))
+    return _run(command, max(MIN_REQUESTS, round(rate * load.seconds)))
 
 
 def _written(load: Load) -> list[str]:
@@ -67,10 +70,10 @@ def _run(command: list[str], count: int) -> Measured:
 
 
 def put_all(endpoints: str, keys: int) -> None:
-    """Write `keys` different keys of 16 bytes, with `benchmark`.
+    """Write `keys` distinct 16-byte keys with `benchmark`.
 
     Raises:
-        NotMeasured: it is not on the path.
+        NotMeasured: `benchmark` is not on the path.
     """
     run_tool([
         *_benchmark(endpoints, WRITING_CLIENTS), "put", "--key-size", "16", "--val-size", str(VALUE_BYTES), "--sequential-keys",
@@ -79,11 +82,9 @@ def put_all(endpoints: str, keys: int) -> None:
 
 
 def _benchmark(endpoints: str, clients: int) -> list[str]:
-    """How its command line begins."""
+    """Return the common start of a `benchmark` command line."""
     if shutil.which("benchmark") is None:
-        raise NotMeasured(
-            "etcd's load generator `benchmark` is not on the path; it comes with etcd's sources, in tools/benchmark"
-        )
+        raise NotMeasured("etcd's `benchmark` is not on the path; build it from tools/benchmark in etcd's sources")
     connections = min(clients, MAX_CONNECTIONS)
     return [
         "benchmark",
@@ -99,13 +100,13 @@ def _benchmark(endpoints: str, clients: int) -> list[str]:
 
 
 def parse_benchmark(text: str, cores: float) -> Measured:
-    """What `benchmark` has printed.
+    """Parse the output of `benchmark`.
 
     Raises:
-        BenchmarkFailed: there is no result in it, or requests have failed.
+        BenchmarkFailed: The output has no result, or requests failed.
     """
     rate = re.search(r"Requests/sec:\s+([\d.e+-]+)", text)
-    found = re.findall(r"([\d.]+)% in ([\d.e+-]+) (secs|ms)", text)  # newer ones tell milliseconds
+    found = re.findall(r"([\d.]+)% in ([\d.e+-]+) (secs|ms)", text)  # newer versions print milliseconds
     latencies_ms = {percentile: float(value) * (1 if unit == "ms" else 1000) for percentile, value, unit in found}
     if rate is None or "50" not in latencies_ms or "Error distribution" in text:
         raise BenchmarkFailed(f"etcd's benchmark printed no result: {text.strip()[-500:]}")
@@ -113,18 +114,19 @@ def parse_benchmark(text: str, cores: float) -> Measured:
 
 
 def check_perf(endpoints: str) -> tuple[float, float]:
-    """Writes a second of `etcdctl check perf --load xl`, which takes a minute, and the processors that it kept busy."""
+    """Run `etcdctl check perf --load xl` (one minute) and return its writes per second and the cores it used."""
     output = run_tool(["etcdctl", "--endpoints", endpoints, "check", "perf", "--load", "xl"], accepted=(0, 1))
     return parse_check_perf(output.text), output.cores
 
 
 def parse_check_perf(text: str) -> float:
-    """Writes a second, whether etcd finds them enough or too few.
+    """Return the writes per second in `text`, whether or not etcd's check passed.
 
     Raises:
-        BenchmarkFailed: there is no result in `text`, or writes have failed.
+        BenchmarkFailed: The output has no result, or writes failed.
     """
     found = re.search(r"Throughput[^\d]*(\d+) writes/s", text)
-    if found is None or "too many errors" in text:  # it counts those that did not fail, however few
+    # After errors, the tool still prints a rate for the writes that succeeded, however few.
+    if found is None or "too many errors" in text:
         raise BenchmarkFailed(f"etcdctl check perf printed no result: {text.strip()[-500:]}")
     return float(found[1])

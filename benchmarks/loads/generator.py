@@ -1,11 +1,11 @@
-"""A load generator for Redis's protocol, in a process of its own: `python -m raftkv_bench.loads.generator` reads a plan, and prints the
-outcome.
+"""A RESP load generator. `python -m raftkv_bench.loads.generator` reads a `Plan` and prints an `Outcome`.
 
-In an open loop, requests begin at a fixed rate, whatever is answered. The latency of each counts from the moment at which it was to begin,
-so a server that stops for a second has answered all requests of that second late, not one. In a closed loop each connection asks again when
-it has its answer, for requests that redis-benchmark cannot make.
+In an open loop, requests are scheduled at a fixed rate regardless of replies, and latency counts from the scheduled
+time. This avoids coordinated omission: a one-second server stall delays all requests of that second, not just one. The
+closed loop is for requests that redis-benchmark cannot send.
 
-One thread, which sleeps in `select` with microseconds, does it all. Latencies are noted as they come and put into a histogram at the end.
+The generator is one thread that waits in `select`, which has microsecond timeouts. It collects raw latencies and builds
+the histogram at the end.
 """
 
 from __future__ import annotations
@@ -30,14 +30,20 @@ from raftkv_bench.loads.closed_loop import run_tool
 from raftkv_bench.polling import BenchmarkFailed
 
 GRACE_S = 30.0
-"""How long answers may take that are missing when the last request has been sent."""
+"""How long to wait for outstanding replies after the last request is sent."""
 RECEIVE_BYTES = 1 << 18
 
 
 class Plan(Struct, frozen=True):
-    """What to send. `requests` go out one after the other, from the first again after the last; each has `replies`. `rate`: how many begin
-    in a second; None for a closed loop. What begins in the first `warm_up_s` is not counted. `may_fail`: error replies are counted too;
-    else the first one ends the measurement."""
+    """The load to generate.
+
+    Attributes:
+        requests: Encoded requests, sent in order and repeated as needed.
+        rate: Requests per second, or None for a closed loop.
+        replies: Number of replies to each element of `requests`.
+        warm_up_s: Requests scheduled during this initial period are not counted.
+        may_fail: Count error replies. Otherwise the first error aborts the measurement.
+    """
 
     port: int
     requests: list[bytes]
@@ -50,10 +56,17 @@ class Plan(Struct, frozen=True):
 
 
 class Outcome(Struct, frozen=True):
-    """What came of a plan. `answered`: requests, those of the warm-up left out. `late_ms`: by how much 99 % of the requests at most were
-    sent later than they were to begin. `client_cores`: processors that the generator used. `histogram`: the latencies, see
-    `raftkv_bench.histogram`; `errors`: those of the requests that had an error for an answer, by its code; so many have
-    `failed`. `in_time`: the answers without an error that came within the plan's `seconds`, whenever they were asked for."""
+    """The result of a plan.
+
+    Attributes:
+        answered: Successful requests, excluding the warm-up.
+        late_ms: p99 of the delay between a request's scheduled and actual send time.
+        client_cores: Cores that the generator used.
+        histogram: Latencies of the successful requests. See `raftkv_bench.histogram`.
+        errors: Latency histograms of the failed requests, by error code.
+        failed: Number of failed requests.
+        in_time: Successful replies that arrived within the plan's `seconds`, whenever the requests were sent.
+    """
 
     answered: int
     per_second: float
@@ -66,24 +79,24 @@ class Outcome(Struct, frozen=True):
 
 
 def generate(plan: Plan) -> Outcome:
-    """Carry out `plan` in a process of its own.
+    """Execute `plan` in a child process.
 
     Raises:
-        BenchmarkFailed: a request was refused, or had no answer.
+        BenchmarkFailed: A request was rejected or got no reply.
     """
-    output = run_tool([sys.executable, "-m", "raftkv_bench.loads.generator"], said=msgspec.msgpack.encode(plan))
+    output = run_tool([sys.executable, "-m", "raftkv_bench.loads.generator"], stdin=msgspec.msgpack.encode(plan))
     return msgspec.json.decode(output.text, type=Outcome)
 
 
 class _Answer(NamedTuple):
-    """To a request that was to begin when `due`. `error`: the code of the last of its replies that was one."""
+    """A completed request: its scheduled time, and the code of its last error reply, if any."""
 
     due: float
     error: str
 
 
 class _Connection:
-    """A connection, and when each request that it has not answered was to begin."""
+    """A connection and the scheduled times of its outstanding requests."""
 
     def __init__(self, plan: Plan) -> None:
         self.socket = socket.create_connection((HOST, plan.port), timeout=GRACE_S)
@@ -97,14 +110,14 @@ class _Connection:
         self._error = ""
 
     def send(self) -> None:
-        """Send as much as the other side takes."""
+        """Send as much as the socket accepts."""
         try:
             self.unsent = self.unsent[self.socket.send(self.unsent) :]
         except BlockingIOError:
             return
 
     def receive(self) -> list[_Answer]:
-        """The answers that have come."""
+        """Read from the socket and return the requests that are now complete."""
         data = self.socket.recv(RECEIVE_BYTES)
         if not data:
             raise BenchmarkFailed("the server closed a connection")
@@ -113,7 +126,7 @@ class _Connection:
         while (reply := self._reader.gets()) is not False:
             if isinstance(reply, hiredis.ReplyError):
                 if not self._plan.may_fail:
-                    raise BenchmarkFailed(f"a request was answered {reply}")
+                    raise BenchmarkFailed(f"a request failed with {reply}")
                 self._error = str(reply).partition(" ")[0]
             self._missing -= 1
             if not self._missing:
@@ -124,7 +137,7 @@ class _Connection:
 
 
 class _Loop:
-    """What both loops have: connections, and latencies in seconds of what began after the warm-up."""
+    """State shared by open and closed loops: the connections, and the latencies in seconds after the warm-up."""
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
@@ -142,7 +155,7 @@ class _Loop:
         self.last_answer = self.began
 
     def step(self, timeout_s: float) -> list[_Connection]:
-        """Wait for something to happen, and note what was answered. The connections that were."""
+        """Wait for I/O, record the replies, and return the connections that completed a request."""
         blocked = [number for number, one in self._by_number.items() if one.unsent]
         readable, writable, _ = select.select(self._numbers, blocked, [], max(0.0, timeout_s))
         for number in writable:
@@ -163,17 +176,17 @@ class _Loop:
         return found
 
     def finish(self) -> None:
-        """Wait for the answers that are missing."""
+        """Wait for the outstanding replies."""
         deadline = time.perf_counter() + GRACE_S
         while self.waiting:
             left = deadline - time.perf_counter()
             if left < 0:
-                raise BenchmarkFailed(f"{self.waiting} requests had no answer after {GRACE_S:g} s")
+                raise BenchmarkFailed(f"{self.waiting} requests got no reply within {GRACE_S:g} s")
             self.step(left)
 
 
 def open_loop(loop: _Loop, rate: float) -> None:
-    """Begin a request whenever it is time, on one connection after the other."""
+    """Send requests on schedule, round-robin over the connections."""
     requests, connections = loop.plan.requests, loop.connections
     total = round(rate * (loop.plan.warm_up_s + loop.plan.seconds))
     begun = 0
@@ -195,7 +208,7 @@ def open_loop(loop: _Loop, rate: float) -> None:
 
 
 def closed_loop(loop: _Loop) -> None:
-    """Have each connection ask again when it was answered."""
+    """Send the next request on each connection as soon as the previous one completes."""
     requests = loop.plan.requests
     begun = 0
     ready: Sequence[_Connection] = loop.connections
@@ -210,8 +223,8 @@ def closed_loop(loop: _Loop) -> None:
     loop.finish()
 
 
-def carry_out(plan: Plan) -> Outcome:
-    """`plan`, in this process."""
+def execute(plan: Plan) -> Outcome:
+    """Execute `plan` in this process."""
     loop = _Loop(plan)
     cpu_began = time.process_time()
     try:
@@ -233,11 +246,11 @@ def carry_out(plan: Plan) -> Outcome:
 
 
 def main() -> None:
-    """Read a plan, carry it out, print the outcome."""
+    """Read a plan, execute it, and print the outcome."""
     plan = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Plan)
     gc.freeze()
-    gc.disable()  # nothing here makes cycles, and a collection would be a pause that the server did not make
-    sys.stdout.write(msgspec.json.encode(carry_out(plan)).decode())
+    gc.disable()  # nothing here creates cycles, and a collection pause would count as server latency
+    sys.stdout.write(msgspec.json.encode(execute(plan)).decode())
 
 
 if __name__ == "__main__":

@@ -1,7 +1,6 @@
-"""Load for ZooKeeper by kazoo, in a process of its own: so many requests are always on their way, or they come at a fixed
-rate, over one connection.
+"""A ZooKeeper load generator that uses one kazoo connection, in a closed loop or at a fixed rate.
 
-`python -m raftkv_bench.loads.kazoo_client` reads what to do from its input, and prints what it measured.
+`python -m raftkv_bench.loads.kazoo_client` reads a `Task` from standard input and prints the result.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ ZNODES = 100
 
 
 class Task(Struct, frozen=True):
-    """`load` for the server on `port`; see `kazoo_load`."""
+    """The arguments of `kazoo_load`, as passed to the child process."""
 
     port: int
     load: Load
@@ -31,16 +30,19 @@ class Task(Struct, frozen=True):
 
 
 def kazoo_load(port: int, load: Load, rate: int | None = None) -> Measured:
-    """What kazoo measures at the server on `port`. With a `rate`, so many requests are due in each second; the time of each counts from
-    then, also if it had to wait for one of the `load.clients` that may be under way."""
+    """Run `load` against the server on `port`, with at most `load.clients` requests in flight.
+
+    With a `rate`, requests are scheduled at that many per second. Latency then counts from the scheduled time and
+    includes any wait for a free slot.
+    """
     output = run_tool(
-        [sys.executable, "-m", "raftkv_bench.loads.kazoo_client"], said=msgspec.json.encode(Task(port, load, rate))
+        [sys.executable, "-m", "raftkv_bench.loads.kazoo_client"], stdin=msgspec.json.encode(Task(port, load, rate))
     )
     return msgspec.json.decode(output.text, type=Measured)
 
 
 class _Loop:
-    """Requests, so many at a time, and what became of them."""
+    """Sends requests with bounded concurrency and records their latencies."""
 
     def __init__(self, task: Task) -> None:
         from kazoo.client import KazooClient
@@ -54,11 +56,11 @@ class _Loop:
         for path in self._paths:
             self._client.ensure_path(path)
             self._client.set(path, self._value)
-        self._room = threading.Semaphore(task.load.clients)
+        self._slots = threading.Semaphore(task.load.clients)
         self._failed: list[str] = []
 
     def run(self, seconds: float) -> Measured:
-        """Measure for so long."""
+        """Measure for `seconds`."""
         taken: list[float] = []
         cpu_began, began = time.process_time(), time.perf_counter()
         for number in count():
@@ -67,14 +69,14 @@ class _Loop:
                 break
             if (early := due - time.perf_counter()) > 0:
                 time.sleep(early)
-            self._room.acquire()
+            self._slots.acquire()
             self._request(self._paths[number % ZNODES], time.perf_counter() if self._rate is None else due, taken)
         for _ in range(self._load.clients):
-            self._room.acquire()
+            self._slots.acquire()
         took = time.perf_counter() - began
-        self._room.release(self._load.clients)
+        self._slots.release(self._load.clients)
         if self._failed:
-            raise BenchmarkFailed(f"ZooKeeper refused a request: {self._failed[0]}")
+            raise BenchmarkFailed(f"ZooKeeper rejected a request: {self._failed[0]}")
         cuts = statistics.quantiles(taken, n=100)
         return Measured(len(taken) / took, cuts[49] * 1000, cuts[98] * 1000, (time.process_time() - cpu_began) / took)
 
@@ -83,21 +85,21 @@ class _Loop:
             taken.append(time.perf_counter() - began)
             if error := getattr(result, "exception", None):
                 self._failed.append(repr(error))
-            self._room.release()
+            self._slots.release()
 
         if self._load.operation == "SET":
             self._client.set_async(path, self._value).rawlink(done)
         else:
-            # A read by itself may be old: the server that is asked answers what it has.
+            # Without a sync, ZooKeeper serves the read from local state, which may be stale.
             self._client.sync_async(path).rawlink(lambda _: self._client.get_async(path).rawlink(done))
 
     def close(self) -> None:
-        """End the session."""
+        """Close the session."""
         self._client.stop()
 
 
 def main() -> None:
-    """Warm up, measure, print."""
+    """Warm up, measure, and print the result."""
     task = msgspec.json.decode(sys.stdin.buffer.read(), type=Task)
     loop = _Loop(task)
     loop.run(task.load.seconds * WARM_UP_SHARE)

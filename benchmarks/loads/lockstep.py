@@ -1,7 +1,8 @@
-"""Three nodes in one thread, between which no time passes: the same requests take the same instructions, on any machine, however busy.
+"""A three-node cluster in one thread with a frozen clock, for counting instructions.
 
-They are the parts that a node runs, from the parser of requests to the log and the state on disk. What is missing is the shell: sockets,
-the event loop and the log's thread. One queue takes their place, in which everything happens in the order in which it was asked for.
+The same requests execute the same instructions on any machine, however busy. The nodes use the real components, from
+the request parser to the WAL and the state store. One FIFO queue replaces the runtime: sockets, the event loop and the
+WAL thread.
 """
 
 from __future__ import annotations
@@ -42,19 +43,22 @@ from raftkv_bench.polling import BenchmarkFailed
 
 MEMBERS: Final = tuple(Member(name, 0, f"{name}:1") for name in ("n1", "n2", "n3"))
 SETTINGS: Final = ReplicaSettings()
-MOST_TICKS: Final = 1_000
+MAX_TICKS: Final = 1_000
 
 _Result = TypeVar("_Result")
 
 
 class Lockstep:
-    """A cluster with its data in `directory`; a context manager, in which one of them leads. `at_work` is the node whose turn it is."""
+    """A cluster that stores its data in `directory`. Entering the context elects a leader.
+
+    `active_node` is the node whose code is currently running.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.now_ms = 0
         self.due: deque[tuple[Node, Callable[[], object]]] = deque()
-        self.at_work: Node | None = None
+        self.active_node: Node | None = None
 
     def __enter__(self) -> Self:
         with ExitStack() as files:
@@ -67,8 +71,8 @@ class Lockstep:
         self._files.close()
 
     def _elect(self) -> Node:
-        """Let time pass, for the last time, until somebody leads and all have applied what he has."""
-        for _ in range(MOST_TICKS):
+        """Tick until a leader is elected and every node has applied its log. The clock stops after this."""
+        for _ in range(MAX_TICKS):
             self.now_ms += SETTINGS.tick_ms
             for node in self.nodes.values():
                 node.wake()
@@ -79,26 +83,29 @@ class Lockstep:
                     one.replica.applied_index == raft.last_index for one in self.nodes.values()
                 ):
                     return node
-        raise BenchmarkFailed(f"nobody leads after {MOST_TICKS} ticks")
+        raise BenchmarkFailed(f"no leader after {MAX_TICKS} ticks")
 
     def ask(self, sent: Sequence[bytes]) -> list[bytes]:
-        """So many clients have `sent` short requests to the leader, all at once. What each is told."""
-        told = self.leader.told = [b""] * len(sent)
+        """Deliver one short chunk of requests per client to the leader at once, and return each client's replies."""
+        received = self.leader.received = [b""] * len(sent)
         self.due.append((self.leader, partial(self.leader.take, sent)))
         self._settle()
-        return told
+        return received
 
     def _settle(self) -> None:
         while self.due:
-            self.at_work, act = self.due.popleft()
+            self.active_node, act = self.due.popleft()
             act()
-        self.at_work = None
+        self.active_node = None
 
 
 class Node:
-    """One of them, and all that surrounds its replica: `Shell`, `LogPort` and `Neighbours`. `files` close what it opens."""
+    """A replica and its environment. Implements the runtime, log and peer interfaces that the replica needs.
 
-    size_bytes = 0  # so the log is never cut
+    The files that it opens are registered in `files`, which closes them.
+    """
+
+    size_bytes = 0  # prevents log compaction
 
     def __init__(self, name: NodeId, cluster: Lockstep, directory: Path, files: ExitStack) -> None:
         self._name, self._cluster = name, cluster
@@ -106,7 +113,7 @@ class Node:
         self._parsers: list[RequestParser] = []
         self._frames = FrameSender()
         self._decoder = FrameDecoder()
-        self.told: list[bytes] = []
+        self.received: list[bytes] = []
         disk = OsDisk(directory)
         self._wal = files.enter_context(closing(Wal.open(disk, WalSettings(segment_bytes=8 << 20))))
         self.read, self.compact, self.clear_suspect = self._wal.read, self._wal.compact, self._wal.clear_suspect
@@ -146,7 +153,7 @@ class Node:
     # Clients.
 
     def take(self, sent: Sequence[bytes]) -> None:
-        """What each client has sent, by his number. Whoever is new connects."""
+        """Submit each client's data, indexed by client number. New clients are connected first."""
         for client in range(len(self._parsers), len(sent)):
             self._router.open(client, f"client:{client}")
             self._parsers.append(RequestParser(RequestLimits()))
@@ -161,15 +168,15 @@ class Node:
         self.wake()
 
     def _reply(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, unasked: int = 0) -> None:
-        self.told[connection_id] += encode_replies(replies, protocol)
+        self.received[connection_id] += encode_replies(replies, protocol)
 
-    # Turns.
+    # Loop iterations.
 
     def _later(self, act: Callable[[], object]) -> None:
         self._cluster.due.append((self, act))
 
     def wake(self) -> None:
-        """There is a turn when all that is due now has happened."""
+        """Queue a loop iteration after the work that is already queued."""
         if not self._woken:
             self._woken = True
             self._later(self._work)
@@ -181,24 +188,24 @@ class Node:
             self._turns.finish(self._cluster.now_ms)
 
     def after(self, delay_ms: int, act: Callable[[], None]) -> None:
-        """That time never comes."""
+        """Ignore the timer: the clock is frozen."""
 
     def background(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
-        """In this thread, later."""
+        """Queue `work` to run later in this thread."""
         self._later(lambda: done(work()))
         self._later(self.wake)
 
     background_read = background
 
     def submit(self, write: LogWrite) -> None:
-        """Each write has an fsync of its own."""
+        """Queue a WAL write with its own fsync."""
         self._later(partial(self._wal.write, [write]))
         self._later(partial(self.replica.persisted, write.number))
 
-    # Other nodes.
+    # Peers.
 
     def send(self, node: NodeId, value: object) -> bool:
-        """As frames, which arrive whole."""
+        """Encode `value` into frames and deliver them in one piece."""
         sent = cast("Value", value)
         self._frames.queue(KIND_VALUE, stream_of(sent), encode_value(sent))
         other = self._cluster.nodes[node]
@@ -210,11 +217,11 @@ class Node:
             self._turns.take(sender, decode_value(payload.data), self._cluster.now_ms)
 
     def members_changed(self, view: View) -> None:
-        """All reach each other."""
+        """Do nothing: all nodes are always connected."""
 
     def seek(self, node: NodeId, peer_address: str) -> None:
-        """All reach each other."""
+        """Do nothing: all nodes are always connected."""
 
     def dismissed(self, reason: str) -> None:
-        """Nobody asks for that."""
+        """Fail: this cluster never removes a member."""
         raise BenchmarkFailed(f"{self._name} was removed: {reason}")

@@ -1,8 +1,11 @@
-"""Clients that others have to live with: so many connections, each of which asks for a whole pipeline, and again when it is answered, or
-without end when it reads no answers. `python -m raftkv_bench.loads.noisy_neighbour` reads a plan, goes on until its input ends, and
-prints what came.
+"""Noisy neighbours: clients that overuse a server while other clients are measured.
 
-Errors are counted and end nothing: some of these clients are there to be refused. Whoever is disconnected comes again.
+Each connection sends a pipeline and repeats it once all replies have arrived, or continuously if it reads no replies.
+Errors are counted but are not fatal, since some of these clients are meant to be rejected. A disconnected client
+reconnects.
+
+`python -m raftkv_bench.loads.noisy_neighbour` reads a `Neighbour`, runs until standard input closes, and prints a
+`NeighbourResult`.
 """
 
 from __future__ import annotations
@@ -31,7 +34,13 @@ NO_ERROR = ""
 
 
 class Neighbour(Struct, frozen=True):
-    """`pipeline`: requests that each of the `connections` sends in one go, which have so many `replies`. `reads`: whether it reads them."""
+    """A noisy load.
+
+    Attributes:
+        pipeline: Encoded requests that each connection sends at once.
+        replies: Number of replies to one pipeline.
+        reads: Whether the clients read their replies.
+    """
 
     port: int
     pipeline: bytes
@@ -40,17 +49,22 @@ class Neighbour(Struct, frozen=True):
     reads: bool = True
 
 
-class Came(Struct, frozen=True):
-    """What came of a plan. `replies`: how many there were a second, by the code of the error, `NO_ERROR` for the others. `lost`:
-    connections that the server closed. `median_ms`: how long after the beginning of their pipeline the replies came, by their code."""
+class NeighbourResult(Struct, frozen=True):
+    """The replies that a neighbour received.
+
+    Attributes:
+        replies: Replies per second, by error code. Successful replies are under `NO_ERROR`.
+        lost: Number of connections that the server closed.
+        median_ms: Median time from the start of a pipeline to a reply, by error code.
+    """
 
     replies: dict[str, float]
     lost: int
     median_ms: dict[str, float]
 
 
-class Beside:
-    """Has a plan carried out by a process of its own; a context manager that leaves none behind."""
+class NeighbourProcess:
+    """Runs a neighbour in a child process, which is killed when the context exits."""
 
     def __init__(self, plan: Neighbour) -> None:
         self._plan = msgspec.json.encode(plan) + b"\n"
@@ -58,7 +72,7 @@ class Beside:
     def __enter__(self) -> Self:
         command = [sys.executable, "-m", "raftkv_bench.loads.noisy_neighbour"]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        if self._process.stdin is not None:  # it is not, and mypy does not know it
+        if self._process.stdin is not None:  # always true; narrows the type for mypy
             self._process.stdin.write(self._plan)
             self._process.stdin.flush()
         return self
@@ -69,22 +83,22 @@ class Beside:
         self._process.kill()
         self._process.communicate()
 
-    def end(self) -> Came:
-        """End it, and hear what came.
+    def end(self) -> NeighbourResult:
+        """Stop the neighbour and return its result.
 
         Raises:
-            BenchmarkFailed: it did not go on until now.
+            BenchmarkFailed: The process exited with an error.
         """
         output, errors = self._process.communicate(timeout=WAIT_SECONDS)
         if self._process.returncode:
             raise BenchmarkFailed(
-                f"the neighbour ended with exit code {self._process.returncode}: {errors.decode()[-500:]}"
+                f"the neighbour exited with code {self._process.returncode}: {errors.decode()[-500:]}"
             )
-        return msgspec.json.decode(output, type=Came)
+        return msgspec.json.decode(output, type=NeighbourResult)
 
 
 class _Connection:
-    """One of the clients."""
+    """One client connection."""
 
     def __init__(self, plan: Neighbour) -> None:
         self.socket = socket.create_connection((HOST, plan.port), timeout=WAIT_SECONDS)
@@ -100,17 +114,17 @@ class _Connection:
 
     @property
     def wanted(self) -> int:
-        """The events that it waits for."""
+        """The selector events that this connection waits for."""
         return (selectors.EVENT_READ if self._plan.reads else 0) | (selectors.EVENT_WRITE if self._unsent else 0)
 
     def send(self) -> None:
-        """Send as much as the server takes."""
+        """Send as much as the socket accepts."""
         self._unsent = self._unsent[self.socket.send(self._unsent) :]
         if not (self._unsent or self._plan.reads):
             self._begin()
 
     def receive(self, waited: defaultdict[str, array[float]]) -> None:
-        """Note the seconds that the replies took which have come, by their code, and begin again after the last."""
+        """Record each reply's latency in seconds by error code, and restart the pipeline after the last reply."""
         data = self.socket.recv(RECEIVE_BYTES)
         if not data:
             raise ConnectionResetError
@@ -125,8 +139,8 @@ class _Connection:
                 self._begin()
 
 
-def carry_out(plan: Neighbour) -> Came:
-    """`plan`, until the input ends."""
+def execute(plan: Neighbour) -> NeighbourResult:
+    """Execute `plan` until standard input closes."""
     raise_limit()
     waited: defaultdict[str, array[float]] = defaultdict(lambda: array("d"))
     lost = 0
@@ -141,7 +155,9 @@ def carry_out(plan: Neighbour) -> Came:
                 if connection is None:
                     seconds = time.perf_counter() - began
                     medians_ms = {code: 1000 * statistics.median(each) for code, each in waited.items()}
-                    return Came({code: len(each) / seconds for code, each in waited.items()}, lost, medians_ms)
+                    return NeighbourResult(
+                        {code: len(each) / seconds for code, each in waited.items()}, lost, medians_ms
+                    )
                 try:
                     if events & selectors.EVENT_READ:
                         connection.receive(waited)
@@ -163,9 +179,9 @@ def _connect(plan: Neighbour, selector: selectors.BaseSelector) -> None:
 
 
 def main() -> None:
-    """Read a plan, carry it out, print what came."""
+    """Read a plan, execute it, and print the result."""
     plan = msgspec.json.decode(sys.stdin.buffer.readline(), type=Neighbour)
-    sys.stdout.write(msgspec.json.encode(carry_out(plan)).decode())
+    sys.stdout.write(msgspec.json.encode(execute(plan)).decode())
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""A server that answers OK to everything and does nothing: what a load generator measures there is its own.
+"""A server that replies OK to every request, used to measure the load generator itself.
 
-`python -m raftkv_bench.loads.null_server PORT` serves until its input ends.
+`python -m raftkv_bench.loads.null_server PORT` serves until standard input closes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ RECEIVE_BYTES = 1 << 18
 
 
 def serve(port: int) -> None:
-    """Answer each request on `port` with +OK."""
+    """Reply +OK to each request on `port`."""
     raise_limit()
     with socket.create_server((HOST, port), backlog=1_024) as server, selectors.DefaultSelector() as selector:
         selector.register(server, selectors.EVENT_READ)
@@ -37,7 +37,7 @@ def serve(port: int) -> None:
 
 
 def answer(connection: socket.socket, reader: hiredis.Reader) -> bool:
-    """Answer what has come; False when the client is gone."""
+    """Reply to the requests received so far. Return False if the client has disconnected."""
     try:
         data = connection.recv(RECEIVE_BYTES)
         reader.feed(data)

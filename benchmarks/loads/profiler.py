@@ -1,7 +1,7 @@
-"""`raftkv node` that notes what its processor time goes to: `python -m raftkv_bench.loads.profiler FILE node …`.
+"""Run `raftkv node` under a sampling profiler: `python -m raftkv_bench.loads.profiler FILE node …`.
 
-Whenever the process has used a little more of it, that counts for the function at work, or for the other threads. SIGUSR2 writes the
-counts into FILE, and begins anew.
+On each SIGPROF, the CPU time used since the previous sample is charged to the running raftkv module or to the other
+threads. SIGUSR2 writes the totals to FILE and resets them.
 """
 
 from __future__ import annotations
@@ -15,19 +15,23 @@ import time
 from collections import Counter
 from types import FrameType
 
-EVERY_SECONDS = 0.001
-"""Less than that most systems cannot tell apart."""
+INTERVAL_SECONDS = 0.001
+"""Sampling interval. Most kernels have no finer resolution."""
 
 OTHERS = "threads/"
-"""Where the time of all other threads counts."""
+"""The key under which the time of all other threads is counted."""
 
 _counts: Counter[str] = Counter()
-"""Nanoseconds, by the path of the module without its ending."""
+"""CPU time in nanoseconds, by module path without the suffix."""
 _seen_ns = [0, 0]
 
 
 def _sample(number: int, frame: FrameType | None) -> None:
-    """The signal comes for the time of any thread, the database's too, and is always handled by this one, whatever it does or waits for."""
+    """Charge the CPU time since the previous sample.
+
+    Any thread's CPU time, including RocksDB's, triggers the signal, but the handler always runs in the main thread,
+    even if that is idle. The main thread's time is therefore measured separately.
+    """
     own_ns, all_ns = time.thread_time_ns(), time.process_time_ns()
     own_new, all_new = own_ns - _seen_ns[0], all_ns - _seen_ns[1]
     _seen_ns[:] = own_ns, all_ns
@@ -42,7 +46,7 @@ def _sample(number: int, frame: FrameType | None) -> None:
 
 
 def main() -> None:
-    """The command `raftkv`."""
+    """Install the signal handlers and run the `raftkv` command."""
     path = sys.argv.pop(1)
 
     def write(number: int, frame: FrameType | None) -> None:
@@ -53,7 +57,7 @@ def main() -> None:
 
     signal.signal(signal.SIGUSR2, write)
     signal.signal(signal.SIGPROF, _sample)
-    signal.setitimer(signal.ITIMER_PROF, EVERY_SECONDS, EVERY_SECONDS)
+    signal.setitimer(signal.ITIMER_PROF, INTERVAL_SECONDS, INTERVAL_SECONDS)
     runpy.run_module("raftkv_cli", run_name="__main__")
 
 

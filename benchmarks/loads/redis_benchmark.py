@@ -1,4 +1,4 @@
-"""redis-benchmark, for all that speak Redis's protocol."""
+"""Run redis-benchmark against any server that speaks RESP."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 
 
 def redis_benchmark(port: int, load: Load) -> Measured:
-    """What redis-benchmark measures at the server on `port`.
+    """Run `load` against the server on `port`.
 
     Raises:
-        NotMeasured: it is not installed.
+        NotMeasured: redis-benchmark is not installed.
     """
     if shutil.which("redis-benchmark") is None:
         raise NotMeasured("redis-benchmark not found; on Debian: apt-get install redis-tools")
@@ -43,15 +43,17 @@ def redis_benchmark(port: int, load: Load) -> Measured:
 
 
 def parse(output: Output, count: int) -> Measured:
-    """What a run of `count` requests with --csv has printed. Its processor time counts for the time of these alone: before them it sleeps
-    while it connects, most of a second for 1,000 clients.
+    """Parse the --csv output of a run of `count` requests.
+
+    CPU use is computed over the time spent on requests only. Before that the tool sleeps while it connects, for most of
+    a second with 1,000 clients.
 
     Raises:
-        BenchmarkFailed: there is no result in it.
+        BenchmarkFailed: The output has no result.
     """
     rows = list(csv.DictReader(line for line in output.text.splitlines() if line.startswith('"')))
     if len(rows) != 1:
         raise BenchmarkFailed(f"redis-benchmark printed no result: {output.text.strip()[-500:]}")
     per_second = float(rows[0]["rps"])
-    cores = min(1.0, output.cores * output.seconds * per_second / count)  # it has one thread
+    cores = min(1.0, output.cores * output.seconds * per_second / count)  # the tool is single-threaded
     return Measured(per_second, float(rows[0]["p50_latency_ms"]), float(rows[0]["p99_latency_ms"]), cores)

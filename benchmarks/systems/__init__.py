@@ -1,1 +1,7 @@
-"""The systems that are measured, one module each: how its servers are started, who leads, and which tool puts load on it."""
+"""The measured systems. Each module starts a system's servers, finds the leader and selects a load generator.
+
+servers                          base classes that manage the server processes
+raftkv, etcd, redis, zookeeper   the real systems
+baseline                         minimal replication in Python
+null                             a server that does no work
+"""

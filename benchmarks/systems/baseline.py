@@ -1,4 +1,4 @@
-"""What replication costs in Python at least, measured beside the others: the rest is what a system offers, or wastes."""
+"""The baseline: the minimum cost of replication in Python. The gap to raftkv is features or overhead."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from raftkv_bench.resp import ask
 from raftkv_bench.systems.servers import Node, Servers
 
 
-class Sketch(Servers):
-    """Three processes with a log and a store, and nothing else."""
+class Baseline(Servers):
+    """Three processes with only a log and a state store."""
 
-    name = "sketch"
-    settings = "3 Python processes that copy, fsync, apply and answer, without elections, recovery or checks: the least that it takes"
+    name = "baseline"
+    settings = "3 Python processes that only replicate, fsync, apply and reply: no elections, recovery or checks"
 
     @classmethod
     def version(cls) -> str:
-        """It is part of the benchmarks."""
+        """Return "": the server is part of this package."""
         return ""
 
     def command(self, node: Node) -> list[str]:
-        """`loads.sketch`, which ends with its input. The first node leads."""
+        """Return a command that runs `loads.baseline_server` until its standard input closes. The first node leads."""
         leads = node is self.nodes[0]
         ports = [other.peer_port for other in self.nodes[1:]] if leads else [node.peer_port]
         client_port = node.client_port if leads else 0
@@ -34,7 +34,7 @@ class Sketch(Servers):
         ]
 
     def wait_for_leader(self, but_not: Node | None = None) -> Node:
-        """The first node, once it takes writes."""
+        """Return the first node once it accepts writes."""
         node = self.nodes[0]
-        self.wait_for("the sketch", lambda: ask(node.client_port, b"SET", b"probe", b"1") == b"+OK")
+        self.wait_for("the baseline server", lambda: ask(node.client_port, b"SET", b"probe", b"1") == b"+OK")
         return node

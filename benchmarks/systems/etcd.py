@@ -1,7 +1,7 @@
-"""etcd: three nodes, which fsync a write on a majority before they answer, as they always do.
+"""etcd: three nodes that fsync each write on a majority before replying, as etcd always does.
 
-Throughput is measured with etcd's own tools. Where one write at a time is enough, as in a failover, it comes through the JSON gateway that
-each node has.
+Throughput is measured with etcd's own tools. Workloads that need only one write at a time, such as failover, use the
+JSON gateway.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from raftkv_bench.systems.servers import HOST, Node, ReplicatedServers, first_li
 
 
 class Etcd(ReplicatedServers):
-    """Three nodes."""
+    """A three-node etcd cluster."""
 
     name = "etcd"
-    settings = "3 nodes, defaults: a majority has fsynced a write, reads are linearizable"
+    settings = "3 nodes, defaults: writes are fsynced on a majority, reads are linearizable"
     programs = ("etcd", "etcdctl")
     packages = "etcd-server etcd-client"
     oldest = (3, 4)
@@ -30,20 +30,20 @@ class Etcd(ReplicatedServers):
 
     @classmethod
     def version(cls) -> str:
-        """The version of the server."""
+        """Return the server version."""
         return first_line("etcd", "--version").partition(": ")[2]
 
     @property
     def endpoints(self) -> str:
-        """The client addresses of all nodes, as etcd's tools take them."""
+        """The client URLs of all nodes, in the format of etcd's tools."""
         return ",".join(map(self.endpoint, self.nodes))
 
     def endpoint(self, node: Node) -> str:
-        """The client address of one node."""
+        """Return the client URL of `node`."""
         return f"http://{HOST}:{node.client_port}"
 
     def command(self, node: Node) -> list[str]:
-        """`etcd` with nothing but its addresses and its directory."""
+        """Return an `etcd` command that sets only addresses and the data directory."""
         client, peer = f"http://{HOST}:{node.client_port}", f"http://{HOST}:{node.peer_port}"
         return [
             "etcd", "--name", node.name, "--data-dir", str(node.directory), "--listen-client-urls", client,
@@ -52,7 +52,7 @@ class Etcd(ReplicatedServers):
         ]  # fmt: skip
 
     def wait_for_leader(self, but_not: Node | None = None) -> Node:
-        """The node that leads, once it takes writes."""
+        """Return the leader once it accepts writes."""
 
         def probe() -> Node | None:
             for node in self.nodes:
@@ -65,44 +65,44 @@ class Etcd(ReplicatedServers):
                     return node
             return None
 
-        return self.wait_for("a leader that takes writes", probe)
+        return self.wait_for("a leader that accepts writes", probe)
 
     def wait_until_caught_up(self, node: Node) -> None:
-        """Wait until `node` has applied what the others had when this was called."""
+        """Wait until `node` has applied everything that the other nodes had applied at the time of the call."""
         goal = max(_applied(one) for one in self.nodes if one != node)
         self.wait_for(f"{node.name} to catch up", lambda: _applied(node) >= goal)
 
     def closed_loop(self, load: Load) -> Measured:
-        """With etcd's `benchmark`, at the leader."""
+        """Run `load` against the leader with etcd's `benchmark`."""
         _post(self.wait_for_leader(), "kv/put", 5.0, key=_text(READ_KEY), value=_text("x" * load.value_bytes))
         return etcd_benchmark(self.endpoints, load)
 
     def write(self, keys: range, value_bytes: int) -> int:
-        """With etcd's `benchmark`, which begins with the first key each time."""
+        """Write with etcd's `benchmark`, which always starts from the first key."""
         if value_bytes != VALUE_BYTES:
             raise NotMeasured(f"etcd is filled with values of {VALUE_BYTES} bytes only")
         put_all(self.endpoints, keys.stop)
         return keys.stop
 
     def writer(self, node: Node, timeout_s: float) -> Callable[[], None]:
-        """A put through the JSON gateway of `node`."""
+        """Return a function that sends one put through the JSON gateway of `node`."""
         connection = http.client.HTTPConnection(HOST, node.client_port, timeout=timeout_s)
         body = json.dumps({"key": _text("written"), "value": _text("x" * 100)})
 
         def write() -> None:
-            _say(connection, "kv/put", body)
+            _request(connection, "kv/put", body)
 
         return write
 
 
-class ImpatientEtcd(Etcd):
-    """What is gained by a shorter election timeout."""
+class ShortTimeoutEtcd(Etcd):
+    """etcd with a 300 ms election timeout, to show the effect on failover."""
 
     name = "etcd, timeout 300 ms"
-    settings = "as etcd, with that election timeout, and ten heartbeats in it"
+    settings = "etcd with a 300 ms election timeout and a 30 ms heartbeat"
 
     def command(self, node: Node) -> list[str]:
-        """With both."""
+        """Add the election timeout and the heartbeat interval."""
         return [*super().command(node), "--election-timeout", "300", "--heartbeat-interval", "30"]
 
 
@@ -110,11 +110,11 @@ def _text(value: str) -> str:
     return b64encode(value.encode()).decode()
 
 
-def _say(connection: http.client.HTTPConnection, path: str, body: str) -> bytes:
-    """The answer to one request on a connection, which opens by itself, and again after an error.
+def _request(connection: http.client.HTTPConnection, path: str, body: str) -> bytes:
+    """Send one request and return the response body. The connection opens on demand, also after an error.
 
     Raises:
-        OSError: there was none, or an error.
+        OSError: There was no response, or an error response.
     """
     try:
         connection.request("POST", f"/v3/{path}", body)
@@ -122,32 +122,32 @@ def _say(connection: http.client.HTTPConnection, path: str, body: str) -> bytes:
         text = answer.read()
     except http.client.HTTPException as error:
         connection.close()
-        raise ConnectionError(f"etcd broke off: {error!r}") from error
+        raise ConnectionError(f"the connection to etcd failed: {error!r}") from error
     except OSError:
         connection.close()
         raise
     if answer.status != 200:
-        raise ConnectionError(f"etcd answered {answer.status}: {text.decode(errors='replace')}")
+        raise ConnectionError(f"etcd returned HTTP {answer.status}: {text.decode(errors='replace')}")
     return text
 
 
 def _post(node: Node, path: str, timeout_s: float, **fields: str) -> bytes:
     connection = http.client.HTTPConnection(HOST, node.client_port, timeout=timeout_s)
     try:
-        return _say(connection, path, json.dumps(fields))
+        return _request(connection, path, json.dumps(fields))
     finally:
         connection.close()
 
 
 class _Status(NamedTuple):
-    """What a node tells of itself. `applied`: the newest entry that it has applied."""
+    """A node's status. `applied` is the index of its last applied entry."""
 
     leads: bool
     applied: int
 
 
 def _status(node: Node) -> _Status | None:
-    """None when `node` does not answer."""
+    """Return the status of `node`, or None if it does not respond."""
     try:
         found = json.loads(_post(node, "maintenance/status", 1.0))
     except OSError:

@@ -1,4 +1,4 @@
-"""A server that does nothing, measured beside the others: what is left is the load generator and this machine."""
+"""The null server as a measured system. Its figures show the limits of the load generator and the machine."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ from raftkv_bench.resp import ask
 from raftkv_bench.systems.servers import Node, Servers
 
 
-class Nothing(Servers):
-    """One process that answers OK."""
+class NullServer(Servers):
+    """One process that replies OK to everything."""
 
-    name = "nothing"
-    settings = "a server that answers OK and does nothing, to see the load generator alone"
+    name = "null"
+    settings = "a server that only replies OK, to measure the load generator itself"
     count = 1
 
     @classmethod
     def version(cls) -> str:
-        """It is part of the benchmarks."""
+        """Return "": the server is part of this package."""
         return ""
 
     def command(self, node: Node) -> list[str]:
-        """`loads.responder`, which ends with its input."""
+        """Return a command that runs `loads.null_server` until its standard input closes."""
         return [sys.executable, "-m", "raftkv_bench.loads.null_server", str(node.client_port)]
 
     def wait_for_leader(self, but_not: Node | None = None) -> Node:
-        """The process, once it answers."""
+        """Return the server once it replies."""
         node = self.nodes[0]
-        self.wait_for("the responder", lambda: ask(node.client_port, b"PING") == b"+OK")
+        self.wait_for("the null server", lambda: ask(node.client_port, b"PING") == b"+OK")
         return node

@@ -1,6 +1,6 @@
-"""raftkv: three `raftkv node` processes with everything at its default.
+"""raftkv: three `raftkv node` processes with default settings.
 
-It knows the product by its command line and its client port only, as a user does.
+Like a user, this module uses only the command line and the client port.
 """
 
 from __future__ import annotations
@@ -20,32 +20,32 @@ from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import ask, encode
 from raftkv_bench.systems.servers import HOST, Node, ReplicatedServers, first_line
 
-NOT_FROM_HERE = {"PYTHONSAFEPATH": "1"}
-"""Else Python takes a package from the current directory first, which is often a checkout of raftkv."""
-TELL = """
+SAFE_PATH = {"PYTHONSAFEPATH": "1"}
+"""Stops Python from importing from the current directory, which is often a raftkv checkout."""
+VERSION_SCRIPT = """
 import platform, sysconfig, raftkv
 print(raftkv.__version__, platform.python_version(), sysconfig.get_config_var("CONFIG_ARGS") or "")
 """
-"""Has an interpreter print the version of raftkv, its own, and what it was configured with."""
+"""Prints an interpreter's raftkv version, Python version and `configure` arguments."""
 
 
 class Raftkv(ReplicatedServers):
-    """Three nodes."""
+    """A three-node raftkv cluster."""
 
     name = "raftkv"
-    settings = "3 nodes, defaults: a majority has fsynced a write, reads are linearizable"
+    settings = "3 nodes, defaults: writes are fsynced on a majority, reads are linearizable"
     python: ClassVar[str] = sys.executable
-    """The interpreter that has it installed."""
+    """The interpreter that runs the nodes."""
     options: ClassVar[tuple[str, ...]] = ()
-    """More options of `raftkv node`."""
+    """Additional options for `raftkv node`."""
 
     @classmethod
     def version(cls) -> str:
-        """The version of the package."""
+        """Return the package version."""
         return raftkv.__version__
 
     def command(self, node: Node) -> list[str]:
-        """`raftkv node`, which ends with its input."""
+        """Return a `raftkv node` command that stops when its standard input closes."""
         members = ",".join(f"{one.name}={HOST}:{one.peer_port}" for one in self.nodes)
         return [
             self.python, "-m", "raftkv_cli", "node", "--name", node.name, "--data-dir", str(node.directory),
@@ -54,17 +54,17 @@ class Raftkv(ReplicatedServers):
         ]  # fmt: skip
 
     def environment(self) -> dict[str, str]:
-        """The nodes run the very raftkv that this process has imported."""
+        """Make the nodes import the same raftkv as this process."""
         places = [str(Path(raftkv.__file__).parents[1]), *filter(None, [os.environ.get("PYTHONPATH")])]
-        return super().environment() | NOT_FROM_HERE | {"PYTHONPATH": os.pathsep.join(places)}
+        return super().environment() | SAFE_PATH | {"PYTHONPATH": os.pathsep.join(places)}
 
     def status(self, node: Node) -> dict[str, object] | None:
-        """What `node` answers to RAFTKV.STATUS, None if it does not, or refuses: it may have too many clients."""
+        """Return the node's RAFTKV.STATUS, or None if it does not reply or returns an error such as too many clients."""
         answer = ask(node.client_port, b"RAFTKV.STATUS")
         return None if answer is None or answer.startswith(b"-") else json.loads(answer)
 
     def wait_for_leader(self, but_not: Node | None = None) -> Node:
-        """The node that leads, once it takes writes."""
+        """Return the leader once it accepts writes."""
 
         def probe() -> Node | None:
             for node in self.nodes:
@@ -75,15 +75,15 @@ class Raftkv(ReplicatedServers):
                         return leader
             return None
 
-        return self.wait_for("a leader that takes writes", probe)
+        return self.wait_for("a leader that accepts writes", probe)
 
     def wait_until_caught_up(self, node: Node) -> None:
-        """Wait until `node` serves, and has applied what the others had when this was called."""
+        """Wait until `node` is serving and has applied everything that the others had at the time of the call."""
         goal = max(self.applied(one) for one in self.nodes if one != node)
         self.wait_for(f"{node.name} to catch up", lambda: self.applied(node) >= goal)
 
     def replace(self, node: Node) -> None:
-        """Put `node`, which comes back with an empty directory, in its old place, as `raftkv member replace` does."""
+        """Readmit `node` after it restarted with an empty directory, as `raftkv member replace` does."""
 
         def asked() -> bool:
             leader = self.wait_for_leader()
@@ -94,21 +94,21 @@ class Raftkv(ReplicatedServers):
         self.wait_for(f"{node.name} to be admitted", asked)
 
     def applied(self, node: Node) -> int:
-        """The newest entry that `node` has applied; 0 while it does not serve."""
+        """Return the applied index of `node`, or 0 while it is not serving."""
         status = self.status(node)
         rows = status["nodes"] if status is not None else None
         own = next((row for row in rows if row["name"] == node.name), None) if isinstance(rows, list) else None
         return int(own["applied"]) if own is not None and own["role"] in ("leader", "follower") else 0
 
     def answered(self, node: Node) -> int:
-        """How many requests `node` has answered since its start."""
+        """Return the number of commands that `node` has processed since it started."""
         found = re.search(rb"total_commands_processed:(\d+)", ask(node.client_port, b"INFO", b"stats") or b"")
         if found is None:
-            raise BenchmarkFailed(f"{node.name} does not tell how many requests it has answered")
+            raise BenchmarkFailed(f"{node.name} does not report total_commands_processed")
         return int(found[1])
 
     def writer(self, node: Node, timeout_s: float) -> Callable[[], None]:
-        """SET on a connection to `node`."""
+        """Return a function that sends one SET to `node`."""
         request = encode(b"SET", b"written", b"x" * 100)
         connection: socket.socket | None = None
 
@@ -120,7 +120,7 @@ class Raftkv(ReplicatedServers):
                 connection.sendall(request)
                 answer = connection.recv(4096)
                 if answer != b"+OK\r\n":
-                    raise ConnectionError(f"SET was answered {answer!r}")
+                    raise ConnectionError(f"SET failed with {answer!r}")
             except OSError:
                 connection.close()
                 connection = None
@@ -129,34 +129,34 @@ class Raftkv(ReplicatedServers):
         return write
 
 
-class ImpatientRaftkv(Raftkv):
-    """What is gained by a shorter election timeout."""
+class ShortTimeoutRaftkv(Raftkv):
+    """raftkv with a 300 ms election timeout, to show the effect on failover."""
 
     name = "raftkv, timeout 300 ms"
-    settings = "as raftkv, with that election timeout"
+    settings = "raftkv with a 300 ms election timeout"
     options = ("--election-timeout-ms", "300")
 
 
 def installed_for(interpreter: str) -> type[Raftkv]:
-    """The raftkv that another Python interpreter has, as a system of its own."""
+    """Return a system that runs the raftkv installed for another Python interpreter."""
 
     class Other(Raftkv):
-        name = "the other"
+        name = "other version"
         settings = f"raftkv of {interpreter}"
         python = interpreter
 
         @classmethod
         def version(cls) -> str:
-            """What that one tells, and which Python it is."""
-            version, _, about = first_line(interpreter, "-PE", "-c", TELL).partition(" ")
+            """Return that interpreter's raftkv version and a description of the interpreter."""
+            version, _, about = first_line(interpreter, "-PE", "-c", VERSION_SCRIPT).partition(" ")
             python_version, _, arguments = about.partition(" ")
             return f"{version} on {named(python_version, optimizations(arguments))}"
 
         def environment(self) -> dict[str, str]:
-            """The nodes run the raftkv that this interpreter has installed."""
-            inherited = ReplicatedServers.environment(self) | NOT_FROM_HERE
+            """Make the nodes import the raftkv installed for that interpreter."""
+            inherited = ReplicatedServers.environment(self) | SAFE_PATH
             return {
                 name: value for name, value in inherited.items() if name != "PYTHONPATH"
-            }  # that may lead to this raftkv
+            }  # PYTHONPATH may point to this raftkv
 
     return Other

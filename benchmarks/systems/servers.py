@@ -1,7 +1,7 @@
-"""Servers of one system as processes of this machine: started in a directory, signalled and ended by their own process objects.
+"""Base classes that run a system's servers as local child processes.
 
-All systems run with what makes an acknowledged write durable, and otherwise with their defaults. Where a system has several nodes, clients
-ask the one that leads.
+Every system runs with its defaults, except for the settings needed to make acknowledged writes durable. In a replicated
+system, clients connect to the leader. Signals are sent only through the `Popen` objects held here.
 """
 
 from __future__ import annotations
@@ -32,8 +32,10 @@ Results = TypeVar("Results")
 
 
 def in_new_directory(measure: Callable[[Path], Results]) -> Results:
-    """What `measure` finds with servers in a directory that is removed after it. If it fails the program ends, and says where their logs
-    are."""
+    """Call `measure` with a temporary directory, remove the directory, and return the result.
+
+    On `BenchmarkFailed`, keep the directory and exit with a message that points to the server logs.
+    """
     directory = Path(tempfile.mkdtemp(prefix="raftkv-bench-"))
     try:
         results = measure(directory)
@@ -48,7 +50,7 @@ def in_new_directory(measure: Callable[[Path], Results]) -> Results:
 
 @dataclass(frozen=True)
 class Node:
-    """One server: its name, its ports (`third_port` is for systems that need one), its data."""
+    """One server's name, ports and data directory. Only some systems use `third_port`."""
 
     name: str
     client_port: int
@@ -58,8 +60,7 @@ class Node:
 
 
 class Usage(NamedTuple):
-    """What a process has used: seconds of processors since it started, how many of them in the kernel, and the bytes of memory that it
-    holds now."""
+    """A process's total and kernel CPU time since it started, and its current resident memory."""
 
     cpu_s: float
     kernel_s: float
@@ -67,24 +68,24 @@ class Usage(NamedTuple):
 
 
 class Servers(ABC):
-    """The servers of a system; a context manager that leaves no process behind.
+    """The servers of one system. Entering the context starts them, and leaving it kills them.
 
     Args:
-        directory: theirs alone. Data and logs go there, and stay.
+        directory: Directory for these servers only. Their data and logs are left there.
     """
 
     name: ClassVar[str]
     settings: ClassVar[str]
-    """What they run with, for the report."""
+    """Description of the configuration, for the report."""
     programs: ClassVar[tuple[str, ...]] = ()
-    """What must be on the path."""
+    """Executables that must be on the path."""
     packages: ClassVar[str] = ""
-    """The Debian packages that have it."""
+    """The Debian packages that provide `programs`."""
     oldest: ClassVar[tuple[int, ...]] = ()
-    """The first version that understands what is asked of it here."""
+    """The oldest supported version."""
     count: ClassVar[int] = 3
     filled: ClassVar[str] = "in pipelines"
-    """How `fill` writes."""
+    """How `fill` writes keys, for the figure's label."""
 
     def __init__(self, directory: Path) -> None:
         ports = Ports.free(self.count)
@@ -97,7 +98,7 @@ class Servers(ABC):
 
     @classmethod
     def missing(cls) -> str | None:
-        """What keeps this system from being measured here, and how to install it; None when nothing does."""
+        """Return why this system cannot be measured here and how to install it, or None if it can."""
         absent = [program for program in cls.programs if shutil.which(program) is None]
         advice = f"on Debian: apt-get install {cls.packages}"
         if absent:
@@ -109,62 +110,65 @@ class Servers(ABC):
     @classmethod
     @abstractmethod
     def version(cls) -> str:
-        """The version that is installed, as the program itself tells it."""
+        """Return the installed version, as reported by the program."""
 
     @abstractmethod
     def command(self, node: Node) -> list[str]:
-        """The command line that runs `node` in the foreground. What it needs on disk is written here."""
+        """Return the command that runs `node` in the foreground, and write any files that it needs."""
 
     def environment(self) -> dict[str, str]:
-        """The variables that a node gets: not what this shell has set for servers of its own. And Python may keep what it has compiled, as
-        it does of every package that is installed: else a node that runs from a checkout would compile all of it at each start."""
+        """Return the environment variables for a server.
+
+        The user's own server settings are removed. So is PYTHONDONTWRITEBYTECODE: a node run from a checkout would
+        otherwise recompile at every start, which an installed package never does.
+        """
         unwanted = ("RAFTKV_", "ETCD_", "PYTHONDONTWRITEBYTECODE")
         return {name: value for name, value in os.environ.items() if not name.startswith(unwanted)}
 
     @abstractmethod
     def wait_for_leader(self, but_not: Node | None = None) -> Node:
-        """The node that leads, once it takes writes."""
+        """Return the leader once it accepts writes."""
 
     def wait_for(self, what: str, probe: Callable[[], Results | None]) -> Results:
-        """The first answer of `probe` that is true.
+        """Call `probe` until it returns a true value, and return that value.
 
         Raises:
-            BenchmarkFailed: there was none in time, or a server has ended by itself.
+            BenchmarkFailed: The wait timed out, or a server exited unexpectedly.
         """
 
-        def look() -> Results | None:
+        def checked_probe() -> Results | None:
             for name, process in self._processes.items():
                 if process.poll() is not None:
-                    raise BenchmarkFailed(f"{name} has ended by itself, with exit code {process.returncode}")
+                    raise BenchmarkFailed(f"{name} exited unexpectedly with code {process.returncode}")
             return probe()
 
-        return wait_for(what, look)
+        return wait_for(what, checked_probe)
 
     def closed_loop(self, load: Load) -> Measured:
-        """Put `load` on the node that leads, with redis-benchmark, or the system's own tool where it does not speak Redis's protocol.
+        """Run `load` against the leader with redis-benchmark. Systems that do not speak RESP override this.
 
         Raises:
-            NotMeasured: there is no tool for this load.
+            NotMeasured: No tool supports this load.
         """
         if load.operation == "GET":
             self.fill(load.keys, load.value_bytes)
         return redis_benchmark(self.wait_for_leader().client_port, load)
 
     def fill(self, keys: int, value_bytes: int = VALUE_BYTES) -> int:
-        """Have `keys` keys, at least, with such values. How many had to be written for that.
+        """Ensure that at least `keys` keys with values of `value_bytes` exist, and return how many were written.
 
         Raises:
-            NotMeasured: there is no tool for it.
+            NotMeasured: No tool can fill this system.
         """
-        there = self._filled.get(value_bytes, 0)
-        if there >= keys:
+        existing = self._filled.get(value_bytes, 0)
+        if existing >= keys:
             return 0
-        written = self.write(range(there, keys), value_bytes)
+        written = self.write(range(existing, keys), value_bytes)
         self._filled = {value_bytes: keys}
         return written
 
     def write(self, keys: range, value_bytes: int) -> int:
-        """Write at least `keys`, and tell how many it were; see `fill`."""
+        """Write at least `keys` and return the number written. Called by `fill`."""
         fill(self.wait_for_leader().client_port, keys, value_bytes)
         return len(keys)
 
@@ -184,34 +188,35 @@ class Servers(ABC):
         self.end()
 
     def end(self) -> None:
-        """SIGKILL to all that run."""
+        """Kill all running servers with SIGKILL."""
         for process in self._processes.values():
             process.kill()
             process.wait()
 
     def start(self, node: Node) -> None:
-        """Start `node`; returns at once."""
+        """Start `node` without waiting for it to be ready."""
         node.directory.mkdir(parents=True, exist_ok=True)
         with node.directory.with_suffix(".log").open("ab") as output:
             self._processes[node.name] = subprocess.Popen(
                 self.command(node),
                 env=self.environment(),
-                stdin=subprocess.PIPE,  # nobody writes to it: it ends when this process does, and a node of raftkv with it
+                # Never written to. The pipe closes when this process exits, which stops a raftkv node.
+                stdin=subprocess.PIPE,
                 stdout=output,
                 stderr=output,
             )
 
     def kill(self, node: Node) -> None:
-        """SIGKILL, unless it was ended before."""
+        """Kill `node` with SIGKILL if it is running."""
         if (process := self._processes.pop(node.name, None)) is not None:
             process.kill()
             process.wait()
 
     def stop(self, node: Node) -> None:
-        """SIGTERM, and wait until the process is gone.
+        """Send SIGTERM to `node` and wait for it to exit.
 
         Raises:
-            BenchmarkFailed: it does not go.
+            BenchmarkFailed: The process did not exit in time.
         """
         self._processes[node.name].send_signal(signal.SIGTERM)
         try:
@@ -221,8 +226,8 @@ class Servers(ABC):
         del self._processes[node.name]
 
     def usage(self, node: Node) -> Usage | None:
-        """What the process of `node` uses; None where /proc does not tell."""
-        process = self._told_of(node)
+        """Return the resource usage of `node`, or None without /proc."""
+        process = self._proc_directory(node)
         if not (process / "stat").is_file():
             return None
         fields = (process / "stat").read_text().rpartition(")")[2].split()
@@ -230,26 +235,25 @@ class Servers(ABC):
         return Usage(own + kernel, kernel, int(fields[21]) * os.sysconf("SC_PAGE_SIZE"))
 
     def waited_s(self, node: Node) -> float | None:
-        """For how many seconds the first thread of `node` has been ready to run, and has had no processor; None where /proc does not
-        tell."""
-        told = self._told_of(node) / "schedstat"
-        return int(told.read_text().split()[1]) / 1e9 if told.is_file() else None
+        """Return how long the main thread of `node` has been runnable but waiting for a CPU, or None without /proc."""
+        schedstat = self._proc_directory(node) / "schedstat"
+        return int(schedstat.read_text().split()[1]) / 1e9 if schedstat.is_file() else None
 
     def peak_bytes(self, node: Node) -> int:
-        """The most memory that the process of `node` has held since this was asked last.
+        """Return the peak resident memory of `node` since the previous call.
 
         Raises:
-            NotMeasured: the system does not tell.
+            NotMeasured: The operating system does not report it.
         """
         peak = self._memory_bytes(node, "VmHWM")
-        (self._told_of(node) / "clear_refs").write_text("5")  # begin again, see proc(5)
+        (self._proc_directory(node) / "clear_refs").write_text("5")  # resets the peak; see proc(5)
         return peak
 
     def anonymous_bytes(self, node: Node) -> int:
-        """What the process of `node` holds now that the system cannot take back, as it can the pages of a file.
+        """Return the anonymous memory of `node`, which excludes file pages that the kernel can reclaim.
 
         Raises:
-            NotMeasured: the system does not tell.
+            NotMeasured: The operating system does not report it.
         """
         return self._memory_bytes(node, "RssAnon")
 
@@ -257,15 +261,15 @@ class Servers(ABC):
         try:
             line = next(
                 line
-                for line in (self._told_of(node) / "status").read_text().splitlines()
+                for line in (self._proc_directory(node) / "status").read_text().splitlines()
                 if line.startswith(f"{field}:")
             )
         except (OSError, StopIteration) as error:
-            raise NotMeasured(f"this system has no /proc that tells the {field} of a process") from error
+            raise NotMeasured(f"/proc does not report {field} on this system") from error
         return int(line.split()[1]) * 1024
 
-    def _told_of(self, node: Node) -> Path:
-        """Where Linux tells of the process of `node`."""
+    def _proc_directory(self, node: Node) -> Path:
+        """Return the /proc directory of `node`."""
         return Path("/proc", str(self._processes[node.name].pid))
 
     def signal(self, node: Node, number: signal.Signals) -> None:
@@ -273,12 +277,12 @@ class Servers(ABC):
         self._processes[node.name].send_signal(number)
 
     def node(self, name: str) -> Node:
-        """The node called `name`."""
+        """Return the node called `name`."""
         return next(node for node in self.nodes if node.name == name)
 
 
 class ReplicatedServers(Servers):
-    """Servers that go on without their leader."""
+    """Servers that survive the loss of their leader."""
 
     @abstractmethod
     def wait_until_caught_up(self, node: Node) -> None:
@@ -286,18 +290,18 @@ class ReplicatedServers(Servers):
 
     @abstractmethod
     def writer(self, node: Node, timeout_s: float) -> Callable[[], None]:
-        """A client of `node` that makes one write with each call, and returns when that is acknowledged.
+        """Return a function that sends one write to `node` and waits for the acknowledgement.
 
-        Raises:
-            OSError: (the client) it was not, within `timeout_s`. The next call tries again, on a new connection.
+        The function raises OSError if the write is not acknowledged within `timeout_s`. The next call then uses a new
+        connection.
         """
 
 
 def first_line(*command: str) -> str:
-    """What a program prints first.
+    """Run a program and return the first line of its output.
 
     Raises:
-        BenchmarkFailed: it prints nothing.
+        BenchmarkFailed: The program printed nothing.
     """
     done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
     if not done.stdout.strip():

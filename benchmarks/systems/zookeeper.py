@@ -1,7 +1,7 @@
-"""ZooKeeper: three servers, which fsync a write on a majority before they answer, as they do by default.
+"""ZooKeeper: three servers that fsync each write on a majority before replying, which is the default.
 
-There is no load generator in its packages, so the load comes from kazoo, a client in Python. The processors that it used tell whose limit
-was measured.
+Its packages include no load generator, so the load comes from the Python client kazoo. The generator's CPU use shows
+whether the client or the server was the bottleneck.
 """
 
 from __future__ import annotations
@@ -15,38 +15,39 @@ from raftkv_bench.loads.kazoo_client import kazoo_load
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 from raftkv_bench.systems.servers import HOST, Node, Servers, first_line
 
-MOST_UNDER_WAY = 256
-"""Behind some more than these, kazoo holds up whoever asks for another."""
+MAX_IN_FLIGHT = 256
+"""Somewhat above this many outstanding requests, kazoo blocks the caller."""
 DEBIAN_JAR = Path("/usr/share/java/zookeeper.jar")
 
 
 class ZooKeeper(Servers):
-    """Three servers."""
+    """A three-server ZooKeeper ensemble."""
 
     name = "ZooKeeper"
-    settings = "3 nodes, defaults: a majority has fsynced a write; a sync before each read"
+    settings = "3 nodes, defaults: writes are fsynced on a majority, each read follows a sync"
     programs = ("java",)
     packages = "zookeeper"
     oldest = (3, 6)
 
     @classmethod
     def missing(cls) -> str | None:
-        """The Java program, or ZooKeeper for it, from Debian or below $ZOOKEEPER_HOME."""
+        """Check for Java, and for ZooKeeper from Debian or in $ZOOKEEPER_HOME."""
         if not DEBIAN_JAR.is_file() and "ZOOKEEPER_HOME" not in os.environ:
             return f"{DEBIAN_JAR} not found and ZOOKEEPER_HOME not set; on Debian: apt-get install {cls.packages}"
         try:
             return super().missing()
-        except BenchmarkFailed as error:  # an older one has no such way to tell its version
-            return f"no ZooKeeper of 3.6 or later answers ({' '.join(str(error).split())}); on Debian: apt-get install {cls.packages}"
+        except BenchmarkFailed as error:  # older releases cannot report their version this way
+            reason = " ".join(str(error).split())
+            return f"ZooKeeper 3.6 or later not found ({reason}); on Debian: apt-get install {cls.packages}"
 
     @classmethod
     def version(cls) -> str:
-        """The version of the server."""
+        """Return the server version."""
         line = first_line("java", "-cp", _class_path(), "org.apache.zookeeper.version.VersionInfoMain")
         return line.partition("version ")[2].split("-")[0].split(",")[0].split()[0]
 
     def command(self, node: Node) -> list[str]:
-        """A member of the ensemble, which logs nothing."""
+        """Write the configuration of `node` and return its command. The server writes no diagnostic log."""
         members = [
             f"server.{number}={HOST}:{one.peer_port}:{one.third_port}" for number, one in enumerate(self.nodes, 1)
         ]
@@ -60,7 +61,7 @@ class ZooKeeper(Servers):
         return ["java", "-cp", _class_path(), "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(file)]
 
     def wait_for_leader(self, but_not: Node | None = None) -> Node:
-        """The node that leads."""
+        """Return the leader."""
 
         def probe() -> Node | None:
             return next((node for node in self.nodes if node != but_not and b"Mode: leader" in _srvr(node)), None)
@@ -68,16 +69,16 @@ class ZooKeeper(Servers):
         return self.wait_for("a leader", probe)
 
     def closed_loop(self, load: Load) -> Measured:
-        """With kazoo, at the leader."""
+        """Run `load` against the leader with kazoo."""
         if load.pipeline != 1:
-            raise NotMeasured("kazoo sends every request by itself")
-        if load.clients > MOST_UNDER_WAY:
-            raise NotMeasured(f"kazoo has no more than {MOST_UNDER_WAY} requests under way")
+            raise NotMeasured("kazoo does not support pipelining")
+        if load.clients > MAX_IN_FLIGHT:
+            raise NotMeasured(f"kazoo supports at most {MAX_IN_FLIGHT} requests in flight")
         return kazoo_load(self.wait_for_leader().client_port, load)
 
     def write(self, keys: range, value_bytes: int) -> int:
-        """By kazoo this would take too long."""
-        raise NotMeasured("there is no tool that fills ZooKeeper")
+        """Not supported: kazoo would take too long."""
+        raise NotMeasured("no tool can bulk-load ZooKeeper")
 
 
 def _class_path() -> str:
@@ -85,7 +86,7 @@ def _class_path() -> str:
 
 
 def _srvr(node: Node) -> bytes:
-    """What `node` answers to the command srvr; nothing when it does not."""
+    """Return the response of `node` to the `srvr` command, or b"" if there is none."""
     try:
         with (
             socket.create_connection((HOST, node.client_port), timeout=1.0) as connection,

@@ -1,1 +1,18 @@
-"""What is measured, one module a concern. A workload takes running servers and a notebook, and knows no other system."""
+"""The measurements. A workload measures one system and writes its figures to a `Recorder`.
+
+throughput    closed-loop SET and GET
+commands      closed-loop throughput of other commands
+latency       latency at a fixed request rate
+overload      writes offered beyond capacity
+isolation     latency and memory with noisy neighbours
+compaction    latency during log compaction
+failover      write outage when the leader is killed, stopped or frozen
+restart       follower restart and catch-up
+growth        throughput, memory and disk use as the data grows
+idle          CPU and memory without load
+soak          stability under long load
+embedded      an embedded replicated dict, compared with PySyncObj
+cpu_cost      CPU time per request
+stages        the leader's CPU time by component
+instructions  function calls and bytecodes per request
+"""

@@ -1,4 +1,4 @@
-"""Other commands than SET and GET of many keys, by 64 clients in a closed loop, with a load generator of our own."""
+"""Closed-loop throughput of commands other than plain SET and GET, with 64 clients."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from raftkv_bench.loads.closed_loop import Load
 from raftkv_bench.loads.etcd_tools import transactions
 from raftkv_bench.loads.generator import Plan, generate
 from raftkv_bench.resp import encode, key
-from raftkv_bench.results import Notebook
+from raftkv_bench.results import Recorder
 from raftkv_bench.systems.etcd import Etcd
 from raftkv_bench.systems.servers import Servers
 
 CONNECTIONS = 64
-DIFFERENT = 1_000
-"""So many different requests are made, and then the same ones again."""
-HALF = DIFFERENT // 2
-"""The second half undoes the first, where a request would change nothing when it comes again."""
+DISTINCT_REQUESTS = 1_000
+"""Number of distinct requests, after which they repeat."""
+HALF = DISTINCT_REQUESTS // 2
+"""Where repeating a request would be a no-op, the second half of the requests undoes the first."""
 BATCH = 100
 BATCH_NAME = f"MSET of {BATCH} keys"
 HOT_NAME = "SET of one key"
@@ -25,7 +25,7 @@ VALUE = b"x" * 100
 
 
 class Kind(NamedTuple):
-    """`request`: the one with a number. `replies`: that each of them has."""
+    """A kind of request. `request` builds the nth one, and each has `replies` replies."""
 
     request: Callable[[int], bytes]
     replies: int = 1
@@ -53,26 +53,26 @@ KINDS: Final = {
     "SADD and SREM, half each": Kind(
         lambda n: encode(b"SADD" if n < HALF else b"SREM", b"set:%d" % (n % 10), b"member:%d" % (n % HALF))
     ),
-    "ZADD, with another score": Kind(
+    "ZADD, updating scores": Kind(
         lambda n: encode(b"ZADD", b"sorted:%d" % (n % 10), b"%d" % n, b"member:%d" % (n % HALF))
     ),
     "XADD": Kind(lambda n: encode(b"XADD", b"stream", b"MAXLEN", b"~", b"10000", b"*", b"field", VALUE)),
 }
 
 
-def all_kinds(servers: Servers, notebook: Notebook, *, seconds: float) -> None:
-    """How many of each are answered in a second."""
+def all_kinds(servers: Servers, recorder: Recorder, *, seconds: float) -> None:
+    """Measure the throughput of each of `KINDS`."""
     port = servers.wait_for_leader().client_port
     for name, kind in KINDS.items():
-        notebook.say(name)
-        requests = [kind.request(number) for number in range(DIFFERENT)]
+        recorder.set_status(name)
+        requests = [kind.request(number) for number in range(DISTINCT_REQUESTS)]
         outcome = generate(Plan(port, requests, CONNECTIONS, seconds, replies=kind.replies))
-        notebook.figure(name, outcome.per_second, "/s", client_cores=outcome.client_cores)
+        recorder.figure(name, outcome.per_second, "/s", client_cores=outcome.client_cores)
 
 
-def of_etcd(servers: Etcd, notebook: Notebook, *, seconds: float) -> None:
-    """Those of them that etcd's own tool has something like."""
+def measure_etcd(servers: Etcd, recorder: Recorder, *, seconds: float) -> None:
+    """Measure the kinds for which etcd's `benchmark` has an equivalent."""
     hot = servers.closed_loop(Load("SET", CONNECTIONS, seconds, keys=1))
-    notebook.figure(HOT_NAME, hot.per_second, "/s", client_cores=hot.client_cores)
-    batches = transactions(servers.endpoints, Load("SET", CONNECTIONS, seconds, keys=BATCH * DIFFERENT), BATCH)
-    notebook.figure(BATCH_NAME, batches.per_second, "/s", client_cores=batches.client_cores)
+    recorder.figure(HOT_NAME, hot.per_second, "/s", client_cores=hot.client_cores)
+    batches = transactions(servers.endpoints, Load("SET", CONNECTIONS, seconds, keys=BATCH * DISTINCT_REQUESTS), BATCH)
+    recorder.figure(BATCH_NAME, batches.per_second, "/s", client_cores=batches.client_cores)

@@ -1,7 +1,8 @@
-"""What clients notice while nodes take checkpoints: the same load at a fixed rate, with them and without.
+"""Client latency at a fixed request rate, with and without log compaction.
 
-A checkpoint is the state made durable, so that the log can be cut behind it; where a copy is needed it is linked. One that is to be sent to
-another node is read through and checked besides, which grows with the keys: that is part of what an empty follower takes (restart.py).
+A compaction makes the state durable so that the log up to that point can be deleted. Where a copy of the state is
+needed, it is hard-linked. A snapshot for another node is also read and verified, which takes longer with more keys;
+restart.py measures that as part of an empty follower's catch-up.
 """
 
 from __future__ import annotations
@@ -14,38 +15,41 @@ from raftkv.kv.rows import value_key
 from raftkv.storage.store import RocksStore
 from raftkv_bench.histogram import percentiles_ms
 from raftkv_bench.loads.generator import Plan, generate
-from raftkv_bench.machine import fsyncs_beside
+from raftkv_bench.machine import concurrent_fsyncs
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import encode, key
-from raftkv_bench.results import Notebook
+from raftkv_bench.results import Recorder
 from raftkv_bench.systems.raftkv import Raftkv
-from raftkv_bench.workloads.idle import rest
+from raftkv_bench.workloads.idle import wait_until_idle
 
 RATE = 1_000
 EVERY_S = 1.0
-"""How often each node takes a checkpoint, about."""
+"""Approximate interval between compactions on each node."""
 UNFLUSHED_KEYS = 40_000
-"""So many nearly fill what the state holds in memory before it writes it by itself."""
+"""This many keys nearly fill the store's memtable without triggering an automatic flush."""
 
 
-class _Without(Raftkv):
+class _NoCompaction(Raftkv):
     options = ("--compact-entries", "1000000000", "--compact-bytes", "1000000000000")
 
 
-def checkpoints(directory: Path, notebook: Notebook, *, keys: int, seconds: float) -> None:
-    """The slowest answers at `RATE` requests a second, on nodes with `keys` keys: first without a checkpoint, which tells how fast the log
-    grows on this machine, then with one every `EVERY_S` seconds."""
-    growth = _measure(_Without(directory / "without"), notebook, "no checkpoint", keys, seconds)
+def during_compaction(directory: Path, recorder: Recorder, *, keys: int, seconds: float) -> None:
+    """Measure tail latency at `RATE` requests per second on nodes with `keys` keys.
 
-    class With(Raftkv):
+    The first run has no compaction and shows how fast the log grows on this machine. The second run uses that rate to
+    compact about every `EVERY_S` seconds.
+    """
+    growth = _measure(_NoCompaction(directory / "without"), recorder, "no compaction", keys, seconds)
+
+    class Compacting(Raftkv):
         options = ("--compact-entries", str(max(1, round(growth * EVERY_S))))
 
-    _measure(With(directory / "with"), notebook, "a checkpoint a second", keys, seconds)
-    _time_checkpoints(next((directory / "with").glob("*/state/gen-*")), notebook, keys)
+    _measure(Compacting(directory / "with"), recorder, "1 compaction/s", keys, seconds)
+    _time_checkpoints(next((directory / "with").glob("*/state/gen-*")), recorder, keys)
 
 
-def _time_checkpoints(state: Path, notebook: Notebook, keys: int) -> None:
-    """Note how long it takes to make all of the `state` that a node has left durable, and to link a copy of it."""
+def _time_checkpoints(state: Path, recorder: Recorder, keys: int) -> None:
+    """Record the time to flush the store that a node left in `state` and to hard-link a RocksDB checkpoint of it."""
     store = RocksStore(state)
     try:
         for round_ in range(3):
@@ -53,35 +57,35 @@ def _time_checkpoints(state: Path, notebook: Notebook, keys: int) -> None:
             began = time.perf_counter()
             store.flush()
             store.checkpoint(PurePath(f"copy{round_}"))
-            notebook.figure("one checkpoint takes", (time.perf_counter() - began) * 1000, "ms", keys, "keys")
+            recorder.figure("flush and checkpoint", (time.perf_counter() - began) * 1000, "ms", keys, "keys")
     finally:
         store.close()
 
 
-def _measure(nodes: Raftkv, notebook: Notebook, what: str, keys: int, seconds: float) -> float:
-    """Note what clients see of `nodes`. How many entries a second the log grows by: requests that come together share one."""
+def _measure(nodes: Raftkv, recorder: Recorder, what: str, keys: int, seconds: float) -> float:
+    """Record client latency, and return the log's growth in entries per second. Concurrent requests share an entry."""
     requests = [encode(b"SET", key(number), os.urandom(100)) for number in range(0, keys, max(1, keys // 10_000))]
     with nodes as servers:
-        notebook.say(f"{what}: writing {keys:,} keys")
+        recorder.set_status(f"{what}: writing {keys:,} keys")
         servers.fill(keys)
-        rest(servers)
+        wait_until_idle(servers)
         leader = servers.wait_for_leader()
-        taken, applied = _taken(servers), servers.applied(leader)
-        notebook.say(f"{what}: {RATE:,} requests a second")
-        with fsyncs_beside(servers.nodes[0].directory.parent) as fsyncs:
+        taken, applied = _count_compactions(servers), servers.applied(leader)
+        recorder.set_status(f"{what}: {RATE:,} requests/s")
+        with concurrent_fsyncs(servers.nodes[0].directory.parent) as fsyncs:
             outcome = generate(Plan(leader.client_port, requests, 64, seconds, RATE, warm_up_s=0.0))
-        taken, applied = _taken(servers) - taken, servers.applied(leader) - applied
-    if (taken == 0) != isinstance(nodes, _Without):
-        raise BenchmarkFailed(f"{taken} checkpoints were taken where there was to be {what}")
-    notebook.latencies(f"SET, {RATE:,} a second, {keys:,} keys, {what}", outcome.histogram)
+        taken, applied = _count_compactions(servers) - taken, servers.applied(leader) - applied
+    if (taken == 0) != isinstance(nodes, _NoCompaction):
+        raise BenchmarkFailed(f"expected {what}, but the nodes compacted {taken} times")
+    recorder.latencies(f"SET at {RATE:,}/s, {keys:,} keys, {what}", outcome.histogram)
     p99, slowest = percentiles_ms([outcome.histogram], [99, 100])
-    notebook.figure(f"{what}: taken by all nodes", taken, "checkpoints", keys, "keys")
-    notebook.figure(f"{what}: p99", p99, "ms", keys, "keys")
-    notebook.figure(f"{what}: slowest", slowest, "ms", keys, "keys")
-    notebook.figure(f"{what}: slowest fsync of 4 KiB by others", max(fsyncs), "ms", keys, "keys")
+    recorder.figure(f"{what}: total on all nodes", taken, "compactions", keys, "keys")
+    recorder.figure(f"{what}: p99", p99, "ms", keys, "keys")
+    recorder.figure(f"{what}: slowest", slowest, "ms", keys, "keys")
+    recorder.figure(f"{what}: slowest concurrent 4 KiB fsync", max(fsyncs), "ms", keys, "keys")
     return applied / seconds
 
 
-def _taken(servers: Raftkv) -> int:
-    """How many checkpoints the nodes have logged."""
+def _count_compactions(servers: Raftkv) -> int:
+    """Count the compactions in the nodes' log output."""
     return sum(node.directory.with_suffix(".log").read_bytes().count(b"log_compacted") for node in servers.nodes)

@@ -1,7 +1,7 @@
-"""A replicated dict in the process of a program, beside PySyncObj's.
+"""An embedded replicated dict, compared with PySyncObj's.
 
-Three processes on this machine have a node each; the one that leads measures. raftkv has every write on the disks of a majority before it
-is acknowledged; PySyncObj keeps everything in memory, and is measured in each of its `MODES`.
+Three local processes each run one node, and the leader's process takes the measurements. raftkv fsyncs every write on a
+majority before acknowledging it. PySyncObj keeps everything in memory and is measured in each of its `MODES`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from typing import Any, Final, Protocol
 from raftkv.loopback import HOST, Ports
 from raftkv_bench.loads.closed_loop import TOOL_SECONDS
 from raftkv_bench.polling import BenchmarkFailed, wait_for
-from raftkv_bench.results import Notebook
+from raftkv_bench.results import Recorder
 from raftkv_bench.scenarios import Measure
 
 SECONDS: Final = 2.0
@@ -32,55 +32,55 @@ LOADED: Final = 100_000
 VALUE: Final = "x" * 100
 KEYS: Final = [f"key:{number}" for number in range(10)]
 MANY_KEYS: Final = [f"key:{number}" for number in range(OUTSTANDING)]
-"""One for each write that is outstanding: where two store under the same key, only the last needs to be applied."""
+"""One key per outstanding write. Writes to the same key could be coalesced, which would inflate the rate."""
 
 MODES: Final[Mapping[str, Mapping[str, object]]] = {
     "PySyncObj": {},
     "PySyncObj, batches every 5 ms": {"appendEntriesPeriod": 0.005, "autoTickPeriod": 0.005},
     "PySyncObj without batches": {"appendEntriesUseBatch": False},
 }
-"""Of its own engine. By default it sends a batch every 100 ms."""
+"""Configurations of PySyncObj's own engine. By default it sends a batch every 100 ms."""
 
 FIGURES: Final = {
-    "write_ms": ("one write after the other, p50", "ms"),
+    "write_ms": ("sequential writes, p50", "ms"),
     "writes_per_second": (f"writes, {OUTSTANDING:,} outstanding", "/s"),
     "reads_per_second": ("reads in one thread", "/s"),
     "load_s": (f"`load` of {LOADED:,} items", "s"),
 }
-"""What each figure is called, and its unit."""
+"""The label and unit of each figure."""
 
 
 class PySyncObjFacts:
-    """PySyncObj as one of the systems. raftkv needs it, so it is always installed."""
+    """Describes PySyncObj as a measured system. raftkv depends on it, so it is always installed."""
 
     name = "PySyncObj"
     settings = "3 processes, in memory: nothing is fsynced"
 
     @classmethod
     def missing(cls) -> str | None:
-        """Nothing."""
+        """Return None: nothing can be missing."""
         return None
 
     @classmethod
     def version(cls) -> str:
-        """The version of the package."""
+        """Return the package version."""
         return version("pysyncobj")
 
 
 class Engine(Protocol):
-    """A dict in this process, and what a program does with it."""
+    """The operations on an embedded dict that the benchmark uses."""
 
     def leads(self) -> bool:
-        """Whether this process leads."""
+        """Return whether this process is the leader."""
 
     def write(self, key: str, value: str) -> None:
-        """Store, and wait until that is acknowledged."""
+        """Write a value and wait for the acknowledgement."""
 
     def write_later(self, key: str, value: str, done: Callable[[], None]) -> None:
-        """Store; `done` is called when that is acknowledged."""
+        """Start a write, and call `done` when it is acknowledged."""
 
     def read(self, key: str) -> object:
-        """Read."""
+        """Return the value of `key`."""
 
 
 class Native:
@@ -98,11 +98,11 @@ class Native:
             client=f"{HOST}:{ports[3 + number]}",
         ).start()
         self.dict: Any = raftkv.ReplicatedDict(self._node, "bench", str)
-        self.of_tasks: Any = raftkv.aio.ReplicatedDict(self._node, "bench", str)
+        self.async_dict: Any = raftkv.aio.ReplicatedDict(self._node, "bench", str)
         self.write, self.read = self.dict.__setitem__, self.dict.__getitem__
 
     def leads(self) -> bool:
-        """Whether this process leads."""
+        """Return whether this process is the leader."""
         return bool(self._node.client.execute("ROLE")[0] == b"master")
 
 
@@ -122,34 +122,34 @@ class PySyncObj:
         self._dict = batteries.ReplDict()
         self._object = package.SyncObj(own, addresses, package.SyncObjConf(**options), consumers=[self._dict])
         self._object.waitReady()
-        # Who does not hear the leader deposes it, and the write that is under way fails.
-        wait_for("both others", lambda: all(map(self._object.isNodeConnected, self._object.otherNodes)))
+        # A node that cannot hear the leader would depose it and fail the write in flight.
+        wait_for("connections to both peers", lambda: all(map(self._object.isNodeConnected, self._object.otherNodes)))
         self.failure = 0
         self.read = self._dict.get
 
     def leads(self) -> bool:
-        """Whether this process leads."""
+        """Return whether this process is the leader."""
         return bool(self._object.getStatus()["leader"] == self._object.getStatus()["self"])
 
     def write(self, key: str, value: str) -> None:
-        """Store, and wait until that is acknowledged."""
+        """Write a value and wait for the acknowledgement."""
         self._dict.set(key, value, sync=True)
 
     def write_later(self, key: str, value: str, done: Callable[[], None]) -> None:
-        """Store; `done` is called when that is acknowledged."""
+        """Start a write, and call `done` when it is acknowledged."""
 
-        def told(result: object, reason: int) -> None:
-            self.failure = self.failure or reason  # an error here would be swallowed
+        def callback(result: object, reason: int) -> None:
+            self.failure = self.failure or reason  # an exception raised here would be swallowed
             done()
 
-        self._dict.set(key, value, callback=told)
+        self._dict.set(key, value, callback=callback)
 
 
-class Sketch:
-    """`loads.sketch` in this process: the least that a write takes in Python which is on two disks when it returns."""
+class Baseline:
+    """`loads.baseline_server` embedded in this process: the minimum cost in Python of a write to two disks."""
 
     def __init__(self, number: int, ports: list[int], directory: Path) -> None:
-        import uvloop  # Windows has none
+        import uvloop  # not available on Windows
 
         from raftkv_bench.loads.baseline_server import Disk, follow, lead
 
@@ -163,18 +163,18 @@ class Sketch:
             asyncio.run_coroutine_threadsafe(follow(disk, ports[number]), self._loop).result()
 
     def leads(self) -> bool:
-        """Whether this process leads."""
+        """Return whether this process is the leader."""
         return self._leads
 
     def write(self, key: str, value: str) -> None:
-        """Store, and wait until that is acknowledged."""
+        """Write a value and wait for the acknowledgement."""
         acknowledged = threading.Lock()
         acknowledged.acquire()
         self.write_later(key, value, acknowledged.release)
         acknowledged.acquire()
 
     def write_later(self, key: str, value: str, done: Callable[[], None]) -> None:
-        """Store; `done` is called when that is acknowledged."""
+        """Start a write, and call `done` when it is acknowledged."""
         request = [b"SET", key.encode(), value.encode()]
         self._loop.call_soon_threadsafe(self._leader.take, lambda reply: done(), [request])
 
@@ -183,24 +183,24 @@ ENGINES: Final[Mapping[str, Callable[[int, list[int], Path], Any]]] = {
     "raftkv": Native,
     "raftkv.objects.syncobj": lambda number, ports, directory: PySyncObj(number, ports, directory, "raftkv"),
     **{mode: partial(PySyncObj, engine=mode) for mode in MODES},
-    "sketch": Sketch,
+    "baseline": Baseline,
 }
 
 
-# What is measured, in the process that leads.
+# Measurements, taken in the leader's process.
 
 
 def measure(engine: Any) -> dict[str, float]:
-    """All that the engine can do of `FIGURES`."""
+    """Measure those `FIGURES` that the engine supports."""
     figures = {"write_ms": write_ms(engine)}
-    of_tasks = isinstance(engine, Native)
+    async_dict = isinstance(engine, Native)
     figures["writes_per_second"] = (
-        asyncio.run(task_writes_per_second(engine.of_tasks)) if of_tasks else writes_per_second(engine)
+        asyncio.run(task_writes_per_second(engine.async_dict)) if async_dict else writes_per_second(engine)
     )
     if isinstance(engine, PySyncObj) and engine.failure:
-        raise BenchmarkFailed(f"a write failed for the reason {engine.failure}")
-    if isinstance(engine, Sketch):
-        return figures  # it has no other way to read
+        raise BenchmarkFailed(f"a write failed with reason code {engine.failure}")
+    if isinstance(engine, Baseline):
+        return figures  # the baseline has no local reads
     figures["reads_per_second"] = reads_per_second(engine)
     if isinstance(engine, Native):
         began = time.perf_counter()
@@ -210,7 +210,7 @@ def measure(engine: Any) -> dict[str, float]:
 
 
 def write_ms(engine: Any) -> float:
-    """The median of writes, one after the other."""
+    """Return the median latency of sequential writes."""
     took: list[float] = []
     end = time.perf_counter() + SECONDS
     while (began := time.perf_counter()) < end:
@@ -220,21 +220,21 @@ def write_ms(engine: Any) -> float:
 
 
 def writes_per_second(engine: Any) -> float:
-    """How many are acknowledged when so many are always on their way."""
-    room = threading.Semaphore(OUTSTANDING)
+    """Return the write throughput with `OUTSTANDING` writes in flight."""
+    slots = threading.Semaphore(OUTSTANDING)
     count = 0
     began = time.perf_counter()
     while time.perf_counter() < began + SECONDS:
-        room.acquire()
-        engine.write_later(MANY_KEYS[count % OUTSTANDING], VALUE, room.release)
+        slots.acquire()
+        engine.write_later(MANY_KEYS[count % OUTSTANDING], VALUE, slots.release)
         count += 1
     for _ in range(OUTSTANDING):
-        room.acquire()
+        slots.acquire()
     return count / (time.perf_counter() - began)
 
 
 async def task_writes_per_second(written: Any) -> float:
-    """The same where each is awaited by a task of its own, which then makes the next."""
+    """Return the write throughput of `OUTSTANDING` asyncio tasks that each write sequentially."""
     began = time.perf_counter()
 
     async def write(key: str) -> int:
@@ -249,7 +249,7 @@ async def task_writes_per_second(written: Any) -> float:
 
 
 def reads_per_second(engine: Any) -> float:
-    """Of keys that are there."""
+    """Return the throughput of reads of existing keys."""
     count = 0
     began = time.perf_counter()
     while (took := time.perf_counter() - began) < SECONDS / 2:
@@ -264,25 +264,25 @@ def reads_per_second(engine: Any) -> float:
 
 
 def serve(name: str, number: int, ports: list[int], directory: Path) -> None:
-    """Have a node in this process, and do what each line of the input says."""
+    """Run a node in this process, and execute one command per line of standard input."""
     engine = ENGINES[name](number, ports, directory)
     print(json.dumps("ready"), flush=True)
     for line in sys.stdin:
         print(json.dumps(engine.leads() if line == "leads\n" else measure(engine)), flush=True)
-    os._exit(0)  # PySyncObj's threads would go on
+    os._exit(0)  # PySyncObj's threads would keep the process alive
 
 
-def turns() -> dict[str, Measure]:
-    """One for each engine."""
+def trials() -> dict[str, Measure]:
+    """Return one trial per engine."""
 
-    def turn(name: str) -> Measure:
-        def measured(directory: Path, notebook: Notebook) -> None:
+    def trial(name: str) -> Measure:
+        def measured(directory: Path, recorder: Recorder) -> None:
             for figure, value in in_processes(name, directory).items():
-                notebook.figure(FIGURES[figure][0], value, FIGURES[figure][1])
+                recorder.figure(FIGURES[figure][0], value, FIGURES[figure][1])
 
         return measured
 
-    return {name: turn(name) for name in ENGINES}
+    return {name: trial(name) for name in ENGINES}
 
 
 def in_processes(name: str, directory: Path) -> dict[str, float]:
@@ -314,14 +314,14 @@ def in_processes(name: str, directory: Path) -> dict[str, float]:
             process.stdin.flush()
         answer = process.stdout.readline()
         if not answer:
-            raise BenchmarkFailed(f"a process of {name} has ended")
+            raise BenchmarkFailed(f"a {name} process exited unexpectedly")
         return json.loads(answer)
 
-    def give_up() -> None:
+    def kill_all() -> None:
         for process in processes:
             process.kill()
 
-    late = threading.Timer(TOOL_SECONDS, give_up)
+    late = threading.Timer(TOOL_SECONDS, kill_all)
     late.start()
     try:
         for process in processes:

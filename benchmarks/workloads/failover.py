@@ -1,8 +1,7 @@
-"""How long nothing is written when the leader ends: killed, stopped in order, or frozen, so that it says nothing and closes no connection.
+"""The write outage when the leader is killed, shut down gracefully, or frozen with its connections open.
 
-Some clients of the other nodes write one thing after the other, and try again at once when that fails. What counts is the longest time that
-passed between any two acknowledgements, from the last one before the end of the leader; and the longest that one write took, with all
-its tries.
+A few clients of the followers write sequentially and retry on failure. Two figures matter: the longest gap between
+acknowledgements, starting from the last one before the failure, and the slowest write including its retries.
 """
 
 from __future__ import annotations
@@ -17,24 +16,24 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured, wait_for
-from raftkv_bench.results import Notebook
+from raftkv_bench.results import Recorder
 from raftkv_bench.systems.servers import Node, ReplicatedServers
 
 WRITERS = 4
 TIMEOUT_S = 0.1
-"""How long a client waits for an answer. What was asked of a leader that dies may be lost, so no time is told more exactly than this."""
+"""Client timeout. A request forwarded to a dying leader may be lost, so this limits the precision of the figures."""
 PAUSE_S = 0.01
-"""Between a failure and the next try."""
+"""Delay before a retry."""
 BEFORE_S = 0.25
 STEP_S = 0.05
-MORE_TRIES = 5
-MORE_WRITES = 100
-"""Writes are going on again when there were so many."""
+EXTRA_ATTEMPTS = 5
+RESUMED_WRITES = 100
+"""Writing counts as resumed after this many acknowledgements."""
 
 
 @dataclass
 class Written:
-    """When writes were acknowledged, how many seconds each took with all its tries, and how many tries failed."""
+    """Acknowledgement times, the duration of each write in seconds including retries, and the failed attempts."""
 
     acknowledged: list[float] = field(default_factory=list)
     took: list[float] = field(default_factory=list)
@@ -43,7 +42,7 @@ class Written:
 
 @contextmanager
 def writing(servers: ReplicatedServers, nodes: list[Node]) -> Iterator[Written]:
-    """Clients of `nodes` write meanwhile."""
+    """Run `WRITERS` clients against `nodes` while the context is open."""
     written = Written()
     end = threading.Event()
 
@@ -60,7 +59,7 @@ def writing(servers: ReplicatedServers, nodes: list[Node]) -> Iterator[Written]:
                 written.acknowledged.append(now)
                 written.took.append(now - began)
                 began = now
-        written.took.append(time.perf_counter() - began)  # he may never have been answered
+        written.took.append(time.perf_counter() - began)  # include a write that was never acknowledged
 
     threads = [
         threading.Thread(target=write, args=(servers.writer(nodes[i % len(nodes)], TIMEOUT_S),)) for i in range(WRITERS)
@@ -75,39 +74,39 @@ def writing(servers: ReplicatedServers, nodes: list[Node]) -> Iterator[Written]:
             thread.join()
 
 
-def leader_killed(servers: ReplicatedServers, notebook: Notebook, *, times: int, after_s: float = 2.0) -> None:
-    """SIGKILL. Writes are watched until they go on, and for `after_s` at least."""
-    _leader_ends(servers, notebook, "killed", servers.kill, times, after_s=after_s)
+def leader_killed(servers: ReplicatedServers, recorder: Recorder, *, times: int, after_s: float = 2.0) -> None:
+    """Kill the leader with SIGKILL. Observe writes until they resume, and for at least `after_s`."""
+    _fail_leader(servers, recorder, "killed", servers.kill, times, after_s=after_s)
 
 
-def leader_stopped(servers: ReplicatedServers, notebook: Notebook, *, times: int) -> None:
-    """SIGTERM."""
-    _leader_ends(servers, notebook, "stopped", servers.stop, times, after_s=0.5)
+def leader_stopped(servers: ReplicatedServers, recorder: Recorder, *, times: int) -> None:
+    """Shut the leader down with SIGTERM."""
+    _fail_leader(servers, recorder, "stopped", servers.stop, times, after_s=0.5)
 
 
-def leader_frozen(servers: ReplicatedServers, notebook: Notebook, *, times: int) -> None:
-    """SIGSTOP: as when its machine dies, the others have to wait for their election timeouts."""
+def leader_frozen(servers: ReplicatedServers, recorder: Recorder, *, times: int) -> None:
+    """Freeze the leader with SIGSTOP. As after a machine failure, the followers must wait for an election timeout."""
     if not hasattr(signal, "SIGSTOP"):
-        raise NotMeasured("this system has no signal that stops a process")
-    _leader_ends(servers, notebook, "frozen", lambda node: servers.signal(node, signal.SIGSTOP), times, after_s=2.5)
+        raise NotMeasured("this system has no SIGSTOP")
+    _fail_leader(servers, recorder, "frozen", lambda node: servers.signal(node, signal.SIGSTOP), times, after_s=2.5)
 
 
-def _leader_ends(
-    servers: ReplicatedServers, notebook: Notebook, how: str, end: Callable[[Node], None], times: int, *, after_s: float
+def _fail_leader(
+    servers: ReplicatedServers, recorder: Recorder, how: str, end: Callable[[Node], None], times: int, *, after_s: float
 ) -> None:
-    """End the leader and start it again, so many times; each time when writes go on, and `after_s` have passed."""
+    """Fail the leader `times` times. Restart it each time, once writes have resumed and `after_s` has passed."""
     gaps: list[float] = []
     failed, deposed, slowest_s = 0, 0, 0.0
     steps = [0] * round((BEFORE_S + after_s) / STEP_S)
     while len(gaps) < times:
-        notebook.say(f"leader {how}, {len(gaps) + 1} of {times}")
+        recorder.set_status(f"leader {how}, {len(gaps) + 1} of {times}")
         leader = servers.wait_for_leader()
         with writing(servers, [node for node in servers.nodes if node != leader]) as written:
-            wait_for("writes", lambda written=written: len(written.acknowledged) > MORE_WRITES)  # type: ignore[misc]
+            wait_for("writes", lambda written=written: len(written.acknowledged) > RESUMED_WRITES)  # type: ignore[misc]
             time.sleep(BEFORE_S)
             if servers.wait_for_leader() != leader:
                 deposed += 1
-                if deposed > times + MORE_TRIES:
+                if deposed > times + EXTRA_ATTEMPTS:
                     raise BenchmarkFailed(f"{deposed} leaders were deposed before they could be {how}")
                 continue
             before = len(written.acknowledged) - 1
@@ -116,7 +115,7 @@ def _leader_ends(
             wait_for(
                 "writes without the old leader",
                 lambda written=written, before=before, began=began: (  # type: ignore[misc]
-                    len(written.acknowledged) > before + MORE_WRITES and time.perf_counter() > began + after_s
+                    len(written.acknowledged) > before + RESUMED_WRITES and time.perf_counter() > began + after_s
                 ),
             )
         acknowledged = sorted(written.acknowledged)
@@ -129,17 +128,17 @@ def _leader_ends(
         servers.kill(leader)
         servers.start(leader)
         servers.wait_until_caught_up(leader)
-    notebook.figure("no write for, median", statistics.median(gaps), "ms")
-    notebook.figure("no write for, longest", max(gaps), "ms")
-    notebook.figure("slowest write, with its tries", slowest_s * 1000, "ms")
-    notebook.figure("requests that failed, each time", failed / times, "requests")
-    notebook.figure("leaders", times, how)
+    recorder.figure("write outage, median", statistics.median(gaps), "ms")
+    recorder.figure("write outage, longest", max(gaps), "ms")
+    recorder.figure("slowest write, including retries", slowest_s * 1000, "ms")
+    recorder.figure("failed requests per failover", failed / times, "requests")
+    recorder.figure("leaders", times, how)
     if deposed:
-        notebook.figure("leaders", deposed, "deposed before")
+        recorder.figure("leaders", deposed, "deposed before")
     for step, count in enumerate(steps):
         middle = (step + 0.5) * STEP_S - BEFORE_S
-        notebook.point(
-            "writes, mean of all times",
+        recorder.point(
+            "write rate, mean of all failovers",
             f"seconds after the leader was {how}",
             "writes/s",
             middle,

@@ -1,38 +1,40 @@
-"""What servers cost while nobody asks them for anything."""
+"""CPU and memory use of idle servers."""
 
 from __future__ import annotations
 
 import time
 
 from raftkv_bench.polling import NotMeasured
-from raftkv_bench.results import Notebook
+from raftkv_bench.results import Recorder
 from raftkv_bench.systems.servers import Servers, Usage
 
-AT_REST = 0.1
-"""A server that uses less of a processor has nothing left to do."""
-REST_SECONDS = 120.0
+IDLE_CORES = 0.1
+"""A server that uses less than this fraction of a core counts as idle."""
+IDLE_WAIT_SECONDS = 120.0
 
 
-def rest(servers: Servers) -> None:
-    """Wait until the servers have nothing left to do, but no longer than `REST_SECONDS`: some always have. Where the system does not
-    tell, wait for a tenth of that."""
+def wait_until_idle(servers: Servers) -> None:
+    """Wait until the servers are idle, but at most `IDLE_WAIT_SECONDS`, since some systems never are.
+
+    If CPU use cannot be read, wait for a tenth of that time.
+    """
     if servers.usage(servers.nodes[0]) is None:
-        time.sleep(REST_SECONDS / 10)
+        time.sleep(IDLE_WAIT_SECONDS / 10)
         return
-    end = time.perf_counter() + REST_SECONDS
-    while time.perf_counter() < end and busiest(servers, 1.0) > AT_REST:
+    end = time.perf_counter() + IDLE_WAIT_SECONDS
+    while time.perf_counter() < end and busiest(servers, 1.0) > IDLE_CORES:
         pass
 
 
-def idle(servers: Servers, notebook: Notebook, *, seconds: float) -> None:
-    """The share of a processor that the busiest server uses, and the memory of the largest."""
-    notebook.say(f"{seconds:g} s")
-    notebook.figure("busiest server", busiest(servers, seconds) * 100, "% of a core")
-    notebook.figure("largest server", max(one.resident_bytes for one in usages(servers)) / 1e6, "MB")
+def idle(servers: Servers, recorder: Recorder, *, seconds: float) -> None:
+    """Measure the CPU use of the busiest server and the memory of the largest."""
+    recorder.set_status(f"{seconds:g} s")
+    recorder.figure("CPU of the busiest server", busiest(servers, seconds) * 100, "% of a core")
+    recorder.figure("memory of the largest server", max(one.resident_bytes for one in usages(servers)) / 1e6, "MB")
 
 
 def busiest(servers: Servers, seconds: float) -> float:
-    """The share of a processor that the busiest server uses in the next `seconds`."""
+    """Return the fraction of a core that the busiest server uses over the next `seconds`."""
     before, began = usages(servers), time.perf_counter()
     time.sleep(seconds)
     after, took = usages(servers), time.perf_counter() - began
@@ -40,13 +42,13 @@ def busiest(servers: Servers, seconds: float) -> float:
 
 
 def usages(servers: Servers) -> list[Usage]:
-    """What each server uses.
+    """Return the resource usage of each server.
 
     Raises:
-        NotMeasured: the system does not tell.
+        NotMeasured: The operating system does not report it.
     """
     found = [servers.usage(node) for node in servers.nodes]
-    told = [one for one in found if one is not None]
-    if len(told) < len(found):
-        raise NotMeasured("this system has no /proc that tells what a process uses")
-    return told
+    known = [one for one in found if one is not None]
+    if len(known) < len(found):
+        raise NotMeasured("/proc does not report process resource usage on this system")
+    return known

@@ -1,6 +1,7 @@
-"""How much Python a request is: calls and bytecodes of raftkv, counted in a cluster where nothing depends on time.
+"""Function calls and bytecodes that raftkv executes per request, counted in a deterministic cluster.
 
-Calls are the same in every version of Python, so a test holds them to what they were. Bytecodes are those of the one that runs this.
+Call counts are the same in every Python version, so a test guards them against regressions. Bytecode counts depend on
+the interpreter.
 """
 
 from __future__ import annotations
@@ -20,43 +21,45 @@ from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load
 from raftkv_bench.loads.lockstep import Lockstep
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import encode, key
-from raftkv_bench.results import Notebook
+from raftkv_bench.results import Recorder
 from raftkv_bench.workloads.stages import LOADS
 
 VALUE: Final = b"x" * VALUE_BYTES
 ROUNDS: Final = 2
 _INLINED: Final = frozenset(("<listcomp>", "<dictcomp>", "<setcomp>"))
-"""Calls up to Python 3.11 only."""
+"""Comprehensions, which are calls only up to Python 3.11 and so are not counted."""
 
 
 @dataclass
 class Executed:
-    """What one node has executed."""
+    """Instruction counts of one node."""
 
     calls: float = 0
     bytecodes: float = 0
 
 
-def of_a_request(directory: Path, notebook: Notebook) -> None:
-    """Note it for the `LOADS` whose processor time is measured too."""
+def per_request(directory: Path, recorder: Recorder) -> None:
+    """Count instructions for the same `LOADS` as the CPU profile."""
     for load in LOADS:
-        notebook.say(load.label)
-        for who, executed in zip(("the leader", "a follower"), count(directory / load.label, load), strict=True):
-            notebook.figure(f"{load.label}: {who}", executed.calls, "calls")
-            notebook.figure(f"{load.label}: {who}", executed.bytecodes, "bytecodes")
+        recorder.set_status(load.label)
+        for role, executed in zip(("leader", "follower"), count(directory / load.label, load), strict=True):
+            recorder.figure(f"{load.label}: {role}", executed.calls, "calls")
+            recorder.figure(f"{load.label}: {role}", executed.bytecodes, "bytecodes")
 
 
 def count(directory: Path, load: Load) -> tuple[Executed, Executed]:
-    """What the leader, and what a follower executes for one request of `load`, whose clients ask all at once. The cluster is a new one.
+    """Return the leader's and a follower's instructions per request of `load`.
+
+    The count uses a new cluster, and all clients send at once.
 
     Raises:
-        BenchmarkFailed: a request was not answered as it should.
+        BenchmarkFailed: A request got an unexpected reply.
     """
     with structlog.testing.capture_logs(), Lockstep(directory) as cluster:
         _ask(cluster, replace(load, operation="SET"))
-        _ask(cluster, load)  # a follower applies each entry when the next one comes
+        _ask(cluster, load)  # warm up: a follower applies each entry when the next one arrives
         leader, followers = Executed(), Executed()
-        with _counting(lambda: leader if cluster.at_work is cluster.leader else followers):
+        with _counting(lambda: leader if cluster.active_node is cluster.leader else followers):
             for _ in range(ROUNDS):
                 _ask(cluster, load)
     requests = ROUNDS * load.clients * load.pipeline
@@ -70,14 +73,14 @@ def _each(executed: Executed, parts: int) -> Executed:
 def _ask(cluster: Lockstep, load: Load) -> None:
     rest, reply = ((VALUE,), b"+OK\r\n") if load.operation == "SET" else ((), b"$%d\r\n%b\r\n" % (len(VALUE), VALUE))
     requests = [encode(load.operation.encode(), key(number), *rest) for number in range(load.clients * load.pipeline)]
-    told = cluster.ask([b"".join(requests[client :: load.clients]) for client in range(load.clients)])
-    if wrong := set(told) - {reply * load.pipeline}:
-        raise BenchmarkFailed(f"{load.label} was answered {wrong.pop()[:200]!r}")
+    received = cluster.ask([b"".join(requests[client :: load.clients]) for client in range(load.clients)])
+    if wrong := set(received) - {reply * load.pipeline}:
+        raise BenchmarkFailed(f"{load.label} got the unexpected reply {wrong.pop()[:200]!r}")
 
 
 @contextmanager
 def _counting(account: Callable[[], Executed]) -> Iterator[None]:
-    """Meanwhile what this thread executes of raftkv counts for the `account` of that moment. A generator that goes on is called."""
+    """Add the raftkv code that this thread executes to the current `account()`. Resuming a generator is a call."""
 
     def step(frame: FrameType, event: str, argument: object) -> Any:
         account().bytecodes += event == "opcode"
@@ -88,14 +91,14 @@ def _counting(account: Callable[[], Executed]) -> Iterator[None]:
             return None
         account().calls += frame.f_code.co_name not in _INLINED
         frame.f_trace = (
-            step  # newer Pythons report the bytecodes of a frame only if it has a tracer when they are asked for
+            step  # Newer Pythons report opcodes only if the frame already has a tracer when they are enabled.
         )
         frame.f_trace_lines, frame.f_trace_opcodes = False, True
         return step
 
     before = sys.gettrace()
     sys._getframe().f_trace_opcodes = (
-        True  # Python 3.12 tells of bytecodes only if some frame has asked for them before
+        True  # Python 3.12 reports opcodes only if some frame enabled them before `settrace`.
     )
     sys.settrace(call)
     try:

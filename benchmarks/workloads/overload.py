@@ -1,4 +1,4 @@
-"""What becomes of writes when more of them come than a cluster can take, and go on coming whatever is answered."""
+"""Writes offered at a fixed rate beyond the cluster's capacity, by clients that do not back off."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from msgspec.structs import replace
 from raftkv_bench.histogram import percentiles_ms
 from raftkv_bench.loads.generator import Plan, generate
 from raftkv_bench.resp import encode, key
-from raftkv_bench.results import Notebook
+from raftkv_bench.results import Recorder
 from raftkv_bench.systems.servers import Servers
 from raftkv_bench.workloads.isolation import LARGE, VALUE
 
 TITLE: Final = "Overload"
 TIMES: Final = (0.5, 3, 6)
-"""The rates, as multiples of what the cluster takes."""
+"""Offered rates, as multiples of the measured capacity."""
 CONNECTIONS: Final = 500
-"""So many that a request seldom has to wait behind another on its connection."""
-SHOWN: Final = {"p50": 50.0, "p99": 99.0}
+"""Enough connections that a request rarely queues after another on the same one."""
+PERCENTILES: Final = {"p50": 50.0, "p99": 99.0}
 
 REQUESTS: Final[Mapping[str, Callable[[int], bytes]]] = {
     "SET of 1 MiB": lambda number: encode(b"SET", key(number), LARGE),
@@ -29,28 +29,31 @@ REQUESTS: Final[Mapping[str, Callable[[int], bytes]]] = {
 }
 
 
-def beyond_capacity(servers: Servers, notebook: Notebook, *, seconds: float, settled_s: float) -> None:
-    """Ten different ones of each of `REQUESTS`: how many eight clients get done, and then `TIMES` as many at a fixed rate. The first
-    `settled_s` of an overload are left out, and are its worst: it may be a burst then, which is let wait."""
+def beyond_capacity(servers: Servers, recorder: Recorder, *, seconds: float, settled_s: float) -> None:
+    """For each of `REQUESTS`, measure the capacity with 8 clients, then offer each of the multiples in `TIMES`.
+
+    Each load cycles through 10 distinct requests. The first `settled_s` of an overload are excluded. They are its worst
+    part, because the node still treats the load as a burst and queues it.
+    """
     port = servers.wait_for_leader().client_port
     for name, request in REQUESTS.items():
-        notebook.say(name)
+        recorder.set_status(name)
         closed = Plan(port, [request(number) for number in range(10)], 8, seconds)
         capacity = generate(closed).per_second
-        notebook.figure(f"{name}: 8 clients", capacity, "/s")
+        recorder.figure(f"{name}: 8 clients", capacity, "/s")
         for times in TIMES:
             plan = replace(closed, connections=CONNECTIONS, rate=times * capacity, may_fail=True)
-            _note(
-                notebook, f"{name}, {times:g} times as many", replace(plan, warm_up_s=settled_s) if times > 1 else plan
+            _record(
+                recorder, f"{name}, {times:g} times capacity", replace(plan, warm_up_s=settled_s) if times > 1 else plan
             )
 
 
-def _note(notebook: Notebook, name: str, plan: Plan) -> None:
+def _record(recorder: Recorder, name: str, plan: Plan) -> None:
     outcome = generate(plan)
-    notebook.figure(f"{name}: done", outcome.in_time / plan.seconds, "/s", client_cores=outcome.client_cores)
-    notebook.figure(f"{name}: failed", outcome.failed / plan.seconds, "errors/s")
-    notebook.figure(f"{name}: sent late by, p99", outcome.late_ms, "ms")
-    histograms = {"done": outcome.histogram} if outcome.answered else {}
-    for told, histogram in (histograms | {f"told {code}": each for code, each in outcome.errors.items()}).items():
-        for shown, value in zip(SHOWN, percentiles_ms([histogram], SHOWN.values()), strict=True):
-            notebook.figure(f"{name}: {told} after, {shown}", value, "ms")
+    recorder.figure(f"{name}: completed", outcome.in_time / plan.seconds, "/s", client_cores=outcome.client_cores)
+    recorder.figure(f"{name}: failed", outcome.failed / plan.seconds, "errors/s")
+    recorder.figure(f"{name}: send lag, p99", outcome.late_ms, "ms")
+    histograms = {"completed": outcome.histogram} if outcome.answered else {}
+    for label, histogram in (histograms | {f"{code} errors": each for code, each in outcome.errors.items()}).items():
+        for shown, value in zip(PERCENTILES, percentiles_ms([histogram], PERCENTILES.values()), strict=True):
+            recorder.figure(f"{name}: {label}, {shown}", value, "ms")

@@ -1,4 +1,4 @@
-"""How much a system answers: so many clients, each of which asks again when it has its answer."""
+"""Closed-loop throughput of SET and GET."""
 
 from __future__ import annotations
 
@@ -8,50 +8,53 @@ from raftkv_bench.loads.closed_loop import KEYS, Load, Measured
 from raftkv_bench.loads.etcd_tools import CHECK_PERF_CLIENTS, CHECK_PERF_KEY_BYTES, CHECK_PERF_VALUE_BYTES, check_perf
 from raftkv_bench.polling import NotMeasured
 from raftkv_bench.resp import key
-from raftkv_bench.results import Notebook
+from raftkv_bench.results import Recorder
 from raftkv_bench.systems.etcd import Etcd
 from raftkv_bench.systems.servers import Servers
 
-USUAL_CLIENTS = 50
+DEFAULT_CLIENTS = 50
 DATA_BYTES = 64 << 20
-"""Large values are written over each other, so that the data stays as small as this."""
+"""Large values use fewer keys, so that the data set stays within this size."""
 
 
-def by_clients(servers: Servers, notebook: Notebook, *, clients: Sequence[int], seconds: float) -> None:
-    """SET and GET of 100 bytes by each number of `clients`."""
+def by_clients(servers: Servers, recorder: Recorder, *, clients: Sequence[int], seconds: float) -> None:
+    """Measure SET and GET of 100 bytes with each number of `clients`."""
     for count in clients:
         for operation in ("SET", "GET"):
-            _note(servers, notebook, operation, Load(operation, count, seconds), at=count, at_unit="clients")
+            _record(servers, recorder, operation, Load(operation, count, seconds), at=count, at_unit="clients")
 
 
-def pipelined(servers: Servers, notebook: Notebook, *, clients: int, pipeline: int, seconds: float) -> None:
-    """SET and GET, `pipeline` of them at a time."""
+def pipelined(servers: Servers, recorder: Recorder, *, clients: int, pipeline: int, seconds: float) -> None:
+    """Measure SET and GET in pipelines of `pipeline` requests."""
     for operation in ("SET", "GET"):
         name = f"{operation}, {clients} clients x {pipeline}"
-        _note(servers, notebook, name, Load(operation, clients, seconds, pipeline))
+        _record(servers, recorder, name, Load(operation, clients, seconds, pipeline))
 
 
-def as_redis_is_measured(servers: Servers, notebook: Notebook, *, pipeline: int, seconds: float) -> None:
-    """SET by as many clients as redis-benchmark has unless it is told, one at a time and `pipeline` at a time."""
-    for load in (Load("SET", USUAL_CLIENTS, seconds), Load("SET", USUAL_CLIENTS, seconds, pipeline)):
-        _note(servers, notebook, load.label, load)
+def replication_cost(servers: Servers, recorder: Recorder, *, pipeline: int, seconds: float) -> None:
+    """Measure SET with redis-benchmark's default number of clients, with and without pipelining."""
+    for load in (Load("SET", DEFAULT_CLIENTS, seconds), Load("SET", DEFAULT_CLIENTS, seconds, pipeline)):
+        _record(servers, recorder, load.label, load)
 
 
-def by_size(servers: Servers, notebook: Notebook, *, sizes: Sequence[int], clients: int, seconds: float) -> None:
-    """SET and GET of values of each of `sizes`, in bytes."""
+def by_size(servers: Servers, recorder: Recorder, *, sizes: Sequence[int], clients: int, seconds: float) -> None:
+    """Measure SET and GET with each of the value `sizes`, in bytes."""
     for size in sizes:
         for operation in ("SET", "GET"):
             load = Load(operation, clients, seconds, value_bytes=size, keys=min(KEYS, DATA_BYTES // size))
-            _note(servers, notebook, f"{operation}, {clients} clients", load, at=size, at_unit="bytes")
+            _record(servers, recorder, f"{operation}, {clients} clients", load, at=size, at_unit="bytes")
 
 
-def like_check_perf(servers: Servers, notebook: Notebook, *, seconds: float) -> None:
-    """The load of `etcdctl check perf --load xl`, new long keys with values of one byte repeated: by that tool at etcd, which takes a
-    minute, and by their own at others. These write about as many keys when they take less time by as much as they are quicker."""
+def like_check_perf(servers: Servers, recorder: Recorder, *, seconds: float) -> None:
+    """Measure the load of `etcdctl check perf --load xl`: new long keys whose values repeat one byte.
+
+    etcd is measured with that tool, which takes a minute. Other systems use their usual tool for `seconds`. Being
+    faster, they write about as many keys in the shorter time.
+    """
     name = f"SET of {CHECK_PERF_VALUE_BYTES} bytes, {CHECK_PERF_CLIENTS:,} clients"
     if isinstance(servers, Etcd):
         per_second, cores = check_perf(servers.endpoint(servers.wait_for_leader()))
-        notebook.figure(name, per_second, "/s", client_cores=cores)
+        recorder.figure(name, per_second, "/s", client_cores=cores)
     else:
         prefix_bytes = CHECK_PERF_KEY_BYTES - len(key(0))
         load = Load(
@@ -63,19 +66,19 @@ def like_check_perf(servers: Servers, notebook: Notebook, *, seconds: float) -> 
             prefix_bytes=prefix_bytes,
         )
         measured = servers.closed_loop(load)
-        notebook.figure(name, measured.per_second, "/s", client_cores=measured.client_cores)
+        recorder.figure(name, measured.per_second, "/s", client_cores=measured.client_cores)
 
 
-def _note(
-    servers: Servers, notebook: Notebook, name: str, load: Load, at: int | None = None, at_unit: str = ""
+def _record(
+    servers: Servers, recorder: Recorder, name: str, load: Load, at: int | None = None, at_unit: str = ""
 ) -> None:
-    """Note what comes of `load`, or that there is no tool for it."""
-    notebook.say(name if at is None else f"{name}, {at:,} {at_unit}")
+    """Record the results of `load`, or a skip if no tool supports it."""
+    recorder.set_status(name if at is None else f"{name}, {at:,} {at_unit}")
     try:
         measured: Measured = servers.closed_loop(load)
     except NotMeasured as reason:
-        notebook.skip(str(reason))
+        recorder.skip(str(reason))
         return
-    notebook.figure(name, measured.per_second, "/s", at, at_unit, measured.client_cores)
-    notebook.figure(f"{name}: p50", measured.p50_ms, "ms", at, at_unit)
-    notebook.figure(f"{name}: p99", measured.p99_ms, "ms", at, at_unit)
+    recorder.figure(name, measured.per_second, "/s", at, at_unit, measured.client_cores)
+    recorder.figure(f"{name}: p50", measured.p50_ms, "ms", at, at_unit)
+    recorder.figure(f"{name}: p99", measured.p99_ms, "ms", at, at_unit)

@@ -1,4 +1,4 @@
-"""What is written before a measurement."""
+"""Tests for the data that is loaded before a measurement."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftkv_bench.resp import fill
 
 
 def test_no_database_can_compress_what_is_written() -> None:
-    """raftkv's store compresses: one letter again and again would make its disk and its snapshots look small."""
+    """raftkv's store compresses, so repetitive values would understate disk use and snapshot size."""
     sent = bytearray()
     with socket.create_server((HOST, 0)) as server:
 

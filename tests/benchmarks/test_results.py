@@ -1,4 +1,4 @@
-"""What becomes of results: tables, the report, plots, and the comparison of two runs."""
+"""Tests for results files, tables, reports, plots and comparisons."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from raftkv_bench.interpreter import ADVICE, optimizations
 from raftkv_bench.plots import draw
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.report import facts, markdown
-from raftkv_bench.results import Machine, Notebook, Results, SystemFacts, read, write
+from raftkv_bench.results import Machine, Recorder, Results, SystemFacts, read, write
 from raftkv_bench.tables import tables
 from raftkv_bench.terminal import print_changes
 
 
 def results(*rates: float, redis: float = 100.0, ms: float = 1.0) -> Results:
-    """Of raftkv with `rates` in its rounds and a latency of `ms`, and of Redis with one round, each by a client and by eight."""
+    """Return results for 1 and 8 clients: raftkv with one round per rate and latency `ms`, and Redis with one round."""
     machine = Machine("Linux", "a processor", 2, 8.0, "3.11", "/tmp")
     made = Results(
         suite="quick",
@@ -32,20 +32,20 @@ def results(*rates: float, redis: float = 100.0, ms: float = 1.0) -> Results:
     )
     made.fsync_ms.append(0.2)
     for system, values in (("raftkv", rates), ("Redis", (redis,))):
-        notebook = Notebook(made, "SET and GET", system, lambda _: None)
+        recorder = Recorder(made, "SET and GET", system, lambda _: None)
         for value in values:
             for clients in (1, 8):
-                notebook.figure(
+                recorder.figure(
                     "SET", value * clients, "/s", clients, "clients", client_cores=0.95 if system == "Redis" else 0.1
                 )
-                notebook.figure("SET: p50", 1.0 if system == "Redis" else ms, "ms", clients, "clients")
-            notebook.latencies("SET", encoded([0.001, 0.002]))
-        notebook.point("writes", "seconds", "writes/s", 0.0, 1.0)
+                recorder.figure("SET: p50", 1.0 if system == "Redis" else ms, "ms", clients, "clients")
+            recorder.latencies("SET", encoded([0.001, 0.002]))
+        recorder.point("writes", "seconds", "writes/s", 0.0, 1.0)
     return made
 
 
 def test_a_table_has_medians_spreads_and_ratios() -> None:
-    """The median of the rounds, how far they were from it, how many times as much raftkv does, and whether the client was the limit."""
+    """A cell shows the median, the spread, the ratio to raftkv, and whether the client was the bottleneck."""
     [table] = tables(results(190.0, 200.0, 220.0))
     assert table.systems == ["raftkv", "Redis"]
     assert table.rows[0] == ["SET, 1 client", "/s", "200 ±10%", "100* [2.00]"]
@@ -53,12 +53,12 @@ def test_a_table_has_medians_spreads_and_ratios() -> None:
 
 
 def test_results_are_read_as_they_were_written(tmp_path: Path) -> None:
-    """Through JSON; a file of something else is refused by its name."""
+    """Results survive a JSON round trip, and the error for any other file names it."""
     path = tmp_path / "results.json"
     write(results(1.0), path)
     assert read(path) == results(1.0)
     path.write_text('{"format": 1}', encoding="utf-8")
-    with pytest.raises(BenchmarkFailed, match=r"results\.json holds no results"):
+    with pytest.raises(BenchmarkFailed, match=r"results\.json is not a raftkv bench results file"):
         read(path)
 
 
@@ -72,14 +72,13 @@ def test_results_are_read_as_they_were_written(tmp_path: Path) -> None:
         ((190.0,), "same"),
     ],
 )
-def test_a_change_within_the_spread_is_none(rates: tuple[float, ...], verdict: str) -> None:
-    """It must be larger than the rounds were apart, and than a tenth; twice as much where there was only one. More requests a second are
-    better."""
+def test_a_change_within_the_spread_is_ignored(rates: tuple[float, ...], verdict: str) -> None:
+    """A change must exceed both the spread and 10%, or a factor of 2 with a single round. Higher rates are better."""
     assert compare(results(100.0, 110.0, 120.0), results(*rates))[0].verdict == verdict
 
 
-def test_a_change_that_others_have_too_may_be_the_machines() -> None:
-    """Nothing is concluded when Redis changed as well; a latency that grows while that of Redis stays is worse."""
+def test_a_change_shared_by_other_systems_is_unclear() -> None:
+    """The verdict is unclear if Redis changed too. A latency that grows while Redis's does not is worse."""
     [rate, latency, *_] = compare(results(100.0, 100.0), results(250.0, 250.0, redis=200.0, ms=3.0))
     assert (rate.ratio, rate.others, rate.verdict) == (2.5, 2.0, "unclear")
     assert (latency.ratio, latency.others, latency.verdict) == (3.0, 1.0, "worse")
@@ -88,20 +87,18 @@ def test_a_change_that_others_have_too_may_be_the_machines() -> None:
 @pytest.mark.parametrize(
     ("before", "after", "ratio", "verdict"), [(0, 3, None, "worse"), (3, 0, 0.0, "better"), (0, 0, None, "same")]
 )
-def test_what_was_not_there_before_is_compared_too(
-    before: float, after: float, ratio: float | None, verdict: str
-) -> None:
-    """Such as elections, or requests that failed: whoever compares two runs wants to know of the first ones."""
+def test_figures_of_zero_are_compared(before: float, after: float, ratio: float | None, verdict: str) -> None:
+    """A count that rises from zero, such as elections or failed requests, is reported."""
     runs = [results(100.0), results(100.0)]
     for run, elections in zip(runs, (before, after), strict=True):
-        Notebook(run, "Soak", "raftkv", lambda _: None).figure("elections", elections, "elections")
+        Recorder(run, "Soak", "raftkv", lambda _: None).figure("elections", elections, "elections")
     change = compare(*runs)[-1]
     assert (change.label, change.ratio, change.verdict) == ("elections", ratio, verdict)
     print_changes([change])
 
 
 def test_a_comparison_names_what_failed(tmp_path: Path) -> None:
-    """Its figures are missing in the table, which would look as if all were well."""
+    """Otherwise the failed trial's figures would silently be missing from the table."""
     paths = [tmp_path / "old.json", tmp_path / "new.json"]
     new = results(100.0)
     new.failed.append("Leader killed, raftkv: no leader")
@@ -114,7 +111,7 @@ def test_a_comparison_names_what_failed(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_a_report_shows_its_plots_and_what_is_missing(tmp_path: Path) -> None:
-    """Every plot is a file that the page shows under its chapter; what was skipped and what failed is named."""
+    """The report links each plot under its scenario, and lists skipped and failed trials."""
     found = results(100.0, 120.0)
     found.skipped.append("etcd: etcd not found; on Debian: apt-get install etcd-server")
     found.failed.append("Growth, raftkv: no leader")
@@ -147,8 +144,8 @@ FEDORA = "'--prefix=/usr' '--enable-optimizations' '--with-lto=no'"
         (None, None),
     ],
 )
-def test_an_interpreter_tells_how_it_was_built(arguments: str | None, found: list[str] | None) -> None:
-    """By what it was configured with. Debian's arguments are not those of the interpreter, and Windows has none."""
+def test_build_options_are_detected(arguments: str | None, found: list[str] | None) -> None:
+    """Debian reports the arguments of a different build, and Windows reports none."""
     assert optimizations(arguments) == found
 
 
@@ -158,20 +155,20 @@ def test_an_interpreter_tells_how_it_was_built(arguments: str | None, found: lis
         (["PGO", "LTO"], "Python 3.11 (PGO and LTO)", False),
         (["PGO"], "Python 3.11 (PGO)", False),
         ([], "Python 3.11 (neither PGO nor LTO)", True),
-        (None, "Python 3.11 (how it was built is not known)", False),
+        (None, "Python 3.11 (build options unknown)", False),
     ],
 )
-def test_a_slow_interpreter_is_named(built_with: list[str] | None, told: str, advised: bool) -> None:
-    """A report says how the interpreter was built, and has one line of advice where that costs speed."""
+def test_a_slow_interpreter_is_named(built_with: list[str] | None, reported: str, advised: bool) -> None:
+    """The report describes the build, and adds advice if PGO is missing."""
     found = results(1.0)
     found.machine = replace(found.machine, python_built_with=built_with)
     lines = facts(found)
-    assert lines[0].endswith(told)
+    assert lines[0].endswith(reported)
     assert (ADVICE in lines) == advised
 
 
-def test_results_of_before_the_interpreter_was_described_can_be_read(tmp_path: Path) -> None:
-    """`raftkv bench compare` takes them."""
+def test_results_without_build_options_can_be_read(tmp_path: Path) -> None:
+    """`raftkv bench compare` accepts results without `python_built_with`."""
     path = tmp_path / "results.json"
     write(results(1.0), path)
     old = msgspec.json.decode(path.read_bytes())
@@ -181,7 +178,7 @@ def test_results_of_before_the_interpreter_was_described_can_be_read(tmp_path: P
 
 
 def test_a_directory_without_a_disk_is_named() -> None:
-    """Where an fsync takes no time, the report says that nothing durable was measured."""
+    """If fsync takes no time, the report warns that durability was not measured."""
     found = results(1.0)
     found.fsync_ms = [0.001]
-    assert "**that is no disk: /tmp keeps nothing" in markdown(found, [])
+    assert "**/tmp is not on a disk" in markdown(found, [])

@@ -1,4 +1,4 @@
-"""The order of a run, what it does about failures and missing systems, and a tiny one with real servers."""
+"""Tests for the runner and the commands: trial order, failures, missing systems, and tiny runs with real servers."""
 
 from __future__ import annotations
 
@@ -12,45 +12,45 @@ import pytest
 from click.testing import CliRunner
 
 from raftkv_bench import command, suites
-from raftkv_bench.machine import fsyncs_beside
+from raftkv_bench.machine import concurrent_fsyncs
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 from raftkv_bench.resp import ask
-from raftkv_bench.results import Notebook, Results
-from raftkv_bench.scenarios import Chapter, Measure, on, run
+from raftkv_bench.results import Recorder, Results
+from raftkv_bench.scenarios import Measure, Scenario, on, run
 from raftkv_bench.systems import zookeeper
 from raftkv_bench.systems.etcd import Etcd
-from raftkv_bench.systems.null import Nothing
-from raftkv_bench.systems.raftkv import ImpatientRaftkv, Raftkv, installed_for
+from raftkv_bench.systems.null import NullServer
+from raftkv_bench.systems.raftkv import Raftkv, ShortTimeoutRaftkv, installed_for
 from raftkv_bench.systems.redis import Redis
 from raftkv_bench.systems.servers import Node, Servers, in_new_directory
 from raftkv_bench.systems.zookeeper import ZooKeeper
 from raftkv_bench.workloads import failover, latency, throughput
-from raftkv_bench.workloads.restart import with_nothing
+from raftkv_bench.workloads.restart import empty_follower
 from raftkv_bench.workloads.soak import soak
 
 FULL = Path("/dev/full")
 
 
-class Silent:
-    """Keeps the turns that it is told of."""
+class RecordingProgress:
+    """A progress display that records the system of each trial."""
 
     def __init__(self) -> None:
-        self.turns: list[str] = []
+        self.trials: list[str] = []
 
-    def turn(self, title: str, system: str, round_: str) -> None:
-        """The next turn begins."""
-        self.turns.append(system)
+    def trial(self, title: str, system: str, round_: str) -> None:
+        """Record the trial's system."""
+        self.trials.append(system)
 
-    def say(self, text: str) -> None:
-        """Nobody listens."""
+    def set_status(self, text: str) -> None:
+        """Ignore the status."""
 
 
-def noting(error: BaseException | None = None) -> Measure:
-    """A turn that notes a figure, and then ends with `error`."""
+def fake_trial(error: BaseException | None = None) -> Measure:
+    """Return a trial that records one figure and then raises `error`, if given."""
 
-    def measure(directory: Path, notebook: Notebook) -> None:
+    def measure(directory: Path, recorder: Recorder) -> None:
         (directory / "n1.log").touch()
-        notebook.figure("figure", 1.0, "/s")
+        recorder.figure("figure", 1.0, "/s")
         if error is not None:
             raise error
 
@@ -58,23 +58,23 @@ def noting(error: BaseException | None = None) -> Measure:
 
 
 def counted(results: Results) -> dict[str, int]:
-    """How many rounds each system has of its figure."""
+    """Return the number of rounds recorded for each system."""
     return {figure.system: len(figure.values) for figure in results.figures}
 
 
-def test_systems_take_turns_in_each_round(tmp_path: Path) -> None:
-    """A B A B, each in a directory of its own that is gone afterwards."""
-    progress = Silent()
-    results = run("test", [Chapter("one", {"A": noting(), "B": noting()}, rounds=2)], [], tmp_path, progress)
-    assert progress.turns == ["A", "B", "A", "B"]
+def test_systems_alternate_in_each_round(tmp_path: Path) -> None:
+    """The order is A B A B, and each trial's directory is removed afterwards."""
+    progress = RecordingProgress()
+    results = run("test", [Scenario("one", {"A": fake_trial(), "B": fake_trial()}, rounds=2)], [], tmp_path, progress)
+    assert progress.trials == ["A", "B", "A", "B"]
     assert counted(results) == {"A": 2, "B": 2}
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_failed_turn_keeps_its_logs_and_the_others_go_on(tmp_path: Path) -> None:
-    """What failed is named with the directory of its logs; what has no tool is skipped, and named once."""
-    turns = {"A": noting(BenchmarkFailed("no leader")), "B": noting(NotMeasured("no tool")), "C": noting()}
-    results = run("test", [Chapter("one", turns, rounds=2)], [], tmp_path, Silent())
+def test_a_failed_trial_keeps_its_logs_and_the_run_continues(tmp_path: Path) -> None:
+    """A failure names the directory of its logs. A missing tool is reported once, as skipped."""
+    trials = {"A": fake_trial(BenchmarkFailed("no leader")), "B": fake_trial(NotMeasured("no tool")), "C": fake_trial()}
+    results = run("test", [Scenario("one", trials, rounds=2)], [], tmp_path, RecordingProgress())
     kept = sorted(tmp_path.iterdir())
     assert results.failed == [f"one, A: no leader; the logs are in {directory}" for directory in kept]
     assert [(directory / "n1.log").exists() for directory in kept] == [True, True]
@@ -82,62 +82,80 @@ def test_a_failed_turn_keeps_its_logs_and_the_others_go_on(tmp_path: Path) -> No
     assert counted(results)["C"] == 2
 
 
-def test_an_unforeseen_error_ends_its_turn_alone(tmp_path: Path) -> None:
-    """Half an hour of measurements is not lost for it."""
-    results = run("test", [Chapter("one", {"A": noting(KeyError("header")), "B": noting()})], [], tmp_path, Silent())
+def test_an_unexpected_error_fails_only_its_trial(tmp_path: Path) -> None:
+    """The other trials still run and keep their results."""
+    results = run(
+        "test",
+        [Scenario("one", {"A": fake_trial(KeyError("header")), "B": fake_trial()})],
+        [],
+        tmp_path,
+        RecordingProgress(),
+    )
     assert [line.partition(";")[0] for line in results.failed] == ["one, A: KeyError('header')"]
     assert counted(results)["B"] == 1
 
 
-def test_no_turn_begins_when_the_time_is_over(tmp_path: Path) -> None:
-    """What is left out is named with its round, and nothing of it is counted."""
-    results = run("test", [Chapter("one", {"A": noting(), "B": noting()})], [], tmp_path, Silent(), limit_s=0.0)
-    assert results.skipped == ["A: no time was left for round 1 of one", "B: no time was left for round 1 of one"]
+def test_no_trial_starts_after_the_time_limit(tmp_path: Path) -> None:
+    """Each skipped trial is listed with its round and records no figures."""
+    results = run(
+        "test",
+        [Scenario("one", {"A": fake_trial(), "B": fake_trial()})],
+        [],
+        tmp_path,
+        RecordingProgress(),
+        limit_s=0.0,
+    )
+    assert results.skipped == [
+        "A: time limit reached before round 1 of one",
+        "B: time limit reached before round 1 of one",
+    ]
     assert (results.figures, results.failed) == ([], [])
 
 
 def test_an_interrupted_run_has_what_was_measured_before(tmp_path: Path) -> None:
-    """Ctrl-C ends the run, not its results."""
+    """Ctrl-C ends the run but keeps its results."""
     results = run(
         "test",
-        [Chapter("one", {"A": noting(), "B": noting(KeyboardInterrupt()), "C": noting()})],
+        [Scenario("one", {"A": fake_trial(), "B": fake_trial(KeyboardInterrupt()), "C": fake_trial()})],
         [],
         tmp_path,
-        Silent(),
+        RecordingProgress(),
     )
     assert counted(results) == {"A": 1, "B": 1}
     assert results.failed == ["interrupted"]
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.skipif(not FULL.exists(), reason="only Linux has a file that is always full")
+@pytest.mark.skipif(not FULL.exists(), reason="only Linux has /dev/full")
 def test_a_full_disk_ends_the_run_and_not_its_results(tmp_path: Path) -> None:
-    """What was measured before is there, and the error names the disk and what it said."""
+    """Earlier results are kept, and the error names the directory and the cause."""
 
-    def fill(directory: Path, notebook: Notebook) -> None:
-        notebook.figure("figure", 1.0, "/s")
+    def fill(directory: Path, recorder: Recorder) -> None:
+        recorder.figure("figure", 1.0, "/s")
         (tmp_path / "fsync").symlink_to(FULL)
 
-    results = run("test", [Chapter("one", {"A": fill}), Chapter("two", {"A": noting()})], [], tmp_path, Silent())
+    results = run(
+        "test", [Scenario("one", {"A": fill}), Scenario("two", {"A": fake_trial()})], [], tmp_path, RecordingProgress()
+    )
     assert counted(results) == {"A": 1}
-    assert results.failed == [f"the disk of {tmp_path} does not take 4 KiB more: No space left on device"]
+    assert results.failed == [f"cannot write 4 KiB in {tmp_path}: No space left on device"]
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.skipif(not FULL.exists(), reason="only Linux has a file that is always full")
-def test_who_waits_for_the_disk_beside_the_nodes_says_that_it_is_full(tmp_path: Path) -> None:
-    """That is said when the measurement is over, unless it has failed itself: then its own error counts."""
+@pytest.mark.skipif(not FULL.exists(), reason="only Linux has /dev/full")
+def test_concurrent_fsyncs_report_a_full_disk(tmp_path: Path) -> None:
+    """The error is raised on exit, unless the measurement raised its own."""
     (tmp_path / "fsync").symlink_to(FULL)
-    with pytest.raises(BenchmarkFailed, match="No space left on device"), fsyncs_beside(tmp_path):
+    with pytest.raises(BenchmarkFailed, match="No space left on device"), concurrent_fsyncs(tmp_path):
         pass
     (tmp_path / "fsync").symlink_to(FULL)
-    with pytest.raises(BenchmarkFailed, match="no leader"), fsyncs_beside(tmp_path):
+    with pytest.raises(BenchmarkFailed, match="no leader"), concurrent_fsyncs(tmp_path):
         raise BenchmarkFailed("no leader")
 
 
-def test_who_waits_for_the_disk_beside_the_nodes_tells_how_long(tmp_path: Path) -> None:
-    """There is a figure however short it was, and nothing is left on the disk."""
-    with fsyncs_beside(tmp_path) as fsyncs:
+def test_concurrent_fsyncs_report_their_latency(tmp_path: Path) -> None:
+    """Even the shortest measurement has one sample, and the probe file is removed."""
+    with concurrent_fsyncs(tmp_path) as fsyncs:
         pass
     assert min(fsyncs) > 0
     assert list(tmp_path.iterdir()) == []
@@ -150,11 +168,11 @@ def test_who_waits_for_the_disk_beside_the_nodes_tells_how_long(tmp_path: Path) 
 def test_what_is_not_installed_is_skipped_with_how_to_install_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, system: type[Servers], package: str
 ) -> None:
-    """The line names the packages, and nothing is counted."""
+    """The message names the packages, and no figures are recorded."""
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.delenv("ZOOKEEPER_HOME", raising=False)
     monkeypatch.setattr(zookeeper, "DEBIAN_JAR", tmp_path / "zookeeper.jar")
-    results = run("test", [Chapter("one", {system.name: noting()})], [system], tmp_path, Silent())
+    results = run("test", [Scenario("one", {system.name: fake_trial()})], [system], tmp_path, RecordingProgress())
     assert len(results.skipped) == 1
     assert results.skipped[0].startswith(f"{system.name}: ")
     assert results.skipped[0].endswith(f"on Debian: apt-get install {package}")
@@ -162,44 +180,44 @@ def test_what_is_not_installed_is_skipped_with_how_to_install_it(
 
 
 def test_without_the_extra_the_command_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One line and exit code 1, and no measurement."""
+    """The command prints one line and exits with code 1."""
     monkeypatch.setattr(command, "find_spec", lambda module: None if module == "kazoo" else module)
     done = CliRunner().invoke(command.bench, ["quick"])
-    assert (done.exit_code, done.stderr) == (1, "Error: this needs kazoo: pip install kazoo\n")
+    assert (done.exit_code, done.stderr) == (1, "Error: missing packages; run pip install kazoo\n")
 
 
 @pytest.mark.parametrize(("cpu_us", "rate", "code"), [(150.0, 100.0, 1), (105.0, 50.0, 0), (60.0, 200.0, 0)])
-def test_a_version_that_needs_more_processor_time_is_refused(
+def test_a_version_that_needs_more_cpu_time_fails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cpu_us: float, rate: float, code: int
 ) -> None:
-    """`raftkv bench against` ends with exit code 1 for that alone: fewer requests a second may come from a busy machine."""
+    """Only CPU time affects the exit code, since lower throughput may come from a busy machine."""
 
-    def turn(values: dict[str, float]) -> Measure:
-        def measure(directory: Path, notebook: Notebook) -> None:
+    def trial(values: dict[str, float]) -> Measure:
+        def measure(directory: Path, recorder: Recorder) -> None:
             for unit, value in values.items():
-                notebook.figure("SET", value, unit)
+                recorder.figure("SET", value, unit)
 
         return measure
 
-    turns = {"raftkv": turn({"us": cpu_us, "/s": rate}), "the other": turn({"us": 100.0, "/s": 100.0})}
-    monkeypatch.setattr(suites, "against", lambda other, rounds: [Chapter("Two versions", turns, rounds)])
+    trials = {"raftkv": trial({"us": cpu_us, "/s": rate}), "other version": trial({"us": 100.0, "/s": 100.0})}
+    monkeypatch.setattr(suites, "against", lambda other, rounds: [Scenario("Two versions", trials, rounds)])
     monkeypatch.setattr("signal.signal", lambda *_: None)
     done = CliRunner().invoke(command.bench, ["against", sys.executable, "--rounds", "2", "--output", str(tmp_path)])
     assert done.exit_code == code, done.output
 
 
 def test_a_version_that_was_not_measured_does_not_pass(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without a load generator `raftkv bench against` says what is missing."""
-    turns = dict.fromkeys(("raftkv", "the other"), noting(NotMeasured("no tool")))
-    monkeypatch.setattr(suites, "against", lambda other, rounds: [Chapter("Two versions", turns)])
+    """Without a load generator, `raftkv bench against` reports what is missing."""
+    trials = dict.fromkeys(("raftkv", "other version"), fake_trial(NotMeasured("no tool")))
+    monkeypatch.setattr(suites, "against", lambda other, rounds: [Scenario("Two versions", trials)])
     monkeypatch.setattr("signal.signal", lambda *_: None)
     done = CliRunner().invoke(command.bench, ["against", sys.executable, "--output", str(tmp_path)])
     assert done.exit_code == 1
-    assert "no processor time was measured: raftkv: no tool" in done.stderr
+    assert "no CPU time was measured: raftkv: no tool" in done.stderr
 
 
 def test_an_interpreter_without_raftkv_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`raftkv bench against` says what that one said, and leaves nothing behind."""
+    """`raftkv bench against` shows the interpreter's error and leaves no files behind."""
     monkeypatch.setattr("signal.signal", lambda *_: None)
     bare = tmp_path / "python"
     bare.write_text(f'#!/bin/sh\nexec {sys.executable} -S -I "$@"\n', encoding="utf-8")  # without site-packages
@@ -209,13 +227,11 @@ def test_an_interpreter_without_raftkv_is_refused(tmp_path: Path, monkeypatch: p
     assert "No module named 'raftkv'" in done.stderr
 
 
-def test_a_place_for_the_results_that_cannot_be_is_refused_before_anything_is_measured(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Else all would be lost in the end."""
+def test_an_invalid_output_directory_fails_before_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the results would be lost at the end of the run."""
     measured: list[Path] = []
     monkeypatch.setattr(
-        suites, "quick", lambda: [Chapter("one", {"A": lambda directory, notebook: measured.append(directory)})]
+        suites, "quick", lambda: [Scenario("one", {"A": lambda directory, recorder: measured.append(directory)})]
     )
     monkeypatch.setattr("signal.signal", lambda *_: None)
     (tmp_path / "file").touch()
@@ -228,77 +244,77 @@ def test_a_place_for_the_results_that_cannot_be_is_refused_before_anything_is_me
 
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGHUP")
 @pytest.mark.parametrize("nohup", [False, True])
-def test_a_run_ends_in_order_when_its_terminal_is_closed(
+def test_a_run_shuts_down_gracefully_when_its_terminal_closes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nohup: bool
 ) -> None:
-    """Else redis-server, which ignores that signal, would go on for ever. Under nohup the run goes on."""
+    """Otherwise redis-server, which ignores SIGHUP, would keep running. Under nohup the run continues."""
     handled: list[int] = []
     monkeypatch.setattr(
         "signal.getsignal", lambda number: signal.SIG_IGN if nohup and number == signal.SIGHUP else signal.SIG_DFL
     )
     monkeypatch.setattr("signal.signal", lambda number, _: handled.append(number))
-    monkeypatch.setattr(suites, "quick", lambda: [Chapter("one", {"A": noting()})])
+    monkeypatch.setattr(suites, "quick", lambda: [Scenario("one", {"A": fake_trial()})])
     CliRunner().invoke(command.bench, ["quick", "--output", str(tmp_path / "out"), "--data-dir", str(tmp_path)])
     assert (signal.SIGHUP in handled) != nohup
     assert signal.SIGTERM in handled
 
 
-def test_an_unknown_system_is_refused_with_those_that_there_are() -> None:
-    """Before anything is started."""
+def test_an_unknown_system_is_rejected_with_the_choices() -> None:
+    """The error comes before any server starts."""
     done = CliRunner().invoke(command.bench, ["quick", "--system", "consul"])
     assert done.exit_code == 2
-    assert "there is no system consul; there are Redis, etcd, nothing, raftkv" in done.stderr
+    assert "unknown system consul; choose from: Redis, etcd, null, raftkv" in done.stderr
 
 
-def test_an_unknown_chapter_is_refused_with_those_that_there_are() -> None:
-    """Before anything is started."""
-    done = CliRunner().invoke(command.bench, ["quick", "--chapter", "lunch"])
+def test_an_unknown_scenario_is_rejected_with_the_choices() -> None:
+    """The error comes before any server starts."""
+    done = CliRunner().invoke(command.bench, ["quick", "--scenario", "lunch"])
     assert done.exit_code == 2
-    assert "there are SET and GET; Pipelined;" in done.stderr
+    assert "choose from: SET and GET; Pipelined;" in done.stderr
 
 
-def test_chapters_are_chosen_by_a_part_of_their_title() -> None:
-    """In any case of letters."""
-    chapters, systems = command._chosen(suites.full(), ["raftkv"], ["bad NEIGHBOURS"])
-    assert [chapter.title.partition(":")[0] for chapter in chapters] == ["Beside bad neighbours"]
+def test_scenarios_are_selected_by_part_of_their_title() -> None:
+    """The match is case-insensitive."""
+    scenarios, systems = command._select(suites.full(), ["raftkv"], ["noisy NEIGHBOURS"])
+    assert [scenario.title.partition(":")[0] for scenario in scenarios] == ["Noisy neighbours"]
     assert systems == [Raftkv]
 
 
 def test_every_system_of_a_suite_is_described() -> None:
-    """Whoever has a turn is among the systems, so that its version is told, or is a part of one that is."""
-    for chapter in [*suites.quick(), *suites.full()]:
-        described = tuple(system.name for system in suites.taking_part([chapter]))
-        assert all(name.startswith(described) for name in chapter.turns)
+    """Every trial belongs to a listed system or one of its variants, so the report has its version."""
+    for scenario in [*suites.quick(), *suites.full()]:
+        described = tuple(system.name for system in suites.participants([scenario]))
+        assert all(name.startswith(described) for name in scenario.trials)
 
 
 def test_no_server_outlives_a_failure(tmp_path: Path) -> None:
-    """Whatever is raised while servers run, they are ended."""
+    """Servers are killed whatever exception is raised."""
     answers: list[bytes | None] = []
-    servers = Nothing(tmp_path)
+    servers = NullServer(tmp_path)
 
     def fail() -> None:
         with servers:
             answers.append(ask(servers.nodes[0].client_port, b"PING"))
-            raise RuntimeError("meanwhile")
+            raise RuntimeError("boom")
 
-    with pytest.raises(RuntimeError, match="meanwhile"):
+    with pytest.raises(RuntimeError, match="boom"):
         fail()
     assert [*answers, ask(servers.nodes[0].client_port, b"PING")] == [b"+OK", None]
 
 
-def test_a_server_that_ends_by_itself_is_not_waited_for(tmp_path: Path) -> None:
-    """The error names it at once; its logs say why it has ended."""
+def test_a_server_that_exits_is_not_waited_for(tmp_path: Path) -> None:
+    """The error names the server immediately."""
 
-    class Broken(Nothing):
+    class Broken(NullServer):
         def command(self, node: Node) -> list[str]:
             return [sys.executable, "-c", "import sys; sys.exit(3)"]
 
-    with pytest.raises(BenchmarkFailed, match="n1 has ended by itself, with exit code 3"), Broken(tmp_path):
+    with pytest.raises(BenchmarkFailed, match="n1 exited unexpectedly with code 3"), Broken(tmp_path):
         pass
 
 
 def test_an_interrupted_measurement_leaves_no_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Ctrl-C in `python -m raftkv_bench.guarantees`: nobody would look for the nodes' directories."""
+    """Ctrl-C in `python -m raftkv_bench.guarantees` removes the data directories."""
 
     def interrupted(directory: Path) -> None:
         (directory / "n1").mkdir()
@@ -310,69 +326,68 @@ def test_an_interrupted_measurement_leaves_no_data(tmp_path: Path, monkeypatch: 
     assert list(tmp_path.iterdir()) == []
 
 
-def a_little_of_all(servers: Raftkv, notebook: Notebook) -> None:
-    """With few requests."""
-    latency.at_rates(servers, notebook, rates=(100,), seconds=0.2)
-    throughput.by_clients(servers, notebook, clients=(2,), seconds=0.1)
-    failover.leader_killed(servers, notebook, times=1)
+def tiny_workload(servers: Raftkv, recorder: Recorder) -> None:
+    """Run three workloads with few requests."""
+    latency.at_rates(servers, recorder, rates=(100,), seconds=0.2)
+    throughput.by_clients(servers, recorder, clients=(2,), seconds=0.1)
+    failover.leader_killed(servers, recorder, times=1)
 
 
 @pytest.mark.long
 def test_a_tiny_run_measures_raftkv(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`raftkv bench quick` with few requests: real nodes, real load, a killed leader, and files that tell of it."""
-    monkeypatch.setattr(suites, "quick", lambda: [Chapter("A little", on(a_little_of_all, Raftkv))])
-    monkeypatch.setattr("signal.signal", lambda *_: None)  # SIGTERM stays with pytest
+    """Run `raftkv bench quick` with real nodes, a little load and a killed leader, and check its output."""
+    monkeypatch.setattr(suites, "quick", lambda: [Scenario("A little", on(tiny_workload, Raftkv))])
+    monkeypatch.setattr("signal.signal", lambda *_: None)  # leave pytest's SIGTERM handler in place
     done = CliRunner().invoke(command.bench, ["quick", "--output", str(tmp_path / "out"), "--data-dir", str(tmp_path)])
     assert done.exit_code == 0, done.output
     assert [path.name for path in tmp_path.iterdir()] == ["out"]
     page = (tmp_path / "out" / "report.md").read_text(encoding="utf-8")
-    rows = ["SET, 100 a second: p50 | ms", "no write for, longest | ms"]
+    rows = ["SET at 100/s: p50 | ms", "write outage, longest | ms"]
     rows += ["GET, 2 clients | /s"] if shutil.which("redis-benchmark") is not None else []
     assert [row for row in rows if f"\n| {row} | " not in page] == []
     compared = CliRunner().invoke(command.bench, ["compare", *[str(tmp_path / "out" / "results.json")] * 2])
     assert compared.exit_code == 0
-    assert "no write for, longest" in compared.stdout
+    assert "write outage, longest" in compared.stdout
 
 
 @pytest.mark.long
-def test_a_soak_takes_as_long_as_it_is_told(tmp_path: Path) -> None:
-    """A part of a minute too."""
-    chapter = Chapter("Soak", on(partial(soak, minutes=0.01, rate=200), Raftkv))
-    results = run("test", [chapter], [], tmp_path, Silent())
+def test_a_soak_runs_for_the_requested_time(tmp_path: Path) -> None:
+    """Fractions of a minute work too."""
+    scenario = Scenario("Soak", on(partial(soak, minutes=0.01, rate=200), Raftkv))
+    results = run("test", [scenario], [], tmp_path, RecordingProgress())
     assert results.failed == []
     assert [curve.x[0] < 1 for curve in results.curves] == [True] * 4
 
 
 @pytest.mark.long
 def test_a_follower_that_lost_everything_comes_back(tmp_path: Path) -> None:
-    """It gets all data from the others, and counts again."""
-    chapter = Chapter("An empty follower", on(partial(with_nothing, megabytes=1), Raftkv))
-    results = run("test", [chapter], [], tmp_path, Silent())
+    """The follower receives all data and rejoins."""
+    scenario = Scenario("Empty follower catch-up", on(partial(empty_follower, megabytes=1), Raftkv))
+    results = run("test", [scenario], [], tmp_path, RecordingProgress())
     assert results.failed == []
     assert {figure.name for figure in results.figures} == {
-        "an empty follower catches up",
-        "writes meanwhile",
-        "slowest write meanwhile",
+        "catch-up rate",
+        "writes during catch-up",
+        "slowest write during catch-up",
     }
 
 
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGSTOP")
 def test_a_frozen_leader_is_replaced_when_it_was_silent_for_long_enough(tmp_path: Path) -> None:
-    """No connection tells the others of it, as one would of a kill: they wait for their timeout, from when they heard it last."""
-    chapter = Chapter("Leader frozen", on(partial(failover.leader_frozen, times=1), ImpatientRaftkv))
-    results = run("test", [chapter], [], tmp_path, Silent())
+    """No connection closes, so the followers wait for their election timeout."""
+    scenario = Scenario("Leader frozen", on(partial(failover.leader_frozen, times=1), ShortTimeoutRaftkv))
+    results = run("test", [scenario], [], tmp_path, RecordingProgress())
     assert results.failed == []
     found = {figure.name: figure.median for figure in results.figures}
-    assert found["slowest write, with its tries"] >= found["no write for, longest"] > 200
+    assert found["slowest write, including retries"] >= found["write outage, longest"] > 200
 
 
 @pytest.mark.long
 def test_another_version_is_not_taken_from_the_current_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever measures a checkout stands in it, or has PYTHONPATH lead to it, and Python looks there first: both versions would be the same
-    one."""
+    """Python would otherwise import the checkout in the current directory or on PYTHONPATH for both versions."""
     decoy = tmp_path / "raftkv"
     decoy.mkdir()
     (decoy / "__init__.py").write_text("raise SystemExit('taken from the current directory')\n", encoding="utf-8")

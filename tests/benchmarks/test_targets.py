@@ -1,4 +1,4 @@
-"""How a run stands by the targets."""
+"""Tests for the verdicts on performance targets."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv_bench.results import Notebook, read
+from raftkv_bench.results import Recorder, read
 from raftkv_bench.targets import TARGETS, target_tables
 from tests.benchmarks.test_results import results
 
@@ -21,12 +21,12 @@ from tests.benchmarks.test_results import results
     ],
 )
 def test_a_target_is_judged_by_the_medians(rates: tuple[int, ...], measured: str, verdict: str) -> None:
-    """It is told when single rounds say otherwise, and what the sketch reaches. Of a latency less is better."""
+    """The table marks verdicts that single rounds contradict, and shows the baseline. Lower latency is better."""
     run = results(*rates)
-    etcd, sketch = (Notebook(run, "SET and GET", system, print) for system in ("etcd", "sketch"))
+    etcd, baseline = (Recorder(run, "SET and GET", system, print) for system in ("etcd", "baseline"))
     etcd.figure("SET", 100, "/s", 1, "clients")
     etcd.figure("SET: p50", 2, "ms", 1, "clients")
-    sketch.figure("SET", 200, "/s", 1, "clients")
+    baseline.figure("SET", 200, "/s", 1, "clients")
     [table] = target_tables(run)
     assert table.rows == [
         ["SET, 1 client", "x etcd", "at least 1.3", measured, verdict, "2.00"],
@@ -35,11 +35,11 @@ def test_a_target_is_judged_by_the_medians(rates: tuple[int, ...], measured: str
 
 
 def test_a_system_that_was_not_measured_is_not_beaten() -> None:
-    """There is no verdict."""
+    """A target that is relative to an unmeasured system gets no verdict."""
     assert target_tables(results(1e9)) == []
 
 
 def test_the_reference_run_has_a_verdict_on_every_target() -> None:
-    """A target whose row is spelled otherwise than the workloads do would be left out of every table."""
+    """A target whose row label differs from the workload's would silently be omitted."""
     [table] = target_tables(read(Path(__file__).parents[2] / "benchmarks" / "reference" / "results.json"))
     assert [row[0] for row in table.rows] == [target.what for target in TARGETS]

@@ -1,4 +1,4 @@
-"""What is read from the output of load generators, and how many requests they are given."""
+"""Tests for running external load generators: parsing their output and choosing request counts."""
 
 from __future__ import annotations
 
@@ -28,29 +28,29 @@ Latency distribution:
 
 
 def test_redis_benchmark_is_read() -> None:
-    """Requests a second and latencies come from its line of CSV."""
+    """Throughput and latencies come from the CSV row."""
     assert parse(Output(REDIS, 0.0, 1.0), 1_000) == Measured(1215.95, 7.823, 11.919, 0.0)
 
 
-def test_the_time_in_which_redis_benchmark_connects_hides_no_busy_processor() -> None:
-    """It has slept for half of its time, and then had nothing more to give."""
+def test_connection_time_does_not_hide_a_saturated_redis_benchmark() -> None:
+    """The tool slept for half of its running time and was saturated for the rest."""
     assert parse(Output(REDIS, 0.48, 2 * 1_000 / 1215.95), 1_000).client_cores == pytest.approx(0.96)
 
 
 def test_etcds_benchmark_is_read() -> None:
-    """Its seconds become milliseconds."""
+    """Seconds are converted to milliseconds."""
     measured = parse_benchmark(ETCD, 0.5)
     assert measured.per_second == 1652.7076
     assert [measured.p50_ms, measured.p99_ms] == pytest.approx([4.3, 12.0])
 
 
 def test_all_digits_of_etcds_benchmark_are_read() -> None:
-    """With them, a short time has an exponent."""
+    """With --precise, short times are printed with an exponent."""
     assert parse_benchmark(ETCD.replace("0.0043 secs", "9.5e-05 secs"), 0.5).p50_ms == pytest.approx(0.095)
 
 
 def test_the_newest_benchmark_of_etcd_is_read() -> None:
-    """It tells latencies in milliseconds."""
+    """Newer versions print latencies in milliseconds."""
     measured = parse_benchmark(ETCD.replace("0.0043 secs", "4.312 ms").replace("0.0120 secs", "12.000 ms"), 0.5)
     assert [measured.p50_ms, measured.p99_ms] == [4.312, 12.0]
 
@@ -59,12 +59,12 @@ def test_the_newest_benchmark_of_etcd_is_read() -> None:
     ("line", "rate"), [("PASS: Throughput is 150 writes/s", 150.0), ("FAIL: Throughput too low: 3543 writes/s", 3543.0)]
 )
 def test_check_perf_is_read_whether_it_passes_or_not(line: str, rate: float) -> None:
-    """What etcd finds too slow is a figure all the same."""
+    """A rate that fails etcd's check is still a result."""
     assert parse_check_perf(f" 60 / 60  100.00% 1m0s\n{line}\nPASS: Slowest request took 0.048168s\n") == rate
 
 
 def test_output_without_a_result_is_no_figure() -> None:
-    """Half an output, or one with failed requests, ends the measurement."""
+    """Truncated output and failed requests abort the measurement."""
     with pytest.raises(BenchmarkFailed, match="no result"):
         parse(Output(REDIS.splitlines()[0], 0.5, 1.0), 1_000)
     with pytest.raises(BenchmarkFailed, match="no result"):
@@ -77,7 +77,7 @@ def test_output_without_a_result_is_no_figure() -> None:
 
 @pytest.mark.parametrize("rate", [50.0, 400.0, 90_000.0])
 def test_a_run_has_as_many_requests_as_fill_its_time(rate: float) -> None:
-    """It is found by runs that grow, of which the first may be too short to be timed; the last counts."""
+    """Warm-up runs grow until they can be timed, and only the last run is reported."""
     counts: list[int] = []
 
     def run(count: int) -> Measured:
@@ -90,7 +90,7 @@ def test_a_run_has_as_many_requests_as_fill_its_time(rate: float) -> None:
 
 
 def test_a_warm_up_is_not_repeated_for_a_few_requests_more() -> None:
-    """No two runs are equally quick, and each costs the time in which its clients connect."""
+    """Rates always vary a little, and each repetition pays for connecting the clients."""
     counts: list[int] = []
 
     def run(count: int) -> Measured:
@@ -101,14 +101,14 @@ def test_a_warm_up_is_not_repeated_for_a_few_requests_more() -> None:
     assert counts == [100, 505, 2_040]
 
 
-def test_the_processors_of_a_tool_are_told() -> None:
-    """A tool that computes all the time has used about one of them, unless others did, and more than none."""
+def test_the_cpu_use_of_a_tool_is_reported() -> None:
+    """A CPU-bound tool uses about one core, or less on a busy machine."""
     output = run_tool([sys.executable, "-c", "print(sum(range(5_000_000)))"])
     assert output.text.strip() == "12499997500000"
     assert 0.05 < output.cores < 2
 
 
 def test_a_tool_that_fails_says_why() -> None:
-    """Its exit code and its last words are in the error."""
-    with pytest.raises(BenchmarkFailed, match=r"exit code 3: no such server"):
+    """The error includes the exit code and the end of the output."""
+    with pytest.raises(BenchmarkFailed, match=r"code 3: no such server"):
         run_tool([sys.executable, "-c", "import sys; print('no such server', file=sys.stderr); sys.exit(3)"])

@@ -1,4 +1,4 @@
-"""The load generator against small servers in this process, and the histograms that it makes."""
+"""Tests for the load generator, against stub servers in this process, and for its histograms."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 from raftkv.loopback import HOST
 from raftkv_bench.histogram import encoded, percentiles_ms
-from raftkv_bench.loads.generator import Plan, carry_out
+from raftkv_bench.loads.generator import Plan, execute
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import encode
 
@@ -21,7 +21,7 @@ PING = encode(b"PING")
 
 @contextmanager
 def answering(reply: bytes, held: int = 1) -> Iterator[int]:
-    """The port of a server that gives each request of one connection this `reply`, but none before it has `held` requests."""
+    """Yield the port of a one-connection server that sends `reply` to each request, once `held` have arrived."""
     with socket.create_server((HOST, 0)) as server:
 
         def serve() -> None:
@@ -45,31 +45,30 @@ def answering(reply: bytes, held: int = 1) -> Iterator[int]:
             thread.join()
 
 
-def test_an_open_loop_counts_from_when_a_request_was_to_begin() -> None:
-    """A server that keeps 50 requests waiting until the last has come has kept the first waiting for the time of 49, and half of them for
-    that of 24: none of them is left out because others had no answer yet."""
+def test_an_open_loop_measures_from_the_scheduled_time() -> None:
+    """If the server holds 50 requests until the last arrives, the first waits 49 intervals and the median 24."""
     with answering(b"+PONG\r\n", held=50) as port:
-        outcome = carry_out(Plan(port, [PING], connections=1, seconds=0.1, rate=500, warm_up_s=0.0))
+        outcome = execute(Plan(port, [PING], connections=1, seconds=0.1, rate=500, warm_up_s=0.0))
     half, slowest = percentiles_ms([outcome.histogram], [50, 100])
     assert half >= 24 * 2
     assert slowest >= 49 * 2
 
 
 def test_a_closed_loop_asks_again_when_it_has_all_replies() -> None:
-    """Four requests that belong together go out together, and are one with one latency. The server answers none before it has all four."""
+    """Four pipelined requests are sent together and count as one. The server replies only once it has all four."""
     with answering(b"+OK\r\n", held=4) as port:
-        outcome = carry_out(Plan(port, [PING * 4], connections=1, seconds=0.1, replies=4, warm_up_s=0.0))
+        outcome = execute(Plan(port, [PING * 4], connections=1, seconds=0.1, replies=4, warm_up_s=0.0))
     assert outcome.per_second * percentiles_ms([outcome.histogram], [0])[0] <= 1000
 
 
 def test_a_refused_request_is_no_figure() -> None:
-    """An error reply ends the measurement, with its text."""
+    """An error reply aborts the measurement with its text."""
     with answering(b"-OVERLOADED try later\r\n") as port, pytest.raises(BenchmarkFailed, match="OVERLOADED try later"):
-        carry_out(Plan(port, [PING], connections=1, seconds=0.1, rate=100))
+        execute(Plan(port, [PING], connections=1, seconds=0.1, rate=100))
 
 
 def test_histograms_are_merged() -> None:
-    """Percentiles of two rounds are those of all their latencies."""
+    """The percentiles of two rounds cover the latencies of both."""
     quick, slow = encoded([0.001] * 90), encoded([0.1] * 10)
     median, ninety_nine, slowest = percentiles_ms([quick, slow], [50, 99, 100])
     assert median == pytest.approx(1, rel=0.01)

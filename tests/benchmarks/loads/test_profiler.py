@@ -1,4 +1,4 @@
-"""What a node notes of its processor time."""
+"""Tests for the sampling profiler."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from threading import Thread
 from raftkv_bench.loads import profiler
 
 
-def test_what_other_threads_do_is_not_taken_for_the_work_of_the_loop() -> None:
-    """A compaction uses the processor while the event loop waits for clients."""
+def test_other_threads_are_not_charged_to_the_event_loop() -> None:
+    """A compaction uses the CPU while the event loop waits for clients."""
     profiler._sample(0, None)
     profiler._counts.clear()
     busy = Thread(target=hashlib.sha256, args=(bytes(1 << 26),))

@@ -1,4 +1,4 @@
-"""The guard against a slower hot path. It counts calls, which no busy machine and no version of Python changes."""
+"""Guards the hot path against regressions by counting calls, which depend on neither load nor Python version."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ def test_a_request_stays_within_its_call_budget(load: Load, tmp_path: Path) -> N
 
 
 def test_the_same_requests_take_the_same_instructions(tmp_path: Path) -> None:
-    """Nothing depends on time or chance."""
+    """The counts depend on neither time nor randomness."""
     load = Load("SET", 8, 0.0)
     assert count(tmp_path / "one", load) == count(tmp_path / "other", load)
 
 
-def test_a_short_way_that_is_lost_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """All replies are the same without it, so no other test would."""
+def test_losing_the_fast_path_exceeds_the_budget(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The replies are the same without the fast path, so no other test would notice its loss."""
     monkeypatch.setattr(LoneRequests, "take", lambda self, asked, now_ms: asked)
     load = Load("SET", 64, 0.0)
     leader, _ = count(tmp_path, load)

@@ -1,4 +1,4 @@
-"""The neighbours that others have to live with, and the chapter that measures them."""
+"""Tests for the noisy neighbour load, and for the isolation and overload workloads."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ from pathlib import Path
 import pytest
 
 from raftkv.loopback import HOST
-from raftkv_bench.loads.generator import Plan, carry_out
-from raftkv_bench.loads.noisy_neighbour import NO_ERROR, Beside, Neighbour
+from raftkv_bench.loads.generator import Plan, execute
+from raftkv_bench.loads.noisy_neighbour import NO_ERROR, Neighbour, NeighbourProcess
 from raftkv_bench.resp import encode
-from raftkv_bench.scenarios import Chapter, on, run
+from raftkv_bench.scenarios import Scenario, on, run
 from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.workloads import isolation, overload
 from tests.benchmarks.loads.test_generator import answering
-from tests.benchmarks.test_scenarios import Silent
+from tests.benchmarks.test_scenarios import RecordingProgress
 
 PING = encode(b"PING")
 DEADLINE_S = 30.0
 
 
 def take(connection: socket.socket, size: int) -> None:
-    """Receive so many bytes."""
+    """Receive exactly `size` bytes."""
     while size:
         received = len(connection.recv(size))
         assert received
@@ -31,85 +31,85 @@ def take(connection: socket.socket, size: int) -> None:
 
 
 def accept(server: socket.socket) -> socket.socket:
-    """The next connection."""
+    """Accept the next connection, with a timeout."""
     server.settimeout(DEADLINE_S)
     connection, _ = server.accept()
     connection.settimeout(DEADLINE_S)
     return connection
 
 
-def test_a_neighbour_asks_again_whatever_it_is_told() -> None:
-    """Refusals are counted beside the other replies, and the next pipeline comes after them."""
+def test_a_neighbour_continues_after_errors() -> None:
+    """Errors are counted like other replies, and the next pipeline follows."""
     with socket.create_server((HOST, 0)) as server:
         plan = Neighbour(server.getsockname()[1], PING * 2, replies=2, connections=1)
-        with Beside(plan) as neighbour, accept(server) as connection:
+        with NeighbourProcess(plan) as neighbour, accept(server) as connection:
             for _ in range(3):
                 take(connection, 2 * len(PING))
                 connection.sendall(b"+PONG\r\n-OVERLOADED try later\r\n")
             take(connection, 2 * len(PING))
-            came = neighbour.end()
-    assert came.replies.keys() == {NO_ERROR, "OVERLOADED"}
-    assert came.replies[NO_ERROR] == came.replies["OVERLOADED"] > 0
-    assert came.median_ms.keys() == came.replies.keys()
+            result = neighbour.end()
+    assert result.replies.keys() == {NO_ERROR, "OVERLOADED"}
+    assert result.replies[NO_ERROR] == result.replies["OVERLOADED"] > 0
+    assert result.median_ms.keys() == result.replies.keys()
 
 
-def test_a_neighbour_that_reads_nothing_asks_without_end() -> None:
-    """It waits for no answer, and comes again when it is disconnected."""
+def test_a_neighbour_that_does_not_read_sends_continuously() -> None:
+    """It does not wait for replies, and reconnects when disconnected."""
     with socket.create_server((HOST, 0)) as server:
         plan = Neighbour(server.getsockname()[1], PING, replies=1, connections=1, reads=False)
-        with Beside(plan) as neighbour:
+        with NeighbourProcess(plan) as neighbour:
             for _ in range(2):
                 with accept(server) as connection:
                     take(connection, 100 * len(PING))
             with accept(server):
-                came = neighbour.end()
-    assert (came.replies, came.lost) == ({}, 2)
+                result = neighbour.end()
+    assert (result.replies, result.lost) == ({}, 2)
 
 
-def test_errors_are_counted_where_they_may_come() -> None:
-    """They have latencies of their own, by their code, and none among those of the answers."""
+def test_errors_are_counted_when_allowed() -> None:
+    """Errors have their own histograms by code, separate from successful requests."""
     with answering(b"-OVERLOADED try later\r\n") as port:
-        outcome = carry_out(Plan(port, [PING], connections=1, seconds=0.1, rate=100, may_fail=True))
+        outcome = execute(Plan(port, [PING], connections=1, seconds=0.1, rate=100, may_fail=True))
     assert (outcome.answered, list(outcome.errors)) == (0, ["OVERLOADED"])
-    assert outcome.failed in (9, 10)  # the first is due just when the warm-up ends
+    assert outcome.failed in (9, 10)  # the first request is scheduled exactly at the end of the warm-up
 
 
-def test_what_is_answered_after_the_end_is_no_throughput() -> None:
-    """A server that only queues what it is asked for would seem to keep up with any rate."""
+def test_late_replies_do_not_count_as_throughput() -> None:
+    """Otherwise a server that only queues requests would appear to sustain any rate."""
     with answering(b"+PONG\r\n") as port:
-        outcome = carry_out(Plan(port, [PING], connections=1, seconds=1e-8, rate=1e9, warm_up_s=0.0))
+        outcome = execute(Plan(port, [PING], connections=1, seconds=1e-8, rate=1e9, warm_up_s=0.0))
     assert (outcome.answered, outcome.in_time) == (10, 0)
 
 
 @pytest.mark.long
-def test_a_tiny_run_beside_one_neighbour(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Real nodes, one of which is stopped for a while, and a neighbour of theirs."""
+def test_a_tiny_run_with_one_neighbour(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run real nodes with a temporarily stopped follower and one neighbour."""
     monkeypatch.setattr(isolation, "NEIGHBOURS", {"one": lambda port: Neighbour(port, PING, replies=1, connections=1)})
     monkeypatch.setattr(isolation, "SETTLED_S", 0.1)
     monkeypatch.setattr(isolation, "MISSED_MB", 1)
-    monkeypatch.setattr(isolation, "rest", lambda servers: None)
-    chapter = Chapter(
-        "Neighbours", {"raftkv": lambda directory, notebook: isolation.neighbours(directory, notebook, seconds=0.2)}
+    monkeypatch.setattr(isolation, "wait_until_idle", lambda servers: None)
+    scenario = Scenario(
+        "Neighbours", {"raftkv": lambda directory, recorder: isolation.neighbours(directory, recorder, seconds=0.2)}
     )
-    results = run("test", [chapter], [], tmp_path, Silent())
+    results = run("test", [scenario], [], tmp_path, RecordingProgress())
     assert results.failed == []
     found = {figure.name: figure.median for figure in results.figures}
-    assert {"alone: p99", "a follower that is stopped, and has missed 1 MB: it catches up in"} <= found.keys()
-    assert (found["one: failed"], found["one: they are answered"] > 0) == (0, True)
+    assert {"no neighbour: p99", "stopped follower lagging by 1 MB: catch-up time"} <= found.keys()
+    assert (found["one: failed"], found["one: neighbour's replies"] > 0) == (0, True)
     assert found[isolation.ALL] == max(
-        value for name, value in found.items() if name.endswith("largest node") and "another" not in name
+        value for name, value in found.items() if name.endswith("peak node memory") and "control" not in name
     )
 
 
 @pytest.mark.long
 def test_a_tiny_overload(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Real nodes, and so short a time that it is a burst: all of it is done."""
+    """The overload is so short that real nodes treat it as a burst and complete all of it."""
     monkeypatch.setattr(overload, "CONNECTIONS", 20)
     monkeypatch.setattr(overload, "REQUESTS", {"one": overload.REQUESTS["MSET of 1,000 keys"]})
-    chapter = Chapter("Overload", on(partial(overload.beyond_capacity, seconds=0.3, settled_s=0.0), Raftkv))
-    results = run("test", [chapter], [], tmp_path, Silent())
+    scenario = Scenario("Overload", on(partial(overload.beyond_capacity, seconds=0.3, settled_s=0.0), Raftkv))
+    results = run("test", [scenario], [], tmp_path, RecordingProgress())
     assert results.failed == []
     found = {figure.name: figure.median for figure in results.figures}
-    assert (found["one, 0.5 times as many: failed"], found["one, 3 times as many: failed"]) == (0, 0)
-    assert found["one, 0.5 times as many: done"] > 0
-    assert "one, 3 times as many: done after, p99" in found
+    assert (found["one, 0.5 times capacity: failed"], found["one, 3 times capacity: failed"]) == (0, 0)
+    assert found["one, 0.5 times capacity: completed"] > 0
+    assert "one, 3 times capacity: completed, p99" in found
