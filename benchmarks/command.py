@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple, NoReturn
 import click
 import msgspec
 
-from raftkv.server.stop_signals import take_for_ctrl_c
+from raftkv.server.process.signals import take_for_ctrl_c
 from raftkv_bench import legacy_labels
 from raftkv_bench.polling import BenchmarkFailed
 

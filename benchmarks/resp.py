@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import socket
 
-from raftkv.loopback import HOST
+from raftkv.net.loopback import HOST
 from raftkv_bench.polling import BenchmarkFailed
 
 BATCH = 1_000

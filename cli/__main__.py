@@ -1,7 +1,7 @@
 """Where the program begins: `python -m raftkv_cli` is `raftkv`.
 
 Loading the commands takes a while, in which a node must not be ended by the signal that asks it to stop. It is kept short, because a
-node that is restarted is missed: `raftkv.server.process` lets the collector of garbage go on when there may be any.
+node that is restarted is missed: `raftkv.server.process.main` lets the collector of garbage go on when there may be any.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import gc
 import os
 import sys
 
-from raftkv.server.stop_signals import hold_back
+from raftkv.server.process.signals import hold_back
 
 
 def main() -> None:

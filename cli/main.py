@@ -16,25 +16,25 @@ import raftkv
 from raftkv.errors import InvalidSettings, RaftkvError, Uncertain
 
 COMMANDS: Final = {
-    "node": ("raftkv_cli.node", "node"),
-    "config": ("raftkv_cli.config", "config"),
-    "cluster": ("raftkv_cli.cluster", "cluster"),
-    "status": ("raftkv_cli.status", "status"),
-    "leader": ("raftkv_cli.leader", "leader"),
-    "member": ("raftkv_cli.member", "member"),
-    "autopilot": ("raftkv_cli.autopilot", "autopilot"),
-    "recover": ("raftkv_cli.recover", "recover"),
-    "wal": ("raftkv_cli.wal", "wal"),
-    "get": ("raftkv_cli.keys", "get"),
-    "set": ("raftkv_cli.keys", "set_value"),
-    "del": ("raftkv_cli.keys", "delete"),
-    "incr": ("raftkv_cli.keys", "incr"),
-    "scan": ("raftkv_cli.keys", "scan"),
-    "shell": ("raftkv_cli.shell", "shell"),
-    "completion": ("raftkv_cli.completion", "completion"),
-    "import": ("raftkv_cli.importing", "import_"),
-    "verify": ("raftkv_cli.verify", "verify"),
-    "demo": ("raftkv_cli.demo", "demo"),
+    "node": ("raftkv_cli.commands.node", "node"),
+    "config": ("raftkv_cli.commands.config", "config"),
+    "cluster": ("raftkv_cli.commands.cluster", "cluster"),
+    "status": ("raftkv_cli.commands.status", "status"),
+    "leader": ("raftkv_cli.commands.leader", "leader"),
+    "member": ("raftkv_cli.commands.member", "member"),
+    "autopilot": ("raftkv_cli.commands.autopilot", "autopilot"),
+    "recover": ("raftkv_cli.commands.recover", "recover"),
+    "wal": ("raftkv_cli.commands.wal", "wal"),
+    "get": ("raftkv_cli.commands.keys", "get"),
+    "set": ("raftkv_cli.commands.keys", "set_value"),
+    "del": ("raftkv_cli.commands.keys", "delete"),
+    "incr": ("raftkv_cli.commands.keys", "incr"),
+    "scan": ("raftkv_cli.commands.keys", "scan"),
+    "shell": ("raftkv_cli.shell.command", "shell"),
+    "completion": ("raftkv_cli.commands.completion", "completion"),
+    "import": ("raftkv_cli.commands.import_state", "import_"),
+    "verify": ("raftkv_cli.verify.command", "verify"),
+    "demo": ("raftkv_cli.commands.demo", "demo"),
     "chaos": ("raftkv_cli.chaos.command", "chaos"),
     "bench": ("raftkv_bench.command", "bench"),
 }
@@ -87,7 +87,7 @@ class Commands(click.Group):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command, with every expected error as one line."""
-        from raftkv_cli.resp import ErrorReply, Unreachable
+        from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
 
         try:
             return super().invoke(ctx)

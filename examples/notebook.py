@@ -7,7 +7,7 @@ from __future__ import annotations
 
 # %% Three nodes in this process
 import raftkv
-from raftkv.testing import Cluster
+from raftkv.testing.cluster import Cluster
 
 cluster = Cluster().start()
 one, two, three = cluster.nodes

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from raftkv import _moved as _moved
 from raftkv.connecting import connect, connect_async
 from raftkv.errors import (
     Busy,
@@ -41,8 +42,8 @@ if TYPE_CHECKING:
         query,
     )
 else:
-    from raftkv.on_demand import __dir__ as __dir__
-    from raftkv.on_demand import __getattr__ as __getattr__
+    from raftkv._lazy import __dir__ as __dir__
+    from raftkv._lazy import __getattr__ as __getattr__
 
 __version__ = "0.2.0"
 

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from raftkv.testing import Cluster
+    from raftkv.testing.cluster import Cluster
 
 
 @pytest.fixture
 def raftkv_cluster() -> Iterator[Cluster]:
-    """Three nodes of raftkv in this process, which the test may kill, pause and cut off: a `raftkv.testing.Cluster`."""
-    from raftkv.testing import Cluster
+    """Three nodes of raftkv in this process, which the test may kill, pause and cut off: a `raftkv.testing.cluster.Cluster`."""
+    from raftkv.testing.cluster import Cluster
 
     with Cluster() as cluster:
         yield cluster

@@ -29,8 +29,8 @@ import hiredis
 import uvloop
 from msgspec import msgpack
 
-from raftkv.loopback import HOST
-from raftkv.storage.store import RocksStore
+from raftkv.net.loopback import HOST
+from raftkv.storage.state.rocksdb import RocksStore
 
 ENTRY = struct.Struct("<QI")
 """Entry header: index and payload length. An acknowledgement is a header with length 0."""

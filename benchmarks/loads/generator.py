@@ -24,7 +24,7 @@ import hiredis
 import msgspec
 from msgspec import Struct
 
-from raftkv.loopback import HOST
+from raftkv.net.loopback import HOST
 from raftkv_bench.histogram import encoded
 from raftkv_bench.loads.closed_loop import run_tool
 from raftkv_bench.polling import BenchmarkFailed

@@ -14,7 +14,7 @@ from itertools import count
 import msgspec
 from msgspec import Struct
 
-from raftkv.loopback import HOST
+from raftkv.net.loopback import HOST
 from raftkv_bench.loads.closed_loop import WARM_UP_SHARE, Load, Measured, run_tool
 from raftkv_bench.polling import BenchmarkFailed
 

@@ -15,30 +15,30 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Self, TypeVar, cast
 
-from raftkv.admission import Admission, Place
 from raftkv.codec.frames import FrameDecoder, FrameSender
 from raftkv.codec.handshake import KIND_VALUE
-from raftkv.codec.peer import Health, Value, decode_value, encode_value, stream_of
+from raftkv.codec.peer_messages import Health, Value, decode_value, encode_value, stream_of
 from raftkv.codec.resp import RequestLimits, RequestParser, encode_replies
-from raftkv.kv.clock import LogClock
-from raftkv.kv.machine import KvMachine
+from raftkv.kv.log_clock import LogClock
 from raftkv.kv.replies import Reply
-from raftkv.ports import ReplicaSettings
+from raftkv.kv.state_machine import KvMachine
+from raftkv.membership.join import Admission, Place
+from raftkv.node.driver import Turns
 from raftkv.raft import Raft, Role
 from raftkv.raft.config import Config
 from raftkv.raft.membership import View
 from raftkv.raft.types import Member, NodeId
-from raftkv.replica import Replica
-from raftkv.router.ports import Alone, RouterSettings
+from raftkv.recovery.startup import snapshot_meta_of, stored_state
+from raftkv.replica.interfaces import ReplicaSettings
+from raftkv.replica.replica import Replica
+from raftkv.router.interfaces import Alone, RouterSettings
 from raftkv.router.router import Router
-from raftkv.startup import snapshot_meta_of, stored_state
-from raftkv.storage.checkpoint import StateDirectory
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, cluster_id, create_identity
-from raftkv.storage.plan import LogWrite
-from raftkv.storage.store import RocksEngine
-from raftkv.storage.wal import Wal, WalSettings
-from raftkv.turns import Turns
+from raftkv.storage.state.directory import StateDirectory
+from raftkv.storage.state.rocksdb import RocksEngine
+from raftkv.storage.wal.wal import Wal, WalSettings
+from raftkv.storage.wal.write_plan import LogWrite
 from raftkv_bench.polling import BenchmarkFailed
 
 MEMBERS: Final = tuple(Member(name, 0, f"{name}:1") for name in ("n1", "n2", "n3"))

@@ -25,8 +25,8 @@ import hiredis
 import msgspec
 from msgspec import Struct
 
-from raftkv.loopback import HOST
-from raftkv.server.open_files import raise_limit
+from raftkv.net.loopback import HOST
+from raftkv.server.process.rlimit import raise_limit
 from raftkv_bench.polling import WAIT_SECONDS, BenchmarkFailed
 
 RECEIVE_BYTES = 1 << 18

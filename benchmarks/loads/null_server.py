@@ -11,8 +11,8 @@ import sys
 
 import hiredis
 
-from raftkv.loopback import HOST
-from raftkv.server.open_files import raise_limit
+from raftkv.net.loopback import HOST
+from raftkv.server.process.rlimit import raise_limit
 
 RECEIVE_BYTES = 1 << 18
 

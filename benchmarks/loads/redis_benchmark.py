@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import shutil
 
-from raftkv.loopback import HOST
+from raftkv.net.loopback import HOST
 from raftkv_bench.loads.closed_loop import Load, Measured, Output, run_tool, timed
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 

@@ -20,7 +20,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import ClassVar, NamedTuple, Self, TypeVar
 
-from raftkv.loopback import HOST, Ports
+from raftkv.net.loopback import HOST, Ports
 from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load, Measured
 from raftkv_bench.loads.redis_benchmark import redis_benchmark
 from raftkv_bench.polling import WAIT_SECONDS, BenchmarkFailed, NotMeasured, wait_for

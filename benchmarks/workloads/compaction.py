@@ -11,8 +11,8 @@ import os
 import time
 from pathlib import Path, PurePath
 
-from raftkv.kv.rows import value_key
-from raftkv.storage.store import RocksStore
+from raftkv.kv.encoding import value_key
+from raftkv.storage.state.rocksdb import RocksStore
 from raftkv_bench.histogram import percentiles_ms
 from raftkv_bench.loads.generator import Plan, generate
 from raftkv_bench.machine import concurrent_fsyncs

@@ -20,7 +20,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from raftkv.loopback import HOST, Ports
+from raftkv.net.loopback import HOST, Ports
 from raftkv_bench.loads.closed_loop import TOOL_SECONDS
 from raftkv_bench.polling import BenchmarkFailed, wait_for
 from raftkv_bench.results import Recorder

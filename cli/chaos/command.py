@@ -12,10 +12,10 @@ import click
 from msgspec import Struct
 
 from raftkv.errors import InvalidSettings
+from raftkv.server.process.signals import take_for_ctrl_c
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
-from raftkv.server.stop_signals import take_for_ctrl_c
-from raftkv_cli.chaos.judgement import judged_history
-from raftkv_cli.chaos.recording import read_history
+from raftkv_cli.chaos.checker import judged_history
+from raftkv_cli.chaos.history import read_history
 from raftkv_cli.chaos.run import HISTORY_FILE, Report, Run, Settings
 from raftkv_cli.output import json_option, print_json
 

@@ -25,12 +25,12 @@ from collections.abc import Callable, Iterable, Iterator
 from msgspec import Struct
 
 from raftkv.errors import StorageError
-from raftkv.links import Impairment, Links, Pair
-from raftkv_cli.chaos.judgement import Rotted
-from raftkv_cli.chaos.members import Members
-from raftkv_cli.chaos.small_disk import SmallDisk
-from raftkv_cli.resp import ErrorReply, Unreachable
-from raftkv_cli.status import ask
+from raftkv.testing.fault_proxy import Impairment, Links, Pair
+from raftkv_cli.chaos.checker import Rotted
+from raftkv_cli.chaos.disk_full import SmallDisk
+from raftkv_cli.chaos.nodes import Members
+from raftkv_cli.commands.status import ask
+from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
 
 POLL_SECONDS = 0.05
 HEAL_SECONDS = 60.0

@@ -18,18 +18,18 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from raftkv.links import Links
-from raftkv.sim.linearizability import Call
-from raftkv_cli.chaos import failing_fsync
-from raftkv_cli.chaos.judgement import FAILED_FSYNC, Evidence, LogEvent, errors_in_log, judged, misjudged_rot, recoveries
-from raftkv_cli.chaos.members import Members
+from raftkv.sim.checkers.linearizability import Call
+from raftkv.testing.fault_proxy import Links
+from raftkv_cli.chaos import fsync_fault
+from raftkv_cli.chaos.checker import FAILED_FSYNC, Evidence, LogEvent, errors_in_log, judged, misjudged_rot, recoveries
+from raftkv_cli.chaos.disk_full import SmallDisk
+from raftkv_cli.chaos.history import Keys, RecordingClient, RecordingClients, write_history
 from raftkv_cli.chaos.nemesis import Action, Kind, Nemesis, draw
-from raftkv_cli.chaos.recording import Keys, RecordingClient, RecordingClients, write_history
-from raftkv_cli.chaos.small_disk import SmallDisk
-from raftkv_cli.demo_writers import Writers
-from raftkv_cli.processes import HOST, Nodes, Ports, plan
-from raftkv_cli.resp import Connection, ErrorReply, Unreachable
-from raftkv_cli.waiting import WaitedInVain, wait_until
+from raftkv_cli.chaos.nodes import Members
+from raftkv_cli.commands.demo_writers import Writers
+from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
+from raftkv_cli.devcluster.processes import HOST, Nodes, Ports, plan
+from raftkv_cli.polling import WaitedInVain, wait_until
 
 START_SECONDS = 60.0
 SETTLE_SECONDS = 45.0
@@ -146,7 +146,7 @@ class Run:
         if self._disk.problem is not None:
             kinds.remove(Kind.FILL_DISK)
             self._skipped.append(f"{Kind.FILL_DISK}: {self._disk.problem}")
-        no_strace = failing_fsync.why_not()
+        no_strace = fsync_fault.why_not()
         if no_strace is not None:
             kinds.remove(Kind.FAIL_FSYNC)
             self._skipped.append(f"{Kind.FAIL_FSYNC}: {no_strace}")

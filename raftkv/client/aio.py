@@ -21,15 +21,29 @@ from typing import Any, Generic, Literal, SupportsIndex, TypeVar, cast, overload
 
 from raftkv.client.command import AnyCommand, Awaited, Key, Text, Value, encode, listed
 from raftkv.client.commands import Commands
-from raftkv.client.core import CLOSED, KEEP_ALIVE_S, Broken, Close, Core, Effect, Exchange, Lane, Listen, Open, Outcome, Pause, place_for
-from raftkv.client.queue import CommandQueue, all_delivered, any_command, delivered, raise_error, whole
+from raftkv.client.options import PLAIN, View, Views
+from raftkv.client.pipeline import CommandQueue, all_delivered, any_command, delivered, raise_error, whole
+from raftkv.client.protocol import (
+    CLOSED,
+    KEEP_ALIVE_S,
+    Broken,
+    Close,
+    Core,
+    Effect,
+    Exchange,
+    Lane,
+    Listen,
+    Open,
+    Outcome,
+    Pause,
+    place_for,
+)
 from raftkv.client.replies import Answer, ReplyReader
 from raftkv.client.subscription import ENDED, Listener, Message, Missed, heard
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import Address, check_timeout, parse_url
-from raftkv.client.view import PLAIN, View, Views
 from raftkv.errors import Busy, InvalidRequest, ProtocolError, Unavailable, WatchFailed
-from raftkv.hosts import notice_loss, reach
+from raftkv.net.addresses import notice_loss, reach
 
 _RECEIVE_BYTES = 1 << 16
 _SEND_BYTES = 1 << 18

@@ -18,13 +18,13 @@ from typing import Any, Generic, Literal, TypeVar, cast, overload
 
 from raftkv.client.command import AnyCommand, Blocking, Key, Text, Value, encode, listed
 from raftkv.client.commands import Commands
-from raftkv.client.core import Core
+from raftkv.client.options import View, Views
+from raftkv.client.pipeline import CommandQueue, all_delivered, any_command, delivered, raise_error, whole
 from raftkv.client.pool import Connect, Line, Pool
-from raftkv.client.queue import CommandQueue, all_delivered, any_command, delivered, raise_error, whole
+from raftkv.client.protocol import Core
 from raftkv.client.subscription import ENDED, Listener, Message, Missed, heard
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import check_timeout, parse_url
-from raftkv.client.view import View, Views
 from raftkv.errors import Unavailable, WatchFailed
 
 _Result = TypeVar("_Result")

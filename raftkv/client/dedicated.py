@@ -6,12 +6,12 @@ import os
 import random
 import time
 
-from raftkv.client.conversation import Conversation, Saying
-from raftkv.client.core import Core
+from raftkv.client.dedicated_protocol import Conversation, Saying
 from raftkv.client.pool import Pool
+from raftkv.client.protocol import Core
+from raftkv.client.raw_replies import VerbatimReader
 from raftkv.client.replies import Answer
 from raftkv.client.url import Address, Settings
-from raftkv.client.verbatim import VerbatimReader
 from raftkv.errors import RaftkvError, ReplyError
 
 

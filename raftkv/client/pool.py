@@ -15,14 +15,28 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress
 from typing import TypeVar, cast
 
-from raftkv import hosts
 from raftkv.client.command import AnyCommand
-from raftkv.client.core import CLOSED, KEEP_ALIVE_S, Broken, Close, Core, Effect, Exchange, Lane, Listen, Open, Outcome, Pause, place_for
+from raftkv.client.options import PLAIN, View
+from raftkv.client.protocol import (
+    CLOSED,
+    KEEP_ALIVE_S,
+    Broken,
+    Close,
+    Core,
+    Effect,
+    Exchange,
+    Lane,
+    Listen,
+    Open,
+    Outcome,
+    Pause,
+    place_for,
+)
+from raftkv.client.raw_replies import VerbatimReader
 from raftkv.client.replies import Answer, ReplyReader
 from raftkv.client.url import Address
-from raftkv.client.verbatim import VerbatimReader
-from raftkv.client.view import PLAIN, View
 from raftkv.errors import Busy, ProtocolError, Unavailable
+from raftkv.net import addresses
 
 _RECEIVE_BYTES = 1 << 16
 _MOST_HEARD = 1024
@@ -43,9 +57,9 @@ def _connect(address: Address, timeout_s: float) -> socket.socket:
     Raises:
         OSError: The connection failed.
     """
-    connection = hosts.connect(address.host, address.port, timeout_s)
+    connection = addresses.connect(address.host, address.port, timeout_s)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    hosts.notice_loss(connection, KEEP_ALIVE_S, 2 * KEEP_ALIVE_S)
+    addresses.notice_loss(connection, KEEP_ALIVE_S, 2 * KEEP_ALIVE_S)
     return connection
 
 

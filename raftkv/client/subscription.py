@@ -16,10 +16,10 @@ from collections.abc import Generator, Sequence
 from dataclasses import dataclass
 from typing import Final, Generic
 
-from raftkv.client.call import REFUSALS
 from raftkv.client.command import Text
-from raftkv.client.core import WHO, Broken, Core, Effect, Exchange, Lane, Listen, Outcome, members_in
+from raftkv.client.protocol import WHO, Broken, Core, Effect, Exchange, Lane, Listen, Outcome, members_in
 from raftkv.client.replies import Answer, encode_request
+from raftkv.client.retry import REFUSALS
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Undecodable
 
 PULSE_S: Final = 5.0

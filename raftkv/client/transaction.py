@@ -23,11 +23,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from raftkv.client.call import REFUSALS, shaped
 from raftkv.client.command import AnyCommand, Command, Kind, read
-from raftkv.client.core import Broken, Core, Effect, Exchange, Lane, Outcome
+from raftkv.client.options import PLAIN, View
+from raftkv.client.protocol import Broken, Core, Effect, Exchange, Lane, Outcome
 from raftkv.client.replies import Answer, as_integers, as_is, encode_request
-from raftkv.client.view import PLAIN, View
+from raftkv.client.retry import REFUSALS, shaped
 from raftkv.errors import ProtocolError, RaftkvError, ReplyError, Unavailable, Uncertain, WatchFailed
 
 Outcomes = list[Any]

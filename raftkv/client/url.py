@@ -12,9 +12,9 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from msgspec import Struct
 
-from raftkv.client.policies import Policy, policy_of
+from raftkv.client.load_balancing import Policy, policy_of
 from raftkv.errors import InvalidSettings
-from raftkv.hosts import is_name
+from raftkv.net.addresses import is_name
 
 DEFAULT_PORT: Final = 7001
 DEFAULT_TIMEOUT_S: Final = 5.0

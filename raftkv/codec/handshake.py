@@ -17,7 +17,7 @@ back as the other's. Proofs are compared in constant time. What always holds:
 - Each side takes exactly one message of each kind, in this order; anything else is refused.
 - A message is bounded by MAX_HANDSHAKE_BYTES, and each field of it by its own bound.
 
-A cluster that has lost its majority may have been begun anew, in another epoch with another id (`raftkv.recover`). Nodes of two epochs
+A cluster that has lost its majority may have been begun anew, in another epoch with another id (`raftkv.recovery.force_new_cluster`). Nodes of two epochs
 prove themselves to each other all the same, so that the one of the earlier can believe that it is of the past; then the connection ends.
 
 A node that is to join a cluster does not know its id yet. It makes an *inquiry*: it dials with an empty id and names nobody, and learns

@@ -1,4 +1,4 @@
-"""What nodes remember about each other to detect an old copy of a data directory. See `raftkv.old_copy`.
+"""What nodes remember about each other to detect an old copy of a data directory. See `raftkv.recovery.old_copy`.
 
 These values are sent in `Health` messages and stored in the `history` file.
 """

@@ -27,8 +27,8 @@ from typing import Final, Protocol, TypeVar
 from msgspec import Struct
 
 from raftkv.errors import InvalidSettings
+from raftkv.kv.algorithms.floats import spell
 from raftkv.kv.replies import OK, Failure, Muted, Named, NoArray, Pairs, Pushes, Reply, SetReply, Simple, Verbatim
-from raftkv.kv.scores import spell
 
 ARGUMENT_OVERHEAD_BYTES = 48
 """The overhead added to each argument's length when a request's size is compared with the limit."""

@@ -1,6 +1,6 @@
 """The payload of a log entry: many commands, in groups, under one stamp of the log's clock.
 
-A group holds consecutive commands of one session for one machine, already encoded by `kv.commands`, so that a leader can put groups
+A group holds consecutive commands of one session for one machine, already encoded by `kv.commands.table`, so that a leader can put groups
 of other nodes into an entry, and the log can carry them, without decoding a command. The field order is a format on disk.
 """
 
@@ -32,7 +32,7 @@ class Group(Struct, frozen=True, array_like=True):
 
 
 class WallOffsets(Struct, frozen=True, array_like=True):
-    """Wall clock minus the log's clock, in milliseconds; see `kv.clock`.
+    """Wall clock minus the log's clock, in milliseconds; see `kv.log_clock`.
 
     `cluster_ms` is that of the voters' majority, and converts absolute times. `voters` has the offsets of single voters, sorted by name,
     from which downtime is measured.

@@ -5,7 +5,7 @@ between nodes, and writes live in the log, so their field order and tags are for
 and what a command *does* may change only behind a new machine version. An older release silently skips fields that it does not know, so a
 new option of a released command is a new class with its own tag and `since_version`.
 
-Nothing here knows a particular command. `kv.commands` collects them.
+Nothing here knows a particular command. `kv.commands.table` collects them.
 """
 
 from __future__ import annotations

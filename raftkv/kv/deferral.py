@@ -2,7 +2,7 @@
 
 All other writes wait while an entry is applied, so an entry stops taking commands once its load (`Changes.load`) reaches `ENTRY_LOAD`. The
 remaining commands get the reply `DEFERRED`. That uses up their sequence numbers and is stored like any reply, so a deferred command has
-certainly not been applied, however often its session batch is sent. Its node submits it again under a new number (`router.resubmission`).
+certainly not been applied, however often its session batch is sent. Its node submits it again under a new number (`router.writes.resubmission`).
 
 * **Order.** After a session's command is deferred, so are all its later ones, until a session batch arrives whose floor shows that the node
   has seen every deferral (`SessionChanges.must_defer`).
@@ -18,9 +18,9 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.kv.command import Command
+from raftkv.kv.commands.strings import Set, SetFor, SetMany, SetWith
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Failure, Reply
-from raftkv.kv.string_commands import Set, SetFor, SetMany, SetWith
 
 ENTRY_LOAD: Final = 300_000
 """The load, in steps, that fills an entry. A machine rule."""

@@ -13,11 +13,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.kv.collection import decode_collection
-from raftkv.kv.field_expiry import next_due
-from raftkv.kv.hashed_elements import remove_present
-from raftkv.kv.keyspace import Changes
-from raftkv.kv.rows import (
+from raftkv.kv.encoding import (
     EXPIRIES_END,
     FIELD_EXPIRIES_END,
     HASH,
@@ -27,7 +23,11 @@ from raftkv.kv.rows import (
     field_expiry_key,
     value_key,
 )
+from raftkv.kv.keyspace import Changes
 from raftkv.kv.store import Rows
+from raftkv.kv.types.collection import decode_collection
+from raftkv.kv.types.hash_set import remove_present
+from raftkv.kv.types.hash_ttl import next_due
 
 MAX_PER_BATCH: Final = 256
 """How many keys, and how many fields, one batch handles. A rule of the machine, the same on every node."""

@@ -21,12 +21,8 @@ from typing import Final, NoReturn
 
 from xxhash import xxh3_64_digest
 
-from raftkv.kv.budget import LONG_BYTES, PASSED_ROWS, Budget, TakesLong
-from raftkv.kv.collection import PREFIX_BYTES, Collection, decode_collection, number_of
-from raftkv.kv.edges import Edges, Ends
-from raftkv.kv.put_names import PutNames
-from raftkv.kv.replies import fail
-from raftkv.kv.rows import (
+from raftkv.kv.cost_limits import LONG_BYTES, PASSED_ROWS, Budget, TakesLong
+from raftkv.kv.encoding import (
     CLEARED_ROW,
     COLLECTIONS_ROW,
     DELETIONS,
@@ -56,16 +52,20 @@ from raftkv.kv.rows import (
     value_key,
     value_start,
 )
+from raftkv.kv.keyspace_values import WRONG_TYPE, Values
+from raftkv.kv.pending_keys import PutNames
+from raftkv.kv.replies import fail
 from raftkv.kv.store import Rows, Writes
+from raftkv.kv.types.collection import PREFIX_BYTES, Collection, decode_collection, number_of
+from raftkv.kv.types.zset_bounds_cache import Edges, Ends
 from raftkv.kv.v1_rules import SharedBudget
-from raftkv.kv.values import WRONG_TYPE, Values
 from raftkv.kv.versions import FIRST_VERSION
 
 ELEMENTS_PER_TURN: Final = 2_000
 """So many elements a read may visit on the event loop."""
 
 ELEMENTS_PER_COMMAND: Final = 100_000
-"""So many elements a write may visit. `kv.budget` has its other limits."""
+"""So many elements a write may visit. `kv.cost_limits` has its other limits."""
 
 _STEP_SHIFT: Final = 9
 """An element counts once more for each 512 bytes of it."""
@@ -74,7 +74,7 @@ _LONG_STEP_SHIFT: Final = 12
 """A value that is only looked at counts once more for each 4 KiB of it."""
 
 STEPS_PER_TURN: Final = 20_000
-"""After so many steps (`kv.budget`) of applying an entry, others have their turn: some hundredths of a second."""
+"""After so many steps (`kv.cost_limits`) of applying an entry, others have their turn: some hundredths of a second."""
 
 ROW_STEPS: Final = 8
 """As many steps as it takes to change a row, with what a command does around that."""
@@ -216,7 +216,7 @@ class Changes(Keyspace):
         clock_ms: the log's clock for this batch.
         version: the version of the machine's rules to follow.
         collections: how many collections there are.
-        ends: what `kv.edges` remembers of those before.
+        ends: what `kv.types.zset_bounds_cache` remembers of those before.
         steps_per_turn: see `turn_is_over`.
     """
 

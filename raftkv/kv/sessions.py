@@ -31,8 +31,8 @@ from msgspec import Struct
 
 from raftkv.errors import ProtocolError, StateDamaged
 from raftkv.kv.batch import Group
+from raftkv.kv.encoding import NODE_SESSIONS, SessionRows, replies_key, session_key
 from raftkv.kv.replies import OK, Failure, Reply, decode_replies, encode_replies
-from raftkv.kv.rows import NODE_SESSIONS, SessionRows, replies_key, session_key
 from raftkv.kv.store import Rows, Writes
 
 SESSION_BYTES: Final = 16

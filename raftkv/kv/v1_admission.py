@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.kv.command import Command
-from raftkv.kv.program_scripts import RunScript
-from raftkv.kv.sort_commands import Order, Sort, SortedElements
-from raftkv.kv.stream_group_commands import AwaitGroup, ReadGroup
+from raftkv.kv.commands.consumer_groups import AwaitGroup, ReadGroup
+from raftkv.kv.commands.known_scripts import RunScript
+from raftkv.kv.commands.sort import Order, Sort, SortedElements
 
 _MAX_PATTERN_BYTES: Final = 4 << 10
 _MAX_CONSTANT_PATTERNS: Final = 8

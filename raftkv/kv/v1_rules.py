@@ -15,7 +15,7 @@ from functools import cache
 from string import Formatter
 from typing import Final, NoReturn
 
-from raftkv.kv.budget import Budget, Limit
+from raftkv.kv.cost_limits import Budget, Limit
 from raftkv.kv.replies import Failure, Reply, fail
 
 ERROR_TEXTS: Final[tuple[tuple[str, str], ...]] = (

@@ -14,13 +14,13 @@ from typing import Any, Self, TypeVar, overload
 from raftkv.client import AsyncClient
 from raftkv.client.command import AnyCommand, encode
 from raftkv.errors import Busy
+from raftkv.objects.base import Attempt, ForTasks
 from raftkv.objects.counter import CounterOperations
 from raftkv.objects.dictionary import NOTHING, Changes, DictOperations, Items, there
-from raftkv.objects.gathering import LONG_FIELD_BYTES, TOGETHER_BYTES, Gathering
 from raftkv.objects.node import Node
-from raftkv.objects.replicated import Attempt, ForTasks
 from raftkv.objects.sequences import ListOperations, QueueOperations, ValueOperations
 from raftkv.objects.sets import Member, SetOperations
+from raftkv.objects.write_coalescing import LONG_FIELD_BYTES, TOGETHER_BYTES, Gathering
 
 Value = TypeVar("Value")
 _Other = TypeVar("_Other")

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from raftkv.client.queue import CommandQueue
+from raftkv.client.pipeline import CommandQueue
 from raftkv.errors import InvalidRequest
-from raftkv.objects.replicated import ForThreads, Replicated, operation
+from raftkv.objects.base import ForThreads, Replicated, operation
 
 
 class CounterOperations(Replicated):

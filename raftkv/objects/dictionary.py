@@ -11,12 +11,12 @@ from typing import Any, Final, Generic, Self, TypeVar, overload
 
 from raftkv.client import Client
 from raftkv.client.command import Command, Kind, encode
-from raftkv.client.queue import CommandQueue
+from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag, as_integer, as_string_or_none
 from raftkv.errors import InvalidRequest
+from raftkv.objects.base import Asked, ForThreads, Replicated, Where, at_once, operation
 from raftkv.objects.json_values import JsonValues
 from raftkv.objects.node import Node
-from raftkv.objects.replicated import Asked, ForThreads, Replicated, Where, at_once, operation
 
 Value = TypeVar("Value")
 _Other = TypeVar("_Other")

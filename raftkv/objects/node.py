@@ -32,8 +32,8 @@ from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError, StorageE
 from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, initial_members, user_fields
 
 if TYPE_CHECKING:
-    from raftkv.server.at_hand import StateAtHand
-    from raftkv.server.peers import Greet
+    from raftkv.server.local_reads import StateAtHand
+    from raftkv.server.peer_transport import Greet
 
 _LOOK_SECONDS: Final = 0.5
 """How long a node that starts is asked, before it is looked whether it still runs."""
@@ -262,10 +262,10 @@ class _Run:
 
     def __init__(self, settings: NodeSettings, url: str, greet: Greet | None, elsewhere: Sequence[Address]) -> None:
         # Here, so that a program whose objects are on other machines loads no database.
-        from raftkv.objects.here import ClientHere
-        from raftkv.server.logging import log_to_program
-        from raftkv.server.node import Node as Server
-        from raftkv.server.process import new_event_loop
+        from raftkv.objects.local_client import ClientHere
+        from raftkv.server.process.logging import log_to_program
+        from raftkv.server.process.main import new_event_loop
+        from raftkv.server.server import Node as Server
 
         log_to_program()
         self.process = os.getpid()
@@ -294,7 +294,7 @@ class _Run:
 
     def async_client(self) -> AsyncClient[bytes]:
         """That of the event loop that runs."""
-        from raftkv.objects.here import AsyncClientHere
+        from raftkv.objects.local_client import AsyncClientHere
 
         loop = asyncio.get_running_loop()
         client = self._async_clients.get(loop)

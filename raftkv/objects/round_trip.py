@@ -16,7 +16,7 @@ from typing import Any, Final, cast
 import msgspec
 
 from raftkv.errors import InvalidRequest
-from raftkv.objects.comparing import field_names
+from raftkv.objects.machine.state_diff import field_names
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 _BINARY: Final = (bytes, bytearray, memoryview)

@@ -9,11 +9,11 @@ from typing import Any, Generic, TypeVar, overload
 
 from raftkv.client import Client
 from raftkv.client.command import SHORTEST_WAIT_S
-from raftkv.client.queue import CommandQueue
+from raftkv.client.pipeline import CommandQueue
 from raftkv.errors import ReplyError
+from raftkv.objects.base import ForThreads, Replicated, Where, at_once, operation
 from raftkv.objects.json_values import JsonValues
 from raftkv.objects.node import Node
-from raftkv.objects.replicated import ForThreads, Replicated, Where, at_once, operation
 
 Value = TypeVar("Value")
 

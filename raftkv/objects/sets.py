@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
-from raftkv.client.queue import CommandQueue
+from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag
 from raftkv.errors import InvalidRequest
+from raftkv.objects.base import ForThreads, Replicated, at_once, operation
 from raftkv.objects.json_values import JsonValues
-from raftkv.objects.replicated import ForThreads, Replicated, at_once, operation
 
 Member = str | int
 _JSON: Final[JsonValues[Member]] = JsonValues(None)

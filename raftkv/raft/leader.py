@@ -40,7 +40,7 @@ from raftkv.raft.messages import (
 )
 from raftkv.raft.progress import PROBE, REPLICATE, SNAPSHOT, Progress
 from raftkv.raft.quorum import majority
-from raftkv.raft.reads import Reads
+from raftkv.raft.read_index import Reads
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, Incarnation, Index, Member, NodeId
 

@@ -16,16 +16,16 @@ from msgspec import Struct
 
 from raftkv.kv.replies import MUTED, Failure, Pushes, Reply, Simple
 from raftkv.raft.types import Index, Term
-from raftkv.router.command_statistics import Asked
-from raftkv.router.guarantees import LINEARIZABLE, QUORUM, Level
-from raftkv.router.reply_window import ReplyWindow
-from raftkv.router.runs import REWRITTEN_BYTES
+from raftkv.router.commands.stats import Asked
+from raftkv.router.consistency import LINEARIZABLE, QUORUM, Level
+from raftkv.router.overload.reply_window import ReplyWindow
+from raftkv.router.pipeline_batching import REWRITTEN_BYTES
 
 if TYPE_CHECKING:
-    from raftkv.router.command_statistics import Tally
+    from raftkv.router.blocked_clients import Waiter
+    from raftkv.router.commands.stats import Tally
+    from raftkv.router.commands.transactions import ClientTransaction
     from raftkv.router.reads import OwnReads
-    from raftkv.router.transactions import ClientTransaction
-    from raftkv.router.waiting import Waiter
 
 
 class _Pending:

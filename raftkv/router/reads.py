@@ -26,15 +26,15 @@ from typing import Final
 
 from msgspec import Struct
 
-from raftkv.codec.peer import ReadPointFound, ReadPointWant, ReadsRefused
+from raftkv.codec.peer_messages import ReadPointFound, ReadPointWant, ReadsRefused
 from raftkv.errors import NotLeader
-from raftkv.kv.budget import TakesLong
 from raftkv.kv.command import Command
+from raftkv.kv.cost_limits import TakesLong
 from raftkv.kv.replies import Failure, Reply, reply_bytes
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.connection import Connection, Lone
-from raftkv.router.guarantees import LINEARIZABLE, Freshness, Level
-from raftkv.router.ports import ReplicaPort, RouterSettings
+from raftkv.router.consistency import LINEARIZABLE, Freshness, Level
+from raftkv.router.interfaces import ReplicaPort, RouterSettings
 
 BYTES_PER_CLIENT: Final = 1 << 20
 """So many bytes of values the reads of one client read before it is another's turn: a few milliseconds. A long value is read whole, however

@@ -25,26 +25,24 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
 
-from raftkv.codec.peer import ForwardWrites, Publish, ReadPointFound, ReadPointWant, ReadsRefused, WritesRefused
+from raftkv.codec.peer_messages import ForwardWrites, Publish, ReadPointFound, ReadPointWant, ReadsRefused, WritesRefused
 from raftkv.kv.batch import Group
 from raftkv.kv.command import Kind
-from raftkv.kv.machine import GroupReplies
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.state_machine import GroupReplies
 from raftkv.raft.ready import Role, RoleChange
 from raftkv.raft.types import Index, NodeId
-from raftkv.router.acknowledgement import Everywhere
-from raftkv.router.bulk import BulkWrites
-from raftkv.router.channels import Channels
-from raftkv.router.command_statistics import CommandStatistics
+from raftkv.router.blocked_clients import Line, Watched
+from raftkv.router.commands.context import Surroundings
+from raftkv.router.commands.dispatch import Desk
+from raftkv.router.commands.info import Counts
+from raftkv.router.commands.monitor import Monitors
+from raftkv.router.commands.pubsub import Channels
+from raftkv.router.commands.stats import CommandStatistics
 from raftkv.router.connection import Chunk, Connection
-from raftkv.router.desk import Desk
-from raftkv.router.dispatch import Dispatch
-from raftkv.router.info import Counts
-from raftkv.router.issuing import OVERLOADED, Issuing, Room, place_of
-from raftkv.router.lone import LoneRequests
-from raftkv.router.monitors import Monitors
-from raftkv.router.order import Order
-from raftkv.router.ports import (
+from raftkv.router.deferred import Postponed
+from raftkv.router.fast_path import LoneRequests
+from raftkv.router.interfaces import (
     ARGUMENT_BYTES,
     Alone,
     ClockPort,
@@ -56,15 +54,17 @@ from raftkv.router.ports import (
     RouterSettings,
     SocketFacts,
 )
-from raftkv.router.postponed import Postponed
-from raftkv.router.proposals import Proposals
+from raftkv.router.issuer import OVERLOADED, Issuing, Room, place_of
+from raftkv.router.overload.large_writes import BulkWrites
+from raftkv.router.overload.reply_window import ReplyWindow, returns_values
+from raftkv.router.pipeline import Order
+from raftkv.router.pipeline_batching import PLAIN
 from raftkv.router.reads import Reads
-from raftkv.router.reply_window import ReplyWindow, returns_values
-from raftkv.router.runs import PLAIN
-from raftkv.router.surroundings import Surroundings
 from raftkv.router.version_gate import VersionGate
-from raftkv.router.waiting import Line, Watched
-from raftkv.router.writes import OwnWrites
+from raftkv.router.writes.ack_levels import Everywhere
+from raftkv.router.writes.dispatch import Dispatch
+from raftkv.router.writes.proposer import Proposals
+from raftkv.router.writes.session import OwnWrites
 
 _NAME_BYTES = 64
 """So much of the name of a command is kept for CLIENT LIST; none has so many."""

@@ -13,11 +13,11 @@ from typing import Final
 from msgspec import structs
 
 from raftkv.kv.command import Command
-from raftkv.kv.commands import needed_version, parse_request
+from raftkv.kv.commands.sessions import Once
+from raftkv.kv.commands.table import needed_version, parse_request
 from raftkv.kv.replies import Failure
-from raftkv.kv.session_commands import Once
 from raftkv.router.connection import Connection
-from raftkv.router.ports import ReplicaPort
+from raftkv.router.interfaces import ReplicaPort
 
 WAIT: Final = Failure("CLUSTERDOWN", "the command waits for the machine version")
 """Not a reply: the request stays at the head of its connection."""

@@ -25,13 +25,13 @@ from msgspec.structs import replace
 from raftkv.codec.handshake import Hello
 from raftkv.errors import InvalidSettings, StorageError
 from raftkv.raft.types import Configuration, NodeId
-from raftkv.server.peers import CONNECT_SECONDS, HANDSHAKE_SECONDS, LAST_RETRY_SECONDS, Facts, Incoming, PeerNetwork
+from raftkv.server.peer_transport import CONNECT_SECONDS, HANDSHAKE_SECONDS, LAST_RETRY_SECONDS, Facts, Incoming, PeerNetwork
 from raftkv.server.settings import NodeSettings
 from raftkv.server.sockets import listen_at
 from raftkv.storage.disk import Disk
 from raftkv.storage.founder_record import FounderRecord, load_founder_record, store_founder_record
 from raftkv.storage.identity import Identity
-from raftkv.storage.wal import RecoveredLog
+from raftkv.storage.wal.wal import RecoveredLog
 
 LOOPBACK_LISTEN_SECONDS: Final = LAST_RETRY_SECONDS + 0.05
 """On loopback a dial to a closed port fails at once, so the next one comes within the longest pause."""

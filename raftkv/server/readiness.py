@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.codec.peer import Health
+from raftkv.codec.peer_messages import Health
 from raftkv.raft.node import Raft
 from raftkv.raft.types import Index, NodeId
-from raftkv.replica import Replica
-from raftkv.server.admin import Check
+from raftkv.replica.replica import Replica
+from raftkv.server.http import Check
 
 MOST_BEHIND: Final = 1_000
 """So many entries behind, a node answers within moments."""

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Annotated, Final, Literal, get_args, get_origin, get_type_hints
 
 from raftkv.errors import InvalidSettings
-from raftkv.hosts import is_name
 from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.net.addresses import is_name
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 _HOST = re.compile(r"[^\s\[\],=/]{1,253}")

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
 from raftkv.errors import CannotListen
-from raftkv.hosts import await_addresses, is_numeric, notice_loss, resolved, set_option
+from raftkv.net.addresses import await_addresses, is_numeric, notice_loss, resolved, set_option
 from raftkv.server.settings import Address, flag
 
 _LINUX_NOTSENT_LOWAT = 25  # from <linux/tcp.h>; Python's socket module has no name for it before 3.12

@@ -16,23 +16,23 @@ import msgspec
 from msgspec import Struct, structs
 
 from raftkv import __version__
-from raftkv.autopilot import Autopilot, Done, Step
-from raftkv.codec.peer import Health
-from raftkv.kv.clock import TOLERANCE_MS, LogClock
+from raftkv.codec.peer_messages import Health
 from raftkv.kv.digest import Pair
-from raftkv.old_copy import OldCopyGuard
+from raftkv.kv.log_clock import TOLERANCE_MS, LogClock
+from raftkv.membership.autopilot import Autopilot, Done, Step
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Index, NodeId
-from raftkv.replica import Replica
-from raftkv.router.info import Counts
-from raftkv.router.ports import NodeFacts, PeerFacts
-from raftkv.server.clients import BACKLOG, KEEP_ALIVE_SECONDS, ClientServer
+from raftkv.recovery.old_copy import OldCopyGuard
+from raftkv.replica.replica import Replica
+from raftkv.router.commands.info import Counts
+from raftkv.router.interfaces import NodeFacts, PeerFacts
+from raftkv.server.client_listener import BACKLOG, KEEP_ALIVE_SECONDS, ClientServer
 from raftkv.server.monotonic import monotonic_ms
-from raftkv.server.peers import SILENCE_SECONDS, PeerNetwork
+from raftkv.server.peer_transport import SILENCE_SECONDS, PeerNetwork
 from raftkv.server.settings import NodeSettings
 from raftkv.storage.identity import Identity
-from raftkv.storage.wal import Wal
-from raftkv.storage.writer import LogThread
+from raftkv.storage.wal.wal import Wal
+from raftkv.storage.wal.writer import LogThread
 
 REPAIRING = "repairing"
 """The role that a node tells whose log is being repaired: its core does not run."""

@@ -1,6 +1,6 @@
 """A simulated cluster and what a seed does with it: a storm in which only safety is demanded, then a calm in which it must recover.
 
-The calm has two parts (`sim.faults`, `sim.calm`): a core of healthy nodes must recover by itself, whatever the others do, and then, when
+The calm has two parts (`sim.faults.scheduler`, `sim.checkers.liveness`): a core of healthy nodes must recover by itself, whatever the others do, and then, when
 everything is healed, all of them. In the end the state of every node is compared with what the log says.
 """
 
@@ -15,21 +15,21 @@ from msgspec import Struct
 
 from raftkv.kv.versions import FIRST_VERSION
 from raftkv.raft.types import Configuration, Member
-from raftkv.sim.calm import Calm, compare_states
-from raftkv.sim.clock import Schedule
-from raftkv.sim.dice import Dice
-from raftkv.sim.faults import MESSAGE_FAULTS, Faults
-from raftkv.sim.network import SimNetwork
+from raftkv.sim.checkers.invariants import Watch
+from raftkv.sim.checkers.liveness import Calm, compare_states
+from raftkv.sim.env.clock import Schedule
+from raftkv.sim.env.network import SimNetwork
+from raftkv.sim.env.rng import Dice
+from raftkv.sim.environment import World
+from raftkv.sim.faults.membership import tend
+from raftkv.sim.faults.plan import Cut, Firing, draw_plan, stream
+from raftkv.sim.faults.scheduler import MESSAGE_FAULTS, Faults
+from raftkv.sim.faults.upgrades import finish_upgrade, upgrade_refused
 from raftkv.sim.node import SimNode
-from raftkv.sim.operators import tend
-from raftkv.sim.plan import Cut, Firing, draw_plan, stream
-from raftkv.sim.subscribers import Subscribers
 from raftkv.sim.swarm import Swarm, draw_swarm
 from raftkv.sim.trace import Trace, Violation
-from raftkv.sim.upgrades import finish_upgrade, upgrade_refused
-from raftkv.sim.watch import Watch
-from raftkv.sim.workload import Workload
-from raftkv.sim.world import World
+from raftkv.sim.workloads.clients import Workload
+from raftkv.sim.workloads.subscribers import Subscribers
 
 FORMING_MS = 3_000
 

@@ -1,4 +1,4 @@
-"""One node of a simulated cluster: the production parts, joined as `server.node` joins them, on simulated surroundings.
+"""One node of a simulated cluster: the production parts, joined as `server.server` joins them, on simulated surroundings.
 
 It runs in *lives*. A life begins with opening the data directory and ends with a crash (of the process, or of the machine, at any
 moment or in the middle of a disk operation), or with an error that the product does not survive. Everything that was to happen in a
@@ -18,34 +18,23 @@ from typing import TypeVar
 import structlog
 from msgspec.structs import replace
 
-from raftkv.admission import Admission, Place
-from raftkv.codec.peer import ForwardWrites, Health, SnapshotOffer, SnapshotWant, Value, decode_value, encode_value, stream_of
+from raftkv.codec.peer_messages import ForwardWrites, Health, SnapshotOffer, SnapshotWant, Value, decode_value, encode_value, stream_of
 from raftkv.errors import Corrupt, DiskFull, InvalidRequest, Refused, Rotten, StorageError, UnknownFormat
 from raftkv.kv.digest import Pair
-from raftkv.kv.machine import KvMachine
 from raftkv.kv.replies import Reply
+from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.old_copy import OldCopyGuard
+from raftkv.membership.join import Admission, Place
+from raftkv.node.driver import Turns
 from raftkv.raft.membership import View
 from raftkv.raft.messages import MessageBase
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Index, Member, NodeId, Stored
-from raftkv.repair import Ending, Repair
-from raftkv.replica import Replica
-from raftkv.router.router import Router
-from raftkv.sim.clock_checker import WatchedClock
-from raftkv.sim.disk import Crashed, Survival
-from raftkv.sim.host import Host
-from raftkv.sim.log import SimLog
-from raftkv.sim.machine import WatchedMachine
-from raftkv.sim.points import point_of
-from raftkv.sim.probes import ProbedRaft
-from raftkv.sim.store import ModelEngine, ModelStore
-from raftkv.sim.trace import Violation
-from raftkv.sim.world import Replies, World
-from raftkv.startup import (
+from raftkv.recovery.log_repair import Ending, Repair
+from raftkv.recovery.old_copy import OldCopyGuard
+from raftkv.recovery.startup import (
     is_only_copy,
     is_only_copy_of_rotten,
     open_log,
@@ -56,11 +45,22 @@ from raftkv.startup import (
     stored_state,
     with_room,
 )
-from raftkv.storage.checkpoint import StateDirectory
+from raftkv.replica.replica import Replica
+from raftkv.router.router import Router
+from raftkv.sim.checkers.clock import WatchedClock
+from raftkv.sim.checkers.observed_machine import WatchedMachine
+from raftkv.sim.coverage.crash_points import point_of
+from raftkv.sim.coverage.probes import ProbedRaft
+from raftkv.sim.env.disk import Crashed, Survival
+from raftkv.sim.env.host import Host
+from raftkv.sim.env.store import ModelEngine, ModelStore
+from raftkv.sim.env.wal_writer import SimLog
+from raftkv.sim.environment import Replies, World
+from raftkv.sim.trace import Violation
 from raftkv.storage.history import HISTORY_PATH, STAMP_PREFIX
 from raftkv.storage.identity import Identity, cluster_id, create_identity, load_identity
-from raftkv.storage.wal import Wal
-from raftkv.turns import Turns
+from raftkv.storage.state.directory import StateDirectory
+from raftkv.storage.wal.wal import Wal
 
 _Result = TypeVar("_Result")
 
@@ -290,7 +290,7 @@ class SimNode(Host):
     def _assemble(
         self, identity: Identity, stored: Stored, state: StateDirectory, machine: KvMachine, sought: dict[NodeId, str]
     ) -> None:
-        """Put the parts of a life together, as `server.node` does."""
+        """Put the parts of a life together, as `server.server` does."""
         tuning = self.world.tuning
         self.clock = WatchedClock(self.name, lambda: self.world.schedule.now_us // 1_000)
         self.replica = Replica(
@@ -509,7 +509,7 @@ class SimNode(Host):
             self.world.trace.note(self.name, "resumed")
             self._perform(self.wake)
 
-    # Running, as in `server.node`.
+    # Running, as in `server.server`.
 
     def _tick(self) -> None:
         self.later(int(self.world.tuning.replica.tick_ms * 1_000 / self.clock_rate), self._tick)

@@ -13,12 +13,12 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.sim.cluster import Cluster, Outcome, Run
-from raftkv.sim.faults import KINDS, MESSAGE_FAULTS
-from raftkv.sim.hazards import HAZARDS
-from raftkv.sim.minimise import minimise
-from raftkv.sim.plan import Cut, Firing
-from raftkv.sim.points import POINTS
-from raftkv.sim.suite import Broken, Result
+from raftkv.sim.coverage.crash_points import POINTS
+from raftkv.sim.coverage.hazards import HAZARDS
+from raftkv.sim.faults.plan import Cut, Firing
+from raftkv.sim.faults.scheduler import KINDS, MESSAGE_FAULTS
+from raftkv.sim.runner import Broken, Result
+from raftkv.sim.shrink import minimise
 
 SUITE_SEEDS: Final = 3_500
 SUITE_FAULTS: Final = 1_000

@@ -11,14 +11,14 @@ import random
 from msgspec import Struct
 from msgspec.structs import replace
 
-from raftkv.ports import ReplicaSettings
 from raftkv.raft.config import Config
-from raftkv.router.ports import RouterSettings
-from raftkv.sim.network import NetworkFaults
-from raftkv.sim.points import POINTS, Needs, Point
-from raftkv.sim.workload import Load
-from raftkv.sim.world import Tuning
-from raftkv.storage.wal import WalSettings
+from raftkv.replica.interfaces import ReplicaSettings
+from raftkv.router.interfaces import RouterSettings
+from raftkv.sim.coverage.crash_points import POINTS, Needs, Point
+from raftkv.sim.env.network import NetworkFaults
+from raftkv.sim.environment import Tuning
+from raftkv.sim.workloads.clients import Load
+from raftkv.storage.wal.wal import WalSettings
 
 UNAIMED = 0.12
 """The share of seeds that aim at no failure point."""
@@ -57,7 +57,7 @@ _AIMS = [point for turn in range(max(_TIMES.values())) for point in POINTS.value
 
 class Rates(Struct, frozen=True, kw_only=True):
     """The mean time between two faults of a kind, in milliseconds of simulated time; 0 for never. The kinds are those of
-    `sim.faults.KINDS`, where they are described."""
+    `sim.faults.scheduler.KINDS`, where they are described."""
 
     kill: int = 0
     power: int = 0
@@ -126,7 +126,7 @@ class Swarm(Struct, frozen=True, kw_only=True):
     wall_offsets_ms: tuple[int, ...]
     target: str = ""
     subscribers: bool = False
-    """Clients publish and subscribe (`sim.subscribers`)."""
+    """Clients publish and subscribe (`sim.workloads.subscribers`)."""
     leases: bool = False
     """Operators allow leaders to read by a lease when the storm begins."""
     unreadable: float = 0.0

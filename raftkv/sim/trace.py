@@ -11,7 +11,7 @@ from typing import Final
 
 from xxhash import xxh3_64
 
-from raftkv.codec.peer import (
+from raftkv.codec.peer_messages import (
     ForwardWrites,
     Health,
     ReadPointFound,
@@ -37,7 +37,7 @@ from raftkv.raft.messages import (
     Vote,
     VoteResponse,
 )
-from raftkv.sim.clock import Schedule
+from raftkv.sim.env.clock import Schedule
 
 
 class Violation(Exception):

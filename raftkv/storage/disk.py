@@ -1,6 +1,6 @@
 """The `Disk` and `File` protocols that all storage code uses, and `OsDisk`, their real implementation.
 
-- This is the only module that makes file system calls, so the simulator can replace all of them (`raftkv.sim.disk`).
+- This is the only module that makes file system calls, so the simulator can replace all of them (`raftkv.sim.env.disk`).
 - A path is a ``/``-separated string relative to the disk's root, and cannot leave the root.
 - Every failure raises `StorageError`; running out of space raises `DiskFull`. Nothing is retried: after a failed fsync
   the kernel may have dropped the dirty pages, and a second fsync would report success for lost data.

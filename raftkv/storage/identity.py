@@ -8,7 +8,7 @@ Invariants:
 - Both copies hold the same bytes. A missing or corrupt copy is restored from the other. If both are bad, the node does
   not start.
 - The identity changes in only two cases: when a cluster that lost its majority is forced into a new *epoch*
-  (`raftkv.recover`), and when the initial members are corrected before the cluster has formed. A wiped node gets a new
+  (`raftkv.recovery.force_new_cluster`), and when the initial members are corrected before the cluster has formed. A wiped node gets a new
   incarnation, so its cluster treats it as a different node.
 
 The identity holds only the initial members. The current members are in the log.
@@ -28,7 +28,7 @@ from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
 from raftkv.errors import Corrupt, InvariantBroken, StorageError, Unreadable
 from raftkv.raft.types import Incarnation, Member, NodeId
 from raftkv.storage.disk import Disk, read_file, replace_file
-from raftkv.storage.recovery import WAY_BACK, CopiesAction, Copy, decide_copies
+from raftkv.storage.wal.recovery_rules import WAY_BACK, CopiesAction, Copy, decide_copies
 
 IDENTITY_PATHS = ("identity.1", "identity.2")
 IDENTITY_MAGIC = b"raftkvID"

@@ -6,7 +6,7 @@ import socket
 import threading
 import zlib
 
-from raftkv.loopback import HOST
+from raftkv.net.loopback import HOST
 from raftkv_bench.resp import fill
 
 

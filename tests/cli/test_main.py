@@ -39,7 +39,7 @@ def test_the_module_is_the_command(module: str) -> None:
 def test_asking_for_a_key_loads_no_server_and_no_simulator() -> None:
     """What `raftkv get` loads is the client: a script that asks for a key does not wait for the rest."""
     machine = [f"raftkv.kv.{path.stem}" for path in Path(raftkv.__file__).parent.glob("kv/*.py") if path.stem != "versions"]
-    heavy = (*machine, "raftkv.server.node", "raftkv.sim", "rich", "rocksdict", "structlog", "uvloop")
+    heavy = (*machine, "raftkv.server.server", "raftkv.sim", "rich", "rocksdict", "structlog", "uvloop")
     code = f"import sys, raftkv_cli.main as m; m.main.commands['get']; print(*(n for n in {heavy!r} if n in sys.modules))"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True)
     assert done.stdout.strip() == ""
@@ -49,7 +49,7 @@ def test_starting_a_node_loads_no_simulator_and_no_client() -> None:
     """A node that is restarted is back soon: it loads what it runs, not all other commands to know their variables, nor what its log
     would load if it could."""
     code = (
-        "import sys, types; server = types.ModuleType('raftkv.server.process'); sys.modules[server.__name__] = server\n"
+        "import sys, types; server = types.ModuleType('raftkv.server.process.main'); sys.modules[server.__name__] = server\n"
         "def run(settings):\n"
         "    import structlog\n"
         "    print(*(n for n in ('raftkv.client', 'raftkv.sim', 'rich') if sys.modules.get(n)))\n"
@@ -76,7 +76,7 @@ def test_a_script_for_completion_calls_the_program(shell: str) -> None:
 
 def test_a_file_that_is_in_the_way_is_told_in_a_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What the system says of a file is an answer, and no bug that needs a traceback."""
-    monkeypatch.setattr("raftkv_cli.cluster.Ports.taken", lambda ports: [])
+    monkeypatch.setattr("raftkv_cli.commands.cluster.Ports.taken", lambda ports: [])
     (tmp_path / "file").touch()
     result = CliRunner().invoke(main, ["cluster", "start", "--data-dir", str(tmp_path / "file" / "below")])
     assert (result.exit_code, isinstance(result.exception, SystemExit)) == (1, True)

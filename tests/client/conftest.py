@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv_cli.processes import Ports
+from raftkv_cli.devcluster.processes import Ports
 
 
 class Redis:

@@ -14,20 +14,20 @@ from typing import Any
 
 import msgspec
 
-from raftkv.client.core import Broken, Close, Core, Effect, Exchange, Open, Outcome, Pause
+from raftkv.client.protocol import Broken, Close, Core, Effect, Exchange, Open, Outcome, Pause
 from raftkv.client.replies import Answer
 from raftkv.client.url import Address, Settings
 from raftkv.codec.resp import RequestLimits, RequestParser
 from raftkv.errors import ReplyError
 from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, encode_batch
-from raftkv.kv.commands import Command, Kind, encode_commands, find_spec, parse_request
-from raftkv.kv.machine import KvMachine
+from raftkv.kv.commands.sessions import ENDED, Once
+from raftkv.kv.commands.table import Command, Kind, encode_commands, find_spec, parse_request
 from raftkv.kv.replies import CommandError, Reply
-from raftkv.kv.session_commands import ENDED, Once
 from raftkv.kv.sessions import LIMITS, Limits
+from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.sim.library import answer_of
-from tests.router.rows import MemoryRows
+from raftkv.sim.workloads.client_library import answer_of
+from tests.router.memory_store import MemoryRows
 
 Flow = Generator[Effect, Outcome, Any]
 

@@ -12,9 +12,9 @@ import pytest
 
 from raftkv import Unavailable, connect_async
 from raftkv.client import aio, pool
-from raftkv.client.core import KEEP_ALIVE_S
+from raftkv.client.protocol import KEEP_ALIVE_S
 from raftkv.client.url import Address
-from raftkv.hosts import reach
+from raftkv.net.addresses import reach
 
 FOUND = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (host, 1)) for host in ("10.0.0.1", "10.0.0.2", "10.0.0.3")]
 

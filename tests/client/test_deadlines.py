@@ -7,12 +7,12 @@ from collections.abc import Generator
 import pytest
 
 from raftkv.client.command import blocking
-from raftkv.client.core import Effect, Exchange, Open, Outcome, Pause
+from raftkv.client.protocol import Effect, Exchange, Open, Outcome, Pause
 from raftkv.client.replies import as_is
-from raftkv.client.routes import Routes
+from raftkv.client.topology import Routes
 from raftkv.errors import Unavailable
 from tests.client.network import NODES
-from tests.client.test_core import INCR, Stand
+from tests.client.test_protocol import INCR, Stand
 
 
 class Slow(Stand):

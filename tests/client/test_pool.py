@@ -15,12 +15,12 @@ from types import FrameType
 import pytest
 
 from raftkv.client.command import AnyCommand, blocking, read
-from raftkv.client.core import Core, Effect, Exchange, Open, Outcome, Pause
 from raftkv.client.pool import Pool
+from raftkv.client.protocol import Core, Effect, Exchange, Open, Outcome, Pause
 from raftkv.client.replies import Answer
 from raftkv.client.url import Address, parse_url
 from raftkv.errors import Busy
-from raftkv_cli.waiting import wait_until
+from raftkv_cli.polling import wait_until
 
 
 def pool_of(most: int) -> Pool:

@@ -9,14 +9,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftkv.client import call as call_module
-from raftkv.client.call import Call
+from raftkv.client import retry as call_module
 from raftkv.client.command import AnyCommand, Kind, blocking, read, write
-from raftkv.client.core import Core, Effect, Lane, Outcome
+from raftkv.client.protocol import Core, Effect, Lane, Outcome
 from raftkv.client.replies import Answer, as_integer, as_popped, as_string_or_none, encode_request
+from raftkv.client.retry import Call
 from raftkv.client.session import Session
 from raftkv.errors import RaftkvError, Refused, Uncertain
-from raftkv.kv.session_commands import Once
+from raftkv.kv.commands.sessions import Once
 from raftkv.kv.sessions import Limits
 from tests.client.network import Flow, Line, World
 from tests.scale import scaled

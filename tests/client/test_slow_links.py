@@ -7,13 +7,13 @@ import threading
 import pytest
 
 from raftkv.client import aio, pool
-from raftkv.client.call import MOST_BYTES
 from raftkv.client.command import write
-from raftkv.client.core import Broken, Exchange, Open
+from raftkv.client.protocol import Broken, Exchange, Open
 from raftkv.client.replies import ReplyReader, as_integer
+from raftkv.client.retry import MOST_BYTES
 from raftkv.client.url import Address
 from raftkv.errors import ReplyError
-from tests.client.test_core import INCR, Stand
+from tests.client.test_protocol import INCR, Stand
 
 SIZE = MOST_BYTES + 1
 APPEND = write(as_integer, "APPEND", "k", bytes(SIZE))

@@ -14,12 +14,12 @@ import pytest
 from raftkv import InvalidRequest, ReplyError, Unavailable, connect, connect_async
 from raftkv.client import Client, Message, Missed, Subscription, aio
 from raftkv.client import subscription as subscriptions
-from raftkv.client.core import Broken, Effect, Exchange, Listen, Open, Outcome
+from raftkv.client.protocol import Broken, Effect, Exchange, Listen, Open, Outcome
 from raftkv.client.replies import Answer
-from raftkv.client.routes import ASK_S
 from raftkv.client.subscription import Event, EventFlow, Listener
+from raftkv.client.topology import ASK_S
 from raftkv.client.url import Address
-from raftkv_cli.waiting import wait_until
+from raftkv_cli.polling import wait_until
 from tests.client.conftest import Redis
 from tests.client.network import NODES, World, slots_of
 

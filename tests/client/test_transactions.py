@@ -8,12 +8,12 @@ import pytest
 from redis.lock import Lock
 
 from raftkv.client.command import AnyCommand, Kind, about_node, read, write
-from raftkv.client.core import Broken, Effect, Exchange, Outcome
-from raftkv.client.queue import any_command
+from raftkv.client.pipeline import any_command
+from raftkv.client.protocol import Broken, Effect, Exchange, Outcome
 from raftkv.client.replies import Answer, as_done, as_integer, as_string, as_string_or_none
 from raftkv.client.transaction import Attempt
 from raftkv.errors import ProtocolError, RaftkvError, ReplyError, Unavailable, Uncertain, WatchFailed
-from tests.client.test_core import GET, INCR, Stand
+from tests.client.test_protocol import GET, INCR, Stand
 
 SET: AnyCommand = write(as_done, "SET", "n", 5)
 PING: AnyCommand = about_node(as_string, "PING")

@@ -21,7 +21,7 @@ from raftkv.codec.frames import (
     encode_frame,
 )
 from raftkv.errors import ProtocolError
-from tests.codec.cutting import cut, every_byte
+from tests.codec.splitting import cut, every_byte
 from tests.scale import scaled
 
 CONTROL, BULK = Stream.CONTROL, Stream.BULK

@@ -21,9 +21,9 @@ from raftkv.codec.resp import (
     whole_requests,
 )
 from raftkv.errors import InvalidSettings
+from raftkv.kv.algorithms.floats import spell
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Named, Pairs, Pushes, Reply, SetReply, Simple
-from raftkv.kv.scores import spell
-from tests.codec.cutting import cut, every_byte
+from tests.codec.splitting import cut, every_byte
 from tests.scale import scaled
 
 Outcome = tuple[list[list[bytes]], Failure | None]

@@ -2,25 +2,25 @@
 
 import random
 
-from raftkv.codec import frames, handshake, peer
-from raftkv.kv.machine import KvMachine
+from raftkv.codec import frames, handshake, peer_messages
 from raftkv.kv.replies import encode_replies
-from raftkv.sim.disk import SimDisk
-from raftkv.sim.store import ModelStore
+from raftkv.kv.state_machine import KvMachine
+from raftkv.sim.env.disk import SimDisk
+from raftkv.sim.env.store import ModelStore
 
 COMMAND_LINE = "raftkv_cli.main:main"
 JSON_TYPES = {
-    "status": "raftkv_cli.status:ClusterStatus",
-    "autopilot status": "raftkv_cli.autopilot:Report",
-    "member plan": "raftkv_cli.plan:Plan",
-    "cluster ps": "raftkv_cli.cluster:NodeRow",
-    "wal inspect": "raftkv_cli.wal:LogReport",
-    "recover": "raftkv.recover:Survivor",
+    "status": "raftkv_cli.commands.status:ClusterStatus",
+    "autopilot status": "raftkv_cli.commands.autopilot:Report",
+    "member plan": "raftkv_cli.commands.member_plan:Plan",
+    "cluster ps": "raftkv_cli.commands.cluster:NodeRow",
+    "wal inspect": "raftkv_cli.commands.wal:LogReport",
+    "recover": "raftkv.recovery.force_new_cluster:Survivor",
     "verify": "raftkv.sim.report:Report",
-    "verify explore": "raftkv.sim.explore:Exploration",
-    "verify machine": "raftkv_cli.machine_search:Search",
-    "verify rot": "raftkv.sim.rot:GridReport",
-    "verify sweep": "raftkv.sim.sweep:Sweep",
+    "verify explore": "raftkv.sim.modelcheck.explore:Exploration",
+    "verify machine": "raftkv_cli.verify.machine_search:Search",
+    "verify rot": "raftkv.sim.sweeps.corruption:GridReport",
+    "verify sweep": "raftkv.sim.sweeps.crash:Sweep",
     "chaos": "raftkv_cli.chaos.run:Report",
     "chaos check": "raftkv_cli.chaos.command:CheckedHistory",
     "bench": "raftkv_bench.results:Results",
@@ -61,10 +61,10 @@ def decode_frame(frame):
     if payload.kind == handshake.KIND_HANDSHAKE:
         return handshake._decoder.decode(payload.data), frames.Stream.CONTROL
     assert payload.kind == handshake.KIND_VALUE
-    message = peer.decode_value(payload.data)
-    return message, peer.stream_of(message)
+    message = peer_messages.decode_value(payload.data)
+    return message, peer_messages.stream_of(message)
 
 
 def encode_message(message):
     """The payload of a peer message."""
-    return peer.encode_value(message)
+    return peer_messages.encode_value(message)

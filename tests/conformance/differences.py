@@ -11,12 +11,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftkv.kv.commands import find_spec
-from raftkv.kv.dump_format import Content, restored
-from raftkv.kv.rows import HASH, SET, SORTED_SET
-from raftkv.kv.stream_dump_format import FORMS, StreamContent, restored_stream
+from raftkv.kv.commands.table import find_spec
+from raftkv.kv.encoding import HASH, SET, SORTED_SET
+from raftkv.kv.rdb.format import Content, restored
+from raftkv.kv.rdb.stream_format import FORMS, StreamContent, restored_stream
 from tests.conformance.wire import Wire
-from tests.kv.test_against_redis import near
+from tests.kv.commands.test_against_redis import near
 
 Request = Sequence[bytes]
 Rule = Callable[[Wire, Wire], bool]
@@ -125,9 +125,9 @@ IN_TRANSACTIONS: Final = {"dbsize": _NO_COUNT, "keys": _NO_VISIT, "scan": _NO_VI
 COUNTS_AS_CHANGE: Final = ("flushall", "flushdb")
 """In raftkv they change also those keys that were not there, for whoever watches them: not sent while somebody watches."""
 
-_OF_THE_NODE: Final = "tells of the node, or changes what it does: tests/router/test_desk_against_redis.py compares it"
+_OF_THE_NODE: Final = "tells of the node, or changes what it does: tests/router/commands/test_dispatch_against_redis.py compares it"
 _MESSAGES: Final = "other connections are told, and the count is of one node: tests/router/test_two_clients_against_redis.py compares it"
-_SCRIPTS: Final = "few are known: tests/router/test_transactions_against_redis.py and tests/kv/test_program_scripts_against_redis.py"
+_SCRIPTS: Final = "few are known: tests/router/commands/test_transactions_against_redis.py and tests/kv/commands/test_known_scripts_against_redis.py"
 
 
 def _each(*names: str, reason: str) -> dict[str, str]:
@@ -142,17 +142,17 @@ NOT_SENT: Final[dict[str, str]] = {
     ),
     **_each("psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe", reason=_MESSAGES),
     **_each("eval evalsha script", reason=_SCRIPTS),
-    **_each("delex digest", reason="newer than the Redis that judges: tests/kv/test_strings.py"),
+    **_each("delex digest", reason="newer than the Redis that judges: tests/kv/commands/test_strings.py"),
     **_each(
         "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",
-        reason="newer than the Redis that judges: tests/kv/test_field_expiry.py",
+        reason="newer than the Redis that judges: tests/kv/commands/test_field_expiry.py",
     ),
     **_each(
         "raftkv.ack raftkv.change raftkv.exec raftkv.index raftkv.once raftkv.read raftkv.revisions raftkv.session raftkv.status"
         " raftkv.transfer",
         reason="Redis has none",
     ),
-    **_each("quit reset", reason="ends what the comparison follows: tests/router/test_desk.py"),
+    **_each("quit reset", reason="ends what the comparison follows: tests/router/commands/test_dispatch.py"),
 }
 """Commands that no sequence has, and who looks at them instead."""
 

@@ -14,11 +14,11 @@ from msgspec import Struct
 
 from raftkv.kv.command import Spec
 from tests.conformance.differences import NOT_SENT, is_of_chance
-from tests.kv import test_against_redis as strings
-from tests.kv import test_hashes_and_sets_against_redis as hashes_and_sets
-from tests.kv import test_sorted_sets_against_redis as sorted_sets
-from tests.kv import test_stream_groups_against_redis as stream_groups
-from tests.kv import test_streams_against_redis as streams
+from tests.kv.commands import test_against_redis as strings
+from tests.kv.commands import test_hashes_and_sets_against_redis as hashes_and_sets
+from tests.kv.commands import test_sorted_sets_against_redis as sorted_sets
+from tests.kv.commands import test_stream_groups_against_redis as stream_groups
+from tests.kv.commands import test_streams_against_redis as streams
 
 Words = list[bytes]
 

@@ -19,7 +19,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from raftkv.kv.commands import SPECS
+from raftkv.kv.commands.table import SPECS
 from tests.conformance.differences import CORRECTED, COUNTS_AS_CHANGE, IN_TRANSACTIONS, NOT_SENT, RULES, agree, corrections, name_of
 from tests.conformance.grammar import Grammar, Words, arguments_of
 from tests.conformance.wire import Wire, WireConnection, connect_tcp, connect_unix

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from raftkv.kv.budget import LONG_BYTES, MAX_ANSWERED_BYTES, MAX_HELD_BYTES, MAX_STEPS
 from raftkv.kv.command import MAX_KEY_BYTES, Kind, Spec
-from raftkv.kv.commands import SPECS
+from raftkv.kv.commands.table import SPECS
+from raftkv.kv.cost_limits import LONG_BYTES, MAX_ANSWERED_BYTES, MAX_HELD_BYTES, MAX_STEPS
 from raftkv.server.settings import Limits
 
 PATH: Final = Path(__file__).parents[2] / "docs" / "commands.md"

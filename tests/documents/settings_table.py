@@ -7,8 +7,8 @@ from typing import Final
 
 import click
 
+from raftkv_cli.config.options import AddressType, MembersType, NameType, Setting, as_text, settings_of
 from raftkv_cli.main import main
-from raftkv_cli.setting import AddressType, MembersType, NameType, Setting, as_text, settings_of
 
 PATH: Final = Path(__file__).parents[2] / "docs" / "operations.md"
 BEGIN: Final = "<!-- The table is made by `python -m tests.documents.settings_table`. -->\n"

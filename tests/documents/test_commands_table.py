@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftkv.kv.commands import SPECS
+from raftkv.kv.commands.table import SPECS
 from tests.documents import commands_table
 
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from raftkv_cli.config.options import as_text, found_in, settings_of
 from raftkv_cli.main import main
-from raftkv_cli.setting import as_text, found_in, settings_of
-from tests.cli.settings import parsed, told
+from tests.cli.config.settings import parsed, told
 from tests.documents import settings_table
 
 EXAMPLE = Path(__file__).parents[2] / "docs" / "node.toml"

@@ -1,6 +1,6 @@
 """A cluster of real `raftkv node` processes for tests: real files, sockets and signals, and every wait bounded.
 
-It adds to `raftkv_cli.processes` what a test wants to ask: who leads, whether a node has caught up, what a Redis client is told.
+It adds to `raftkv_cli.devcluster.processes` what a test wants to ask: who leads, whether a node has caught up, what a Redis client is told.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from raftkv_cli.processes import NodeProcess, Nodes, Ports, plan
-from raftkv_cli.resp import Connection, ErrorReply, Unreachable
-from raftkv_cli.status import ClusterStatus, cluster_status
-from raftkv_cli.waiting import Found, wait_until
+from raftkv_cli.commands.status import ClusterStatus, cluster_status
+from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
+from raftkv_cli.devcluster.processes import NodeProcess, Nodes, Ports, plan
+from raftkv_cli.polling import Found, wait_until
 
 DEADLINE_SECONDS = 45.0
 """How long a test waits for anything before it fails; a healthy cluster needs a small part of it, a loaded machine more."""

@@ -10,7 +10,7 @@ import subprocess
 import pytest
 import redis
 
-from raftkv_cli.resp import ErrorReply
+from raftkv_cli.devcluster.connection import ErrorReply
 from tests.e2e.cluster import Cluster
 
 pytestmark = pytest.mark.harmless

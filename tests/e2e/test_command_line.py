@@ -18,10 +18,10 @@ import pytest
 
 from raftkv import connect
 from raftkv.errors import RaftkvError
-from raftkv_cli.processes import STOP_SECONDS, Ports
-from raftkv_cli.resp import Connection, ErrorReply, Unreachable
-from raftkv_cli.status import cluster_status
-from raftkv_cli.waiting import wait_until
+from raftkv_cli.commands.status import cluster_status
+from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
+from raftkv_cli.devcluster.processes import STOP_SECONDS, Ports
+from raftkv_cli.polling import wait_until
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="the commands are stopped with SIGTERM, which Windows does not have")

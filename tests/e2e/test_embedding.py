@@ -16,8 +16,8 @@ from threading import Event
 import pytest
 
 from raftkv import Node, ReplicatedDict
-from raftkv_cli.processes import Ports
-from raftkv_cli.waiting import wait_until
+from raftkv_cli.devcluster.processes import Ports
+from raftkv_cli.polling import wait_until
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -22,10 +22,10 @@ import flask
 import pytest
 
 import raftkv
-from raftkv.loopback import HOST, Ports
-from raftkv_cli.resp import ErrorReply, Unreachable
-from raftkv_cli.status import cluster_status
-from raftkv_cli.waiting import wait_until
+from raftkv.net.loopback import HOST, Ports
+from raftkv_cli.commands.status import cluster_status
+from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
+from raftkv_cli.polling import wait_until
 from tests.objects.conftest import node_at
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"

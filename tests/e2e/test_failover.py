@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from raftkv_cli.demo_writers import Writers
-from raftkv_cli.processes import Ports, plan
-from raftkv_cli.resp import Connection, ErrorReply, Unreachable
-from raftkv_cli.waiting import wait_until
+from raftkv_cli.commands.demo_writers import Writers
+from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
+from raftkv_cli.devcluster.processes import Ports, plan
+from raftkv_cli.polling import wait_until
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 from tests.e2e.conftest import MakeCluster
 

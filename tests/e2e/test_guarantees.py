@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from raftkv_cli.resp import ErrorReply
+from raftkv_cli.devcluster.connection import ErrorReply
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import MakeCluster
 

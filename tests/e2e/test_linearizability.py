@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftkv.sim.linearizability import Call, Verdict, overall
-from raftkv_cli.chaos import failing_fsync
+from raftkv.sim.checkers.linearizability import Call, Verdict, overall
+from raftkv_cli.chaos import fsync_fault
+from raftkv_cli.chaos.history import judge
 from raftkv_cli.chaos.nemesis import Action, Kind
-from raftkv_cli.chaos.recording import judge
 from raftkv_cli.chaos.run import HISTORY_FILE, Run, Settings
-from raftkv_cli.demo_writers import PATIENCE_SECONDS
-from raftkv_cli.waiting import wait_until
+from raftkv_cli.commands.demo_writers import PATIENCE_SECONDS
+from raftkv_cli.polling import wait_until
 
 KINDS = (Kind.KILL_LEADER, Kind.PAUSE_FOLLOWER, Kind.ISOLATE_LEADER, Kind.PAUSE_LEADER, Kind.LOSE_STATE, Kind.KILL_ALL)
 KILLED = Action(Kind.KILL_ALL, 1, 1.0, 1.2)
@@ -70,7 +70,7 @@ def test_rot_is_repaired_and_noticed(tmp_path: Path) -> None:
 def test_a_node_whose_fsync_fails_stops_and_comes_back(tmp_path: Path) -> None:
     """EIO for every fsync of a node that runs as it is: it ends with exit code 1, says why, acknowledges nothing of it, and starts again;
     nothing is lost."""
-    problem = failing_fsync.why_not()
+    problem = fsync_fault.why_not()
     if problem is not None:
         pytest.skip(problem)
     actions = [Action(Kind.FAIL_FSYNC, choice, 1.5, 3.0) for choice in (1, 2, 3)]

@@ -16,13 +16,13 @@ from msgspec.structs import replace
 
 from raftkv import connect
 from raftkv.client import Client
-from raftkv.server.node import WAL_SETTINGS
+from raftkv.server.server import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
-from raftkv.storage.replay import LOG_DIRECTORY, survey_log
-from raftkv.storage.segment import Scan, read_header, segment_path
-from raftkv_cli.plan import make_plan
-from raftkv_cli.processes import Nodes, Ports, plan
-from raftkv_cli.resp import ErrorReply
+from raftkv.storage.wal.replay import LOG_DIRECTORY, survey_log
+from raftkv.storage.wal.segment import Scan, read_header, segment_path
+from raftkv_cli.commands.member_plan import make_plan
+from raftkv_cli.devcluster.connection import ErrorReply
+from raftkv_cli.devcluster.processes import Nodes, Ports, plan
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import CLUSTERS
 

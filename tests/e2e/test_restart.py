@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from raftkv_cli.demo_writers import Writers
+from raftkv_cli.commands.demo_writers import Writers
+from raftkv_cli.commands.wal import inspect_log
+from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
 from raftkv_cli.main import main
-from raftkv_cli.resp import ErrorReply, Unreachable
-from raftkv_cli.wal import inspect_log
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import MakeCluster
 from tests.e2e.test_failover import check_all, write_more

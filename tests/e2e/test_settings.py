@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from raftkv_cli.processes import STOP_SECONDS, Ports
-from raftkv_cli.resp import Connection, ErrorReply, Unreachable
-from raftkv_cli.waiting import wait_until
+from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
+from raftkv_cli.devcluster.processes import STOP_SECONDS, Ports
+from raftkv_cli.polling import wait_until
 from tests.e2e.cluster import DEADLINE_SECONDS
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="nodes are stopped with SIGTERM, which Windows does not have")

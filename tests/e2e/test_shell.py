@@ -16,10 +16,10 @@ from pathlib import Path
 import pytest
 
 from raftkv.client import Dedicated
-from raftkv_cli.prompt import editing
-from raftkv_cli.quoting import words_of
-from raftkv_cli.replies import for_people
-from raftkv_cli.servers import client_settings
+from raftkv_cli.config.server_option import client_settings
+from raftkv_cli.shell.prompt import editing
+from raftkv_cli.shell.quoting import words_of
+from raftkv_cli.shell.render import for_people
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="there are no pseudo-terminals")

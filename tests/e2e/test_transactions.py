@@ -11,7 +11,7 @@ import pytest
 import redis
 from redis.exceptions import LockError, LockNotOwnedError
 
-from raftkv_cli.waiting import wait_until
+from raftkv_cli.polling import wait_until
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
 ACCOUNTS = [f"account:{number}" for number in range(5)]

@@ -6,8 +6,8 @@ import struct
 import zlib
 
 from raftkv.errors import ProtocolError
-from raftkv.objects.syncobj.requests import MOST_BYTES, Request, Words, is_request
-from raftkv.objects.syncobj.sealed import own, pickled
+from raftkv.objects.syncobj.admin_protocol import MOST_BYTES, Request, Words, is_request
+from raftkv.objects.syncobj.signed_pickle import own, pickled
 from tests.fuzz.checks import bounded, expect, splits
 from tests.fuzz.target import Target
 

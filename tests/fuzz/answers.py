@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from raftkv.client.raw_replies import VerbatimReader
 from raftkv.client.replies import Answer
-from raftkv.client.verbatim import VerbatimReader
 from raftkv.errors import ProtocolError
-from raftkv_cli.replies import for_people, plain, refused
+from raftkv_cli.shell.render import for_people, plain, refused
 from tests.fuzz.checks import bounded, expect, splits
 from tests.fuzz.target import Target
 

@@ -9,16 +9,16 @@ from __future__ import annotations
 from raftkv.codec.resp import encode_replies as encode_resp
 from raftkv.errors import InvariantBroken, ProtocolError, StateDamaged, UnknownFormat
 from raftkv.kv.batch import Batch, Group, decode_batch, encode_batch
-from raftkv.kv.bit_commands import SetBit
-from raftkv.kv.commands import Command, Kind, decode_logged, encode_commands
-from raftkv.kv.families import decode_members
-from raftkv.kv.machine import KvMachine
-from raftkv.kv.range_commands import MAX_STRING_BYTES, SetRange
+from raftkv.kv.commands.bitmaps import SetBit
+from raftkv.kv.commands.families import decode_members
+from raftkv.kv.commands.string_ranges import MAX_STRING_BYTES, SetRange
+from raftkv.kv.commands.table import Command, Kind, decode_logged, encode_commands
 from raftkv.kv.replies import OK, Failure, Reply, decode_replies, encode_replies
+from raftkv.kv.state_machine import KvMachine
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
 from tests.fuzz.values import SESSION, commands
-from tests.router.rows import MemoryRows
+from tests.router.memory_store import MemoryRows
 
 STAMP_MS = 1_700_000_000_000
 _FIRST = encode_batch(

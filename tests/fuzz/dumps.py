@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftkv.kv.crc64 import crc64
-from raftkv.kv.dump_format import Content, dumped, restored
-from raftkv.kv.replies import CommandError
-from raftkv.kv.rows import HASH, LIST, SET, SORTED_SET, STRING
-from raftkv.kv.stream_dump_format import (
+from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STRING
+from raftkv.kv.rdb.crc64 import crc64
+from raftkv.kv.rdb.format import Content, dumped, restored
+from raftkv.kv.rdb.stream_format import (
     FORMS,
     Delivered,
     GroupContent,
@@ -17,6 +16,7 @@ from raftkv.kv.stream_dump_format import (
     dumped_stream,
     restored_stream,
 )
+from raftkv.kv.replies import CommandError
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target
 

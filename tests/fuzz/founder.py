@@ -5,7 +5,7 @@ import random
 import msgspec
 
 from raftkv.codec.envelope import wrap
-from raftkv.sim.disk import SimDisk
+from raftkv.sim.env.disk import SimDisk
 from raftkv.storage.founder_record import FOUNDER_MAGIC, FOUNDER_PATH, FounderRecord, load_founder_record, store_founder_record
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target

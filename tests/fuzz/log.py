@@ -14,7 +14,7 @@ import google_crc32c
 import msgspec
 
 from raftkv.codec.envelope import ENVELOPE_BYTES, unwrap, wrap
-from raftkv.codec.record import (
+from raftkv.codec.wal_record import (
     ALIGNMENT,
     DATA_OFFSET,
     RECORD_BYTES,
@@ -30,14 +30,14 @@ from raftkv.codec.record import (
 )
 from raftkv.errors import StorageError
 from raftkv.raft.types import Configuration, EntryId, HardState, Member, SnapshotMeta
-from raftkv.sim.disk import SimDisk
-from raftkv.storage.hard_state import HARD_STATE_MAGIC, SLOT_BYTES, HardStateSlot
+from raftkv.sim.env.disk import SimDisk
 from raftkv.storage.identity import IDENTITY_MAGIC, Identity, create_identity, identity_exists, load_identity
-from raftkv.storage.manifest import MANIFEST_MAGIC, Manifest, SegmentEntry
-from raftkv.storage.wal import LogWrite, Wal
+from raftkv.storage.wal.hard_state import HARD_STATE_MAGIC, SLOT_BYTES, HardStateSlot
+from raftkv.storage.wal.manifest import MANIFEST_MAGIC, Manifest, SegmentEntry
+from raftkv.storage.wal.wal import LogWrite, Wal
 from tests.fuzz.checks import Recipe, bounded, expect, last_piece, piece
 from tests.fuzz.target import Target
-from tests.storage.log_model import IDENTITY, SMALL, Driver, configuration_entry, entries, entry, observed
+from tests.storage.wal.log_model import IDENTITY, SMALL, Driver, configuration_entry, entries, entry, observed
 
 MEMBERS = Configuration((Member("n1", 7, "a:1"), Member("n2", 8, "b:1")), ("n1", "n2"))
 LARGEST = (1 << 63) - 1

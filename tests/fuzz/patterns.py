@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from zlib import crc32
 
-from raftkv.kv import glob
-from raftkv.kv.glob import Pattern
-from raftkv.kv.scan import MAX_PATTERN_BYTES
+from raftkv.kv.algorithms import glob
+from raftkv.kv.algorithms.cursor import MAX_PATTERN_BYTES
+from raftkv.kv.algorithms.glob import Pattern
 from tests.fuzz.checks import expect, steps_of
 from tests.fuzz.target import Target
 

@@ -12,7 +12,7 @@ from random import Random
 import google_crc32c
 import msgspec
 
-from raftkv.codec.record import (
+from raftkv.codec.wal_record import (
     DATA_OFFSET,
     GROUP_BYTES,
     RECORD_BYTES,

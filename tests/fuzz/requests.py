@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from raftkv.codec.resp import BEFORE_AUTHENTICATION, RequestLimits, RequestParser, encode_replies, whole_requests
-from raftkv.kv.commands import CommandError, Kind, decode_logged, encode_commands, parse_request
+from raftkv.kv.commands.table import CommandError, Kind, decode_logged, encode_commands, parse_request
 from raftkv.kv.replies import Failure
 from tests.fuzz.checks import bounded, expect, splits
 from tests.fuzz.target import Target
-from tests.router.stand import Stand
+from tests.router.harness import Stand
 
 SMALL = RequestLimits(max_arguments=12, max_bulk_bytes=4097, max_request_bytes=48 * 1024, max_line_bytes=1024)
 MOST_LOOKED_AT = 30

@@ -9,10 +9,10 @@ import click
 
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address
+from raftkv_cli.config.file import checked, parse_toml
+from raftkv_cli.config.options import AddressType, MembersType, Setting, as_text, found_in, settings_of
 from raftkv_cli.main import main
-from raftkv_cli.setting import AddressType, MembersType, Setting, as_text, found_in, settings_of
-from raftkv_cli.settings_file import checked, parse_toml
-from tests.cli.settings import WHOLE, Value, toml
+from tests.cli.config.settings import WHOLE, Value, toml
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
 

@@ -12,17 +12,17 @@ import google_crc32c
 import msgspec
 
 from raftkv.codec.envelope import wrap
-from raftkv.codec.peer import FileInfo, SnapshotChunk, SnapshotDone, SnapshotOffer, SnapshotWant, decode_value, encode_value
+from raftkv.codec.peer_messages import FileInfo, SnapshotChunk, SnapshotDone, SnapshotOffer, SnapshotWant, decode_value, encode_value
 from raftkv.errors import ProtocolError, RaftkvError, StorageError
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import NodeId, SnapshotMeta
-from raftkv.sim.disk import SimDisk
-from raftkv.sim.store import ModelEngine
-from raftkv.startup import snapshot_meta_of
-from raftkv.storage.checkpoint import CURRENT_MAGIC, Current, StateDirectory
-from raftkv.storage.damage import damage
-from raftkv.storage.staging import OFFER_MAGIC, Offer, Staging
-from raftkv.transfer import CHUNK_BYTES, SnapshotReceiver, SnapshotSender
+from raftkv.recovery.startup import snapshot_meta_of
+from raftkv.replica.snapshot_transfer import CHUNK_BYTES, SnapshotReceiver, SnapshotSender
+from raftkv.sim.env.disk import SimDisk
+from raftkv.sim.env.store import ModelEngine
+from raftkv.storage.state.damaged import damage
+from raftkv.storage.state.directory import CURRENT_MAGIC, Current, StateDirectory
+from raftkv.storage.state.snapshot_staging import OFFER_MAGIC, Offer, Staging
 from tests.fuzz.checks import Recipe, bounded, expect, last_piece, piece
 from tests.fuzz.target import Target
 

@@ -11,7 +11,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.fuzz import engine
-from tests.fuzz.planted import FAULTS, Fault
+from tests.fuzz.mutants import FAULTS, Fault
 from tests.fuzz.target import Target
 from tests.fuzz.targets import TARGETS
 from tests.scale import scaled

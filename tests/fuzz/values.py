@@ -5,7 +5,7 @@ The first byte of an input chooses who leads; the rest is one encoded value.
 
 from __future__ import annotations
 
-from raftkv.codec.peer import (
+from raftkv.codec.peer_messages import (
     Fence,
     FileInfo,
     ForwardWrites,
@@ -27,7 +27,7 @@ from raftkv.codec.peer import (
 )
 from raftkv.errors import ProtocolError
 from raftkv.kv.batch import Group
-from raftkv.kv.commands import Command, encode_commands, parse_request
+from raftkv.kv.commands.table import Command, encode_commands, parse_request
 from raftkv.raft.messages import (
     Append,
     AppendRejected,
@@ -45,7 +45,7 @@ from raftkv.raft.messages import (
 from raftkv.raft.types import Configuration, Entry, EntryKind, Member, SnapshotMeta
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
-from tests.router.stand import Stand
+from tests.router.harness import Stand
 
 _FOR_THE_ROUTER = (ForwardWrites, WritesRefused, ReadPointWant, ReadPointFound, ReadsRefused, Publish)
 SESSION = bytes(range(16))

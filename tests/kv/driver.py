@@ -7,15 +7,15 @@ import random
 from collections.abc import Iterable, Sequence
 
 from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, encode_batch
-from raftkv.kv.budget import TakesLong
-from raftkv.kv.commands import encode_commands, parse_request
-from raftkv.kv.machine import Applied, GroupReplies, KvMachine
+from raftkv.kv.commands.table import encode_commands, parse_request
+from raftkv.kv.cost_limits import TakesLong
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.sessions import LIMITS, Limits
+from raftkv.kv.state_machine import Applied, GroupReplies, KvMachine
 from raftkv.kv.store import Store
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.sim.disk import SimDisk
-from raftkv.sim.store import ModelStore
+from raftkv.sim.env.disk import SimDisk
+from raftkv.sim.env.store import ModelStore
 
 Request = str | Sequence[bytes]
 """A request as text, split at spaces, or as its arguments."""

@@ -2,11 +2,11 @@
 
 from typing import ClassVar
 
-from raftkv.kv import commands, families
 from raftkv.kv.command import Read, Write, machine_spec
 from raftkv.kv.command_codec import decoders_by_version
-from raftkv.kv.string_commands import Get, Set
-from raftkv.router import runs
+from raftkv.kv.commands import families, table
+from raftkv.kv.commands.strings import Get, Set
+from raftkv.router import pipeline_batching
 
 
 class NewSet(Write, frozen=True, array_like=True, gc=False, tag=9000):
@@ -30,11 +30,11 @@ class NewGet(Read, frozen=True, array_like=True, gc=False, tag=9001):
 
 
 def add_newer_commands(patch):
-    """Put both commands into the tables, as listing their family in `kv.families` would."""
+    """Put both commands into the tables, as listing their family in `kv.commands.families` would."""
     for name, kind, flags in (("newset", NewSet, "write"), ("newget", NewGet, "readonly")):
         spec = machine_spec(name, 2, lambda args, kind=kind: kind(args[1]), "A command of version 2", "string", flags)
-        patch.setitem(commands._BY_SPELLING, name.upper().encode(), spec)
-        patch.setitem(runs.PLAIN, name.upper().encode(), spec)
-    for module, classes in ((families, "COMMANDS"), (commands, "_CLASSES")):
+        patch.setitem(table._BY_SPELLING, name.upper().encode(), spec)
+        patch.setitem(pipeline_batching.PLAIN, name.upper().encode(), spec)
+    for module, classes in ((families, "COMMANDS"), (table, "_CLASSES")):
         patch.setattr(module, classes, (*getattr(module, classes), NewSet, NewGet))
         patch.setattr(module, "_decoders", decoders_by_version(getattr(module, classes)))

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from raftkv.kv.sessions import Limits
 from raftkv.kv.store import Store
-from raftkv.storage.store import RocksStore
+from raftkv.storage.state.rocksdb import RocksStore
 from tests.kv.driver import START_MS, Driver, Request, empty_store, group, rows_of
 
 LIMITS = Limits(age_ms=30_000)

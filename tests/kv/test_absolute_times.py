@@ -4,10 +4,10 @@ import pytest
 
 from raftkv.errors import StateDamaged
 from raftkv.kv.batch import FORMAT_VERSION, Batch, WallOffsets, encode_batch
-from raftkv.kv.commands import parse_request
-from raftkv.kv.crc64 import crc64
+from raftkv.kv.commands.table import parse_request
+from raftkv.kv.encoding import MAX_MS, OFFSETS_ROW
+from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.replies import OK
-from raftkv.kv.rows import MAX_MS, OFFSETS_ROW
 from tests.kv.driver import START_MS, Driver, arguments, rows_of
 
 YEAR = 365 * 86_400_000

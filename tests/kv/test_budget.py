@@ -2,13 +2,13 @@
 
 import pytest
 
-from raftkv.kv import budget, keyspace, v1_rules
-from raftkv.kv.budget import TakesLong
-from raftkv.kv.commands import needed_version, parse_request
-from raftkv.kv.crc64 import crc64
+from raftkv.kv import cost_limits, keyspace, v1_rules
+from raftkv.kv.commands.table import needed_version, parse_request
+from raftkv.kv.cost_limits import TakesLong
 from raftkv.kv.deferral import DEFERRED, count_applied
+from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.replies import OK, Failure
-from raftkv.sim.store import ModelStore
+from raftkv.sim.env.store import ModelStore
 from tests.kv.driver import Driver, arguments
 
 LONG = bytes(60_000)
@@ -34,7 +34,7 @@ def damaged_list():
 
 def test_each_command_has_its_own_limits(monkeypatch):
     """Only a command or transaction that is too large by itself fails. It names the limit and changes nothing."""
-    monkeypatch.setattr(budget, "MAX_STEPS", 50)
+    monkeypatch.setattr(cost_limits, "MAX_STEPS", 50)
     driver = Driver()
     driver.write([b"rpush", b"l", *numbers(40)])
     *fitting, refused, after = driver.write(*["lrem l 0 x"] * 5, transaction("incr n", "lrem l 0 x", "lrem l 0 x"), "incr n")
@@ -80,7 +80,7 @@ def test_work_beyond_elements_is_limited_from_version_2(monkeypatch, name):
         driver = Driver(version=version)
         driver.write(setup)
         with monkeypatch.context() as patch:
-            patch.setattr(budget, "MAX_WORK", 5_000)
+            patch.setattr(cost_limits, "MAX_WORK", 5_000)
             [replies[version]] = driver.write(transaction(*requests))
     assert isinstance(replies[1], list)
     assert "compute for more than 5000 steps" in replies[2].message

@@ -4,14 +4,14 @@ import msgspec
 import pytest
 
 from raftkv.errors import UnknownFormat
-from raftkv.kv import commands
 from raftkv.kv.batch import Group
-from raftkv.kv.commands import encode_commands, may_enter_log
-from raftkv.kv.machine import KvMachine
+from raftkv.kv.commands import table
+from raftkv.kv.commands.sessions import Once, OpenSession
+from raftkv.kv.commands.strings import Set
+from raftkv.kv.commands.table import encode_commands, may_enter_log
+from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.replies import OK, Failure
-from raftkv.kv.session_commands import Once, OpenSession
-from raftkv.kv.string_commands import Set
-from raftkv.kv.transactions import Transaction
+from raftkv.kv.state_machine import KvMachine
 from tests.kv.driver import SESSION, Driver, empty_store
 from tests.kv.newer_commands import NewSet, add_newer_commands
 
@@ -94,5 +94,5 @@ def test_an_empty_store_starts_at_version_1():
 
 def test_the_commands_of_version_1_are_frozen():
     """A new command must declare `since_version`, and a new option must be a new command: release 0.1.0 would skip its field."""
-    first = [each for each in commands._CLASSES if each.since_version == 1]
+    first = [each for each in table._CLASSES if each.since_version == 1]
     assert (len(first), sum(len(each.__struct_fields__) for each in first)) == (148, 411)

@@ -8,17 +8,18 @@ from typing import Any
 
 import pytest
 
-from raftkv.kv import budget, keyspace, list_elements, machine, v1_rules
-from raftkv.kv.budget import TakesLong
-from raftkv.kv.commands import parse_request
+from raftkv.kv import cost_limits, keyspace, state_machine, v1_rules
+from raftkv.kv.commands.table import parse_request
+from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.encoding import SET
 from raftkv.kv.expiry import MAX_BYTES
 from raftkv.kv.keyspace import ELEMENTS_PER_TURN, Changes
-from raftkv.kv.machine import STEPS_AT_ONCE, Turn
 from raftkv.kv.replies import Failure, SetReply
-from raftkv.kv.rows import SET
+from raftkv.kv.state_machine import STEPS_AT_ONCE, Turn
 from raftkv.kv.store import Ranges, Writes
+from raftkv.kv.types import list as list_elements
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.sim.store import ModelStore, ModelView
+from raftkv.sim.env.store import ModelStore, ModelView
 from tests.kv.driver import Driver, Request, arguments, batch, empty_store, group
 
 MANY = 20_000
@@ -123,7 +124,7 @@ def test_the_long_values_that_one_entry_reads_are_bounded(monkeypatch: pytest.Mo
     for number in range(20):
         driver.write(*[[part.replace(b"%d", b"%d" % number) for part in arguments(request)] for request in before])
     monkeypatch.setattr(v1_rules, "MAX_STEPS", 3 * (LONG >> 12))
-    monkeypatch.setattr(budget, "_LATE_STEPS", 3 * (LONG >> 12))
+    monkeypatch.setattr(cost_limits, "_LATE_STEPS", 3 * (LONG >> 12))
     with monkeypatch.context() as patch:
         reads = Reads(patch)
         replies = driver.write(*[text.replace("%d", str(number)) for number in range(20)])
@@ -139,7 +140,7 @@ def test_one_command_that_deletes_many_long_values_is_bounded(monkeypatch: pytes
     driver = Driver(version=1)
     driver.write(*[[b"set", b"k%d" % number, bytes(LONG)] for number in range(20)])
     monkeypatch.setattr(v1_rules, "MAX_STEPS", 3 * (LONG >> 12))
-    monkeypatch.setattr(budget, "_LATE_STEPS", 3 * (LONG >> 12))
+    monkeypatch.setattr(cost_limits, "_LATE_STEPS", 3 * (LONG >> 12))
     keys = " ".join(f"k{number}" for number in range(20))
     [reply] = driver.write(f"del {keys}")
     assert isinstance(reply, Failure)
@@ -232,7 +233,7 @@ def test_a_long_string_is_read_once(monkeypatch: pytest.MonkeyPatch, text: str) 
 @pytest.mark.parametrize("text", ["sinter" + " s" * 50, "sunion" + " s" * 50, "zunion 50" + " z" * 50, "zinter 50" + " z" * 50])
 def test_a_long_read_ends(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Also one that names a large set again and again: others wait for its thread."""
-    monkeypatch.setattr(machine, "STEPS_PER_LONG_READ", 20_000)
+    monkeypatch.setattr(state_machine, "STEPS_PER_LONG_READ", 20_000)
     driver = large(3000)
     assert driver.run(text) == Failure("ERR", "the command takes too long; ask for less")
     assert isinstance(driver.run("sinter s t"), SetReply)

@@ -13,10 +13,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftkv.kv.machine import KvMachine
-from raftkv.sim.disk import SimDisk
-from raftkv.sim.store import ModelStore
-from raftkv.storage.store import RocksStore
+from raftkv.kv.state_machine import KvMachine
+from raftkv.sim.env.disk import SimDisk
+from raftkv.sim.env.store import ModelStore
+from raftkv.storage.state.rocksdb import RocksStore
 from tests.kv.driver import Driver, empty_store, rows_of
 from tests.kv.replay import LIMITS, history
 from tests.scale import scaled

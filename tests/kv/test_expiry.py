@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from raftkv.kv.commands import parse_request
+from raftkv.kv.commands.table import parse_request
+from raftkv.kv.encoding import EXPIRIES, expiry_key
 from raftkv.kv.expiry import MAX_PER_BATCH
-from raftkv.kv.machine import KvMachine
 from raftkv.kv.replies import OK
-from raftkv.kv.rows import EXPIRIES, expiry_key
+from raftkv.kv.state_machine import KvMachine
 from tests.kv.driver import START_MS, Driver, LogEntry, rows_of
 
 

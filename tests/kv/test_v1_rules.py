@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.kv import applying, machine, session_commands, sessions, transactions, v1_rules
+from raftkv.kv import execute, sessions, state_machine, v1_rules
+from raftkv.kv.commands import sessions as session_commands
+from raftkv.kv.commands import transactions
 from raftkv.kv.replies import Failure
 from raftkv.kv.sessions import Limits
 from tests.kv.driver import Driver
@@ -52,7 +54,7 @@ this session is not known, or no more; the command had no effect
 
 def source_texts():
     """Every string in the state machine's source, with `{}` for the parts that vary."""
-    paths = [path for path in Path(machine.__file__).parent.rglob("*.py") if path != Path(v1_rules.__file__)]
+    paths = [path for path in Path(state_machine.__file__).parent.rglob("*.py") if path != Path(v1_rules.__file__)]
     nodes = [node for path in paths for node in ast.walk(ast.parse(path.read_text()))]
     joined = {"".join(part.value if isinstance(part, ast.Constant) else "{}" for part in node.values)
               for node in nodes if isinstance(node, ast.JoinedStr)}  # fmt: skip
@@ -97,7 +99,7 @@ def test_rewording_needs_only_rows(monkeypatch, version):
     before = history(version)
     rows = list(v1_rules.ERROR_TEXTS)
     for name in ("NO_SESSION", "GAP", "REPLY_LOST", "FORGOTTEN", "LEFT_OUT"):
-        modules = [each for each in (applying, machine, session_commands, sessions, transactions) if hasattr(each, name)]
+        modules = [each for each in (execute, state_machine, session_commands, sessions, transactions) if hasattr(each, name)]
         old = getattr(modules[0], name)
         rows.insert(0, (f"reworded {name}", v1_rules.frozen_error(old).message))
         for module in modules:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.mutants import (
     clocks,
     cluster,
+    components,
     core,
     deferral,
     directories,
@@ -16,7 +17,6 @@ from tests.mutants import (
     old_copies,
     order,
     overload,
-    parts,
     transactions,
     upgrades,
 )
@@ -40,7 +40,7 @@ MUTANTS: list[Mutant] = sorted(
         *old_copies.SHELF.mutants,
         *order.SHELF.mutants,
         *overload.SHELF.mutants,
-        *parts.MUTANTS,
+        *components.MUTANTS,
         *transactions.SHELF.mutants,
         *upgrades.SHELF.mutants,
     ],

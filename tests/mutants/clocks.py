@@ -2,28 +2,28 @@
 
 from raftkv.kv import wall_clocks
 from raftkv.kv.batch import WallOffsets
-from raftkv.kv.clock import LogClock
-from raftkv.kv.values import Values
+from raftkv.kv.keyspace_values import Values
+from raftkv.kv.log_clock import LogClock
 from raftkv.kv.wall_clocks import WallClocks
-from raftkv.router.proposals import Proposals
-from tests.kv import test_absolute_times, test_clock
-from tests.mutants import storms
+from raftkv.router.writes.proposer import Proposals
+from tests.kv import test_absolute_times, test_log_clock
+from tests.mutants import scenarios
 from tests.mutants.cluster import found
 from tests.mutants.mutant import Checks, Shelf
 from tests.router import test_clock as router_tests
-from tests.router import test_proposals
+from tests.router.writes import test_proposer
 
 SHELF = Shelf()
 plant = SHELF.plant
 
 
-@plant("51", by=found(storms.CLOCKS, "log's clock", "absolute times"))
+@plant("51", by=found(scenarios.CLOCKS, "log's clock", "absolute times"))
 def the_leaders_wall_clock_stamps_the_log(patch):
     """A leader whose clock is a year ahead stamps the log with it."""
     patch.setattr(LogClock, "stamp", lambda clock, log_ms, mono_ms: max(log_ms, clock.walls.own_base_ms + mono_ms))
 
 
-@plant("104", by=Checks((test_proposals.test_nothing_is_stamped_before_a_majority_of_clocks_is_known,)))
+@plant("104", by=Checks((test_proposer.test_nothing_is_stamped_before_a_majority_of_clocks_is_known,)))
 def a_leader_believes_its_own_clock(patch):
     """The first leader after a restart does not wait for the clocks of a majority."""
     patch.setattr(WallClocks, "median_range", lambda walls, values: (max(values),) * 2)
@@ -35,7 +35,7 @@ def reads_do_not_wait_for_the_clock(patch):
     patch.setattr(Proposals, "clock_runs", lambda proposals, now_ms: True)
 
 
-@plant("clock 1", by=found(storms.JUMPS, "log's clock"))
+@plant("clock 1", by=found(scenarios.JUMPS, "log's clock"))
 def a_new_leader_catches_up_with_the_wall_clocks(patch):
     """Every election moves the log's clock forward to the wall clocks."""
     original = LogClock.start
@@ -48,14 +48,14 @@ def a_new_leader_catches_up_with_the_wall_clocks(patch):
     patch.setattr(LogClock, "start", start)
 
 
-@plant("clock 2", by=found(storms.JUMPS, "log's clock"))
+@plant("clock 2", by=found(scenarios.JUMPS, "log's clock"))
 def a_recorded_step_counts_as_downtime(patch):
     """Downtime is measured without the offsets in the log."""
     original = LogClock._base_by_wall_clocks
     patch.setattr(LogClock, "_base_by_wall_clocks", lambda clock, term, log_ms, _, ms: original(clock, term, log_ms, WallOffsets(), ms))
 
 
-@plant("clock 2", by=Checks((test_clock.test_downtime_counts_and_a_recorded_step_does_not,)))
+@plant("clock 2", by=Checks((test_log_clock.test_downtime_counts_and_a_recorded_step_does_not,)))
 def downtime_is_not_counted(patch):
     """After a restart the clock goes on from the last stamp."""
     original = LogClock._base_by_wall_clocks
@@ -66,19 +66,19 @@ def downtime_is_not_counted(patch):
     )
 
 
-@plant("clock 2", by=Checks((test_clock.test_downtime_that_was_not_counted_at_once_is_never_counted,)))
+@plant("clock 2", by=Checks((test_log_clock.test_downtime_that_was_not_counted_at_once_is_never_counted,)))
 def voters_have_no_offsets_of_their_own(patch):
     """Downtime that one slow clock hid is made up for at the next restart."""
     patch.setattr(WallOffsets, "of", lambda offsets, voter: offsets.cluster_ms)
 
 
-@plant("clock 3", by=found(storms.JUMPS, "absolute times"))
+@plant("clock 3", by=found(scenarios.JUMPS, "absolute times"))
 def the_offset_never_changes(patch):
     """Absolute times keep meaning the wall clock from before a step."""
     patch.setattr(WallClocks, "distance_ms", lambda walls, base_ms: 0)
 
 
-@plant("clock 3", by=Checks((test_clock.test_absolute_times_follow_a_majority_of_the_voters,)))
+@plant("clock 3", by=Checks((test_log_clock.test_absolute_times_follow_a_majority_of_the_voters,)))
 def standbys_outvote_voters(patch):
     """Every known wall clock counts."""
     patch.setattr(WallClocks, "voter_bases", lambda walls: dict(walls._bases))
@@ -90,13 +90,13 @@ def absolute_times_are_not_converted(patch):
     patch.setattr(Values, "to_log_time", lambda values, wall_ms: wall_ms)
 
 
-@plant("clock 4", by=Checks((test_clock.test_delayed_reports_do_not_change_the_offsets,)))
+@plant("clock 4", by=Checks((test_log_clock.test_delayed_reports_do_not_change_the_offsets,)))
 def a_delayed_report_is_a_step(patch):
     """The newest report is believed, however late it arrived."""
     patch.setattr(wall_clocks._Peer, "sample", wall_clocks._Peer.__init__)
 
 
-@plant("clock 4", by=Checks((test_clock.test_the_offset_survives_monotonic_clocks_of_another_rate,)))
+@plant("clock 4", by=Checks((test_log_clock.test_the_offset_survives_monotonic_clocks_of_another_rate,)))
 def small_differences_add_up(patch):
     """The clock is not slewed."""
     patch.setattr(LogClock, "slew", lambda clock, recorded, mono_ms: None)

@@ -1,4 +1,4 @@
-"""Faults planted in whole nodes, which the simulator has to find: see `tests.mutants.storms` for where it looks.
+"""Faults planted in whole nodes, which the simulator has to find: see `tests.mutants.scenarios` for where it looks.
 
 Each breaks one rule, in a patched method. The rules that are named with it are those of the simulator by which it may be noticed.
 """
@@ -13,53 +13,55 @@ from typing import Any, cast
 import pytest
 from msgspec.structs import replace
 
-from raftkv import divergence, replica, startup
-from raftkv.applying import apply_entry
-from raftkv.codec.peer import Fence, ReadPointFound, ReadPointWant
-from raftkv.kv import hash_commands, list_commands, set_commands, sorted_set
-from raftkv.kv import machine as machine_module
+from raftkv.codec.peer_messages import Fence, ReadPointFound, ReadPointWant
+from raftkv.kv import state_machine as machine_module
 from raftkv.kv.batch import Batch
-from raftkv.kv.collection import Collection
-from raftkv.kv.counter_commands import IncrementBy
+from raftkv.kv.commands import hashes, lists, sets
+from raftkv.kv.commands.sessions import Once
+from raftkv.kv.commands.string_counters import IncrementBy
 from raftkv.kv.digest import Pair, Verdict, verdict
+from raftkv.kv.encoding import EXPIRIES, STATE_ROW, VALUES, VALUES_END, decode_expiry_key, expiry_key, value_key
 from raftkv.kv.keyspace import Changes
-from raftkv.kv.list_elements import element, pop
-from raftkv.kv.machine import Applied, KvMachine, Turns
 from raftkv.kv.replies import NO_ARRAY, OK, Reply, fail
-from raftkv.kv.rows import EXPIRIES, STATE_ROW, VALUES, VALUES_END, decode_expiry_key, expiry_key, value_key
-from raftkv.kv.session_commands import Once
 from raftkv.kv.sessions import SessionChanges, Sessions
+from raftkv.kv.state_machine import Applied, KvMachine, Turns
 from raftkv.kv.store import Ranges, Rows, Writes
+from raftkv.kv.types import zset
+from raftkv.kv.types.collection import Collection
+from raftkv.kv.types.list import element, pop
 from raftkv.raft import eligibility
 from raftkv.raft.leader import Leader
 from raftkv.raft.membership import View
 from raftkv.raft.messages import AppendResponse, Message
 from raftkv.raft.node import Raft
-from raftkv.raft.reads import Reads as Rounds
+from raftkv.raft.read_index import Reads as Rounds
 from raftkv.raft.ready import Ready
 from raftkv.raft.types import HardState, Index, SnapshotMeta
-from raftkv.router.dispatch import Dispatch
+from raftkv.recovery import startup
+from raftkv.replica import consistency_check, replica
+from raftkv.replica.applier import apply_entry
+from raftkv.router.blocked_clients import Waiter
 from raftkv.router.reads import Reads
 from raftkv.router.router import Router
-from raftkv.router.waiting import Waiter
-from raftkv.router.writes import OwnWrites, Sealed
+from raftkv.router.writes.dispatch import Dispatch
+from raftkv.router.writes.session import OwnWrites, Sealed
+from raftkv.sim.checkers.observed_machine import WatchedMachine
 from raftkv.sim.cluster import Outcome
-from raftkv.sim.disk import SimDisk
-from raftkv.sim.log import SimLog
-from raftkv.sim.machine import WatchedMachine
+from raftkv.sim.env.disk import SimDisk
+from raftkv.sim.env.store import ModelStore
+from raftkv.sim.env.wal_writer import SimLog
 from raftkv.sim.node import SimNode
-from raftkv.sim.store import ModelStore
-from raftkv.storage import replay
-from raftkv.storage.manifest import store_manifest
-from raftkv.storage.plan import LogWrite
-from raftkv.storage.recovery import TailAction, TailFacts, decide_tail
-from raftkv.storage.wal import Wal
-from tests.kv import test_client_sessions as client_sessions
-from tests.kv import test_machine, test_sessions
-from tests.mutants import storms
+from raftkv.storage.wal import replay
+from raftkv.storage.wal.manifest import store_manifest
+from raftkv.storage.wal.recovery_rules import TailAction, TailFacts, decide_tail
+from raftkv.storage.wal.wal import Wal
+from raftkv.storage.wal.write_plan import LogWrite
+from tests.kv import test_sessions, test_state_machine
+from tests.kv.commands import test_client_sessions as client_sessions
+from tests.mutants import scenarios
 from tests.mutants.mutant import Checks, Plant, Shelf, Storms, nothing
-from tests.router import test_waiting as waiting
-from tests.sim.storms import LIBRARIES
+from tests.router import test_blocked_clients as waiting
+from tests.sim.scenarios import LIBRARIES
 
 SHELF = Shelf()
 plant = SHELF.plant
@@ -100,7 +102,7 @@ def few_elections(outcome: Outcome) -> str | None:
 # Votes, terms and the log: what is on the disk.
 
 
-@plant("3", by=found(storms.CRASHES, "durable first", "apply durable"))
+@plant("3", by=found(scenarios.CRASHES, "durable first", "apply durable"))
 def the_log_reports_what_it_has_queued(patch: pytest.MonkeyPatch) -> None:
     """The log says that a write is durable when it is queued."""
     submit = SimLog.submit
@@ -112,13 +114,13 @@ def the_log_reports_what_it_has_queued(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SimLog, "submit", eager)
 
 
-@plant("1", "2", by=found(storms.CRASHES, "durable first", "one vote"))
+@plant("1", "2", by=found(scenarios.CRASHES, "durable first", "one vote"))
 def the_hard_state_is_not_written(patch: pytest.MonkeyPatch) -> None:
     """Term and vote never reach the disk."""
     _change_writes(patch, lambda write: replace(write, hard_state=None))
 
 
-@plant("2", by=found(storms.CRASHES, "durable first", "one vote"))
+@plant("2", by=found(scenarios.CRASHES, "durable first", "one vote"))
 def the_vote_is_not_written(patch: pytest.MonkeyPatch) -> None:
     """The term reaches the disk and the vote does not."""
     _change_writes(patch, lambda write: replace(write, hard_state=write.hard_state and HardState(write.hard_state.term)))
@@ -131,7 +133,7 @@ def _change_writes(patch: pytest.MonkeyPatch, change: Callable[[LogWrite], LogWr
 
 @plant(
     "storage 1",
-    by=found(storms.BLACKOUTS, *LOST, "no failure", "acknowledged writes", "restart", "one vote", "equal states"),
+    by=found(scenarios.BLACKOUTS, *LOST, "no failure", "acknowledged writes", "restart", "one vote", "equal states"),
 )
 def the_disk_lies(patch: pytest.MonkeyPatch) -> None:
     """Nothing that the disk reports as durable is."""
@@ -144,13 +146,13 @@ def the_disk_lies(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SimNode, "start", lying)
 
 
-@plant("35", "storage 1", by=found(storms.COMPACTION, "restart", "no failure", "state kept", "kept", "one vote"))
+@plant("35", "storage 1", by=found(scenarios.COMPACTION, "restart", "no failure", "state kept", "kept", "one vote"))
 def directories_are_not_synced(patch: pytest.MonkeyPatch) -> None:
     """Files are created and renamed, and the names never reach the disk."""
     patch.setattr(SimDisk, "sync_directory", lambda disk, path: None)
 
 
-@plant("54", "storage 2", by=Storms(LOST, storms.POWER, storms.rotten_tails))
+@plant("54", "storage 2", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
 def a_bad_last_group_is_taken_for_torn(patch: pytest.MonkeyPatch) -> None:
     """A node drops a last group that it cannot judge, and thinks nothing of it."""
 
@@ -161,7 +163,7 @@ def a_bad_last_group_is_taken_for_torn(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(replay, "decide_tail", trusting)
 
 
-@plant("54", "68", by=Storms(("doubt",), storms.POWER, storms.rotten_tails))
+@plant("54", "68", by=Storms(("doubt",), scenarios.POWER, scenarios.rotten_tails))
 def a_suspect_node_counts(patch: pytest.MonkeyPatch) -> None:
     """A node that doubts its log says of its acknowledgements that they count."""
     original = Raft.send_after_persist
@@ -174,7 +176,7 @@ def a_suspect_node_counts(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "send_after_persist", send)
 
 
-@plant("69", by=Storms(LOST, storms.POWER, storms.rotten_tails))
+@plant("69", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
 def a_word_of_the_leader_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
     """A suspect node counts again as soon as it hears from a leader, whatever it holds."""
 
@@ -185,7 +187,7 @@ def a_word_of_the_leader_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "clear_suspicion", clear)
 
 
-@plant("70", by=Storms(LOST, storms.POWER, storms.rotten_tails))
+@plant("70", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
 def a_restart_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
     """That the node is suspect is not written down, so the next start knows nothing of it."""
     patch.setattr(replay, "store_manifest", lambda disk, path, manifest: store_manifest(disk, path, replace(manifest, suspect=None)))
@@ -194,26 +196,26 @@ def a_restart_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
 # Elections and commitment.
 
 
-@plant("9", by=found(storms.ISOLATIONS, "majority", "log matching", "leader completeness"))
+@plant("9", by=found(scenarios.ISOLATIONS, "majority", "log matching", "leader completeness"))
 def the_fastest_node_is_a_quorum(patch: pytest.MonkeyPatch) -> None:
     """An entry is committed when one node has it."""
     patch.setattr(View, "agreed", lambda view, reached: max(reached.values(), default=0))
 
 
-@plant("56", by=found(storms.CRASHES, "membership"))
+@plant("56", by=found(scenarios.CRASHES, "membership"))
 def the_configuration_is_forgotten_at_a_start(patch: pytest.MonkeyPatch) -> None:
     """Not the log says at the start who decides, but a state that may be older."""
     stored = startup._stored
     patch.setattr(startup, "_stored", lambda *arguments: replace(stored(*arguments), configurations=()))
 
 
-@plant("92", by=found(storms.QUIET, "liveness"))
+@plant("92", by=found(scenarios.QUIET, "liveness"))
 def nobody_stands_for_election(patch: pytest.MonkeyPatch) -> None:
     """Whoever could win an election follows nobody instead."""
     patch.setattr(Raft, "become_candidate", lambda raft, transfer=False: raft.become_follower(raft.term, None))
 
 
-@plant("45", by=found(storms.LAST_RESORT, "liveness"))
+@plant("45", by=found(scenarios.LAST_RESORT, "liveness"))
 def a_node_without_state_never_leads(patch: pytest.MonkeyPatch) -> None:
     """Of a majority that is up, the node with the only complete log has lost its state, and does not stand for election."""
     patch.setattr(eligibility, "is_last_resort", lambda raft: False)
@@ -222,7 +224,7 @@ def a_node_without_state_never_leads(patch: pytest.MonkeyPatch) -> None:
 # Sessions, and what clients are told.
 
 
-@plant("23", by=found(storms.ELECTIONS, "acknowledged writes", "linearizable reads", "final state", "counters", "reply"))
+@plant("23", by=found(scenarios.ELECTIONS, "acknowledged writes", "linearizable reads", "final state", "counters", "reply"))
 def numbers_of_commands_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """A command that is in the log twice takes effect twice."""
     patch.setattr(SessionChanges, "missing", lambda changes, group: 0)
@@ -234,7 +236,7 @@ def numbers_of_a_clients_commands_are_ignored(patch: pytest.MonkeyPatch) -> None
     patch.setattr(Once, "apply_in", lambda write, sessions, execute: execute(write.command))
 
 
-@plant("57", by=found(storms.ELECTIONS, "exactly once", "acknowledged writes", "counters", "linearizable reads"))
+@plant("57", by=found(scenarios.ELECTIONS, "exactly once", "acknowledged writes", "counters", "linearizable reads"))
 def a_new_session_for_what_is_sent_again(patch: pytest.MonkeyPatch) -> None:
     """What is sent again after a failover gets another session and other numbers."""
     resend = OwnWrites.resend
@@ -246,7 +248,7 @@ def a_new_session_for_what_is_sent_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(OwnWrites, "resend", forgetful)
 
 
-@plant("65", by=found(storms.ABANDONING, "exactly once", "acknowledged writes", "counters", "linearizable reads"))
+@plant("65", by=found(scenarios.ABANDONING, "exactly once", "acknowledged writes", "counters", "linearizable reads"))
 def a_lost_session_takes_its_window_along(patch: pytest.MonkeyPatch) -> None:
     """When a session cannot go on, what was in flight in it starts anew in the next one, although it may have happened."""
     patch.setattr(OwnWrites, "_abandon", _renumber)
@@ -255,19 +257,19 @@ def a_lost_session_takes_its_window_along(patch: pytest.MonkeyPatch) -> None:
 def _renumber(writes: Any) -> None:
     writes._begin_session()
     for sealed in writes._window:
-        sealed.group = storms.renumbered(sealed.group, writes.session, writes._next_sequence)
+        sealed.group = scenarios.renumbered(sealed.group, writes.session, writes._next_sequence)
         writes._next_sequence += sealed.group.count
         sealed.first_sent_ms = 1 << 62  # a new session is not old
     writes._next = 0
 
 
-@plant("81", by=found(storms.ELECTIONS, "acknowledged writes", "reply", "no failure", "counters"))
+@plant("81", by=found(scenarios.ELECTIONS, "acknowledged writes", "reply", "no failure", "counters"))
 def a_process_goes_on_in_the_session_of_the_last(patch: pytest.MonkeyPatch) -> None:
     """A process that starts again uses the session of the one before it, from number 1."""
     patch.setattr(SimNode, "_session", lambda node: node.name.encode().rjust(16))
 
 
-@plant("82", by=found(storms.QUIET, "acknowledged writes", "reply", "order of replies"))
+@plant("82", by=found(scenarios.QUIET, "acknowledged writes", "reply", "order of replies"))
 def answers_leave_before_the_entry_is_applied(patch: pytest.MonkeyPatch) -> None:
     """A client is told OK when its write has been sent."""
     transmitted = OwnWrites.transmitted
@@ -280,7 +282,7 @@ def answers_leave_before_the_entry_is_applied(patch: pytest.MonkeyPatch) -> None
     patch.setattr(OwnWrites, "transmitted", hasty)
 
 
-@plant("83", by=found(storms.HURRIED, "definite refusal", "counters"))
+@plant("83", by=found(scenarios.HURRIED, "definite refusal", "counters"))
 def no_is_said_of_what_may_have_happened(patch: pytest.MonkeyPatch) -> None:
     """A write that left this node is answered CLUSTERDOWN when its time is over."""
     expire = OwnWrites.expire
@@ -294,7 +296,7 @@ def no_is_said_of_what_may_have_happened(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(OwnWrites, "expire", certain)
 
 
-@plant("28", by=Storms(("no failure",), storms.QUIET, storms.broken_clients))
+@plant("28", by=Storms(("no failure",), scenarios.QUIET, scenarios.broken_clients))
 def clients_are_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) -> None:
     """Replies are handed over in the middle of applying, so a client's error reaches the one who applies."""
     applied = Router.applied
@@ -308,7 +310,7 @@ def clients_are_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) ->
     patch.setattr(Router, "applied", hasty)
 
 
-@plant("72", by=Storms(("outcome",), storms.MANY_WRITERS, judge=nothing_refused))
+@plant("72", by=Storms(("outcome",), scenarios.MANY_WRITERS, judge=nothing_refused))
 def what_is_held_back_is_never_flushed(patch: pytest.MonkeyPatch) -> None:
     """Writes that wait for others to join them wait for ever."""
     patch.setattr(Dispatch, "_gathering", lambda dispatch: dispatch._writes.crowded)
@@ -317,26 +319,26 @@ def what_is_held_back_is_never_flushed(patch: pytest.MonkeyPatch) -> None:
 # Reads.
 
 
-@plant("24", by=found(storms.PAUSES, "linearizable reads"))
+@plant("24", by=found(scenarios.PAUSES, "linearizable reads"))
 def reads_need_no_round(patch: pytest.MonkeyPatch) -> None:
     """A leader that was paused or cut off believes that it still leads."""
     patch.setattr(Leader, "read_index", lambda leader, context, lease: leader._raft.answer_read(context, leader._raft.log.committed))
 
 
-@plant("26", by=found(storms.HANDOVERS, "linearizable reads"))
+@plant("26", by=found(scenarios.HANDOVERS, "linearizable reads"))
 def reads_before_the_first_commit_of_a_term(patch: pytest.MonkeyPatch) -> None:
     """A new leader reads at the commit index that it happens to know."""
     patch.setattr(Leader, "_committed_own_term", property(lambda leader: True))
 
 
-@plant("73", by=found(storms.SLOW_DISKS, "linearizable reads"))
+@plant("73", by=found(scenarios.SLOW_DISKS, "linearizable reads"))
 def reads_do_not_wait_for_their_index(patch: pytest.MonkeyPatch) -> None:
     """A confirmed read is executed whatever has been applied; entries that are applied in later turns are missing."""
     read_point = Reads.read_point
     patch.setattr(Reads, "read_point", lambda reads, number, index, clock_ms=None: read_point(reads, number, 0, clock_ms))
 
 
-@plant("24", by=found(storms.SPLITS, "linearizable reads"))
+@plant("24", by=found(scenarios.SPLITS, "linearizable reads"))
 def a_read_point_needs_no_round(patch: pytest.MonkeyPatch) -> None:
     """A leader that was paused or cut off tells other nodes at once what it believes to be committed."""
 
@@ -346,7 +348,7 @@ def a_read_point_needs_no_round(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Reads, "asked_by", asked_by)
 
 
-@plant("24", by=Storms(("linearizable reads",), storms.LEASES, storms.lease_reads))
+@plant("24", by=Storms(("linearizable reads",), scenarios.LEASES, scenarios.lease_reads))
 def a_lease_never_ends(patch: pytest.MonkeyPatch) -> None:
     """Once confirmed, a lease holds for as long as the node believes that it leads."""
     patch.setattr(Rounds, "has_lease", lambda reads, tick: reads._lease_until >= 0)
@@ -355,7 +357,7 @@ def a_lease_never_ends(patch: pytest.MonkeyPatch) -> None:
 # Applying, and the state.
 
 
-@plant("21", by=found(storms.CRASHES, "final state", "equal states", "linearizable reads", "healthy replicas", "counters"))
+@plant("21", by=found(scenarios.CRASHES, "final state", "equal states", "linearizable reads", "healthy replicas", "counters"))
 def the_position_is_written_apart(patch: pytest.MonkeyPatch) -> None:
     """The applied index is written after the data, in a batch of its own."""
     write = ModelStore.write
@@ -367,7 +369,7 @@ def the_position_is_written_apart(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ModelStore, "write", split)
 
 
-@plant("22", by=found(storms.QUIET, "equal states", "final state", "log's clock"))
+@plant("22", by=found(scenarios.QUIET, "equal states", "final state", "log's clock"))
 def a_state_depends_on_its_node(patch: pytest.MonkeyPatch) -> None:
     """One node's clock is ahead when it applies."""
     apply = WatchedMachine.apply_in_turns
@@ -380,7 +382,7 @@ def a_state_depends_on_its_node(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(WatchedMachine, "apply_in_turns", local)
 
 
-@plant("61", by=found(storms.QUIET, "equal states", "healthy replicas"))
+@plant("61", by=found(scenarios.QUIET, "equal states", "healthy replicas"))
 def one_node_follows_newer_rules(patch: pytest.MonkeyPatch) -> None:
     """During a rolling upgrade the new program follows its new rules before the log says so."""
     apply, increment = WatchedMachine.apply_in_turns, IncrementBy.apply
@@ -407,7 +409,7 @@ def one_node_follows_newer_rules(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(IncrementBy, "apply", new_rules)
 
 
-@plant("27", by=found(storms.FAILING, "no failure"))
+@plant("27", by=found(scenarios.FAILING, "no failure"))
 def a_command_that_fails_stops_the_machine(patch: pytest.MonkeyPatch) -> None:
     """An error of a command leaves the machine as if it were one of the machine underneath."""
 
@@ -432,13 +434,13 @@ def half_way(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(IncrementBy, "apply", apply)
 
 
-@plant("59", by=Storms(("final state", "linearizable reads"), storms.FAILING, half_way))
+@plant("59", by=Storms(("final state", "linearizable reads"), scenarios.FAILING, half_way))
 def half_of_a_failed_command_stays(patch: pytest.MonkeyPatch) -> None:
     """What a command did before it failed is not taken back."""
     patch.setattr(Changes, "rollback", lambda changes: None)
 
 
-@plant("55", by=found(storms.CRASHES, "apply durable", "invariant", "no failure"))
+@plant("55", by=found(scenarios.CRASHES, "apply durable", "invariant", "no failure"))
 def entries_are_applied_when_they_are_handed_out(patch: pytest.MonkeyPatch) -> None:
     """The state machine runs ahead of the durable log."""
     execute = replica.Replica._execute
@@ -452,7 +454,7 @@ def entries_are_applied_when_they_are_handed_out(patch: pytest.MonkeyPatch) -> N
     patch.setattr(replica.Replica, "_execute", eager)
 
 
-@plant("76", by=found(storms.QUIET, "final state", "linearizable reads", "reply"))
+@plant("76", by=found(scenarios.QUIET, "final state", "linearizable reads", "reply"))
 def an_index_row_deletes_whatever_has_its_key(patch: pytest.MonkeyPatch) -> None:
     """A row of the expiry index that no longer matches the value of its key deletes it all the same."""
 
@@ -464,7 +466,7 @@ def an_index_row_deletes_whatever_has_its_key(patch: pytest.MonkeyPatch) -> None
     patch.setattr(machine_module, "delete_due", delete_due)
 
 
-@plant("93", by=Checks((partial(test_sessions.test_a_jump_of_the_clock_makes_no_session_old, storms.YEAR_MS),)))
+@plant("93", by=Checks((partial(test_sessions.test_a_jump_of_the_clock_makes_no_session_old, scenarios.YEAR_MS),)))
 def sessions_age_by_the_logs_clock(patch: pytest.MonkeyPatch) -> None:
     """When the log's clock jumps by more than the age of a session, what is sent again opens the session again."""
     patch.setattr(Sessions, "clock_after", lambda sessions, clock_ms, passed_ms: clock_ms + passed_ms)
@@ -473,7 +475,7 @@ def sessions_age_by_the_logs_clock(patch: pytest.MonkeyPatch) -> None:
 # Lists.
 
 
-@plant("lists 2", by=found(storms.LISTS, "acknowledged writes", "linearizable reads", "reply"))
+@plant("lists 2", by=found(scenarios.LISTS, "acknowledged writes", "linearizable reads", "reply"))
 def a_pop_takes_nothing(patch: pytest.MonkeyPatch) -> None:
     """On every replica alike, a pop answers the element at the end of a list of several, which stays."""
 
@@ -482,7 +484,7 @@ def a_pop_takes_nothing(patch: pytest.MonkeyPatch) -> None:
             return [element(changes, elements, 0 if left else elements.count - 1)]
         return pop(changes, elements, count, left=left)
 
-    patch.setattr(list_commands, "pop", keep)
+    patch.setattr(lists, "pop", keep)
 
 
 @plant("lists 3", by=Checks((client_sessions.test_a_pop_that_finds_nothing_leaves_its_number_free,)))
@@ -500,16 +502,16 @@ def waiting_ends_without_a_trace(patch: pytest.MonkeyPatch) -> None:
 # Collections.
 
 
-@plant("sorted sets 1", by=found(storms.SORTED_SETS, "linearizable reads"))
+@plant("sorted sets 1", by=found(scenarios.SORTED_SETS, "linearizable reads"))
 def members_are_in_their_old_places_too(patch: pytest.MonkeyPatch) -> None:
     """On every replica alike, a member of a sorted set that gets another score, or is removed, also stays where the old one had put it."""
-    patch.setattr(sorted_set, "drop_place", lambda changes, found, member, score: None)
+    patch.setattr(zset, "drop_place", lambda changes, found, member, score: None)
 
 
 # The log's clock.
 
 
-@plant("71", by=Checks((test_machine.test_the_clock_follows_the_largest_stamp,)))
+@plant("71", by=Checks((test_state_machine.test_the_clock_follows_the_largest_stamp,)))
 def the_machine_follows_a_stamp_that_goes_back(patch: pytest.MonkeyPatch) -> None:
     """The log's clock goes back when a new leader's stamp is older, and what has expired is there again."""
     decode = KvMachine._decode
@@ -525,7 +527,7 @@ def the_machine_follows_a_stamp_that_goes_back(patch: pytest.MonkeyPatch) -> Non
 # Snapshots, compaction, and a full disk.
 
 
-@plant("31", by=found(storms.SNAPSHOTS, "final state", "equal states", "linearizable reads", "healthy replicas", "acknowledged writes"))
+@plant("31", by=found(scenarios.SNAPSHOTS, "final state", "equal states", "linearizable reads", "healthy replicas", "acknowledged writes"))
 def a_position_without_the_data(patch: pytest.MonkeyPatch) -> None:
     """A snapshot lacks something of what its position says."""
     checkpoint = ModelStore.checkpoint
@@ -540,7 +542,7 @@ def a_position_without_the_data(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ModelStore, "checkpoint", hollow)
 
 
-@plant("75", by=found(storms.SNAPSHOTS, "final state", "equal states", "linearizable reads", "healthy replicas", "acknowledged writes"))
+@plant("75", by=found(scenarios.SNAPSHOTS, "final state", "equal states", "linearizable reads", "healthy replicas", "acknowledged writes"))
 def a_checkpoint_says_an_older_index(patch: pytest.MonkeyPatch) -> None:
     """A checkpoint holds the rows of one index and the position of the one before it."""
     write, checkpoint = ModelStore.write, ModelStore.checkpoint
@@ -566,7 +568,7 @@ def a_checkpoint_says_an_older_index(patch: pytest.MonkeyPatch) -> None:
     "32",
     "55",
     by=found(
-        storms.CRASHES_IN_OPERATIONS,
+        scenarios.CRASHES_IN_OPERATIONS,
         *("no failure", "invariant", "apply durable", "state machine safety"),
     ),
 )
@@ -576,7 +578,7 @@ def log_and_state_are_not_reconciled(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(startup, "reconcile", lambda begin, last, applied, *terms, fenced: lost if applied < begin else fits)
 
 
-@plant("storage 10", by=found(storms.SNAPSHOTS, "no failure", "invariant", "apply durable", "liveness"))
+@plant("storage 10", by=found(scenarios.SNAPSHOTS, "no failure", "invariant", "apply durable", "liveness"))
 def a_lost_state_is_not_asked_for(patch: pytest.MonkeyPatch) -> None:
     """A node whose state is older than its log goes on as if it were whole."""
     reconcile = startup.reconcile
@@ -588,13 +590,13 @@ def a_lost_state_is_not_asked_for(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(startup, "reconcile", hopeful)
 
 
-@plant("36", by=found(storms.COMPACTION, "state kept"))
+@plant("36", by=found(scenarios.COMPACTION, "state kept"))
 def the_log_is_cut_before_the_state_is_flushed(patch: pytest.MonkeyPatch) -> None:
     """The log forgets what the state holds only in memory."""
     patch.setattr(ModelStore, "flush", lambda store: None)
 
 
-@plant("74", by=Storms(("no failure", "invariant", "equal states", "state machine safety"), storms.REOPENING, storms.slow_reopening))
+@plant("74", by=Storms(("no failure", "invariant", "equal states", "state machine safety"), scenarios.REOPENING, scenarios.slow_reopening))
 def a_snapshot_is_installed_while_the_store_opens_again(patch: pytest.MonkeyPatch) -> None:
     """A snapshot does not wait until the log has been replayed into a store that had no space."""
     install = replica.Replica._install
@@ -607,7 +609,7 @@ def a_snapshot_is_installed_while_the_store_opens_again(patch: pytest.MonkeyPatc
     patch.setattr(replica.Replica, "_install", hasty)
 
 
-@plant("storage 7", by=found(storms.FULL, "liveness"))
+@plant("storage 7", by=found(scenarios.FULL, "liveness"))
 def space_that_comes_back_is_not_noticed(patch: pytest.MonkeyPatch) -> None:
     """A node whose disk was full stays as it is when there is space again."""
     patch.setattr(replica.Replica, "_reopen", lambda self: None)
@@ -616,7 +618,7 @@ def space_that_comes_back_is_not_noticed(patch: pytest.MonkeyPatch) -> None:
 # Divergence.
 
 
-@plant("50", by=Storms(("fencing",), storms.DIVERGENCE))
+@plant("50", by=Storms(("fencing",), scenarios.DIVERGENCE))
 def the_leader_is_right(patch: pytest.MonkeyPatch) -> None:
     """Whoever differs from the leader is rebuilt."""
 
@@ -627,22 +629,22 @@ def the_leader_is_right(patch: pytest.MonkeyPatch) -> None:
         wrong = [node for node, pairs in reports.items() if any(own.get(index, digest) != digest for index, digest in pairs)]
         return None if verdict_ is None else Verdict(verdict_.index, tuple(sorted(wrong)))
 
-    patch.setattr(divergence, "verdict", believe)
+    patch.setattr(consistency_check, "verdict", believe)
 
 
-@plant("50", by=Storms(("fencing", "liveness"), storms.DIVERGENCE))
+@plant("50", by=Storms(("fencing", "liveness"), scenarios.DIVERGENCE))
 def those_who_report_are_a_majority(patch: pytest.MonkeyPatch) -> None:
     """The largest group among those that report is believed, however few they are."""
-    patch.setattr(divergence, "verdict", lambda reports, members: verdict(reports, sorted(reports)[:1]))
+    patch.setattr(consistency_check, "verdict", lambda reports, members: verdict(reports, sorted(reports)[:1]))
 
 
-@plant("50", by=Storms(("liveness",), storms.DIVERGENCE))
+@plant("50", by=Storms(("liveness",), scenarios.DIVERGENCE))
 def nobody_compares(patch: pytest.MonkeyPatch) -> None:
     """Digests are told, and no leader looks at them."""
     patch.setattr(replica.Replica, "_judge", lambda self: None)
 
 
-@plant("50", by=Storms(("fenced",), storms.DIVERGENCE))
+@plant("50", by=Storms(("fenced",), scenarios.DIVERGENCE))
 def a_wrong_state_is_served(patch: pytest.MonkeyPatch) -> None:
     """A node answers from its state until another one arrives, though it knows that it is wrong."""
 
@@ -652,13 +654,13 @@ def a_wrong_state_is_served(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(replica.Replica, "ready_to_serve", property(serves))
 
 
-@plant("78", by=Storms(("liveness",), storms.DIVERGENCE))
+@plant("78", by=Storms(("liveness",), scenarios.DIVERGENCE))
 def a_fenced_node_does_not_ask(patch: pytest.MonkeyPatch) -> None:
     """A node whose state is wrong waits for another one and asks nobody."""
     patch.setattr(Raft, "ask_for_snapshot", lambda raft, leader: None)
 
 
-@plant("66", by=Storms(("fencing",), storms.ELECTIONS, storms.false_fences))
+@plant("66", by=Storms(("fencing",), scenarios.ELECTIONS, scenarios.false_fences))
 def anybodys_fence_is_believed(patch: pytest.MonkeyPatch) -> None:
     """A node rebuilds its state because somebody says so who does not lead."""
     receive = replica.Replica.receive
@@ -679,11 +681,11 @@ def removed_elements_stay(patch: pytest.MonkeyPatch) -> None:
     def remove(changes: Changes, collection: Collection, names: Sequence[bytes]) -> int:
         return sum(changes.row(row) is not None for row in map(collection.hashed, names))
 
-    patch.setattr(hash_commands, "remove_named", remove)
-    patch.setattr(set_commands, "remove_named", remove)
+    patch.setattr(hashes, "remove_named", remove)
+    patch.setattr(sets, "remove_named", remove)
 
 
-@plant("hashes and sets 4", by=found(storms.ELEMENTS, "reply", "linearizable reads", "final state"))
+@plant("hashes and sets 4", by=found(scenarios.ELEMENTS, "reply", "linearizable reads", "final state"))
 def a_field_that_is_stored_again_still_expires(patch: pytest.MonkeyPatch) -> None:
     """HSET gives a field a new value, which goes away when the old one was due."""
-    patch.setattr(hash_commands, "keep_for_ever", lambda changes, collection, fields: None)
+    patch.setattr(hashes, "keep_for_ever", lambda changes, collection, fields: None)

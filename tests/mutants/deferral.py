@@ -2,21 +2,21 @@
 
 from msgspec.structs import replace
 
-from raftkv.kv import machine
+from raftkv.kv import state_machine
 from raftkv.kv.deferral import EntryCapacity
 from raftkv.kv.sessions import SessionChanges
-from raftkv.router.resubmission import Resubmission
-from raftkv.router.writes import OwnWrites, Sealed
-from tests.mutants import storms
+from raftkv.router.writes.resubmission import Resubmission
+from raftkv.router.writes.session import OwnWrites, Sealed
+from tests.mutants import scenarios
 from tests.mutants.cluster import found
 from tests.mutants.mutant import Checks, Shelf
-from tests.router import test_resubmission
+from tests.router.writes import test_resubmission
 
 SHELF = Shelf()
 plant = SHELF.plant
 
-_TUNING = replace(storms.ELECTIONS.tuning, entry_load=4, router=replace(storms.ELECTIONS.tuning.router, group_commands=4))
-FULL_ENTRIES = replace(storms.ELECTIONS, storm_ms=1_000, tuning=_TUNING, load=replace(storms.ELECTIONS.load, pipeline=12))
+_TUNING = replace(scenarios.ELECTIONS.tuning, entry_load=4, router=replace(scenarios.ELECTIONS.tuning.router, group_commands=4))
+FULL_ENTRIES = replace(scenarios.ELECTIONS, storm_ms=1_000, tuning=_TUNING, load=replace(scenarios.ELECTIONS.load, pipeline=12))
 """Failovers while entries hold only one or two writes."""
 
 _ORDER = ("order on a connection", "linearizable reads")
@@ -39,15 +39,15 @@ def deferred_batches_return_in_reverse(patch):
 @plant("deferral 2", by=found(FULL_ENTRIES, *_ONCE))
 def a_deferred_command_has_been_applied(patch):
     """The command that does not fit keeps its effect, and is submitted again."""
-    apply = machine._apply_commands
+    apply = state_machine._apply_commands
 
     def leaky(commands, changes, *rest):
         replies = yield from apply(commands, changes, *rest)
         if len(replies) < len(commands):
-            machine._execute(commands[len(replies)], changes)
+            state_machine._execute(commands[len(replies)], changes)
         return replies
 
-    patch.setattr(machine, "_apply_commands", leaky)
+    patch.setattr(state_machine, "_apply_commands", leaky)
 
 
 @plant("deferral 2", by=Checks((test_resubmission.test_a_pipeline_keeps_its_order,)))

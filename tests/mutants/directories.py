@@ -12,21 +12,24 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from raftkv import startup
-from raftkv.codec.peer import Health
+from raftkv.codec.peer_messages import Health
 from raftkv.errors import DiskFull
 from raftkv.kv.store import Store
-from raftkv.server import node
+from raftkv.recovery import startup
+from raftkv.server import server
 from raftkv.server.status import Reporter
-from raftkv.storage import disk, replay
-from raftkv.storage.checkpoint import StateDirectory
-from raftkv.storage.staging import Staging
+from raftkv.storage import disk
+from raftkv.storage.state.directory import StateDirectory
+from raftkv.storage.state.snapshot_staging import Staging
+from raftkv.storage.wal import replay
 from tests.mutants.mutant import Checks, Shelf
 from tests.objects import test_node, test_only_copy
 from tests.objects.conftest import node_at
-from tests.replica import test_space
+from tests.replica import test_disk_space
 from tests.server import test_status
-from tests.storage import test_small_files, test_staging_space, test_wal
+from tests.storage import test_small_files
+from tests.storage.state import test_staging_space
+from tests.storage.wal import test_wal
 
 SHELF = Shelf()
 plant = SHELF.plant
@@ -50,10 +53,10 @@ _ALONE = Somewhere("a damaged state alone", lambda place: test_only_copy.test_th
 @plant("storage 11", by=Checks((_ALONE,), "it was set aside"))
 def a_lone_node_begins_another_state(patch: pytest.MonkeyPatch) -> None:
     """A node that finds its state damaged sets it aside, as if there were others who have it."""
-    patch.setattr(node, "is_only_copy", lambda log, name: False)
+    patch.setattr(server, "is_only_copy", lambda log, name: False)
 
 
-@plant("storage 11", by=Checks((test_space.test_whether_a_copy_is_the_only_one,)))
+@plant("storage 11", by=Checks((test_disk_space.test_whether_a_copy_is_the_only_one,)))
 def who_follows_is_taken_for_a_copy(patch: pytest.MonkeyPatch) -> None:
     """A node that votes alone relies on members that may have nothing yet, and cannot lead."""
     patch.setattr(startup, "decides_alone", lambda configuration, name: [member.id for member in configuration.members] == [name])
@@ -90,13 +93,13 @@ def _keeps(place: Path) -> None:
 @plant("storage 12", by=Checks((Somewhere("work after the log", _keeps),)))
 def a_directory_is_free_when_the_log_is_closed(patch: pytest.MonkeyPatch) -> None:
     """A node that ends lets others have its directory while it still makes a checkpoint there."""
-    leave = node.Node._leave_directory
+    leave = server.Node._leave_directory
 
-    def early(one: node.Node) -> None:
+    def early(one: server.Node) -> None:
         one._directory_lock.release()
         leave(one)
 
-    patch.setattr(node.Node, "_leave_directory", early)
+    patch.setattr(server.Node, "_leave_directory", early)
 
 
 @plant("storage 12", by=Checks((Somewhere("a lock without its file", test_small_files.test_a_lock_outlives_its_file),), "DID NOT RAISE"))

@@ -4,15 +4,15 @@ from functools import partial
 
 import pytest
 
-from raftkv import repair
 from raftkv.codec.handshake import Handshake
+from raftkv.recovery import log_repair
 from raftkv.server import founding
 from raftkv.server.founding import FounderGuard
 from tests.mutants.directories import Somewhere
 from tests.mutants.mutant import Checks, Shelf
 from tests.objects import test_founding
-from tests.replica import test_repair
-from tests.sim import test_bare_majority
+from tests.recovery import test_log_repair
+from tests.sim.sweeps import test_bare_majority
 
 SHELF = Shelf()
 plant = SHELF.plant
@@ -75,16 +75,16 @@ _WAS_DOWN = partial(test_bare_majority.test_the_corrupt_node_was_down_while_the_
 @plant("repair 1", by=Checks((_WAS_DOWN,), "does not serve", "simulated scenario"))
 def a_corrupt_node_waits_for_a_leader(patch):
     """A node with a corrupt entry that the other voter has compacted waits for a leader, which needs its vote."""
-    patch.setattr(repair.Repair, "_applied_elsewhere", lambda self: None)
+    patch.setattr(log_repair.Repair, "_applied_elsewhere", lambda self: None)
 
 
 @plant("repair 2", by=Checks((test_bare_majority.test_entries_that_only_the_corrupt_node_has_survive,), "kept|completeness"))
 def later_entries_are_dropped_with_the_corrupt_one(patch):
     """A node that compacts to another voter's position also drops the entries after it."""
-    patch.setattr(repair, "compact_to", lambda log, applied: log.begin_anew(applied))
+    patch.setattr(log_repair, "compact_to", lambda log, applied: log.begin_anew(applied))
 
 
-@plant("repair 2", by=Checks((test_repair.test_a_corrupt_entry_after_the_applied_position_is_still_waited_for,)))
+@plant("repair 2", by=Checks((test_log_repair.test_a_corrupt_entry_after_the_applied_position_is_still_waited_for,)))
 def a_corrupt_entry_is_dropped_without_proof(patch):
     """A node also compacts away corrupt entries that lie after what the other voter has applied."""
-    patch.setattr(repair, "compact_to", lambda log, applied: log.begin_after(type(applied)(log.last_index, 1, applied.configuration)))
+    patch.setattr(log_repair, "compact_to", lambda log, applied: log.begin_after(type(applied)(log.last_index, 1, applied.configuration)))

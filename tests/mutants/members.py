@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv import admission
-from raftkv.admission import Admission
-from raftkv.codec.peer import Announce, Standing, Verdict
+from raftkv.codec.peer_messages import Announce, Standing, Verdict
+from raftkv.membership import join
+from raftkv.membership.join import Admission
 from raftkv.raft.membership import View
 from raftkv.raft.types import NodeId
 from raftkv.sim.node import SimNode
-from tests.mutants import storms
+from tests.mutants import scenarios
 from tests.mutants.cluster import found
 from tests.mutants.mutant import Shelf
 
@@ -18,7 +18,7 @@ SHELF = Shelf()
 plant = SHELF.plant
 
 
-@plant("97", by=found(storms.CHANGES, "membership"))
+@plant("97", by=found(scenarios.CHANGES, "membership"))
 def who_has_lost_its_data_is_sent_away(patch: pytest.MonkeyPatch) -> None:
     """A leader tells a member that has come back without its data that it was removed, though only its data are gone."""
     judge = Admission._judge
@@ -32,13 +32,13 @@ def who_has_lost_its_data_is_sent_away(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Admission, "_judge", hasty)
 
 
-@plant("98", by=found(storms.CHANGES, "liveness"))
+@plant("98", by=found(scenarios.CHANGES, "liveness"))
 def a_removed_node_asks_nobody(patch: pytest.MonkeyPatch) -> None:
     """A node that hears of no leader waits for one, however long."""
-    patch.setattr(admission, "LONELY_MS", 1 << 40)
+    patch.setattr(join, "LONELY_MS", 1 << 40)
 
 
-@plant("99", by=found(storms.CHANGES, "liveness"))
+@plant("99", by=found(scenarios.CHANGES, "liveness"))
 def a_joiner_asks_only_whom_it_knows(patch: pytest.MonkeyPatch) -> None:
     """A node that joins does not go on to the leader that it is told of."""
     answered = Admission.answered
@@ -50,7 +50,7 @@ def a_joiner_asks_only_whom_it_knows(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Admission, "answered", deaf)
 
 
-@plant("100", by=found(storms.CHANGES, "liveness"))
+@plant("100", by=found(scenarios.CHANGES, "liveness"))
 def who_is_no_member_is_cut_off(patch: pytest.MonkeyPatch) -> None:
     """A node ends the connections to those that its log does not name any more, among them a leader that removes itself."""
     changed = SimNode.members_changed

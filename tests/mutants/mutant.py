@@ -19,10 +19,10 @@ import pytest
 
 from raftkv.errors import RaftkvError
 from raftkv.sim.cluster import Outcome, Run, run_seed
-from raftkv.sim.faults import Faults
+from raftkv.sim.faults.scheduler import Faults
 from raftkv.sim.swarm import Swarm
 from raftkv.sim.trace import Violation
-from tests.router.test_planted_faults import complaint
+from tests.router.test_mutants import complaint
 
 MOST_EXAMPLES = 200
 """What cannot be found in so many examples is not caught."""

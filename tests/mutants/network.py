@@ -4,19 +4,20 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from raftkv.client.call import Call
+from raftkv.client.retry import Call
 from raftkv.raft import progress
-from raftkv.repair import Repair
-from raftkv.router import broadcast, writes
-from raftkv.router.broadcast import Broadcast
-from raftkv.sim.network import NetworkFaults
+from raftkv.recovery.log_repair import Repair
+from raftkv.replica.snapshot_transfer import SnapshotReceiver
+from raftkv.router.commands import pubsub_broadcast
+from raftkv.router.commands.pubsub_broadcast import Broadcast
+from raftkv.router.writes import session
+from raftkv.sim.env.network import NetworkFaults
 from raftkv.sim.swarm import Rates
-from raftkv.transfer import SnapshotReceiver
 from tests.client import test_slow_links as client_checks
 from tests.mutants.mutant import Checks, Shelf, Storms
 from tests.replica import test_slow_links as link_checks
-from tests.router import test_broadcast
-from tests.sim.storms import storm
+from tests.router.commands import test_pubsub_broadcast
+from tests.sim.scenarios import storm
 
 SHELF = Shelf()
 plant = SHELF.plant
@@ -37,25 +38,25 @@ def no_marker_follows_a_lost_message(patch):
     patch.setattr(Broadcast, "_send_markers", lambda self: None)
 
 
-@plant("network 1", by=Checks((test_broadcast.test_a_third_node_reveals_what_a_partial_partition_loses,)))
+@plant("network 1", by=Checks((test_pubsub_broadcast.test_a_third_node_reveals_what_a_partial_partition_loses,)))
 def reports_of_other_nodes_are_ignored(patch):
     """A node ignores that others received messages from a node that it cannot reach."""
     patch.setattr(Broadcast, "_check_reports", lambda self: None)
 
 
-@plant("network 1", by=Checks((test_broadcast.test_a_node_that_restarts_while_cut_off_may_have_published,)))
+@plant("network 1", by=Checks((test_pubsub_broadcast.test_a_node_that_restarts_while_cut_off_may_have_published,)))
 def a_silent_peer_is_taken_for_stopped(patch):
     """A connection that times out is treated like that of a process that ended."""
-    patch.setattr(broadcast, "SILENCE_MS", 1 << 60)
+    patch.setattr(pubsub_broadcast, "SILENCE_MS", 1 << 60)
 
 
-@plant("network 1", by=Checks((test_broadcast.test_a_cut_off_node_keeps_closing_its_subscribers,)))
+@plant("network 1", by=Checks((test_pubsub_broadcast.test_a_cut_off_node_keeps_closing_its_subscribers,)))
 def a_cut_off_node_keeps_its_subscribers(patch):
     """Subscribers stay at a node that is cut off from the majority."""
     patch.setattr(Broadcast, "_check_majority", lambda *arguments: None)
 
 
-@plant("network 1", by=Checks((partial(test_broadcast.test_a_peer_without_markers_is_assumed_to_have_published, False),)))
+@plant("network 1", by=Checks((partial(test_pubsub_broadcast.test_a_peer_without_markers_is_assumed_to_have_published, False),)))
 def an_older_peer_is_assumed_to_lose_nothing(patch):
     """A peer that sends no marker is assumed to have published nothing while it was disconnected."""
     patch.setattr(Broadcast, "_no_marker", lambda *arguments: None)
@@ -64,7 +65,7 @@ def an_older_peer_is_assumed_to_lose_nothing(patch):
 @plant("network 2", by=Checks((link_checks.test_a_large_forwarded_write_is_sent_once,)))
 def the_stall_timer_ignores_size(patch):
     """A forwarded write is sent again after a fixed time, however large it is."""
-    patch.setattr(writes, "_SLOW_BYTES_PER_MS", 1 << 60)
+    patch.setattr(session, "_SLOW_BYTES_PER_MS", 1 << 60)
 
 
 @plant("network 2", by=Checks((link_checks.test_a_large_probe_is_repeated_without_its_entries,)))

@@ -6,19 +6,20 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftkv.objects.gathering import Gathering
-from raftkv.objects.journal import Journal, Place
-from raftkv.objects.syncobj import requests, state
-from raftkv.objects.syncobj.sealed import Seal, own
+from raftkv.objects.machine.journal import Journal, Place
+from raftkv.objects.syncobj import admin_protocol, state
+from raftkv.objects.syncobj.signed_pickle import Seal, own
+from raftkv.objects.write_coalescing import Gathering
 from tests.mutants.mutant import Checks, Shelf
-from tests.objects import test_gathering, test_host
-from tests.objects.syncobj import test_positions, test_requests, test_sealed
+from tests.objects import test_write_coalescing
+from tests.objects.machine import test_journal_follower
+from tests.objects.syncobj import test_admin_protocol, test_positions, test_signed_pickle
 
 SHELF = Shelf()
 plant = SHELF.plant
 
 
-@plant("60", by=Checks((test_host.test_what_a_checkpoint_does_not_have_stays,), r"\[b'early'\]"))
+@plant("60", by=Checks((test_journal_follower.test_what_a_checkpoint_does_not_have_stays,), r"\[b'early'\]"))
 def a_checkpoint_takes_the_newest_records_with_it(patch: pytest.MonkeyPatch) -> None:
     """The journal is cut up to its end, and not up to where the state was that was saved."""
     original = Journal.save
@@ -29,7 +30,7 @@ def _end(journal: Journal, place: Place) -> Place:
     return max(place, journal.last(10))
 
 
-@plant("security 1", by=Checks((test_requests.test_only_words_are_read,), "DID NOT RAISE"))
+@plant("security 1", by=Checks((test_admin_protocol.test_only_words_are_read,), "DID NOT RAISE"))
 def what_the_admin_command_sends_is_unpickled(patch: pytest.MonkeyPatch) -> None:
     """A pickle is read as Python reads it."""
 
@@ -37,22 +38,22 @@ def what_the_admin_command_sends_is_unpickled(patch: pytest.MonkeyPatch) -> None
         value = own(pickle)
         return value if isinstance(value, tuple) else (b"", value)
 
-    patch.setattr(test_requests, "read_message", unpickled)
+    patch.setattr(test_admin_protocol, "read_message", unpickled)
 
 
-@plant("security 6", by=Checks((test_requests.test_a_request_that_was_recorded_is_of_no_use_elsewhere,), "DID NOT RAISE"))
+@plant("security 6", by=Checks((test_admin_protocol.test_a_request_that_was_recorded_is_of_no_use_elsewhere,), "DID NOT RAISE"))
 def every_connection_of_the_admin_command_has_the_same_number(patch: pytest.MonkeyPatch) -> None:
     """So a request that was heard may be sent again."""
-    patch.setattr(requests, "secrets", SimpleNamespace(token_bytes=bytes))
+    patch.setattr(admin_protocol, "secrets", SimpleNamespace(token_bytes=bytes))
 
 
-@plant("security 1", by=Checks((test_sealed.test_records_that_no_member_wrote_are_passed_over,), "forged"))
+@plant("security 1", by=Checks((test_signed_pickle.test_records_that_no_member_wrote_are_passed_over,), "forged"))
 def records_need_no_proof(patch: pytest.MonkeyPatch) -> None:
     """What comes with a record instead of its proof is not looked at."""
     patch.setattr(Seal, "open", lambda seal, sealed: sealed[32:])
 
 
-@plant("82", by=Checks((test_gathering.test_what_comes_at_once_goes_at_once,), "told too early"))
+@plant("82", by=Checks((test_write_coalescing.test_what_comes_at_once_goes_at_once,), "told too early"))
 def who_stores_is_told_when_his_command_leaves(patch: pytest.MonkeyPatch) -> None:
     """And not when it is answered."""
     original = Gathering._next
@@ -66,7 +67,7 @@ def who_stores_is_told_when_his_command_leaves(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(Gathering, "_next", told)
 
 
-@plant("86", by=Checks((test_gathering.test_what_was_stored_last_stays,), "two at a time"))
+@plant("86", by=Checks((test_write_coalescing.test_what_was_stored_last_stays,), "two at a time"))
 def two_commands_write_a_field(patch: pytest.MonkeyPatch) -> None:
     """At a time, over two connections, so that the older value may come last."""
     original = Gathering._next

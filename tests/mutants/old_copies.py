@@ -2,14 +2,14 @@
 
 from msgspec.structs import replace
 
-from raftkv import old_copy
-from raftkv.old_copy import OldCopyGuard
 from raftkv.raft.node import Raft
 from raftkv.raft.restored import Restored
+from raftkv.recovery import old_copy
+from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.storage import history
 from tests.mutants.mutant import Checks, Shelf, Storms
 from tests.raft import test_restored as core
-from tests.replica import test_old_copy as guard
+from tests.recovery import test_old_copy as guard
 
 SHELF = Shelf()
 plant = SHELF.plant

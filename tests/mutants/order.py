@@ -8,31 +8,31 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftkv.kv import machine as machine_module
-from raftkv.kv.applying import read_one
+from raftkv.kv import state_machine as machine_module
 from raftkv.kv.command import Kind, Read, Write
+from raftkv.kv.execute import read_one
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply
-from raftkv.router.bulk import BulkWrites
 from raftkv.router.connection import Connection
-from raftkv.router.gate import Gate
+from raftkv.router.overload.admission_queue import Gate
+from raftkv.router.overload.large_writes import BulkWrites
 from raftkv.router.router import Router
-from tests.mutants import storms
+from tests.mutants import scenarios
 from tests.mutants.cluster import found
 from tests.mutants.mutant import Checks, Shelf
-from tests.router import test_bulk, test_huge
+from tests.router.overload import test_huge_writes, test_large_writes
 
 SHELF = Shelf()
 plant = SHELF.plant
 
 
-@plant("58", by=found(storms.QUIET, "linearizable reads", "order on a connection"))
+@plant("58", by=found(scenarios.QUIET, "linearizable reads", "order on a connection"))
 def a_read_overtakes_the_writes_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """A read does not wait for the writes before it."""
     patch.setattr(Connection, "may_read", property(lambda connection: True))
 
 
-@plant("58", by=found(storms.QUIET, "linearizable reads", "order on a connection"))
+@plant("58", by=found(scenarios.QUIET, "linearizable reads", "order on a connection"))
 def reads_between_writes_come_last(patch: pytest.MonkeyPatch) -> None:
     """What the log reads between the writes of a connection is read when all of them are done."""
     apply = machine_module._apply_commands
@@ -44,7 +44,7 @@ def reads_between_writes_come_last(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(machine_module, "_apply_commands", last)
 
 
-@plant("64", by=found(storms.ELECTIONS, "linearizable reads", "order on a connection"))
+@plant("64", by=found(scenarios.ELECTIONS, "linearizable reads", "order on a connection"))
 def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
     """Once the leader has changed, the reads of a connection no longer wait for the writes that are sent again."""
     send_again = Router._send_again
@@ -59,13 +59,13 @@ def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Connection, "may_read", property(lambda connection: id(connection._changed) in changed or waits(connection)))
 
 
-@plant("58", by=Checks((test_huge.test_nothing_passes_a_huge_write_of_its_own_connection,)))
+@plant("58", by=Checks((test_huge_writes.test_nothing_passes_a_huge_write_of_its_own_connection,)))
 def a_write_overtakes_a_huge_one_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """No gate knows of whom it has something."""
     patch.setattr(Gate, "holds", lambda gate, sender: False)
 
 
-@plant("58", by=Checks((test_bulk.test_a_short_write_does_not_pass_bulk_of_its_own_connection,)))
+@plant("58", by=Checks((test_large_writes.test_a_short_write_does_not_pass_bulk_of_its_own_connection,)))
 def a_short_write_overtakes_the_bulk_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """Each write waits, or does not, as if it were the only one of its connection."""
     holds_back = BulkWrites.holds_back

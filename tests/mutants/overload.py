@@ -7,35 +7,36 @@ from functools import partial
 import pytest
 
 from raftkv.codec.resp import RequestParser
-from raftkv.kv import whole_transactions
-from raftkv.router import bulk, gate, shares
-from raftkv.router.reply_window import ReplyWindow
-from raftkv.router.transactions import ClientTransaction
+from raftkv.kv.commands import single_request_transactions
+from raftkv.router.commands.transactions import ClientTransaction
+from raftkv.router.overload import admission_queue, large_writes, quotas
+from raftkv.router.overload.reply_window import ReplyWindow
 from tests.codec import test_resp
 from tests.mutants.mutant import Checks, Shelf
-from tests.router import test_huge, test_overload, test_reply_window, test_request_failures, test_shares
+from tests.router import test_request_failures
+from tests.router.overload import test_huge_writes, test_load_shedding, test_quotas, test_reply_window
 
 SHELF = Shelf()
 plant = SHELF.plant
 
 
-@plant("costs 3", by=Checks((partial(test_overload.test_who_would_wait_long_is_refused_at_once, {}),)))
+@plant("costs 3", by=Checks((partial(test_load_shedding.test_who_would_wait_long_is_refused_at_once, {}),)))
 def all_wait_until_it_is_too_late(patch: pytest.MonkeyPatch) -> None:
     """Nobody is refused as he comes."""
-    patch.setattr(gate.Gate, "turns_away", lambda *arguments: False)
+    patch.setattr(admission_queue.Gate, "turns_away", lambda *arguments: False)
 
 
-@plant("costs 3", by=Checks((partial(test_overload.test_who_could_all_wait_are_not_refused_for_asking_again, False),)))
+@plant("costs 3", by=Checks((partial(test_load_shedding.test_who_could_all_wait_are_not_refused_for_asking_again, False),)))
 def who_asks_again_counts_again(patch: pytest.MonkeyPatch) -> None:
     """Each refusal counts as another client, so that a few keep up an overload."""
-    add = gate._Refused.add
-    patch.setattr(gate._Refused, "add", lambda refused, sender, weight, ms: add(refused, -hash((sender, ms)), weight, ms))
+    add = admission_queue._Refused.add
+    patch.setattr(admission_queue._Refused, "add", lambda refused, sender, weight, ms: add(refused, -hash((sender, ms)), weight, ms))
 
 
-@plant("costs 4", by=Checks((partial(test_huge.test_each_who_waited_has_as_much_time_as_the_huge_write_took, 3, 3),)))
+@plant("costs 4", by=Checks((partial(test_huge_writes.test_each_who_waited_has_as_much_time_as_the_huge_write_took, 3, 3),)))
 def huge_writes_follow_each_other(patch: pytest.MonkeyPatch) -> None:
     """Nobody counts who has waited for one."""
-    patch.setattr(bulk, "OTHERS_COUNTED", 0)
+    patch.setattr(large_writes, "OTHERS_COUNTED", 0)
 
 
 @plant("costs 5", by=Checks((test_resp.test_what_is_passed_over_ends_where_it_would_have,)))
@@ -52,7 +53,7 @@ def the_rest_of_a_refused_value_is_parsed(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RequestParser, "_pass_over", forget)
 
 
-@plant("transaction 2", by=Checks((test_overload.test_what_was_skipped_is_refused_in_its_place,)))
+@plant("transaction 2", by=Checks((test_load_shedding.test_what_was_skipped_is_refused_in_its_place,)))
 def a_transaction_goes_on_without_what_was_skipped(patch: pytest.MonkeyPatch) -> None:
     """What was refused unread does not spoil it."""
     patch.setattr(ClientTransaction, "spoil", lambda transaction: None)
@@ -67,10 +68,10 @@ def pops_ignore_the_reply_window(patch: pytest.MonkeyPatch) -> None:
 @plant("request nesting", by=Checks((partial(test_request_failures.test_nested_wrappers_are_refused_without_recursion, ["exec"]),)))
 def nested_exec_is_parsed_recursively(patch: pytest.MonkeyPatch) -> None:
     """RAFTKV.EXEC parses an inner RAFTKV.EXEC before it refuses it."""
-    patch.setattr(whole_transactions, "_WRAPPERS", ())
+    patch.setattr(single_request_transactions, "_WRAPPERS", ())
 
 
-@plant("security 9", by=Checks((test_shares.test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one,)))
+@plant("security 9", by=Checks((test_quotas.test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one,)))
 def quotas_have_no_reserve(patch: pytest.MonkeyPatch) -> None:
     """Each client may take half of what is left, and nothing is kept for later ones."""
-    patch.setattr(shares, "_RESERVE_PARTS", 1 << 30)
+    patch.setattr(quotas, "_RESERVE_PARTS", 1 << 30)

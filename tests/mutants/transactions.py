@@ -11,30 +11,31 @@ from msgspec.structs import replace
 
 from raftkv.client.command import AnyCommand
 from raftkv.client.transaction import Attempt, TransactionFlow
-from raftkv.kv import commands, transactions, whole_transactions
-from raftkv.kv.applying import apply_one
 from raftkv.kv.batch import Group
+from raftkv.kv.commands import single_request_transactions, transactions
+from raftkv.kv.commands import table as commands
+from raftkv.kv.commands.sessions import Once
+from raftkv.kv.commands.transactions import Transaction
+from raftkv.kv.encoding import value_key
+from raftkv.kv.execute import apply_one
 from raftkv.kv.keyspace import Changes
+from raftkv.kv.keyspace_values import Values
 from raftkv.kv.replies import Failure, Reply
-from raftkv.kv.rows import value_key
-from raftkv.kv.session_commands import Once
 from raftkv.kv.sessions import SessionChanges
-from raftkv.kv.transactions import Transaction
-from raftkv.kv.values import Values
+from raftkv.router.commands.transactions import UNWATCHED, ClientTransaction, Transactions
 from raftkv.router.connection import Connection
-from raftkv.router.transactions import UNWATCHED, ClientTransaction, Transactions
-from tests.kv import test_transactions as machine
-from tests.mutants import storms
+from tests.kv.commands import test_transactions as machine
+from tests.mutants import scenarios
 from tests.mutants.mutant import Checks, Shelf, Storms
-from tests.router import test_transactions as router
-from tests.sim.storms import LIBRARIES
+from tests.router.commands import test_transactions as router
+from tests.sim.scenarios import LIBRARIES
 
 SHELF = Shelf()
 plant = SHELF.plant
 
 _apply = Transaction.apply
 
-TRANSFERS = replace(storms.QUIET, load=replace(storms.QUIET.load, transfers=0.6, clients=8))
+TRANSFERS = replace(scenarios.QUIET, load=replace(scenarios.QUIET.load, transfers=0.6, clients=8))
 """Clients that move money, all at the same accounts."""
 
 
@@ -212,4 +213,4 @@ def the_reply_of_a_transaction_is_not_kept(patch: pytest.MonkeyPatch) -> None:
 @plant("transaction 4", by=Storms(("counters", "transactions"), LIBRARIES))
 def the_revisions_that_a_client_sends_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """RAFTKV.EXEC happens whatever became of what it watches."""
-    patch.setattr(whole_transactions, "_watches", lambda args: ())
+    patch.setattr(single_request_transactions, "_watches", lambda args: ())

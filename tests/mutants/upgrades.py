@@ -4,21 +4,22 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from raftkv.admission import Admission
-from raftkv.kv import commands, machine, transactions
-from raftkv.kv.commands import decode_applied
-from raftkv.kv.families import decode_members
-from raftkv.router import lone, runs, version_gate
-from raftkv.router.proposals import Proposals
+from raftkv.kv import state_machine
+from raftkv.kv.commands import table, transactions
+from raftkv.kv.commands.families import decode_members
+from raftkv.kv.commands.table import decode_applied
+from raftkv.membership.join import Admission
+from raftkv.membership.upgrade import Versions
+from raftkv.router import fast_path, pipeline_batching, version_gate
+from raftkv.router.writes.proposer import Proposals
 from raftkv.sim.swarm import Rates
-from raftkv.upgrade import Versions
 from tests.kv import test_command_versions
+from tests.membership import test_upgrade
 from tests.mutants.cluster import found
 from tests.mutants.mutant import Checks, Shelf
-from tests.replica import test_upgrade
 from tests.router import test_version_gate
-from tests.sim.storms import storm
-from tests.sim.test_upgrades import OLD_JOINERS
+from tests.sim.faults.test_upgrades import OLD_JOINERS
+from tests.sim.scenarios import storm
 
 SHELF = Shelf()
 plant = SHELF.plant
@@ -67,7 +68,7 @@ def a_version_report_outlives_its_connection(patch):
 @plant("upgrade 2", by=Checks((test_upgrade.test_a_report_expires,)))
 def a_version_report_never_expires(patch):
     """A member behind a partition counts as upgraded for ever."""
-    patch.setattr("raftkv.upgrade.REPORT_LIFETIME_MS", 1 << 60)
+    patch.setattr("raftkv.membership.upgrade.REPORT_LIFETIME_MS", 1 << 60)
 
 
 @plant("upgrade 2", by=Checks((test_upgrade.test_a_report_of_another_incarnation_does_not_count,)))
@@ -110,13 +111,13 @@ def a_new_cluster_does_not_wait_for_reports(patch):
 @plant("upgrade 6", by=_with_newer_commands(test_version_gate.test_a_single_newer_command_is_refused, "NEWSET k"))
 def the_fast_path_ignores_the_version(patch):
     """A single request bypasses the version gate."""
-    patch.setattr(lone, "needed_version", lambda command: 1)
+    patch.setattr(fast_path, "needed_version", lambda command: 1)
 
 
 @plant("upgrade 6", by=_with_newer_commands(test_version_gate.test_a_newer_command_in_a_pipeline_is_refused_alone))
 def a_pipeline_ignores_the_version(patch):
     """Only the first command of a run is checked."""
-    patch.setattr(runs, "needed_version", lambda command: 1)
+    patch.setattr(pipeline_batching, "needed_version", lambda command: 1)
 
 
 @plant("upgrade 6", by=_with_newer_commands(test_version_gate.test_a_refusal_in_a_session_uses_its_sequence_number, "NEWSET k"))
@@ -131,8 +132,8 @@ _REJECTS = test_command_versions.test_version_1_rejects_a_newer_command_like_an_
 @plant("upgrade 7", by=Checks((partial(_REJECTS, "alone"),)))
 def version_1_applies_newer_commands(patch):
     """An upgraded node applies a command that release 0.1.0 rejects."""
-    patch.setattr(commands, "stop_at_unknown", lambda data, classes, version: None)
-    patch.setattr(machine, "decode_applied", lambda data, version: decode_applied(data, 2))
+    patch.setattr(table, "stop_at_unknown", lambda data, classes, version: None)
+    patch.setattr(state_machine, "decode_applied", lambda data, version: decode_applied(data, 2))
 
 
 @plant("upgrade 7", by=Checks((partial(_REJECTS, "in a transaction"),)))
@@ -144,10 +145,10 @@ def version_1_applies_newer_commands_in_transactions(patch):
 @plant("upgrade 8", by=Checks((partial(test_command_versions.test_version_2_stops_at_an_unknown_tag, "alone"),)))
 def version_2_skips_unknown_commands(patch):
     """A node skips a session batch that other replicas may apply."""
-    patch.setattr(commands, "stop_at_unknown", lambda data, classes, version: None)
+    patch.setattr(table, "stop_at_unknown", lambda data, classes, version: None)
 
 
 @plant("upgrade 9", by=Checks((test_command_versions.test_an_empty_store_starts_at_version_1,)))
 def an_empty_store_starts_at_the_newest_version(patch):
     """A wiped, upgraded node computes other digests than release 0.1.0."""
-    patch.setattr(machine, "FIRST_VERSION", 2)
+    patch.setattr(state_machine, "FIRST_VERSION", 2)

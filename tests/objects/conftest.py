@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftkv import Node
-from raftkv_cli.processes import HOST, Ports
+from raftkv_cli.devcluster.processes import HOST, Ports
 
 MakeNode = Callable[..., Node]
 

@@ -12,7 +12,7 @@ import pytest
 
 import raftkv
 from raftkv import Node, aio
-from raftkv.objects.gathering import Gathering
+from raftkv.objects.write_coalescing import Gathering
 from tests.objects.conftest import MakeNode
 
 Where = Node | raftkv.client.AsyncClient[bytes] | raftkv.client.AsyncClient[str]

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 import raftkv
 from raftkv import Node, ReplicatedDict
-from raftkv_cli.waiting import wait_until
+from raftkv_cli.polling import wait_until
 from tests.scale import scaled
 
 Step = Callable[[Any], object]

@@ -16,11 +16,11 @@ from raftkv.server.settings import Address
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.founder_record import FOUNDER_PATH, FounderRecord, load_founder_record
 from raftkv.storage.identity import load_identity
-from raftkv_cli.processes import HOST, Ports
-from raftkv_cli.waiting import wait_until
-from tests.server import parties
+from raftkv_cli.devcluster.processes import HOST, Ports
+from raftkv_cli.polling import wait_until
+from tests.server import peer_doubles
 
-SECRET = parties.SECRET
+SECRET = peer_doubles.SECRET
 
 
 class Site:
@@ -43,10 +43,10 @@ class Site:
         """Let a member of another cluster dial n1's address until it is refused."""
 
         async def main():
-            caller = parties.Node(parties.facts("n9"), secret)
+            caller = peer_doubles.Node(peer_doubles.facts("n9"), secret)
             caller.network.set_peers({meaning: Address.parse(self.peers["n1"], what="n1")})
             await caller.refusal("refused by the other side")
-            await parties.close(caller)
+            await peer_doubles.close(caller)
 
         asyncio.run(main())
 

@@ -25,12 +25,12 @@ import pytest
 import raftkv
 from raftkv import Node, ReplicatedCounter, ReplicatedDict, ReplicatedQueue
 from raftkv.raft.types import HardState
-from raftkv.server.node import WAL_SETTINGS
+from raftkv.server.server import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity
-from raftkv.storage.wal import LOCK_PATH, LogWrite, Wal
-from raftkv.storage.writer import LogThread
-from raftkv_cli.processes import HOST, Ports
+from raftkv.storage.wal.wal import LOCK_PATH, LogWrite, Wal
+from raftkv.storage.wal.writer import LogThread
+from raftkv_cli.devcluster.processes import HOST, Ports
 from tests.objects.conftest import MakeNode
 
 DEADLINE_SECONDS = 10
@@ -592,7 +592,7 @@ def test_a_log_without_space_may_say_so_before_the_node_is_whole(make_node: Make
             on_full(False)
             super().__init__(wal, on_persisted, on_error, on_full)
 
-    monkeypatch.setattr("raftkv.server.node.LogThread", Early)
+    monkeypatch.setattr("raftkv.server.server.LogThread", Early)
     with make_node() as node:
         assert ReplicatedCounter(node, "runs").add() == 1
 
@@ -620,7 +620,7 @@ def test_a_disk_that_hangs_keeps_the_directory_and_nobody_who_closes_the_node(
     make_node: MakeNode, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """To close a node takes a bounded time. It can be started again when what hung has come to its end."""
-    monkeypatch.setattr("raftkv.server.node.LEAVE_SECONDS", 0.1)
+    monkeypatch.setattr("raftkv.server.server.LEAVE_SECONDS", 0.1)
     answers = threading.Event()
     with make_node() as node:
         node._live_run()._server.background(answers.wait, lambda result: None)
@@ -638,7 +638,7 @@ def test_a_disk_that_hangs_keeps_the_directory_and_nobody_who_closes_the_node(
 @pytest.mark.long
 def test_a_long_read_does_not_keep_the_directory(make_node: MakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """A read may take a minute in its thread. Whoever closes the node gives it up, and can open the directory at once."""
-    monkeypatch.setattr("raftkv.server.node.DRAIN_SECONDS", 0.1)
+    monkeypatch.setattr("raftkv.server.server.DRAIN_SECONDS", 0.1)
 
     def read() -> None:
         with contextlib.suppress(raftkv.RaftkvError):

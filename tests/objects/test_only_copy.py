@@ -10,10 +10,10 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
-from raftkv.storage.damage import STATE_PATH, aside, note_damage
 from raftkv.storage.disk import OsDisk
-from raftkv.storage.replay import LOG_DIRECTORY
-from raftkv_cli.recover import recover
+from raftkv.storage.state.damaged import STATE_PATH, aside, note_damage
+from raftkv.storage.wal.replay import LOG_DIRECTORY
+from raftkv_cli.commands.recover import recover
 from tests.objects.conftest import node_at
 
 pytestmark = pytest.mark.usefixtures("own_logging")

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from raftkv.errors import Unavailable
-from raftkv_cli.processes import HOST, Ports
+from raftkv_cli.devcluster.processes import HOST, Ports
 
 
 def test_a_single_node_starts_from_a_copy(make_node, tmp_path):

@@ -7,9 +7,9 @@ import pytest
 
 from raftkv import __version__
 from raftkv.errors import ProtocolError
-from raftkv.server import joining
+from raftkv.server import join
 from raftkv.server.metrics import as_text
-from raftkv_cli.resp import Connection
+from raftkv_cli.devcluster.connection import Connection
 
 
 def versions(node):
@@ -23,9 +23,9 @@ def versions(node):
 
 
 def inquire_as_release_1(node, monkeypatch):
-    monkeypatch.setattr(joining, "MACHINE_VERSION", 1)
+    monkeypatch.setattr(join, "MACHINE_VERSION", 1)
     settings = node._settings
-    return asyncio.run(joining.inquire(type(settings)(**{**vars(settings), "name": "old", "cluster": None}), settings.peer))
+    return asyncio.run(join.inquire(type(settings)(**{**vars(settings), "name": "old", "cluster": None}), settings.peer))
 
 
 def test_the_version_is_held_until_the_setting_is_removed(make_node, monkeypatch):

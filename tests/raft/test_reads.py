@@ -16,7 +16,7 @@ from raftkv.raft.messages import (
     VoteResponse,
 )
 from raftkv.raft.node import Raft
-from raftkv.raft.reads import Reads
+from raftkv.raft.read_index import Reads
 from raftkv.raft.ready import ReadPoint, Role
 from tests.raft.bare import ELECTION, HEARTBEAT, bare, batch, hears, leading, role_of, settle, ticks, wins
 from tests.raft.network import TEST_CONFIG, alone, formed

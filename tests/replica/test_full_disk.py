@@ -6,20 +6,20 @@ import random
 
 import pytest
 
-from raftkv.codec.peer import Health, SnapshotOffer
+from raftkv.codec.peer_messages import Health, SnapshotOffer
 from raftkv.errors import DiskFull
 from raftkv.kv.store import Ranges, Store, Writes
-from raftkv.ports import ReplicaSettings
 from raftkv.raft.messages import AppendResponse, SnapshotRequest, TimeoutNow
 from raftkv.raft.ready import Role
-from raftkv.replica import INSTALL_ATTEMPTS
-from raftkv.sim.disk import SimDisk
-from raftkv.sim.store import ModelStore
-from raftkv.space import PATIENCE_LOOKS
-from raftkv.storage.checkpoint import StateDirectory
-from raftkv.storage.staging import Staging
-from tests.replica.lone import Lone, noops
-from tests.replica.lone_node import Node
+from raftkv.replica.disk_space import PATIENCE_LOOKS
+from raftkv.replica.interfaces import ReplicaSettings
+from raftkv.replica.replica import INSTALL_ATTEMPTS
+from raftkv.sim.env.disk import SimDisk
+from raftkv.sim.env.store import ModelStore
+from raftkv.storage.state.directory import StateDirectory
+from raftkv.storage.state.snapshot_staging import Staging
+from tests.replica.single_node import Node
+from tests.replica.single_replica import Lone, noops
 
 HEARTBEAT = ReplicaSettings().heartbeat_ticks
 PATIENCE = (1 + PATIENCE_LOOKS) * HEARTBEAT

@@ -7,11 +7,11 @@ import random
 import pytest
 from structlog.testing import capture_logs
 
+from raftkv.kv.commands.strings import Get
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Failure, Reply
-from raftkv.kv.string_commands import Get
-from raftkv.sim.disk import SimDisk
-from tests.replica.lone_node import Node
+from raftkv.sim.env.disk import SimDisk
+from tests.replica.single_node import Node
 
 
 def test_a_read_that_breaks_is_logged(monkeypatch: pytest.MonkeyPatch) -> None:

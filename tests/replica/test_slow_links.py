@@ -1,14 +1,14 @@
 """A large payload that is slow to arrive is not sent again. One that was lost is."""
 
-from raftkv.codec.peer import EntriesFound, SnapshotChunk
+from raftkv.codec.peer_messages import EntriesFound, SnapshotChunk
 from raftkv.raft.messages import AppendResponse
-from raftkv.repair import LOST_MS, Ending
-from raftkv.transfer import ASK_AGAIN_MS
+from raftkv.recovery.log_repair import LOST_MS, Ending
+from raftkv.replica.snapshot_transfer import ASK_AGAIN_MS
 from tests.raft.bare import hears, leading, settle
 from tests.raft.test_replication import answered_heartbeat, appends
-from tests.replica.test_repair import FOUR, TICK_MS, Party
-from tests.replica.test_transfer import Pair
-from tests.router.stand import Stand
+from tests.recovery.test_log_repair import FOUR, TICK_MS, Party
+from tests.replica.test_snapshot_transfer import Pair
+from tests.router.harness import Stand
 
 
 def test_a_large_forwarded_write_is_sent_once():

@@ -13,18 +13,18 @@ from collections import deque
 from collections.abc import Callable
 
 from raftkv.errors import Busy, NotLeader, Unavailable
-from raftkv.kv.clock import LogClock
 from raftkv.kv.command import Command
-from raftkv.kv.commands import parse_request
-from raftkv.kv.machine import Applied, KvMachine
+from raftkv.kv.commands.table import parse_request
+from raftkv.kv.log_clock import LogClock
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.state_machine import Applied, KvMachine
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.ready import Role, RoleChange
 from raftkv.raft.types import EntryId
 from raftkv.router import Router, RouterSettings
 from tests.router.history import Client, History
-from tests.router.roamer import Line, Roamer
-from tests.router.rows import MemoryRows
+from tests.router.memory_store import MemoryRows
+from tests.router.roaming_client import Line, Roamer
 from tests.router.versions import FixedVersions
 
 NODES = ("n1", "n2", "n3")

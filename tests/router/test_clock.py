@@ -3,9 +3,9 @@
 import structlog
 from structlog.testing import capture_logs
 
-from raftkv.clock_drift import DriftLog
 from raftkv.kv.batch import FORMAT_VERSION, decode_batch
-from tests.router.stand import WALL_MS, Stand
+from raftkv.replica.clock_drift import DriftLog
+from tests.router.harness import WALL_MS, Stand
 
 HOUR = 3_600_000
 

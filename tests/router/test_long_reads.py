@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.kv.hash_commands import GetAllFields
+from raftkv.kv.commands.hashes import GetAllFields
 from raftkv.kv.keyspace import ELEMENTS_PER_TURN
-from raftkv.kv.machine import VISIT_BYTES
 from raftkv.kv.replies import Reply
+from raftkv.kv.state_machine import VISIT_BYTES
 from raftkv.router import reads
-from tests.router.stand import Stand
+from tests.router.harness import Stand
 
 FIELDS = [b"%d" % number for number in range(ELEMENTS_PER_TURN + 1)]
 WHOLE: Reply = dict.fromkeys(FIELDS, b"v")

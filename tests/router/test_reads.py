@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.codec.peer import ReadPointFound, ReadPointWant, ReadsRefused
+from raftkv.codec.peer_messages import ReadPointFound, ReadPointWant, ReadsRefused
 from raftkv.errors import Busy
-from raftkv.kv.commands import parse_request
+from raftkv.kv.commands.keyspace import RandomKey
+from raftkv.kv.commands.table import parse_request
 from raftkv.kv.keyspace import ELEMENTS_PER_TURN
-from raftkv.kv.machine import KvMachine
 from raftkv.kv.replies import OK, Failure, Reply
-from raftkv.kv.space_commands import RandomKey
+from raftkv.kv.state_machine import KvMachine
 from raftkv.raft.ready import Role
 from raftkv.router import reads
-from tests.router.rows import MemoryRows
-from tests.router.stand import WALL_MS, Stand
+from tests.router.harness import WALL_MS, Stand
+from tests.router.memory_store import MemoryRows
 
 
 def code(reply: Reply) -> str:

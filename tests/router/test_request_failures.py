@@ -2,12 +2,13 @@
 
 import pytest
 
-from raftkv.kv.commands import SPECS
+from raftkv.kv.commands.table import SPECS
 from raftkv.kv.replies import OK, Failure
-from raftkv.router import lone, order, runs, transactions
-from raftkv.router.desk import Desk
-from raftkv.router.order import REQUEST_FAILED
-from tests.router.stand import Stand
+from raftkv.router import fast_path, pipeline, pipeline_batching
+from raftkv.router.commands import transactions
+from raftkv.router.commands.dispatch import Desk
+from raftkv.router.pipeline import REQUEST_FAILED
+from tests.router.harness import Stand
 
 ONCE = [b"RAFTKV.ONCE", b"0" * 32, b"1", b"0"]
 
@@ -52,7 +53,7 @@ def test_only_the_two_wrappers_contain_other_commands():
 @pytest.fixture
 def broken_parser(monkeypatch):
     """Parsing SPOP raises an unexpected exception, on every path."""
-    for module, name in ((order, "parse_request"), (runs, "parse_request"), (lone, "parse_as"), (transactions, "parse_as")):
+    for module, name in ((pipeline, "parse_request"), (pipeline_batching, "parse_request"), (fast_path, "parse_as"), (transactions, "parse_as")):
         original = getattr(module, name)
 
         def parse(*args, original=original):

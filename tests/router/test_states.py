@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from raftkv.kv.replies import MUTED, NO_ARRAY, OK, Failure, Pushes, Simple, Verbatim
-from raftkv.router.transactions import ABORTED, NOT_INSIDE, QUEUED
-from raftkv.router.waiting import UNBLOCKED
-from tests.router.stand import Stand
-from tests.router.test_clients import listed
-from tests.router.test_waiting import Node
+from raftkv.router.blocked_clients import UNBLOCKED
+from raftkv.router.commands.transactions import ABORTED, NOT_INSIDE, QUEUED
+from tests.router.commands.test_client import listed
+from tests.router.harness import Stand
+from tests.router.test_blocked_clients import Node
 
 PONG = Simple("PONG")
 

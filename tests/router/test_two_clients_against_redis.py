@@ -14,7 +14,7 @@ import pytest
 
 from raftkv.codec.resp import encode_replies
 from tests.kv.redis_server import RedisServer
-from tests.router.test_waiting import Node
+from tests.router.test_blocked_clients import Node
 
 CLIENTS = (1, 2, 3)
 

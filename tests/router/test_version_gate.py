@@ -3,11 +3,11 @@
 import pytest
 
 from raftkv.kv.batch import decode_batch
-from raftkv.kv.commands import decode_logged, needed_version
+from raftkv.kv.commands.table import decode_logged, needed_version
 from raftkv.kv.replies import OK, Failure
-from raftkv.router.transactions import ABORTED, QUEUED
+from raftkv.router.commands.transactions import ABORTED, QUEUED
 from tests.kv.newer_commands import add_newer_commands
-from tests.router.stand import Stand
+from tests.router.harness import Stand
 
 SESSION = "ab" * 16
 REFUSAL = Failure("ERR", "this command needs machine version 2 and the cluster is at version 1: upgrade raftkv on n2, n3")

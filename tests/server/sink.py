@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from raftkv.kv.replies import Reply
-from raftkv.router.ports import Alone
-from raftkv.server.clients import ClientServer
+from raftkv.router.interfaces import Alone
+from raftkv.server.client_listener import ClientServer
 from tests.server.journal import Journal
 
 

@@ -12,15 +12,15 @@ import pytest
 
 from raftkv.codec.frames import Stream, encode_frame
 from raftkv.codec.handshake import KIND_HANDSHAKE, KIND_VALUE
-from raftkv.server.admin import AdminServer
+from raftkv.server.http import AdminServer
 from raftkv.server.settings import Address
 from tests.fuzz.engine import changed, corpus
 from tests.fuzz.targets import TARGETS
 from tests.server.conftest import Run
-from tests.server.parties import Node, Stranger, chunk, close, cluster, facts
+from tests.server.peer_doubles import Node, Stranger, chunk, close, cluster, facts
 from tests.server.sink import Sink
-from tests.server.test_admin import ANYWHERE, ask, get, pages
-from tests.server.test_clients import bulk, connect, request, start
+from tests.server.test_client_listener import bulk, connect, request, start
+from tests.server.test_http import ANYWHERE, ask, get, pages
 
 CHANGES = 3
 """How many changed inputs there are for each that is sent as it is."""

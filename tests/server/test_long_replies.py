@@ -6,11 +6,11 @@ import asyncio
 
 import pytest
 
-from raftkv.codec.pieces import PIECE_VALUES, Pieces
 from raftkv.codec.resp import encode_reply
+from raftkv.codec.resp_chunked import PIECE_VALUES, Pieces
 from raftkv.kv.replies import Pushes, Reply
 from tests.server.sink import Sink
-from tests.server.test_clients import attach, bulk, echo, make, request
+from tests.server.test_client_listener import attach, bulk, echo, make, request
 
 LONG: Reply = [b"%d" % number for number in range(5 * PIECE_VALUES)]
 

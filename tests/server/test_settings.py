@@ -9,8 +9,8 @@ import pytest
 
 from raftkv.errors import InvalidSettings
 from raftkv.raft.config import Config
-from raftkv.router.ports import RouterSettings
-from raftkv.server.clients import ClientServer
+from raftkv.router.interfaces import RouterSettings
+from raftkv.server.client_listener import ClientServer
 from raftkv.server.settings import TICK_MS, Address, Limits, NodeSettings, Tuning, parse_cluster, user_fields
 
 LOCAL = Address("127.0.0.1", 7001)

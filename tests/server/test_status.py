@@ -12,17 +12,17 @@ import pytest
 from msgspec import structs
 from structlog.testing import capture_logs
 
-from raftkv.codec.peer import Health
+from raftkv.codec.peer_messages import Health
 from raftkv.raft.types import Member
-from raftkv.server import clients, status
-from raftkv.server.admin import Check
-from raftkv.server.node import Node
+from raftkv.server import client_listener, status
+from raftkv.server.http import Check
+from raftkv.server.server import Node
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.status import NodeStatus, Reporter
 from raftkv.storage.identity import Identity, cluster_id
-from raftkv.storage.wal import Wal
-from raftkv_cli.processes import HOST, Ports
-from tests.server import parties
+from raftkv.storage.wal.wal import Wal
+from raftkv_cli.devcluster.processes import HOST, Ports
+from tests.server import peer_doubles
 from tests.server.conftest import Run
 
 
@@ -48,9 +48,9 @@ class Pair:
         with contextlib.suppress(asyncio.CancelledError):
             await serving
 
-    async def start_other(self, boot: int) -> parties.Node:
+    async def start_other(self, boot: int) -> peer_doubles.Node:
         """A process of n2, once the two are connected."""
-        other = parties.Node(parties.facts("n2", boot, cluster_id=self._cluster_id), b"")
+        other = peer_doubles.Node(peer_doubles.facts("n2", boot, cluster_id=self._cluster_id), b"")
         await other.network.listen(self._addresses["n2"])
         other.network.set_peers(self._addresses)
         await until(lambda: (hello := self._node._network.connected("n2")) is not None and hello.boot == boot)
@@ -66,7 +66,7 @@ class Pair:
         """What n1 tells of n2."""
         return next(node for node in self._node._reporter.status().nodes if node.name == "n2")
 
-    async def heard(self, other: parties.Node, process_id: int) -> None:
+    async def heard(self, other: peer_doubles.Node, process_id: int) -> None:
         """`other` tells its health, and n1 has heard it."""
         told = Health((), 1, 7, None, "c:2", process_id=process_id, role="follower", last=9, committed=8)
         assert other.network.send("n1", told)
@@ -93,13 +93,13 @@ def test_a_restarted_node_is_not_taken_for_the_process_before_it(run: Run, tmp_p
             assert structs.replace(pair.known(), peer=None) == NOTHING
             await pair.heard(first, 111)
             assert pair.known() == NodeStatus("n2", "follower", 111, "c:2", "", 9, 8, 7, None, 1, "voter", "0.1.0", 1, 1)
-            await parties.close(first)
+            await peer_doubles.close(first)
             await until(lambda: pair.known().role == "unreachable")
             second = await pair.start_other(2)
             assert structs.replace(pair.known(), peer=None) == NOTHING
             await pair.heard(second, 222)
             assert pair.known().pid == 222
-            await parties.close(second)
+            await peer_doubles.close(second)
 
     run(main())
 
@@ -115,7 +115,7 @@ def test_a_node_that_has_fallen_silent_is_not_told_to_be_well(run: Run, tmp_path
             assert pair.known().role == "follower"
             monkeypatch.setattr(status, "SILENCE_SECONDS", 0)
             assert structs.replace(pair.known(), peer=None) == NOTHING
-            await parties.close(other)
+            await peer_doubles.close(other)
 
     run(main())
 
@@ -130,10 +130,10 @@ def test_the_last_words_over_half_a_connection_are_not_taken_for_the_next_proces
             first.cut_what_comes_from("n1")
             await until(lambda: pair.known().role == "unreachable")
             await pair.heard(first, 111)
-            await parties.close(first)
+            await peer_doubles.close(first)
             second = await pair.start_other(2)
             assert structs.replace(pair.known(), peer=None) == NOTHING
-            await parties.close(second)
+            await peer_doubles.close(second)
 
     run(main())
 
@@ -202,7 +202,7 @@ def test_a_node_that_stops_is_not_ready(run: Run, tmp_path: Path) -> None:
 
 def test_as_many_clients_are_told_as_there_is_room_for(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Who wonders why clients are refused asks CONFIG GET or INFO for the bound, which may be less than what was set."""
-    monkeypatch.setattr(clients, "room_for_connections", lambda wanted: wanted - 9_000)
+    monkeypatch.setattr(client_listener, "room_for_connections", lambda wanted: wanted - 9_000)
 
     async def main() -> None:
         pair = Pair(tmp_path)

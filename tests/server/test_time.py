@@ -10,14 +10,14 @@ from unittest.mock import Mock, call
 
 import pytest
 
-from raftkv.codec.peer import Fence, Value
-from raftkv.kv.clock import LogClock
+from raftkv.codec.peer_messages import Fence, Value
+from raftkv.kv.log_clock import LogClock
+from raftkv.node.driver import NEWS_MS, Turns
 from raftkv.raft import Role
-from raftkv.server import node as server
-from raftkv.server.node import Node
-from raftkv.server.pace import Pace
+from raftkv.server import server
+from raftkv.server.scheduler import Pace
+from raftkv.server.server import Node
 from raftkv.server.settings import Address, NodeSettings
-from raftkv.turns import NEWS_MS, Turns
 
 ADDRESS = Address("127.0.0.1", 1)
 TICK_MS = 20

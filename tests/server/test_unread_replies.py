@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from raftkv.codec.resp import RequestParser
-from raftkv.server.client import OUTPUT_BYTES, STALLED_SECONDS
+from raftkv.server.client_connection import OUTPUT_BYTES, STALLED_SECONDS
 from tests.server.sink import Sink
-from tests.server.test_clients import attach, bulk, echo, make, request
+from tests.server.test_client_listener import attach, bulk, echo, make, request
 
 
 @pytest.mark.long

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.sim.cluster import Run, run_seed
-from raftkv.sim.plan import Cut, stream
+from raftkv.sim.faults.plan import Cut, stream
 from raftkv.sim.swarm import draw_steady_swarm, draw_swarm
 from raftkv.sim.trace import Violation
 from tests.mutants.cluster import the_log_reports_what_it_has_queued
@@ -61,7 +61,7 @@ def test_a_hundred_runs_do_not_depend_on_the_process() -> None:
     drawn = {seed: draw_swarm(seed, stream(seed, "swarm")) for seed in range(43, 243)}
     seeds = [seed for seed, swarm in drawn.items() if swarm.nodes <= 3][:100]
     program = (
-        "from raftkv.sim.suite import run_seeds\nfrom raftkv.sim.plan import Cut\nimport sys\n"
+        "from raftkv.sim.runner import run_seeds\nfrom raftkv.sim.faults.plan import Cut\nimport sys\n"
         f"for result in run_seeds({seeds}, cut=Cut(storm_ms=300), go_on=True):\n"
         "    sys.stdout.write(f'{result.seed} {result.trace} {result.state}\\n')\n"
     )

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftkv.codec.envelope import wrap
-from raftkv.sim.disk import Crashed, SimDisk, Survival
+from raftkv.sim.env.disk import Crashed, SimDisk, Survival
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.history import HISTORY_MAGIC, HISTORY_PATH, HISTORY_VERSION, History, load_history, store_history
 

@@ -14,9 +14,8 @@ import pytest
 
 from raftkv.errors import Corrupt, DirectoryInUse, DiskFull, InvariantBroken, StorageError, Unreadable
 from raftkv.raft.types import Configuration, HardState, Member, SnapshotMeta
-from raftkv.sim.disk import Crashed, SimDisk, Survival
+from raftkv.sim.env.disk import Crashed, SimDisk, Survival
 from raftkv.storage.disk import Disk, OsDisk, read_file, replace_file, storage_error
-from raftkv.storage.hard_state import create_hard_state, open_hard_state
 from raftkv.storage.identity import (
     Identity,
     cluster_id,
@@ -26,9 +25,10 @@ from raftkv.storage.identity import (
     load_identity,
     succeed_identity,
 )
-from raftkv.storage.manifest import Manifest, SegmentEntry, load_manifest, store_manifest
-from raftkv.storage.wal import Wal
-from tests.storage.log_model import IDENTITY, SMALL
+from raftkv.storage.wal.hard_state import create_hard_state, open_hard_state
+from raftkv.storage.wal.manifest import Manifest, SegmentEntry, load_manifest, store_manifest
+from raftkv.storage.wal.wal import Wal
+from tests.storage.wal.log_model import IDENTITY, SMALL
 
 MEMBERS = (Member("n1", 0, "a:1"), Member("n2", 0, "b:1"), Member("n3", 0, "c:1"))
 

@@ -13,10 +13,10 @@ import pytest
 
 import raftkv
 from raftkv import ReplicatedDict
-from raftkv.links import Links
-from raftkv.storage import vanishing
-from raftkv.testing import Cluster
-from raftkv_cli.waiting import wait_until
+from raftkv.storage import ephemeral_disk
+from raftkv.testing.cluster import Cluster
+from raftkv.testing.fault_proxy import Links
+from raftkv_cli.polling import wait_until
 
 pytestmark = pytest.mark.usefixtures("own_logging")
 PATIENCE_SECONDS = 60.0
@@ -147,8 +147,8 @@ def test_a_step_moves_absolute_times_and_leaves_durations_alone(raftkv_cluster: 
 
 def test_nothing_is_left_of_a_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """No thread, no file; also when a node is still paused, and another one is dead."""
-    monkeypatch.setattr(vanishing, "IN_MEMORY", tmp_path)
-    monkeypatch.setattr(vanishing, "LEAST_BYTES", 0)
+    monkeypatch.setattr(ephemeral_disk, "IN_MEMORY", tmp_path)
+    monkeypatch.setattr(ephemeral_disk, "LEAST_BYTES", 0)
     before = set(threading.enumerate())
     with Cluster() as cluster:
         assert os.listdir(tmp_path)
@@ -162,7 +162,7 @@ LEFT = """
 import sys
 from pathlib import Path
 from raftkv.storage import vanishing
-from raftkv.testing import Cluster
+from raftkv.testing.cluster import Cluster
 vanishing.IN_MEMORY, vanishing.LEAST_BYTES = Path(sys.argv[1]), 0
 cluster = Cluster(2).start()
 cluster.pause(cluster.nodes[0])
@@ -180,7 +180,7 @@ def test_nothing_is_left_of_a_cluster_that_nobody_closes(tmp_path: Path) -> None
 
 FORKED = """
 import os, sys, warnings
-from raftkv.testing import Cluster
+from raftkv.testing.cluster import Cluster
 warnings.simplefilter("ignore")  # Python 3.12 and newer warn of every fork beside threads
 with Cluster(1) as cluster:
     child = os.fork()

@@ -17,7 +17,7 @@ import sys
 
 def test_nothing_is_loaded():
     assert "raftkv.pytest_plugin" in sys.modules
-    heavy = {"rocksdict", "structlog", "uvloop", "raftkv.testing", "raftkv.server", "raftkv.client"}
+    heavy = {"rocksdict", "structlog", "uvloop", "raftkv.testing.cluster", "raftkv.server", "raftkv.client"}
     assert not heavy & set(sys.modules)
 """
 

@@ -1,6 +1,6 @@
 """Answers `syncobj_admin`, and whoever else uses PySyncObj's TcpUtility: at the peer port of the node, which is the address that they know.
 
-A connection is a stranger of that port until its request is complete and proved, with the port's bounds and deadline (`server.peers`). All
+A connection is a stranger of that port until its request is complete and proved, with the port's bounds and deadline (`server.peer_transport`). All
 that is no request goes to the node's own protocol, which refuses it.
 """
 
@@ -16,8 +16,8 @@ from pysyncobj import FAIL_REASON
 from pysyncobj.encryptor import HAS_CRYPTO, getEncryptor
 
 from raftkv.errors import ProtocolError
-from raftkv.objects.syncobj.requests import FIRST_BYTES, Request, Words, is_request
-from raftkv.server.peers import Incoming
+from raftkv.objects.syncobj.admin_protocol import FIRST_BYTES, Request, Words, is_request
+from raftkv.server.peer_transport import Incoming
 
 ANSWER_SECONDS: Final = 60.0
 """A change of the members may take half of that."""

@@ -8,8 +8,8 @@ from typing import Any
 from pysyncobj import batteries, replicated
 from pysyncobj.batteries import ReplCounter, ReplDict, ReplLockManager, ReplPriorityQueue, ReplQueue
 
-from raftkv.objects.comparing import comparable
-from raftkv.objects.syncobj.sealed import pickled
+from raftkv.objects.machine.state_diff import comparable
+from raftkv.objects.syncobj.signed_pickle import pickled
 
 __all__ = ["ReplCounter", "ReplDict", "ReplList", "ReplLockManager", "ReplPriorityQueue", "ReplQueue", "ReplSet"]
 

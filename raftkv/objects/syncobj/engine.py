@@ -27,12 +27,12 @@ from pysyncobj import FAIL_REASON, SyncObjException
 from pysyncobj.syncobj import AsyncResult
 
 from raftkv.errors import CannotListen, DirectoryInUse, InvalidRequest, NotLeader, RaftkvError, Refused, Unavailable, Uncertain
-from raftkv.objects.host import Host
-from raftkv.objects.journal import Journal
+from raftkv.objects.machine.journal import Journal
+from raftkv.objects.machine.journal_follower import Host
 from raftkv.objects.syncobj.calls import Callback, Waiting, reason_of
 from raftkv.objects.syncobj.member import Member
 from raftkv.objects.syncobj.positions import with_number
-from raftkv.objects.syncobj.sealed import Kind, Seal, marked, own
+from raftkv.objects.syncobj.signed_pickle import Kind, Seal, marked, own
 from raftkv.objects.syncobj.state import ObjectState, Outcome
 
 JOURNAL: Final = "syncobj"

@@ -24,7 +24,7 @@ from msgspec import Struct
 from raftkv.errors import InvalidRequest, InvalidSettings, NotLeader, RaftkvError, ReplyError, Unavailable
 from raftkv.objects.node import Node
 from raftkv.objects.syncobj.admin import Admin
-from raftkv.server.logging import log_to_program
+from raftkv.server.process.logging import log_to_program
 from raftkv.server.settings import Address, NodeSettings, Tuning
 
 _PAUSE_SECONDS: Final = 0.1
@@ -160,7 +160,7 @@ class Member:
         """That of the node whose files there are: it may have had another address then."""
         if self._directory is None or not self._directory.exists():
             return None
-        from raftkv.server.joining import owner_of
+        from raftkv.server.join import owner_of
 
         return owner_of(self._directory)
 
@@ -215,7 +215,7 @@ class Member:
     def _running_cluster(self) -> Address | None:
         """Where a cluster runs that this node is to join. Who only follows waits for one. Others begin one if nobody listens. Who listens
         and gives no answer is asked again for a while, because to begin one beside another would be for good."""
-        from raftkv.server.joining import inquire, new_identity
+        from raftkv.server.join import inquire, new_identity
 
         members = {name_of(str(address)): address for address in (self._address, *self._others)}
         settings = NodeSettings(

@@ -18,9 +18,9 @@ from msgspec import Struct
 from pysyncobj import SyncObjConsumer, SyncObjException
 
 from raftkv.errors import Corrupt, InvariantBroken
-from raftkv.objects.syncobj.old_files import Left
+from raftkv.objects.syncobj.legacy_import import Left
 from raftkv.objects.syncobj.positions import CallPosition, appended_number, next_index, with_number
-from raftkv.objects.syncobj.sealed import Kind, Seal, marked, own, pickled
+from raftkv.objects.syncobj.signed_pickle import Kind, Seal, marked, own, pickled
 
 Members = dict[str, object]
 FunctionKey = str | tuple[int, str]

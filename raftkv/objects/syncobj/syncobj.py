@@ -23,13 +23,13 @@ from pysyncobj.syncobj import VERSION
 from pysyncobj.transport import TCPTransport, TransportNotReadyError
 
 from raftkv.errors import InvalidSettings, Unavailable
-from raftkv.objects.journal import START
+from raftkv.objects.machine.journal import START
 from raftkv.objects.syncobj.admin import Admin, perform
 from raftkv.objects.syncobj.calls import Callback
 from raftkv.objects.syncobj.engine import Engine
+from raftkv.objects.syncobj.legacy_import import read_files
 from raftkv.objects.syncobj.member import Cluster, Member, Seen, SyncObjConf, in_brackets
-from raftkv.objects.syncobj.old_files import read_files
-from raftkv.objects.syncobj.sealed import Kind, Seal, pickled, secret_of
+from raftkv.objects.syncobj.signed_pickle import Kind, Seal, pickled, secret_of
 from raftkv.objects.syncobj.state import FunctionKey, ObjectState
 
 _CONNECTED: Final = 2

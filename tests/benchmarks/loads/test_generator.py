@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import hiredis
 import pytest
 
-from raftkv.loopback import HOST
+from raftkv.net.loopback import HOST
 from raftkv_bench.histogram import encoded, percentiles_ms
 from raftkv_bench.loads.generator import Plan, execute
 from raftkv_bench.polling import BenchmarkFailed

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.router.lone import LoneRequests
+from raftkv.router.fast_path import LoneRequests
 from raftkv_bench.loads.closed_loop import Load
 from raftkv_bench.workloads.instructions import count
 from raftkv_bench.workloads.stages import LOADS

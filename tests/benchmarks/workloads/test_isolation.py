@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.loopback import HOST
+from raftkv.net.loopback import HOST
 from raftkv_bench.loads.generator import Plan, execute
 from raftkv_bench.loads.noisy_neighbour import NO_ERROR, Neighbour, NeighbourProcess
 from raftkv_bench.resp import encode

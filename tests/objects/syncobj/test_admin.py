@@ -19,8 +19,8 @@ from pysyncobj.utility import TcpUtility, UtilityException
 
 from raftkv.objects.syncobj import ReplDict, SyncObj, replicated
 from raftkv.objects.syncobj.admin import MOST_REQUESTS
-from raftkv.objects.syncobj.sealed import pickled
-from raftkv_cli.waiting import wait_until
+from raftkv.objects.syncobj.signed_pickle import pickled
+from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import SECONDS, Counter, MakeObject, addresses
 from tests.objects.syncobj.test_cluster import all_vote, leader_of
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftkv.objects.comparing import reorder_sets
+from raftkv.objects.machine.state_diff import reorder_sets
 from raftkv.objects.syncobj import (
     ReplCounter,
     ReplDict,
@@ -20,7 +20,7 @@ from raftkv.objects.syncobj import (
     SyncObjConf,
     SyncObjException,
 )
-from raftkv_cli.waiting import wait_until
+from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import QUICK, SECONDS, addresses
 
 KINDS = (ReplCounter, ReplDict, ReplList, ReplPriorityQueue, ReplQueue, ReplSet)

@@ -12,8 +12,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.objects.syncobj import FAIL_REASON, ReplDict, SyncObjException
-from raftkv_cli.processes import HOST
-from raftkv_cli.waiting import wait_until
+from raftkv_cli.devcluster.processes import HOST
+from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import SECONDS, MakeObject, addresses
 
 

@@ -4,9 +4,9 @@ import pysyncobj
 from structlog.testing import capture_logs
 
 from raftkv.objects import syncobj
-from raftkv.objects.syncobj.sealed import Kind, Seal, marked, own, pickled
+from raftkv.objects.syncobj.signed_pickle import Kind, Seal, marked, own, pickled
 from raftkv.objects.syncobj.state import ObjectState
-from raftkv_cli.waiting import wait_until
+from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import QUICK, SECONDS, addresses
 
 

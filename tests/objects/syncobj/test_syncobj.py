@@ -16,8 +16,8 @@ import pytest
 from pysyncobj.transport import TransportNotReadyError
 
 import raftkv
-from raftkv.objects import host as host_module
 from raftkv.objects import syncobj
+from raftkv.objects.machine import journal_follower as host_module
 from raftkv.objects.syncobj import (
     FAIL_REASON,
     AsyncResult,
@@ -30,8 +30,8 @@ from raftkv.objects.syncobj import (
     replicated,
     replicated_sync,
 )
-from raftkv.objects.syncobj.sealed import pickled
-from raftkv_cli.waiting import wait_until
+from raftkv.objects.syncobj.signed_pickle import pickled
+from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import SECONDS, Counter, MakeObject, addresses
 
 

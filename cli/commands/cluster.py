@@ -1,0 +1,289 @@
+"""`raftkv cluster`: a cluster for development, on one machine and in the foreground, and the list of its nodes."""
+
+from __future__ import annotations
+
+import queue
+import shlex
+import signal
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from types import FrameType
+
+import click
+import msgspec
+from click.core import ParameterSource
+from msgspec import Struct
+
+from raftkv.errors import InvalidSettings, Unavailable, Uncertain
+from raftkv.server.settings import MAX_INITIAL_MEMBERS
+from raftkv_cli.commands.member import leaders_view
+from raftkv_cli.commands.node import node_options
+from raftkv_cli.commands.status import cluster_status
+from raftkv_cli.config.file import config_option
+from raftkv_cli.config.options import Setting, SettingsCommand, found_in, settings_of
+from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
+from raftkv_cli.devcluster.processes import STOP_SECONDS, NodeProcess, Nodes, Ports, plan
+from raftkv_cli.devcluster.registry import STATE_FILE, RunningNode, check_free, check_goes_on, held, is_to_restart, read_state, write_state
+from raftkv_cli.devcluster.restart import Restart
+from raftkv_cli.output import json_option, print_json, print_table
+
+
+class NodeRow(Struct, frozen=True):
+    """A row of `raftkv cluster ps`. `alive`: it answers PING at its client port; `pid` is then the process that does."""
+
+    name: str
+    pid: int
+    alive: bool
+    client: str
+    peer: str
+    admin: str
+
+
+DEVELOPMENT = "development"
+"""The table of a settings file for what is not a node's. Apart from the nodes' settings, so that a data directory that is meant for one
+node is never taken for the place of a whole cluster."""
+
+data_dir_option = click.option(
+    "--data-dir",
+    cls=Setting,
+    table=DEVELOPMENT,
+    type=click.Path(file_okay=False, path_type=Path),
+    default=Path("raftkv-data"),
+    show_default=True,
+    show_envvar=True,
+    help="Holds one directory a node, and the list of running nodes.",
+)
+
+
+@click.group()
+def cluster() -> None:
+    """Run a cluster on this machine, for development."""
+
+
+@cluster.command(cls=SettingsCommand)
+@config_option
+@click.option(
+    "--nodes",
+    cls=Setting,
+    table=DEVELOPMENT,
+    type=click.IntRange(1, MAX_INITIAL_MEMBERS),
+    default=3,
+    show_default=True,
+    show_envvar=True,
+    help="How many nodes there are.",
+)
+@data_dir_option
+@click.option(
+    "--base-port",
+    cls=Setting,
+    table=DEVELOPMENT,
+    type=click.IntRange(1024, 65535 - 200 - MAX_INITIAL_MEMBERS),
+    default=7001,
+    show_default=True,
+    show_envvar=True,
+    help="Client port of n1; n2 has the next. Peers listen 100 above, administration 200 above.",
+)
+@node_options(placing=False)
+@click.pass_context
+def start(ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, **given: object) -> None:
+    """Start a cluster and show its log until Ctrl-C, which stops it in order.
+
+    Started again with the same --data-dir, --nodes and --base-port, it goes on with its data. The other settings are given to each node,
+    and are those of `raftkv node`, from the environment and from --config too; what is of this command alone stands in the table
+    [development] of that file.
+    """
+    found_in(ctx).raise_problems()
+    ports = Ports.from_base(base_port, nodes)
+    specs = plan(data_dir.absolute(), ports, tuple(_for_each_node(ctx)))  # the command that starts one again works anywhere
+    check_goes_on(data_dir, specs)
+    check_free(data_dir, specs)
+    if taken := ports.taken():
+        listed = ", ".join(map(str, taken))
+        way_out = "stop what does" if (data_dir / STATE_FILE).exists() else "--base-port takes other ports"
+        raise InvalidSettings(f"something listens on port {listed} already: {way_out}")
+    data_dir.mkdir(parents=True, exist_ok=True)
+    with held(data_dir), stop_requested() as events, Nodes(specs) as running:
+        for spec in specs:
+            _start(running, spec.name, events)
+        write_state(data_dir, running)
+        click.echo(f"{nodes} nodes; clients connect to {', '.join(spec.client for spec in specs)}. Ctrl-C stops them.")
+        code = _supervise(running, events, data_dir)
+    sys.exit(code)
+
+
+def _for_each_node(ctx: click.Context) -> Iterator[str]:
+    """The options with which each node gets what this command was told of nodes, from wherever it was told."""
+    for setting in settings_of(ctx.command).values():
+        said = ctx.get_parameter_source(str(setting.name)) is not ParameterSource.DEFAULT
+        if said and not setting.key.startswith(f"{DEVELOPMENT}."):
+            value = ctx.params[str(setting.name)]
+            yield from setting.as_options(value.absolute() if isinstance(value, Path) else value)
+
+
+@cluster.command()
+@config_option
+@data_dir_option
+@json_option
+def ps(data_dir: Path, as_json: bool) -> None:
+    """List the nodes that `raftkv cluster start` started, and whether they answer."""
+    rows = [_row(node) for node in read_state(data_dir)]
+    if as_json:
+        print_json(rows)
+    else:
+        print_table(NodeRow.__struct_fields__, [msgspec.structs.astuple(row) for row in rows])
+
+
+@cluster.command()
+@config_option
+@data_dir_option
+@click.option("--rolling", is_flag=True, help="One node after the other, while the others serve.")
+def restart(data_dir: Path, rolling: bool) -> None:
+    """Restart the nodes that `raftkv cluster start` runs in another terminal.
+
+    With --rolling the followers come first, and the leader hands over before its turn. Each node has caught up again before the next one
+    stops. Without, all are stopped at the same time.
+    """
+    nodes = Restart(data_dir, click.echo)
+    try:
+        if rolling:
+            nodes.rolling()
+        else:
+            nodes.at_once()
+    except KeyboardInterrupt as error:
+        raise Uncertain("you interrupted this command; a node that was asked to restart does so all the same") from error
+
+
+Event = tuple[str, bytes | None]
+"""A line of a node's log, or None when it has ended; the name "" asks to stop."""
+
+
+@contextmanager
+def stop_requested() -> Iterator[queue.SimpleQueue[Event]]:
+    """A queue of events that gets the request to stop when SIGINT or SIGTERM arrives, instead of the process being interrupted."""
+    events: queue.SimpleQueue[Event] = queue.SimpleQueue()
+
+    def request(number: int, frame: FrameType | None) -> None:
+        events.put(("", None))
+
+    before = {number: signal.signal(number, request) for number in (signal.SIGINT, signal.SIGTERM)}
+    try:
+        yield events
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+
+def _start(nodes: Nodes, name: str, events: queue.SimpleQueue[Event]) -> None:
+    """Start the node `name`, and have its log on `events`."""
+    threading.Thread(target=_relay, args=(nodes.start_piped(name), events), daemon=True).start()
+
+
+def _relay(process: NodeProcess, events: queue.SimpleQueue[Event]) -> None:
+    """Put each line that `process` writes on `events`, and its end."""
+    for line in process.lines:
+        events.put((process.spec.name, line))
+    events.put((process.spec.name, None))
+
+
+def _supervise(nodes: Nodes, events: queue.SimpleQueue[Event], data_dir: Path) -> int:
+    """Print the logs, start nodes again that were asked to restart, and report others that end, until asked to stop or until none is left;
+    then stop the rest. The exit code."""
+    ended = 0
+    while ended < len(nodes.specs):
+        try:
+            name, line = events.get(timeout=0.5)
+        except queue.Empty:  # Windows hears Ctrl-C only between two waits
+            continue
+        if line is not None:
+            _print_line(name, line)
+        elif name and is_to_restart(data_dir, name, nodes.running[name].pid):
+            nodes.running[name].wait(STOP_SECONDS)
+            _start(nodes, name, events)
+            try:
+                write_state(data_dir, nodes)
+            except OSError as error:  # the disk is full, for example, which is no reason to end the nodes
+                _say(f"{data_dir} does not tell that {name} was started again: {error}", err=True)
+        elif name:
+            ended += 1
+            _report_end(nodes, name)
+        else:
+            _say("stopping")
+            return _stop(nodes, events)
+    _say("no node is left")
+    return 1
+
+
+def _stop(nodes: Nodes, events: queue.SimpleQueue[Event]) -> int:
+    """Stop the nodes while their last lines are printed. 0 if each ended by itself."""
+    threading.Thread(target=_print_rest, args=(events,), daemon=True).start()
+    codes = nodes.stop()
+    for name, code in codes.items():
+        if code:
+            _say(f"{name} had to be killed" if code < 0 else f"{name} ended with exit code {code}", err=True)
+    return 1 if any(codes.values()) else 0
+
+
+def _print_rest(events: queue.SimpleQueue[Event]) -> None:
+    while True:
+        name, line = events.get()
+        if line is not None:
+            _print_line(name, line)
+
+
+def _print_line(name: str, line: bytes) -> None:
+    _say(f"{name} | {line.decode(errors='replace').rstrip()}")
+
+
+def _say(text: str, *, err: bool = False) -> None:
+    """Print `text`, if that is possible: nodes go on when the disk with their log is full, and stop in order when nobody reads it."""
+    encoding = (sys.stderr if err else sys.stdout).encoding or "utf-8"
+    with suppress(OSError):
+        click.echo(text.encode(encoding, "replace").decode(encoding), err=err)
+
+
+def _report_end(nodes: Nodes, name: str) -> None:
+    process = nodes.running[name]
+    code = process.wait(5.0)
+    how = f"was ended by signal {-code}" if code < 0 else f"ended with exit code {code}"
+    if code == 0 and (leader := _leader_without(nodes, name)) is not None:
+        joining = msgspec.structs.replace(process.spec, joins=leader)
+        _say(
+            f"{name} (pid {process.pid}) {how}: it is no member of the cluster any more. To have it join again, empty "
+            f"{process.spec.data_dir}, then: {shlex.join(joining.command(nodes.specs))}",
+            err=True,
+        )
+        return
+    again = shlex.join(process.spec.command(nodes.specs))
+    _say(f"{name} (pid {process.pid}) {how}; the others go on. To start it again: {again}", err=True)
+
+
+def _leader_without(nodes: Nodes, name: str) -> str | None:
+    """The peer address of the leader, if there is one for whom the node `name` is no member."""
+    others = [spec.client for spec in nodes.specs if spec.name != name]
+    if not others:
+        return None
+    try:
+        seen = leaders_view(",".join(others))
+    except (Unavailable, Unreachable, ErrorReply):
+        return None
+    return None if any(node.name == name for node in seen.nodes) else seen.node(seen.leader or "").peer
+
+
+def _row(node: RunningNode) -> NodeRow:
+    """`node` as it is now: somebody may have started it again by hand."""
+    alive, pid = _answers(node.client), node.pid
+    if alive:
+        with suppress(Unreachable, ErrorReply):
+            pid = next((seen.pid for seen in cluster_status(node.client).nodes if seen.name == node.name and seen.pid), pid)
+    return NodeRow(node.name, pid, alive, node.client, node.peer, node.admin)
+
+
+def _answers(address: str) -> bool:
+    try:
+        with Connection(address, timeout_s=1.0) as connection:
+            return connection.call("PING") == b"PONG"
+    except (Unreachable, ErrorReply):
+        return False

@@ -1,0 +1,198 @@
+"""`raftkv get`, `set`, `del`, `incr` and `scan`: single operations on keys, for people and for scripts.
+
+Keys and values are bytes: those of the command line, or of standard input where ``-`` stands for it. The client asks again what it may,
+so that a leader that dies is no error; see docs/client.md.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from typing import Final
+
+import click
+
+from raftkv.errors import RaftkvError
+from raftkv_cli.config.server_option import client_of, server_option, timeout_option
+from raftkv_cli.output import tell
+from raftkv_cli.shell.quoting import BadQuotes, is_plain, key_of, line_of, quoted
+
+STANDARD_INPUT: Final = b"-"
+KEYS_TOGETHER: Final = 500
+"""Keys from standard input that one DEL names."""
+MAX_VALUE_BYTES: Final = 9 << 20
+"""No write has more, so no more is read."""
+_INTEGER: Final = click.IntRange(-(1 << 63), (1 << 63) - 1)
+
+
+class BadLine(click.ClickException):
+    """A line of standard input cannot be used. Those before it have been, so this is a failure, and no wrong use that asked for nothing."""
+
+
+class No(click.ClickException):
+    """The answer is no: what was asked for is not there, or a condition did not hold."""
+
+    exit_code = 4
+
+    def show(self, file: object = None) -> None:
+        """Say it, as no error."""
+        click.echo(self.format_message(), err=True)
+
+
+class _Bytes(click.ParamType[bytes]):
+    """An argument as the bytes that the shell was told."""
+
+    name = "bytes"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> bytes:
+        return value if isinstance(value, bytes) else os.fsencode(str(value))
+
+
+BYTES: Final = _Bytes()
+
+
+@click.command()
+@click.argument("key", type=BYTES)
+@server_option
+@timeout_option
+def get(key: bytes, server: str, timeout: float | None) -> None:
+    """Print the value of KEY.
+
+    The bytes of the value and nothing else are written, unless it goes to a terminal: there a newline follows, and what is not text is
+    shown quoted. The exit code is 4 if there is no such key.
+    """
+    with client_of(server, timeout) as client:
+        value = client.get(key)
+    if value is None:
+        raise No(f"there is no key {_shown(key)}")
+    output = sys.stdout.buffer
+    if is_terminal():
+        value = (value if is_plain(value.replace(b"\n", b"").replace(b"\t", b"")) else quoted(value)) + b"\n"
+    output.write(value)
+    output.flush()
+
+
+@click.command(name="set")
+@click.argument("key", type=BYTES)
+@click.argument("value", type=BYTES)
+@click.option("--ex", type=click.IntRange(1), metavar="SECONDS", help="Let it live so long.")
+@click.option("--px", type=click.IntRange(1), metavar="MILLISECONDS", help="Let it live so long.")
+@click.option("--keepttl", is_flag=True, help="Let it live as long as the value that it replaces.")
+@click.option("--nx", is_flag=True, help="Only if there is no such key.")
+@click.option("--xx", is_flag=True, help="Only if there is such a key.")
+@server_option
+@timeout_option
+def set_value(
+    key: bytes, value: bytes, ex: int | None, px: int | None, keepttl: bool, nx: bool, xx: bool, server: str, timeout: float | None
+) -> None:
+    """Store VALUE in KEY.
+
+    - as VALUE reads standard input to its end, and stores every byte of it. Before a value that begins with a dash write --, as in
+    raftkv set -- KEY -5. The exit code is 4 if nothing was stored because of --nx or --xx.
+    """
+    if nx and xx:
+        raise click.UsageError("--nx and --xx exclude each other")
+    if (ex is not None) + (px is not None) + keepttl > 1:
+        raise click.UsageError("--ex, --px and --keepttl exclude each other")
+    if value == STANDARD_INPUT:
+        value = sys.stdin.buffer.read(MAX_VALUE_BYTES + 1)
+        if len(value) > MAX_VALUE_BYTES:
+            raise click.UsageError(f"standard input has more than {MAX_VALUE_BYTES} bytes, which is more than a value may have")
+    with client_of(server, timeout) as client:
+        stored = client.set(key, value, ex=ex, px=px, keep_ttl=keepttl, nx=nx, xx=xx)
+    if not stored:
+        raise No(f"nothing was stored: there is {'a' if nx else 'no'} key {_shown(key)}")
+    tell(b"OK\n")
+
+
+@click.command(name="del")
+@click.argument("keys", type=BYTES, nargs=-1, required=True, metavar="KEY…")
+@server_option
+@timeout_option
+def delete(keys: tuple[bytes, ...], server: str, timeout: float | None) -> None:
+    """Delete keys, and print how many of them there were.
+
+    - as KEY reads keys from standard input, one a line, as raftkv scan writes them. They are deleted some hundred at a time.
+    """
+    deleted = 0
+    with client_of(server, timeout) as client:
+        try:
+            for together in _together(keys):
+                deleted += client.delete(*together)
+        except (RaftkvError, KeyboardInterrupt, BadLine):
+            if deleted:
+                click.echo(f"{deleted} keys were deleted before this:", err=True)
+            raise
+    tell(b"%d\n" % deleted)
+
+
+@click.command()
+@click.argument("key", type=BYTES)
+@click.option("--by", type=_INTEGER, default=1, show_default=True, metavar="N", help="What to add; it may be negative.")
+@server_option
+@timeout_option
+def incr(key: bytes, by: int, server: str, timeout: float | None) -> None:
+    """Add to the number in KEY, which counts from 0, and print it."""
+    with client_of(server, timeout) as client:
+        tell(b"%d\n" % client.incr_by(key, by))
+
+
+@click.command()
+@click.option("--match", type=BYTES, metavar="PATTERN", help="Only keys that fit, for example 'user:*'.")
+@click.option("--type", "kind", type=click.Choice(["string", "hash", "list", "set", "zset", "stream"]), help="Only keys with such values.")
+@click.option("--count", type=click.IntRange(1), metavar="N", help="About how many keys a node looks at for each page.  [default: 10]")
+@server_option
+@timeout_option
+def scan(match: bytes | None, kind: str | None, count: int | None, server: str, timeout: float | None) -> None:
+    """Print all keys, one a line.
+
+    A key that is not plain text, or begins with a double quote, is written quoted; raftkv del - and raftkv shell read that. Keys that
+    come or go meanwhile may be among them or not, and --timeout is for each page.
+    """
+    output = sys.stdout.buffer
+    with client_of(server, timeout) as client:
+        for key in client.scan_iter(match=match, count=count, type=kind):
+            output.write(line_of(key) + b"\n")
+    output.flush()
+
+
+def is_terminal() -> bool:
+    """Whether somebody reads what is printed."""
+    return sys.stdout.isatty()
+
+
+def _shown(key: bytes) -> str:
+    return line_of(key).decode()
+
+
+def _together(keys: tuple[bytes, ...]) -> Iterator[list[bytes]]:
+    """What to delete at a time: the keys of the command line at once, those of standard input as they come."""
+    named = [key for key in keys if key != STANDARD_INPUT]
+    if named:
+        yield named
+    if STANDARD_INPUT in keys:
+        together: list[bytes] = []
+        try:
+            for key in _keys_in_input():
+                together.append(key)
+                if len(together) == KEYS_TOGETHER:
+                    yield together
+                    together = []
+        except BadLine:
+            if together:
+                yield together
+            raise
+        if together:
+            yield together
+
+
+def _keys_in_input() -> Iterator[bytes]:
+    """The keys on standard input."""
+    for number, line in enumerate(sys.stdin.buffer, 1):
+        text = line.removesuffix(b"\n").removesuffix(b"\r")
+        try:
+            if text:
+                yield key_of(text)
+        except BadQuotes as error:
+            raise BadLine(f"line {number} of standard input is no key: {error}; it and those after it were not deleted") from error

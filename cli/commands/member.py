@@ -1,0 +1,268 @@
+"""`raftkv member`: who belongs to a cluster, and changes of that while it runs."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeVar
+
+import click
+from msgspec import Struct
+
+from raftkv.errors import InvalidSettings, Unavailable, Uncertain
+from raftkv.server.settings import Address, check_name
+from raftkv_cli.commands.member_plan import Plan, make_plan
+from raftkv_cli.commands.status import ClusterStatus, ask, cluster_status
+from raftkv_cli.config.server_option import WHO_IS_MISSING, server_option
+from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
+from raftkv_cli.output import json_option, print_json, print_table
+
+PATIENCE_S: Final = 30.0
+"""How long a change may take from the leader's consent until it is done."""
+PAUSE_S: Final = 0.05
+
+Steps = list[tuple[str, str]]
+_Function = TypeVar("_Function", bound=Callable[..., Any])
+
+
+class MemberRow(Struct, frozen=True):
+    """A member. `role` is voter, learner (it votes as soon as it has caught up), standby (it does not), or leaving."""
+
+    name: str
+    role: str
+    client: str | None
+    peer: str | None
+    lag: int | None
+
+
+@click.group()
+def member() -> None:
+    """Show and change who belongs to the cluster, while it runs."""
+
+
+@member.command(name="list")
+@server_option
+@json_option
+def list_members(server: str, as_json: bool) -> None:
+    """List the members. LAG is how many committed entries a node has not applied; it is not known of one that cannot be reached."""
+    rows = [MemberRow(node.name, node.membership, node.client, node.peer, node.lag) for node in cluster_status(server).nodes]
+    if as_json:
+        print_json(rows)
+    else:
+        print_table(MemberRow.__struct_fields__, [(row.name, row.role, row.client, row.peer, row.lag) for row in rows])
+
+
+yes_option = click.option("--yes", is_flag=True, help="Do it without asking. Without a terminal nothing is asked.")
+
+
+def changes(function: _Function) -> _Function:
+    """Gives a command the options of those that change the membership."""
+    return server_option(yes_option(function))
+
+
+@member.command()
+@click.argument("nodes", metavar="NAME=HOST:PORT…", nargs=-1, required=True)
+@changes
+def add(nodes: tuple[str, ...], server: str, yes: bool) -> None:
+    """Add nodes, given with their peer addresses. They vote as soon as they have caught up.
+
+    A node that is started with --join does this by itself.
+    """
+    _change(server, [("add", _new_member(node)) for node in nodes], yes)
+
+
+@member.command()
+@click.argument("names", metavar="NAME…", nargs=-1, required=True)
+@changes
+def remove(names: tuple[str, ...], server: str, yes: bool) -> None:
+    """Remove nodes. They stop by themselves when they hear of it."""
+    _change(server, [("remove", name) for name in names], yes)
+
+
+@member.command()
+@click.argument("name")
+@click.argument("by", required=False)
+@changes
+def replace(name: str, by: str | None, server: str, yes: bool) -> None:
+    """Replace a node whose data are lost.
+
+    Without BY, by the node that has come back under the same NAME with an empty data directory: until then it receives the data, and its
+    vote does not count. With BY, a standby that has caught up, which votes in the place of NAME from then on.
+    """
+    _change(server, [("replace", name)] if by is None else [("promote", by), ("remove", name)], yes)
+
+
+@member.command()
+@click.argument("names", metavar="NAME…", nargs=-1, required=True)
+@changes
+def promote(names: tuple[str, ...], server: str, yes: bool) -> None:
+    """Let standbys vote that have caught up."""
+    _change(server, [("promote", name) for name in names], yes)
+
+
+@member.command()
+@click.argument("names", metavar="NAME…", nargs=-1, required=True)
+@changes
+def demote(names: tuple[str, ...], server: str, yes: bool) -> None:
+    """Make nodes standbys: they keep the data up to date, and have no vote."""
+    _change(server, [("demote", name) for name in names], yes)
+
+
+@member.command()
+@click.argument("switch", type=click.Choice(("on", "off")))
+@changes
+def leases(switch: str, server: str, yes: bool) -> None:
+    """Let leaders read by a lease, or not.
+
+    With leases, reads that ask for one cost no round between the nodes, and a leader whose process dies is replaced an election timeout
+    later instead of at once.
+    """
+    _change(server, [("leases", switch)], yes)
+
+
+@member.command()
+@click.option("--add", multiple=True, metavar="NAME=HOST:PORT", help="Add a node; it votes as soon as it has caught up.")
+@click.option("--remove", multiple=True, metavar="NAME", help="Remove a node.")
+@click.option("--replace", multiple=True, metavar="NAME", help="Replace a node by the one that has come under its name.")
+@click.option("--promote", multiple=True, metavar="NAME", help="Let a standby vote.")
+@click.option("--demote", multiple=True, metavar="NAME", help="Make a node a standby.")
+@changes
+@json_option
+def plan(server: str, yes: bool, as_json: bool, **steps: tuple[str, ...]) -> None:
+    """Show what a change of several members comes to, and make it, all at once.
+
+    Shown are the voters and how many of them may fail, before, during and after the change, and what could go wrong. Then you are asked
+    whether to do it. Without a terminal, and with --json, it is only shown, unless you say --yes.
+    """
+    wanted = [(verb, _new_member(name) if verb == "add" else name) for verb, names in steps.items() for name in names]
+    if not wanted:
+        raise InvalidSettings("say what is to change: --add, --remove, --replace, --promote, --demote")
+    before = leaders_view(server)
+    planned = make_plan(before, wanted)
+    if as_json:
+        print_json(planned)
+    else:
+        _print(planned)
+    if yes or (not as_json and sys.stdin.isatty() and click.confirm("Do it?")):
+        carry_out(before, wanted, quiet=as_json)
+
+
+def _new_member(text: str) -> str:
+    """`text`, if it is NAME=HOST:PORT."""
+    name, equals, address = text.partition("=")
+    if not equals:
+        raise InvalidSettings(f"a new member is {text!r}; write it as NAME=HOST:PORT, with its peer address")
+    check_name(name, what="a new member")
+    Address.parse(address, what=f"the address of {name}")
+    return text
+
+
+def _print(planned: Plan) -> None:
+    rows = [
+        (phase.phase, " ".join(phase.voters), " ".join(phase.others) or None, phase.may_fail, max(phase.may_still_fail, 0))
+        for phase in planned.phases
+    ]
+    print_table(("", "voters", "without a vote", "may fail", "of those up now"), rows)
+    for warning in planned.warnings:
+        click.echo(f"note: {warning}")
+
+
+def _change(server: str, steps: Steps, yes: bool) -> None:
+    before = leaders_view(server)
+    planned = make_plan(before, steps)
+    if not yes and sys.stdin.isatty():
+        _print(planned)
+        click.confirm("Do it?", abort=True)
+    carry_out(before, steps)
+
+
+def leaders_view(server: str) -> ClusterStatus:
+    """The cluster as its leader sees it.
+
+    Raises:
+        Unavailable: there is no leader that can be reached.
+    """
+    status = cluster_status(server)
+    if status.leader is not None:
+        address = status.node(status.leader).client
+        if address is not None:
+            seen = cluster_status(address)
+            if seen.leader == status.leader:
+                return seen
+    raise Unavailable(f"the cluster has no leader at present; {WHO_IS_MISSING}")
+
+
+def carry_out(before: ClusterStatus, steps: Steps, *, quiet: bool = False) -> None:
+    """Have the leader make the change, and wait until it is done.
+
+    Raises:
+        ErrorReply: it refused; nothing happened.
+        Uncertain: nobody can say whether the change has begun, or it was not done in time.
+    """
+    leader = before.node(before.leader or "").client or ""
+    words = [word for step in steps for word in step]
+    try:
+        begun = ask(leader, "RAFTKV.CHANGE", str(before.configuration), *words)
+        if not isinstance(begun, int):
+            raise ErrorReply(f"the leader's answer is not the number of an entry: {begun!r}")
+        after = _await(before, begun, steps)
+    except Unreachable as error:
+        raise Uncertain(f"the leader did not answer: {error}") from error
+    except KeyboardInterrupt as error:
+        raise Uncertain("you interrupted this command, and the cluster goes on with the change if it has begun") from error
+    if not quiet:
+        click.echo(f"done; {_sentence(after)}")
+
+
+def _await(before: ClusterStatus, begun: int, steps: Steps) -> ClusterStatus:
+    """Wait until the change that began with entry `begun` is done; the cluster then.
+
+    Raises:
+        Unavailable: the leader was replaced before others had that entry, and another one has its place.
+        Uncertain: it was not done in time, or somebody else has changed the same.
+    """
+    addresses = ",".join(node.client for node in before.nodes if node.client is not None)
+    deadline = time.monotonic() + PATIENCE_S
+    while time.monotonic() < deadline:
+        try:
+            status = leaders_view(addresses)
+        except (Unavailable, Unreachable, ErrorReply):
+            pass  # there may be a new leader soon
+        else:
+            committed = status.node(status.leader or "").committed or 0
+            if not status.changing and max(status.configuration, committed) >= begun:
+                if status.configuration < begun:
+                    raise Unavailable("another node leads now, which had not heard of the change: it did not happen")
+                if all(_is_so(status, verb, what) for verb, what in steps):
+                    return status
+                raise Uncertain("the members are not as asked for: another change has come after this one, or in its place")
+        time.sleep(PAUSE_S)
+    raise Uncertain(f"the change began with entry {begun}, and is not done after {PATIENCE_S:g} s; the cluster goes on with it")
+
+
+def _is_so(status: ClusterStatus, verb: str, what: str) -> bool:
+    """Whether the members are as a step has them, as far as `status` tells."""
+    roles = {node.name: node.membership for node in status.nodes}
+    match verb:
+        case "add":
+            return what.partition("=")[0] in roles
+        case "remove":
+            return what not in roles
+        case "promote" | "demote":
+            return roles.get(what) == ("voter" if verb == "promote" else "standby")
+        case _:
+            return True
+
+
+def _sentence(status: ClusterStatus) -> str:
+    """Who votes, and who does not."""
+    names: dict[str, Sequence[str]] = {
+        role: [node.name for node in status.nodes if node.membership == role] for role in ("voter", "learner", "standby")
+    }
+    text = f"voters: {', '.join(names['voter'])}"
+    if names["learner"]:
+        text += f"; catching up, and voting then: {', '.join(names['learner'])}"
+    return text + (f"; standbys: {', '.join(names['standby'])}" if names["standby"] else "")
+
+

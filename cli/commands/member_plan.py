@@ -1,0 +1,134 @@
+"""What a change of the membership comes to: who votes before, during and after it, and how many of them may fail.
+
+The configurations are made by the functions with which the leader makes them (`raftkv.raft.changes`); nothing here asks anybody.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from raftkv.errors import InvalidRequest
+from raftkv.raft.changes import Change, begin, end
+from raftkv.raft.quorum import majority
+from raftkv.raft.types import Configuration, Member
+from raftkv_cli.commands.status import ClusterStatus
+
+_SEEN, _SUCCESSOR = 1, 2
+"""Incarnations that stand for the nodes that are members, and for those that come in their places: which they are does not matter here."""
+
+LONGEST_LAG: Final = 1_000
+"""A node that is further behind, in entries, may need a while until it counts."""
+
+
+class Phase(Struct, frozen=True):
+    """The membership for a time: who votes, who receives the log without a vote, how many voters may fail at the same time, whoever they
+    are, and how many more of those that are up now."""
+
+    phase: str
+    voters: list[str]
+    others: list[str]
+    may_fail: int
+    may_still_fail: int
+
+
+class Plan(Struct, frozen=True):
+    """A change of the membership: its phases in their order, and what could go wrong."""
+
+    steps: list[str]
+    phases: list[Phase]
+    warnings: list[str]
+
+
+def configuration_of(status: ClusterStatus) -> Configuration:
+    """The membership that `status` tells of."""
+
+    def those(*roles: str) -> tuple[str, ...]:
+        return tuple(node.name for node in status.nodes if node.membership in roles)
+
+    members = tuple(Member(node.name, _SEEN, node.peer or "") for node in status.nodes)
+    return Configuration(members, those("voter"), learners=those("learner", "standby"), standbys=those("standby"))
+
+
+def change_of(steps: Sequence[tuple[str, str]], standbys: Collection[str]) -> Change:
+    """What `steps`, pairs of a verb and a member as RAFTKV.CHANGE has them, ask for. Who replaces one of the `standbys` is one."""
+    roles: dict[str, list[Member]] = {"add": [], "replace": [], "promote": [], "demote": []}
+    for verb, argument in steps:
+        name, _, address = argument.partition("=")
+        if verb in roles:
+            role = "demote" if verb == "replace" and name in standbys else verb
+            roles[role].append(Member(name, _SUCCESSOR if verb == "replace" else 0, address))
+    return Change(
+        voters=tuple(roles["promote"]),
+        joining=(*roles["add"], *roles["replace"]),
+        standbys=tuple(roles["demote"]),
+        removed=tuple(name for verb, name in steps if verb == "remove"),
+    )
+
+
+def make_plan(status: ClusterStatus, steps: Sequence[tuple[str, str]]) -> Plan:
+    """What comes of `steps`.
+
+    Raises:
+        Busy, InvalidRequest: the cluster would refuse them; the message says why.
+    """
+    now = configuration_of(status)
+    for verb, argument in steps:
+        if verb == "leases":
+            continue
+        name = argument.partition("=")[0]
+        known = any(member.id == name for member in now.members)
+        if (verb == "add") is known:
+            raise InvalidRequest(f"{name} is {'a member already' if known else 'no member'}: it cannot be {verb.removesuffix('e')}ed")
+    during = begin(now, change_of(steps, now.standbys))
+    after = end(during) if during.outgoing else during
+    alive = {node.name for node in status.nodes if node.role not in ("unreachable", "not_admitted")}
+    joined = {argument.partition("=")[0] for verb, argument in steps if verb in ("add", "replace")}
+    phases = [_phase("now", now, alive)]
+    if during.outgoing:
+        phases.append(_phase("during the change", during, alive))
+    phases.append(_phase("after it", after, alive))
+    if joined:
+        voting = {member for member in joined if member not in after.standbys}
+        caught_up = Configuration(
+            after.members, tuple(sorted({*after.voters, *voting})), learners=after.standbys, standbys=after.standbys
+        )
+        phases.append(_phase("when new nodes have caught up", caught_up, alive | joined))
+    return Plan([f"{verb} {argument}" for verb, argument in steps], phases, _warnings(status, now, phases, steps))
+
+
+def _phase(name: str, configuration: Configuration, alive: set[str]) -> Phase:
+    halves = [half for half in (configuration.voters, configuration.outgoing) if half]
+    return Phase(
+        name,
+        sorted({*configuration.voters, *configuration.outgoing}),
+        sorted(set(configuration.learners) - set(configuration.outgoing)),
+        min(len(half) - majority(len(half)) for half in halves),
+        min(len(alive.intersection(half).difference(configuration.replaced)) - majority(len(half)) for half in halves),
+    )
+
+
+def _warnings(status: ClusterStatus, now: Configuration, phases: Sequence[Phase], steps: Sequence[tuple[str, str]]) -> list[str]:
+    """What could go wrong, and what is not worth its price."""
+    warnings = []
+    last = phases[-1]
+    nodes = {node.name: node for node in status.nodes}
+    dead = [node.name for node in status.nodes if node.role == "unreachable" and node.name in last.voters]
+    if dead:
+        warnings.append(f"{', '.join(dead)} cannot be reached now, and would still vote")
+    if any(phase.may_still_fail < 0 for phase in phases[1:]):
+        warnings.append("too few of the voters are up: the cluster will refuse this")
+    elif any(phase.may_still_fail == 0 for phase in phases[1:]) and phases[0].may_still_fail > 0:
+        warnings.append("for a time the cluster stops when one more voter fails")
+    if last.may_fail < phases[0].may_fail:
+        warnings.append(f"afterwards {last.may_fail} voters may fail, and {phases[0].may_fail} now")
+    if len(last.voters) % 2 == 0:
+        warnings.append(f"{len(last.voters)} voters survive no more failures than {len(last.voters) - 1}, and each write needs one more")
+    for verb, name in steps:
+        if verb == "promote" and name in nodes and (nodes[name].lag or 0) > LONGEST_LAG:
+            warnings.append(f"{name} is {nodes[name].lag} entries behind: it has to catch up first")
+        if verb in ("remove", "demote") and name == status.leader:
+            warnings.append(f"{name} leads: it hands over when the change is done, which clients notice as a short delay")
+    return warnings

@@ -1,0 +1,151 @@
+"""`raftkv recover`: the last resort when most of a cluster is lost for ever."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+import click
+import structlog
+from msgspec import structs
+
+from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, Rotten
+from raftkv.raft.types import Stored
+from raftkv.recovery.force_new_cluster import Survivor, survivor
+from raftkv.recovery.force_new_cluster import recover as begin_epoch
+from raftkv.storage.disk import OsDisk
+from raftkv.storage.identity import Identity, load_identity
+from raftkv.storage.wal.corrupt_log import RottenEntry
+from raftkv.storage.wal.wal import LOCK_PATH, Wal
+from raftkv_cli.output import json_option, print_json
+
+_TEXT = """\
+{name} belongs to the cluster {cluster}, which {voters} vote in.
+Its newest entry is {last.index} of term {last.term}; it knows that entries up to {committed} were committed.
+
+If this node begins the cluster anew:
+  - Every write that was acknowledged and is not among these entries is lost. Nobody can tell how many there are.
+  - Entries after {committed}, of which nobody was told that they happened, take effect.
+  - All other nodes are out of the cluster for good, also those that turn out to be alive: those must not run until they have met this one,
+    for a majority of them would go on as another cluster. Empty their data directories, and start them with --join.
+
+Look at every node that is left with --show first, and take the one whose newest entry has the greatest term, and of those the greatest
+index.
+As long as a majority of {voters} can be started, do that instead: then nothing is lost.
+"""
+
+
+@click.command()
+@click.option(
+    "--data-dir", required=True, type=click.Path(exists=True, file_okay=False, path_type=Path), help="The data directory of the node."
+)
+@click.option("--show", is_flag=True, help="Only show what this node holds. So does --json without --cluster-name.")
+@click.option("--cluster-name", help="The cluster's name, instead of being asked for it.")
+@json_option
+def recover(data_dir: Path, show: bool, cluster_name: str | None, as_json: bool) -> None:
+    """Begin a cluster anew from one node, when a majority of its voters is lost for ever.
+
+    The node must not run. It says what may be lost, and asks for the name of the cluster, typed out, before it changes anything.
+    """
+    with _opened(data_dir) as (disk, wal, identity, stored):
+        found = survivor(identity, stored)
+        if not as_json:
+            click.echo(_described(found))
+        if show or (as_json and cluster_name is None):
+            if as_json:
+                print_json(found)
+            return
+        typed = cluster_name if cluster_name is not None else click.prompt("Type the name of the cluster to go on", type=str)
+        if typed != found.cluster:
+            raise InvalidSettings(f"the cluster is called {found.cluster}, not {typed}; nothing was changed")
+        begun = begin_epoch(disk, wal, identity, stored)
+    if as_json:
+        print_json(structs.replace(found, epoch=begun.epoch, voters=(found.name,)))
+    else:
+        click.echo(f"done: {found.name} is the only voter of epoch {begun.epoch}. Start it, and let the others join it.")
+
+
+def _described(found: Survivor) -> str:
+    text = _TEXT.format(
+        name=found.name, cluster=found.cluster, voters=", ".join(found.voters), last=found.last, committed=found.committed
+    )
+    if found.suspect is None:
+        return text
+    return f"{text}\nAfter a crash the end of its log was unreadable: it may lack entries up to {found.suspect} that it had acknowledged.\n"
+
+
+@contextmanager
+def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
+    """The data directory of a node that does not run, recovered as at a start.
+
+    Raises:
+        InvalidRequest: it is no node's, or another user's.
+        StorageError: it cannot be used, or the node runs.
+    """
+    # Here, so that the other commands start without loading a database.
+    from raftkv.kv.state_machine import KvMachine
+    from raftkv.recovery.startup import open_log, open_rotten, open_state, snapshot_meta_of, stored_state
+    from raftkv.server.server import WAL_SETTINGS
+    from raftkv.storage.state.directory import StateDirectory
+    from raftkv.storage.state.rocksdb import RocksEngine
+
+    _check_user(data_dir)
+    events = structlog.wrap_logger(structlog.PrintLogger(sys.stderr))  # standard output is for the answer
+    disk = OsDisk(data_dir)
+    identity = load_identity(disk)
+    if identity is None:
+        raise InvalidRequest(f"{data_dir} is not the data directory of a node")
+    state_of = partial(open_state, disk, lambda: StateDirectory(disk, RocksEngine(data_dir), snapshot_meta_of), KvMachine, events)
+    try:
+        wal = open_log(disk, WAL_SETTINGS, events)
+    except Rotten:
+        rotten = open_rotten(disk, WAL_SETTINGS, lambda log: state_of(only_copy=True), events)
+        rotten.close()
+        if rotten.needed:
+            raise Corrupt(_described_rot(rotten.needed[0])) from None  # it would say that the others have everything
+        wal = open_log(disk, WAL_SETTINGS, events)
+    try:
+        state, machine = state_of(only_copy=wal.recovered.snapshot.index > 0)  # the other nodes may be lost
+        try:
+            stored = stored_state(identity, wal, machine, state.fenced)
+        finally:
+            state.close()
+        yield disk, wal, identity, stored
+    finally:
+        wal.close()
+
+
+def _described_rot(rotten: RottenEntry) -> str:
+    """What to do about an entry that neither the log nor the state has."""
+    return (
+        f"{rotten.file} at offset {rotten.offset}: entry {rotten.index} has rotted, and the state here does not hold it. Recover from "
+        "another node that is left; or start this one and any other that has the entry, and this one gets it from there. Keep this "
+        "directory: it may be the only one that has the rest"
+    )
+
+
+def _check_user(data_dir: Path) -> None:
+    """Refuse to write what the node could not open, because it runs as another user.
+
+    Raises:
+        InvalidRequest: the message names that user.
+    """
+    if sys.platform != "win32":
+        import pwd
+
+        try:
+            owner = (data_dir / LOCK_PATH).stat().st_uid
+        except OSError:  # whoever opens the directory says what is wrong with it
+            return
+        if owner != os.geteuid():
+            user = f"#{owner}"  # which sudo takes, too
+            with suppress(KeyError):
+                user = pwd.getpwuid(owner).pw_name
+            raise InvalidRequest(
+                f"the node of {data_dir} runs as the user {user}, and could not open what another one writes there: say this as that "
+                f"user, with sudo -u {user}"
+            )

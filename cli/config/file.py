@@ -1,0 +1,216 @@
+"""Settings files: TOML, read whole and checked whole before any of it is used.
+
+A file serves all commands: each takes from it the settings that it has. So a key that no command has is a mistake, and is refused, as is
+a value of the wrong type or out of its bounds, also where an option or a variable would outweigh it. All problems of a file are said at
+once; only a file that is no TOML ends at its first. A path in a file is relative to the directory that the file is in, so that it means
+the same wherever the command is started. Nothing is written.
+"""
+
+from __future__ import annotations
+
+import tomllib
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+from click.core import ParameterSource
+
+from raftkv.errors import InvalidSettings
+from raftkv_cli.config.options import (
+    MAX_PROBLEMS,
+    PREFIX,
+    AddressType,
+    Found,
+    MembersType,
+    Setting,
+    described,
+    found_in,
+    nearest,
+    settings_of,
+    shortened,
+)
+
+MAX_FILE_BYTES = 64 << 10
+_Function = TypeVar("_Function", bound=Callable[..., Any])
+
+
+class _OneFile(click.Path):
+    """A path; in the environment it is one, whatever characters it has."""
+
+    def split_envvar_value(self, rv: str) -> list[str]:
+        return [rv]
+
+
+def config_option(function: _Function) -> _Function:
+    """Gives a command the option --config, whose file is where the command's settings come from unless they are said elsewhere."""
+    return click.option(
+        "--config",
+        type=_OneFile(path_type=Path),
+        multiple=True,
+        is_eager=True,
+        expose_value=False,
+        envvar=f"{PREFIX}CONFIG",
+        show_envvar=True,
+        callback=_use,
+        metavar="FILE",
+        help="Take settings from this TOML file, unless an option or environment variable says otherwise.",
+    )(function)
+
+
+def _use(ctx: click.Context, option: click.Parameter, files: tuple[Path, ...]) -> None:
+    """Let the file, if one is named, be where the settings of the command come from."""
+    found = found_in(ctx)
+    if not files:
+        return
+    found.file = files[0]
+    try:
+        if len(files) > 1:
+            raise InvalidSettings(f"--config is given {len(files)} times; settings come from one file")
+        document = read_toml(files[0])
+    except InvalidSettings as error:
+        found.file_is_read = False
+        found.report(str(error))
+        return
+    values = checked(document, settings_of(ctx.find_root().command), ctx)
+    own = [one for one in ctx.command.params if isinstance(one, Setting)]
+    ctx.default_map = {str(one.name): values[one.key] for one in own if one.key in values}
+
+
+def read_toml(path: Path) -> dict[str, object]:
+    """What the file at `path` says.
+
+    Raises:
+        InvalidSettings: it cannot be read, or is no TOML; the message says where, and what to do.
+    """
+    try:
+        with path.open("rb") as file:
+            data = file.read(MAX_FILE_BYTES + 1)
+    except OSError as error:
+        raise InvalidSettings(f"the settings file {path} cannot be read: {error.strerror}") from error
+    except ValueError as error:  # a zero byte in the path
+        raise InvalidSettings(f"the settings file {str(path)!r} cannot be read: {error}") from error
+    return parse_toml(data, path)
+
+
+def parse_toml(data: bytes, path: Path) -> dict[str, object]:
+    """What `data`, the content of the file at `path`, says.
+
+    Raises:
+        InvalidSettings: it is too large or no TOML.
+    """
+    if len(data) > MAX_FILE_BYTES:
+        raise InvalidSettings(f"{path} has more than {MAX_FILE_BYTES} bytes: it is no settings file")
+    try:
+        return tomllib.loads(data.decode("utf-8-sig"))
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, error.start) + 1
+        raise InvalidSettings(f"{path}, line {line}, is not UTF-8; save the file as UTF-8") from error
+    except tomllib.TOMLDecodeError as error:
+        where = str(error).replace("at end of document", f"at its end, line {len(data.splitlines())}")
+        raise InvalidSettings(f"{path} is not TOML: {where}; a line is KEY = VALUE, and a string is in quotes") from error
+    except ValueError as error:
+        raise InvalidSettings(f"{path} has a number that is too long") from error
+    except RecursionError as error:
+        raise InvalidSettings(f"{path} has values nested too deep") from error
+
+
+def checked(document: Mapping[str, object], known: Mapping[str, Setting], ctx: click.Context) -> dict[str, object]:
+    """The values in `document` that can be used, by the keys of their settings. What cannot be is told to the `Found` of `ctx`."""
+    found = found_in(ctx)
+    reading = click.Context(ctx.command, parent=ctx)  # in which every value comes from the file
+    addresses = {key: one for key, one in known.items() if isinstance(one.type, AddressType)}
+    values: dict[str, object] = {}
+    problems: list[str] = []
+    for key, value in _flat(document, known, found, problems):
+        reading.set_parameter_source(str(known[key].name), ParameterSource.DEFAULT_MAP)
+        try:
+            values[key] = _value(known[key], value, found, reading)
+            problems += _swallowed(key, value, addresses, found)  # which pass for members, that the cluster would wait for
+        except (click.BadParameter, InvalidSettings) as error:
+            found.unusable.add(key)
+            problems += [described(error, known[key], reading), *_swallowed(key, value, known, found)]
+    if len(problems) > MAX_PROBLEMS:
+        problems[MAX_PROBLEMS:] = [f"{found.file} has {len(problems) - MAX_PROBLEMS} more problems"]
+    if problems:
+        found.report("\n".join(problems))
+    return values
+
+
+def _flat(
+    document: Mapping[str, object], known: Mapping[str, Setting], found: Found, problems: list[str]
+) -> list[tuple[str, object]]:
+    """The keys of `document` that are settings, those in tables as ``table.key``, with their values. The others are `problems`."""
+    tables = {key.partition(".")[0] for key in known if "." in key}
+    flat: list[tuple[str, object]] = []
+    for key, value in document.items():
+        if key in known and "." not in key:
+            flat.append((key, value))
+        elif key in tables and isinstance(value, Mapping):
+            for name, inner in value.items():
+                if (full := f"{key}.{name}") in known:
+                    flat.append((full, inner))
+                else:
+                    problems.append(_unknown(name, key, known, found, len(problems)))
+        elif key in tables:
+            problems.append(f"{key} in {found.file} is {kind_of(value)}; it is a table, which begins with the line [{key}]")
+        else:
+            problems.append(_unknown(key, "", known, found, len(problems)))
+            if isinstance(value, Mapping) and (stray := [name for name in value if name in known]):
+                problems.append(f"{', '.join(stray)} in {found.file}: write this above the first table, not in [{shortened(key)}]")
+    return flat
+
+
+def _unknown(name: str, table: str, known: Mapping[str, Setting], found: Found, before: int) -> str:
+    """The problem with a key that no setting has; after so many problems that it will not be read, without looking what was meant."""
+    place = f"[{table}] of {found.file}" if table else str(found.file)
+    problem = f"{shortened(name)} in {place} is not a setting"
+    if before >= MAX_PROBLEMS:
+        return problem
+    if table and name in known:
+        return f"{problem} of this table; write it above the first table"
+    prefix = f"{table}." if table else ""
+    names = {key.removeprefix(prefix).partition(".")[0] for key in known if key.startswith(prefix)}
+    meant = nearest(name, names)
+    return problem + (f"; is {meant} meant?" if meant else "; `raftkv config show` lists the settings")
+
+
+def _value(setting: Setting, value: object, found: Found, reading: click.Context) -> object:
+    """`value` as the setting's type makes it.
+
+    Raises:
+        click.BadParameter, InvalidSettings: it cannot be used.
+    """
+    wanted, words = wanted_type(setting)
+    if type(value) is not wanted:
+        raise InvalidSettings(f"{setting.key} in {found.file} is {kind_of(value)}; it has to be {words}")
+    if type(value) is int and abs(value) >= 1 << 64:  # which may be too long to be shown
+        raise InvalidSettings(f"{setting.key} in {found.file} is a number of {value.bit_length()} bits; no setting is so large")
+    if isinstance(value, str) and "\0" in value:
+        raise InvalidSettings(f"{setting.key} in {found.file} has a zero byte; no setting may have one")
+    if isinstance(setting.type, click.Path) and found.file is not None:
+        value = str(found.file.parent / str(value))
+    return setting.type(value, setting, reading)
+
+
+def _swallowed(key: str, value: object, known: Mapping[str, Setting], found: Found) -> list[str]:
+    """Settings that stand below the table of a setting, and so were taken for a part of it."""
+    inside = [name for name in value if name in known] if isinstance(value, Mapping) else []
+    return [f"{', '.join(inside)} in {found.file}: in [{key}] this is a member; write settings above the first table"] if inside else []
+
+
+def wanted_type(setting: Setting) -> tuple[type, str]:
+    """The type that TOML has for a setting's values, and words for it."""
+    if isinstance(setting.type, click.types.IntParamType):
+        return int, "a whole number, without quotes"
+    if isinstance(setting.type, click.types.BoolParamType):
+        return bool, "true or false, without quotes"
+    if isinstance(setting.type, MembersType):
+        return dict, f'a table: a line [{setting.key}], and below it a line NAME = "HOST:PORT" for each'
+    return str, "a string in quotes"
+
+
+def kind_of(value: object) -> str:
+    """What a value of TOML is, in words."""
+    words = {str: "a string", int: "a whole number", float: "a fraction", bool: "true or false", list: "a list", dict: "a table"}
+    return words.get(type(value), "a date or time")

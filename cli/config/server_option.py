@@ -1,0 +1,133 @@
+"""Where to ask: the option ``--server``, which means the same for every command that has it, and how long a call may take."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any, TypeVar
+
+import click
+
+from raftkv import Unavailable, Uncertain, connect
+from raftkv.client import Client
+from raftkv.client.url import DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S, Address, Settings, parse_url
+from raftkv.errors import InvalidSettings
+from raftkv.net.addresses import is_numeric
+from raftkv.net.resolver import GRACE_SECONDS, RESOLVER
+from raftkv_cli.config.file import config_option
+from raftkv_cli.config.options import Setting
+from raftkv_cli.devcluster.connection import Connection, Unreachable
+
+DEFAULT_SERVER = "127.0.0.1:7001"
+WHERE_TO_ASK = "is a node running there? --server and RAFTKV_SERVER say where to ask"
+WHO_IS_MISSING = "`raftkv status` shows which nodes are missing"
+PATIENCE_S = DEFAULT_TIMEOUT_S + 1
+"""How long a call may take if nobody says: longer than a node tries, so that what it says of itself is heard."""
+LOOKUP_S = 30.0
+"""How long a command waits for slow name lookups. It runs once, so it has no last known addresses to use meanwhile."""
+
+_Function = TypeVar("_Function", bound=Callable[..., Any])
+
+
+class ServersType(click.ParamType[str]):
+    """HOST:PORT,… or a URL."""
+
+    name = "host:port,…"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        try:
+            client_settings(str(value))
+        except InvalidSettings as error:
+            self.fail(str(error), param, ctx)
+        return str(value)
+
+
+def server_option(function: _Function) -> _Function:
+    """Gives a command the options that say which nodes it asks."""
+    decorator = click.option(
+        "--server",
+        cls=Setting,
+        type=ServersType(),
+        default=DEFAULT_SERVER,
+        show_default=True,
+        show_envvar=True,
+        metavar="HOST:PORT,…",
+        help="Client addresses of nodes, best of all of them, or a URL raftkv://HOST:PORT,….",
+    )
+    return decorator(config_option(function))
+
+
+timeout_option = click.option(
+    "--timeout",
+    type=click.FloatRange(0, LONGEST_TIMEOUT_S, min_open=True),
+    metavar="SECONDS",
+    help=f"How long a call may take, with all that is tried again.  [default: {PATIENCE_S:g}, or as the URL says]",
+)
+
+
+def url_of(servers: str) -> str:
+    """The URL that `servers` (``host:port,…``, or a URL) stands for. Those nodes are asked and no others, if it does not say so: a command
+    is over sooner than its client could learn of more."""
+    url = servers if "://" in servers else "raftkv://" + ",".join(place.strip() for place in servers.split(","))
+    for option, value in (("discover", "no"), ("timeout", f"{PATIENCE_S:g}")):
+        if f"{option}=" not in url:
+            url += f"{'&' if '?' in url else '?'}{option}={value}"
+    return url
+
+
+def client_settings(servers: str, timeout_s: float | None = None) -> Settings:
+    """Where `servers` (``host:port,…``, or a URL) are, and how to talk to them.
+
+    Raises:
+        InvalidSettings: it cannot be read as that.
+    """
+    return parse_url(url_of(servers), timeout_s=timeout_s)
+
+
+def as_resolved(addresses: Sequence[Address]) -> Iterator[Address]:
+    """`addresses` in their order, except that those whose names are slow to resolve come when their lookups end."""
+    lookups = {address.host: RESOLVER.look_up(address.host) for address in addresses if not is_numeric(address.host)}
+    waiting, started_s = list(addresses), time.monotonic()
+    while waiting and (elapsed_s := time.monotonic() - started_s) < LOOKUP_S:
+        candidates = waiting if elapsed_s >= GRACE_SECONDS else waiting[:1]
+        ready = next((one for one in candidates if one.host not in lookups or lookups[one.host].done.is_set()), None)
+        if ready is None:
+            lookups[waiting[0].host].done.wait(0.05)
+        else:
+            waiting.remove(ready)
+            yield ready
+    yield from waiting
+
+
+@contextmanager
+def with_advice(servers: str) -> Iterator[None]:
+    """Lets an error that says that nothing happened also say where to look: whether a node is there at all, or which are missing."""
+    try:
+        yield
+    except Unavailable as error:
+        raise Unavailable(f"{error}; {WHO_IS_MISSING if _anybody_listens(servers) else WHERE_TO_ASK}") from error
+
+
+def _anybody_listens(servers: str) -> bool:
+    for address in client_settings(servers).addresses:
+        with suppress(Unreachable), Connection(str(address), timeout_s=1.0):
+            return True
+    return False
+
+
+@contextmanager
+def client_of(servers: str, timeout_s: float | None) -> Iterator[Client[bytes]]:
+    """A client of `servers` for one command. An interrupt leaves open what was asked for.
+
+    Raises:
+        InvalidSettings: `servers` cannot be read.
+        Uncertain: it was interrupted.
+    """
+    if timeout_s is None and "timeout=" not in servers:  # the default timeout starts when one name has been resolved
+        next(as_resolved(client_settings(servers).addresses))
+    with with_advice(servers), connect(url_of(servers), timeout=timeout_s) as client:
+        try:
+            yield client
+        except KeyboardInterrupt as error:
+            raise Uncertain("it was interrupted") from error

@@ -1,0 +1,224 @@
+"""`raftkv shell`: any command of the nodes, typed at a prompt, read from a file, or given as arguments.
+
+Everything is said on one connection, so that MULTI, WATCH and SUBSCRIBE mean what they say. Replies are printed as redis-cli prints them:
+at a terminal with types and quotes, else without. Of commands from a file, one that is refused is no reason to stop; one without an answer
+is, since what follows may rest on it.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Sequence
+
+import click
+
+from raftkv.client import Dedicated
+from raftkv.client.dedicated_protocol import subscribed
+from raftkv.client.replies import Answer
+from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
+from raftkv_cli.commands.keys import BYTES
+from raftkv_cli.config.server_option import WHERE_TO_ASK, client_settings, server_option, timeout_option, with_advice
+from raftkv_cli.output import tell
+from raftkv_cli.shell.history import History, history_path, is_secret
+from raftkv_cli.shell.prompt import Prompt, accept_any_bytes
+from raftkv_cli.shell.quoting import BadQuotes, words_of
+from raftkv_cli.shell.render import for_people, plain, refused
+
+HELP = """\
+Any command of docs/commands.md, for example: SET greeting "hello\\n"
+Quotes: "a\\x00b" with escapes, 'x y' without. TAB completes names of commands.
+MULTI … EXEC and WATCH hold on this connection; SUBSCRIBE shows messages until Ctrl-C.
+Ctrl-C drops a line. exit, quit or Ctrl-D ends the shell."""
+
+
+class Shell:
+    """What is said on one connection, and printed.
+
+    Args:
+        connection: the connection.
+        people: print for people.
+    """
+
+    def __init__(self, connection: Dedicated, *, people: bool) -> None:
+        self.connection = connection
+        self._people = people
+        self._at = connection.address
+
+    @property
+    def prompt(self) -> str:
+        """Where commands go, and whether they are queued."""
+        address = self.connection.address
+        return f"{address or 'not connected'}{'(TX)' if self.connection.in_transaction else ''}> "
+
+    def say(self, args: Sequence[bytes], where: str = "") -> bool:
+        """Say a command and print its answer, a program's errors with `where` it stands. Whether it was done: no error is in the answer.
+
+        Raises:
+            Unavailable: it did not happen.
+            Uncertain: it may have happened.
+        """
+        try:
+            answer = self.connection.say(*args)
+        except InvalidRequest as error:
+            answer = error if isinstance(error, ReplyError) else ReplyError(str(error))
+        finally:
+            self._tell_where()
+        if subscribed(answer):
+            answer = self._listen(args, answer)
+        else:
+            self._print(args, answer, where)
+        return not refused(answer)
+
+    def _listen(self, args: Sequence[bytes], message: Answer) -> Answer:
+        """Print `message` and those after it, until somebody interrupts, or no node takes the subscription any more; the last of them."""
+        if self._people:
+            self._note("Reading messages… (Ctrl-C ends this)")
+        try:
+            while True:
+                self._print(args, message)
+                if isinstance(message, ReplyError):
+                    return message
+                try:
+                    message = self.connection.listen()
+                except Unavailable as error:
+                    self._note(f"(the connection broke: {error}; messages from now until it is there again are lost)")
+                    message = self.connection.say(*args)
+                    self._tell_where()
+        except KeyboardInterrupt:
+            self.connection.close()
+            if self._people:
+                click.echo()
+            return message
+
+    def _print(self, args: Sequence[bytes], answer: Answer, where: str = "") -> None:
+        if isinstance(answer, ReplyError) and not self._people:
+            self._note(f"{where}(error) {answer}")
+            return
+        tell(for_people(args, answer) if self._people else plain(answer) + b"\n", to_the_end=False)
+
+    def _tell_where(self) -> None:
+        """Say so if the commands go to another node now."""
+        address = self.connection.address
+        if address is not None and address != self._at:
+            if self._at is not None:
+                self._note(f"(connected to {address} now)")
+            self._at = address
+
+    def _note(self, text: str) -> None:
+        sys.stdout.flush()
+        click.echo(text, err=True)
+
+
+def run_lines(shell: Shell, lines: Iterable[bytes]) -> int:
+    """Say the command on each line. The exit code: 1 if one was refused.
+
+    Raises:
+        InvalidRequest: a line of a transaction cannot be read; nothing of that happened, nor what is after it.
+        Unavailable: a command did not happen, nor those after it.
+        Uncertain: a command may have happened; those after it did not.
+    """
+    code = 0
+    for number, line in enumerate(lines, 1):
+        try:
+            words = words_of(line)
+            if words and not shell.say(words, f"line {number}: "):
+                code = 1
+        except BadQuotes as error:
+            if shell.connection.in_transaction:  # EXEC would do the rest of it
+                lost = "Nothing of the transaction happened, and the lines after it were not sent"
+                raise InvalidRequest(f"line {number}: {error}. {lost}") from error
+            click.echo(f"line {number}: (error) {error}; it was not sent", err=True)
+            code = 1
+        except (Unavailable, Uncertain) as error:
+            raise type(error)(f"line {number}: {error}. The lines after it were not sent") from error
+        except KeyboardInterrupt as error:
+            raise Uncertain(f"line {number}: it was interrupted. The lines after it were not sent") from error
+    return code
+
+
+def interact(shell: Shell, prompt: Prompt) -> None:
+    """Say what is typed, until there is no more."""
+    try:
+        shell.connection.reach()
+    except RaftkvError as error:
+        click.echo(f"(error) {error}; {WHERE_TO_ASK}")
+    while True:
+        try:
+            line = prompt.read(shell.prompt)
+        except KeyboardInterrupt:
+            click.echo()
+            continue
+        if line is None:
+            return
+        data = line.encode("utf-8", "surrogateescape")
+        problem = ""
+        try:
+            words = words_of(data)
+        except BadQuotes as error:
+            words, problem = data.split(), str(error)
+        if words and not is_secret(words):
+            prompt.keep(line)
+        match [word.lower() for word in words]:
+            case _ if problem:
+                click.echo(f"(error) {problem}; it was not sent")
+            case []:
+                continue
+            case [b"exit" | b"quit"]:
+                return
+            case [b"help"]:
+                click.echo(HELP)
+            case _:
+                _try(shell, words)
+
+
+def _try(shell: Shell, words: list[bytes]) -> None:
+    """Say a command; a person is told what went wrong, and goes on."""
+    in_transaction = shell.connection.in_transaction
+    try:
+        shell.say(words)
+    except KeyboardInterrupt:
+        lost = "the transaction that was begun is gone" if in_transaction and words[0].upper() != b"EXEC" else None
+        click.echo(f"(interrupted) {lost or 'if it was sent, it may have happened'}")
+    except Uncertain as error:
+        click.echo(f"(outcome unknown) {error}")
+    except RaftkvError as error:
+        click.echo(f"(error) {error}")
+
+
+@click.command(short_help="Say any command, typed or from a file.", context_settings={"allow_interspersed_args": False})
+@click.argument("command", type=BYTES, nargs=-1, metavar="[COMMAND [ARG…]]")
+@click.option(
+    "--history/--no-history",
+    default=True,
+    envvar="RAFTKV_HISTORY",
+    show_envvar=True,
+    help="Remember what is typed in $XDG_STATE_HOME/raftkv/history, or ~/.local/state/raftkv/history.",
+)
+@server_option
+@timeout_option
+def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float | None) -> None:
+    """Say any command to the nodes: those that are typed, or one a line of standard input, or COMMAND alone.
+
+    Typed lines are edited, completed (TAB) and remembered; the word help tells more. From standard input, a command that is refused makes
+    the exit code 1 at the end. One that no node answers ends it at once: 1 if it did not happen, 3 if it may have. --timeout is for each
+    command; one that blocks may take as long as it says. Options stand before COMMAND.
+    """
+    connection = Dedicated(client_settings(server, timeout))
+    talk = Shell(connection, people=sys.stdout.isatty())
+    try:
+        with with_advice(server):
+            if command:
+                sys.exit(0 if _say_one(talk, command) else 1)
+            if not (sys.stdin.isatty() and sys.stdout.isatty()):
+                sys.exit(run_lines(talk, sys.stdin.buffer))
+        accept_any_bytes()
+        interact(talk, Prompt(lambda: connection.commands, History(history_path()) if history else None))
+    finally:
+        connection.close()
+
+
+def _say_one(talk: Shell, command: tuple[bytes, ...]) -> bool:
+    try:
+        return talk.say(command)
+    except KeyboardInterrupt as error:
+        raise Uncertain("it was interrupted") from error

@@ -1,0 +1,89 @@
+"""Replies as redis-cli prints them: for people with numbers, types and quotes, for programs with nothing but what they hold."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from raftkv.client.raw_replies import Double, Map, Push, Set, Status, Verbatim
+from raftkv.client.replies import Answer
+from raftkv.errors import ReplyError
+from raftkv_cli.shell.quoting import quoted
+
+_TEXTS: Final = frozenset({"INFO", "CLIENT INFO", "CLIENT LIST", "CLUSTER INFO", "CLUSTER NODES", "RAFTKV.STATUS"})
+"""Commands whose answer is a text to be read."""
+_MARKS: Final[dict[type, bytes]] = {Map: b"#", Set: b"~"}
+_EMPTY: Final[dict[type, bytes]] = {Map: b"(empty hash)", Set: b"(empty set)", Push: b"(empty push)"}
+
+
+def for_people(args: Sequence[bytes], answer: Answer) -> bytes:
+    """The answer to a command, with a newline at its end."""
+    if isinstance(answer, bytes) and not isinstance(answer, Status) and is_text(args):
+        return plain(answer).rstrip(b"\n") + b"\n"
+    return pretty(answer)
+
+
+def is_text(args: Sequence[bytes]) -> bool:
+    """Whether the answer to this command is a text to be read."""
+    words = [arg.decode("utf-8", "replace").upper() for arg in args[:2]]
+    return bool(words) and (words[0] in _TEXTS or " ".join(words) in _TEXTS)
+
+
+def pretty(answer: Answer, margin: bytes = b"") -> bytes:
+    """An answer with its types; `margin` stands before every line but the first."""
+    match answer:
+        case None:
+            return b"(nil)\n"
+        case bool():
+            return b"(true)\n" if answer else b"(false)\n"
+        case int():
+            return b"(integer) %d\n" % answer
+        case ReplyError():
+            return b"(error) " + plain(answer) + b"\n"
+        case Double():
+            return b"(double) " + answer + b"\n"
+        case Status() | Verbatim():
+            return bytes(answer) + b"\n"
+        case bytes():
+            return quoted(answer) + b"\n"
+        case list():
+            return _listed(answer, margin)
+    return plain(answer) + b"\n"
+
+
+def _listed(items: list[Answer], margin: bytes) -> bytes:
+    if not items:
+        return _EMPTY.get(type(items), b"(empty array)") + b"\n"
+    step = 2 if isinstance(items, Map) else 1
+    mark = _MARKS.get(type(items), b")")
+    width = len(str(len(items) // step))
+    inner = margin + b" " * (width + 2)
+    lines = []
+    for number, item in enumerate(items[::step], 1):
+        line = str(number).rjust(width).encode() + mark + b" " + pretty(item, inner)
+        if step == 2:
+            line = line.removesuffix(b"\n") + b" => " + pretty(items[2 * number - 1], inner)
+        lines.append(line if number == 1 else margin + line)
+    return b"".join(lines)
+
+
+def plain(answer: Answer) -> bytes:
+    """What an answer holds: the items of lists one a line, the keys of maps before their values."""
+    match answer:
+        case None:
+            return b""
+        case bool():
+            return b"(true)" if answer else b"(false)"
+        case bytes():
+            return bytes(answer)
+        case Map():
+            return b"\n".join(plain(key) + b" " + plain(value) for key, value in zip(answer[::2], answer[1::2], strict=True))
+        case list():
+            return b"\n".join(map(plain, answer))
+        case _:
+            return str(answer).encode("utf-8", "replace")
+
+
+def refused(answer: Answer) -> bool:
+    """Whether an answer is an error, or has one in it."""
+    return isinstance(answer, ReplyError) or (isinstance(answer, list) and any(map(refused, answer)))

@@ -1,0 +1,212 @@
+"""Replicas of a machine in processes of their own, for `raftkv verify machine`. All take the same steps, and tell what they came to.
+
+What is not the same for two machines of a cluster is not the same for two of these processes: the order of sets (PYTHONHASHSEED), clocks,
+the time zone, random numbers, where objects lie. The state is that of `raftkv.objects.machine.state`, which ships.
+"""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import random
+import signal
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from importlib import import_module
+from multiprocessing.connection import Connection
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from raftkv.errors import InvalidSettings, InvariantBroken, RaftkvError
+from raftkv.objects import Machine
+from raftkv.objects.machine.definition import definition_of
+from raftkv.objects.machine.state import RAISED, MachineState, Raised, Returned, spelled
+from raftkv.objects.machine.state import Call as Record
+from raftkv.objects.machine.state_diff import comparable, reorder_sets
+
+REPLICAS: Final = 3
+_ZONES: Final = ("UTC", "WEST+12", "EAST-14")
+"""Their dates are never all the same."""
+_SHIFT_S: Final = 1_000_003.0
+_BEGIN_MS: Final = 1_700_000_000_000
+_LOAD_SECONDS: Final = 60.0
+_ANSWER_SECONDS: Final = 30.0
+_SHOWN: Final = 300
+
+
+class Call(Struct, frozen=True, array_like=True, tag="call"):
+    """A step: call a command in one of its versions, or a query (0), so many milliseconds after the step before."""
+
+    name: str
+    version: int
+    arguments: bytes
+    after_ms: int
+
+
+class Restore(Struct, frozen=True, array_like=True, tag="restore"):
+    """A step: one replica saves its state, and begins anew from what it has saved."""
+
+    replica: int
+
+
+Step = Call | Restore
+
+
+class Seen(Struct, frozen=True, array_like=True):
+    """What a replica has come to with a step. `broken` says why it could not go on, if it could not."""
+
+    outcome: bytes
+    shown: str
+    state: bytes
+    state_shown: str
+    returned: bool = True
+    broken: str = ""
+
+
+_steps: Final[msgspec.msgpack.Decoder[list[Step]]] = msgspec.msgpack.Decoder(list[Step])
+_seen: Final[msgspec.msgpack.Decoder[list[Seen]]] = msgspec.msgpack.Decoder(list[Seen])
+
+
+def load(place: str) -> type[Machine]:
+    """The class that ``module:Class`` names; modules are looked for in the current directory too.
+
+    Raises:
+        InvalidSettings: there is none, or it cannot be replicated.
+    """
+    if os.getcwd() not in sys.path:
+        sys.path.insert(0, os.getcwd())
+    module, _, name = place.partition(":")
+    try:
+        found = getattr(import_module(module), name)
+    except (ImportError, AttributeError, ValueError) as error:
+        raise InvalidSettings(f"{place} is not the MODULE:CLASS of a machine: {error}") from error
+    if not (isinstance(found, type) and issubclass(found, Machine)):
+        raise InvalidSettings(f"{place} is no subclass of raftkv.Machine")
+    definition_of(found)
+    return found
+
+
+class Replicas:
+    """Processes that run the machine at `place`, which begins anew with every `run`."""
+
+    def __init__(self, connections: list[Connection]) -> None:
+        self._connections = connections
+
+    def run(self, steps: Sequence[Step]) -> list[list[Seen]]:
+        """What each replica came to: at the beginning, and with each of the steps, up to one with which it could not go on.
+
+        Raises:
+            InvariantBroken: a process has ended, or does not answer.
+        """
+        request = msgspec.msgpack.encode(steps)
+        for connection in self._connections:
+            connection.send_bytes(request)
+        return [self._answer(connection) for connection in self._connections]
+
+    def _answer(self, connection: Connection) -> list[Seen]:
+        try:
+            if connection.poll(_ANSWER_SECONDS):
+                return _seen.decode(connection.recv_bytes())
+        except (EOFError, OSError) as error:
+            raise InvariantBroken("a process that ran the machine has ended") from error
+        raise InvariantBroken(f"the machine has not come to an end within {_ANSWER_SECONDS:g} s")
+
+
+@contextmanager
+def replicas(place: str, seed: int) -> Iterator[Replicas]:
+    """Replicas of the machine at `place`, which are gone afterwards, whatever happens."""
+    context = multiprocessing.get_context("spawn")
+    connections: list[Connection] = []
+    processes = []
+    before = dict(os.environ)
+    try:
+        for number in range(REPLICAS):
+            here, there = context.Pipe()
+            process = context.Process(target=_work, args=(place, number, there), daemon=True)
+            os.environ.update(PYTHONHASHSEED=str(1 + (seed * REPLICAS + number) % 4_000_000_000), TZ=_ZONES[number])
+            process.start()
+            there.close()
+            processes.append(process)
+            connections.append(here)
+        os.environ.clear()
+        os.environ.update(before)
+        for connection in connections:
+            if not connection.poll(_LOAD_SECONDS):
+                raise InvariantBroken(f"a process has not loaded {place} within {_LOAD_SECONDS:g} s")
+            connection.recv_bytes()
+        yield Replicas(connections)
+    except EOFError as error:
+        raise InvariantBroken(f"a process could not load {place}, though another one can") from error
+    finally:
+        os.environ.clear()
+        os.environ.update(before)
+        for connection in connections:
+            connection.close()
+        for process in processes:
+            process.terminate()
+            process.join()
+
+
+def _work(place: str, number: int, connection: Connection) -> None:
+    """Take the steps that come, until nothing comes any more."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent ends this process when it is interrupted
+    now, now_ns = time.time, time.time_ns
+    time.time = lambda: now() + number * _SHIFT_S
+    time.time_ns = lambda: now_ns() + int(number * _SHIFT_S * 1e9)
+    kind = load(place)
+    connection.send_bytes(b"loaded")
+    random.seed(number)  # whatever the module did: nobody starts all processes of a cluster at the same moment
+    with suppress(EOFError, BrokenPipeError):
+        while True:
+            steps = _steps.decode(connection.recv_bytes())
+            connection.send_bytes(msgspec.msgpack.encode(list(_run(kind, number, steps))))
+
+
+def _run(kind: type[Machine], number: int, steps: list[Step]) -> Iterator[Seen]:
+    state = MachineState(kind)
+    time_ms = _BEGIN_MS
+    state.apply(state.agreement({name: min(known) for name, known in definition_of(kind).commands.items()}), time_ms)
+    try:
+        yield _seen_of(state, None)
+        for step in steps:
+            if isinstance(step, Call):
+                time_ms += step.after_ms
+                yield _seen_of(state, _call(state, kind, step, time_ms))
+                continue
+            if step.replica == number:
+                saved = state.snapshot()
+                state = MachineState(kind)
+                state.restore(saved)
+                reorder_sets(state.machine)
+            yield _seen_of(state, None)
+    except RaftkvError as error:
+        yield Seen(b"", "", b"", "", broken=str(error))
+    except RAISED as error:
+        yield Seen(b"", "", b"", "", broken=f"the state cannot be saved: {error!r}")
+
+
+def _call(state: MachineState, kind: type[Machine], step: Call, time_ms: int) -> object:
+    if step.version == 0:
+        query = definition_of(kind).queries[step.name]
+        try:
+            return Returned(query.run(state.machine, query.arguments(step.arguments)))
+        except RAISED as error:
+            return Raised(error)
+    if step.version > state.version(step.name):
+        state.apply(state.agreement({step.name: step.version}), time_ms)
+    return state.apply(msgspec.msgpack.encode(Record(step.name, step.version, step.arguments)), time_ms)
+
+
+def _seen_of(state: MachineState, outcome: object) -> Seen:
+    if isinstance(outcome, Returned):
+        told, shown = comparable(outcome.value), f"returned {outcome.value!r}"
+    elif isinstance(outcome, Raised):
+        shown = f"raised {outcome.error!r}"
+        told = shown.encode(errors="replace")
+    else:
+        told, shown = b"", "did nothing"
+    return Seen(told, shown[:_SHOWN], spelled(state.machine), repr(state.machine)[:_SHOWN], isinstance(outcome, Returned))

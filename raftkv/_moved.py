@@ -1,0 +1,53 @@
+"""Import paths of earlier releases. Programs and stored pickles may name them, so each one still imports its module's successor."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+from typing import Final
+
+MOVED: Final = {
+    "raftkv.client.call": "raftkv.client.retry",
+    "raftkv.client.conversation": "raftkv.client.dedicated_protocol",
+    "raftkv.client.core": "raftkv.client.protocol",
+    "raftkv.client.hashes": "raftkv.client.commands.hashes",
+    "raftkv.client.keys": "raftkv.client.commands.generic",
+    "raftkv.client.lists": "raftkv.client.commands.lists",
+    "raftkv.client.policies": "raftkv.client.load_balancing",
+    "raftkv.client.queue": "raftkv.client.pipeline",
+    "raftkv.client.routes": "raftkv.client.topology",
+    "raftkv.client.server": "raftkv.client.commands.server",
+    "raftkv.client.sets": "raftkv.client.commands.sets",
+    "raftkv.client.sorted_sets": "raftkv.client.commands.sorted_sets",
+    "raftkv.client.streams": "raftkv.client.commands.streams",
+    "raftkv.client.strings": "raftkv.client.commands.strings",
+    "raftkv.client.verbatim": "raftkv.client.raw_replies",
+    "raftkv.client.view": "raftkv.client.options",
+    "raftkv.links": "raftkv.testing.fault_proxy",
+    "raftkv.objects.syncobj.old_files": "raftkv.objects.syncobj.legacy_import",
+    "raftkv.objects.syncobj.requests": "raftkv.objects.syncobj.admin_protocol",
+    "raftkv.objects.syncobj.sealed": "raftkv.objects.syncobj.signed_pickle",
+    "raftkv.recover": "raftkv.recovery.force_new_cluster",
+    "raftkv.repair": "raftkv.recovery.log_repair",
+}
+
+
+class AliasImporter:
+    """A finder and loader for `sys.meta_path` that serves the paths in `MOVED`."""
+
+    def find_spec(self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None) -> ModuleSpec | None:
+        """A spec for an old path; None for every other module."""
+        return ModuleSpec(name, self) if name in MOVED else None  # type: ignore[arg-type]  # importlib.abc is slow to import
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        """Use a default module as a placeholder."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        """Replace the placeholder with the module at the new path."""
+        sys.modules[module.__name__] = import_module(MOVED[module.__name__])
+
+
+sys.meta_path.append(AliasImporter())

@@ -1,0 +1,239 @@
+"""The sans-I/O protocol of a dedicated connection, which supports commands that change connection state.
+
+A pooled call may use any connection. Here MULTI, WATCH, READONLY and SUBSCRIBE apply to one specific connection.
+
+Invariants:
+- Outside WATCH and MULTI, reads and writes behave like pooled calls: they fail over to another node, and a write is
+  applied at most once.
+- A broken connection loses its watched keys and open transaction. Nothing was applied unless EXEC had been sent, in
+  which case the outcome is `Uncertain`. A transaction is never restarted automatically.
+- A command that has an effect but is sent outside a session, such as PUBLISH or BLPOP, is resent only if the node
+  refused it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from raftkv.client.command import AnyCommand, Command, Kind
+from raftkv.client.protocol import Broken, Core, Effect, Exchange, Lane, Outcome, Pause, kind_of
+from raftkv.client.replies import Answer, as_is, as_list, encode_request
+from raftkv.client.retry import REFUSALS
+from raftkv.client.url import LONGEST_TIMEOUT_S
+from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
+
+Saying = Generator[Effect, Outcome, Answer | RaftkvError]
+"""A flow that returns the reply, which may be an error reply, or the error that prevented one."""
+
+_ON_CONNECTION: Final = frozenset({
+    "AUTH", "CLIENT", "DISCARD", "HELLO", "MULTI", "PING", "PSUBSCRIBE", "READONLY", "READWRITE", "RESET", "ROLE", "SELECT", "SSUBSCRIBE",
+    "SUBSCRIBE", "UNWATCH", "WATCH",
+})  # fmt: skip
+"""Commands that affect only the connection. Their effect ends with it, so they are safe to retry on another."""
+_UNSUBSCRIBE: Final = frozenset({"PUNSUBSCRIBE", "SUNSUBSCRIBE", "UNSUBSCRIBE"})
+_STREAMS: Final = frozenset({"MONITOR", "PSYNC", "SYNC"})
+_SUBSCRIBED: Final = frozenset({b"psubscribe", b"ssubscribe", b"subscribe"})
+
+
+@dataclass(frozen=True, slots=True)
+class Known:
+    """What the server reports about a command. A `blocking` command may wait as long as its arguments say."""
+
+    kind: Kind
+    blocking: bool
+
+
+class Conversation:
+    """Tracks the state of one dedicated connection and runs commands on it.
+
+    Args:
+        core: Finds and connects to nodes.
+        lane: The slot to use exclusively.
+    """
+
+    def __init__(self, core: Core, lane: Lane) -> None:
+        self._core = core
+        self._lane = lane
+        self.known: dict[str, Known] = {}
+        """The server's commands by upper-case name. Empty until a node has been reached."""
+        self.in_transaction = False
+        self.watching = False
+
+    @property
+    def bound(self) -> bool:
+        """Whether the connection holds state that a reconnection would lose."""
+        return self.in_transaction or self.watching
+
+    def reach(self, timeout_s: float) -> Saying:
+        """Connect and load the command table. Return None on success, or `Unavailable`."""
+        problem = yield from self._reach(self._core.clock() + timeout_s)
+        return None if problem is None else Unavailable(f"{problem}; no node was reached within {timeout_s:g} s")
+
+    def say(self, args: Sequence[bytes], timeout_s: float) -> Saying:
+        """Send a command and return its reply or error.
+
+        Args:
+            args: The command name and its arguments.
+            timeout_s: Seconds allowed. Once sent, a blocking command waits as long as its arguments say.
+        """
+        command: AnyCommand = Command(tuple(args), Kind.OTHER, as_is)
+        refused = _not_here(command)
+        if refused is not None:
+            return refused
+        if self.bound:
+            return (yield from self._say_bound(command, timeout_s))
+        deadline_s = self._core.clock() + timeout_s
+        problem = yield from self._reach(deadline_s)
+        if problem is not None:
+            return Unavailable(f"{problem}; no node was reached within {timeout_s:g} s, and {command.name} did not happen")
+        known = self.known.get(command.name, Known(Kind.OTHER, False))
+        if known.blocking or known.kind not in (Kind.READ, Kind.WRITE):
+            return (yield from self._say_once(command, deadline_s, known.blocking))
+        command = Command(command.args, known.kind, as_is)
+        [outcome] = yield from self._core.perform(self._lane, [command], max(deadline_s - self._core.clock(), 0.001))
+        said: Answer | RaftkvError = outcome
+        return said
+
+    def listen(self) -> Saying:
+        """Wait for the next message on a subscribed connection."""
+        outcome = yield Exchange(b"", 1, LONGEST_TIMEOUT_S)
+        if isinstance(outcome, list):
+            return outcome[0]
+        yield from self._core.leave(self._lane)
+        return Unavailable(outcome.reason if outcome is not None else "there was no message")
+
+    def forget(self) -> None:
+        """Clear the WATCH and MULTI state."""
+        self.in_transaction = self.watching = False
+
+    # Sending.
+
+    def _say_bound(self, command: AnyCommand, timeout_s: float) -> Saying:
+        """Send a command inside WATCH or MULTI, where failover is impossible."""
+        known = self.known.get(command.name, Known(Kind.OTHER, False))
+        reason = "it was closed"
+        if self._lane.address is not None:
+            patience_s = LONGEST_TIMEOUT_S if known.blocking and not self.in_transaction else timeout_s
+            outcome = yield Exchange(encode_request(command.args), 1, patience_s)
+            if isinstance(outcome, list):
+                return self._noted(command, outcome[0])
+            reason = outcome.reason if outcome is not None else reason
+            yield from self._core.leave(self._lane)
+            without_effect = known.kind is Kind.READ or command.name in _ON_CONNECTION
+            may_have_happened = command.name == "EXEC" if self.in_transaction else not without_effect
+            if may_have_happened:
+                what = "the transaction" if self.in_transaction else command.name
+                self.forget()
+                return Uncertain(f"the connection broke ({reason}); {what} may have happened")
+        lost = "nothing of the transaction that was begun on it happened" if self.in_transaction else "nothing is watched any more"
+        self.forget()
+        return Unavailable(f"the connection is gone ({reason}), and {lost}; begin again")
+
+    def _say_once(self, command: AnyCommand, deadline_s: float, blocking: bool) -> Saying:
+        """Send a command outside a session. Retry only after a refusal, or if it affects only the connection."""
+        failures = 0
+        while True:
+            patience_s = LONGEST_TIMEOUT_S if blocking else max(deadline_s - self._core.clock(), 0.001)
+            outcome = yield Exchange(encode_request(command.args), 1, patience_s)
+            if isinstance(outcome, list):
+                answer = self._noted(command, outcome[0])
+                if not (isinstance(answer, ReplyError) and answer.code in REFUSALS):
+                    return answer
+                reason = str(answer)
+            else:
+                reason = outcome.reason if isinstance(outcome, Broken) else "there was no answer"
+            yield from self._core.leave(self._lane)
+            if not isinstance(outcome, list) and command.name not in _ON_CONNECTION:
+                return Uncertain(f"the connection broke ({reason}); {command.name} may have happened")
+            failures += 1
+            yield from self._pause(failures, deadline_s)
+            problem = yield from self._reach(deadline_s)
+            if problem is not None:
+                return Unavailable(f"{reason}; {command.name} did not happen")
+
+    def _reach(self, deadline_s: float) -> Generator[Effect, Outcome, str | None]:
+        """Connect and load the command table. Return None on success, or the reason for the failure."""
+        core, lane = self._core, self._lane
+        failures = 0
+        problem: str | None = "no node was asked"
+        while (left_s := deadline_s - core.clock()) > 0:
+            problem = yield from core.connect(lane, left_s)
+            if problem is None and self.known:
+                return None
+            if problem is None:
+                answer, problem = yield from core.ask(lane, encode_request((b"COMMAND",)), left_s)
+                if problem is None:
+                    self.known = commands_in(answer)
+                    return None if self.known else f"{lane.address} does not tell its commands: {str(answer)[:200]}"
+            failures += 1
+            yield from self._pause(failures, deadline_s)
+        return problem
+
+    def _pause(self, failures: int, deadline_s: float) -> Generator[Effect, Outcome, None]:
+        seconds = min(self._core.routes.pause_s(failures, 1.0), deadline_s - self._core.clock())
+        if seconds > 0:
+            yield Pause(seconds)
+
+    # Replies.
+
+    def _noted(self, command: AnyCommand, answer: Answer) -> Answer | RaftkvError:
+        """Update the connection state from `answer` and return the outcome. A login also applies to later connections.
+        """
+        match command.name:
+            case "EXEC" | "DISCARD" | "RESET":
+                self.forget()
+                if command.name == "RESET":
+                    self._core.log_in(None)
+            case "AUTH" | "HELLO" if not isinstance(answer, ReplyError) and answer != b"QUEUED":
+                login = _login_in(command.args)
+                if login is not None:
+                    self._core.log_in(login)
+            case "MULTI" if answer == b"OK":
+                self.in_transaction = True
+            case "WATCH" if answer == b"OK":
+                self.watching = True
+            case "UNWATCH" if answer == b"OK":
+                self.watching = False
+        if isinstance(answer, ReplyError) and answer.code == "UNCERTAIN":
+            return Uncertain(str(answer))
+        return answer
+
+
+def _login_in(args: Sequence[bytes]) -> tuple[bytes, bytes] | None:
+    """Return the (user, password) in an accepted AUTH or HELLO command, or None."""
+    if args[0].upper() == b"AUTH":
+        return (b"default", args[1]) if len(args) == 2 else (args[1], args[2])
+    for place in range(2, len(args) - 2, 2):  # every option before AUTH takes one argument
+        if args[place].upper() == b"AUTH":
+            return args[place + 1], args[place + 2]
+    return None
+
+
+def commands_in(answer: Answer) -> dict[str, Known]:
+    """Parse a COMMAND reply, including subcommands under names such as ``CLIENT LIST``."""
+    found: dict[str, Known] = {}
+    for row in as_list(answer) if isinstance(answer, list) else []:
+        match row:
+            case [bytes(name), int(), list(flags), *rest]:
+                upper = name.decode("utf-8", "replace").upper().replace("|", " ")
+                found[upper] = Known(kind_of(row), b"blocking" in flags)
+                if len(rest) > 6:
+                    found |= commands_in(rest[6])
+    return found
+
+
+def subscribed(answer: Answer) -> bool:
+    """Return whether `answer` confirms a subscription."""
+    return isinstance(answer, list) and bool(answer) and isinstance(answer[0], bytes) and answer[0] in _SUBSCRIBED
+
+
+def _not_here(command: AnyCommand) -> RaftkvError | None:
+    """Return an error if `command` would break the rule of one reply per command, or else None."""
+    if command.name in _UNSUBSCRIBE:
+        return InvalidRequest("there is no subscription here: SUBSCRIBE shows messages until it is interrupted, and that ends it")
+    if command.name in _STREAMS or [part.upper() for part in command.args[:2]] == [b"CLIENT", b"REPLY"]:
+        what = command.name if command.name in _STREAMS else "CLIENT REPLY"
+        return InvalidRequest(f"{what} is not for people: commands would have no answers, or more than one")
+    return None

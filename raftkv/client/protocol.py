@@ -1,0 +1,560 @@
+"""The sans-I/O core of both clients: connecting, finding the leader, opening sessions and retrying.
+
+`Core.perform` is a generator. It yields effects (`Open`, `Exchange`, `Pause`, `Close`), is sent their outcomes, and
+returns the results of the commands. The blocking and asyncio pools perform the effects, so the protocol is written once
+and tests can play the network. The clock and the source of randomness are injected.
+
+A `Lane` is the protocol state of one pool slot: its current connection, if any, and a session that outlives that
+connection. Only one call uses a slot at a time.
+
+A call goes to the leader, or for load-balanced reads, to the node that the policy selects. Calls periodically refresh
+the leader and the member list on the way.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Generator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any, Final, Literal
+
+from raftkv.client.command import AnyCommand, Kind
+from raftkv.client.load_balancing import Policy
+from raftkv.client.options import PLAIN, Seen, Told, View, reads_request, writes_request
+from raftkv.client.replies import Answer, encode_request
+from raftkv.client.retry import REFUSALS, UNDER_REPLICATED, Call
+from raftkv.client.session import Session
+from raftkv.client.topology import Routes
+from raftkv.client.url import Address, Settings
+from raftkv.errors import InvalidRequest, ReplyError, Unavailable
+
+CLOSED: Final = "this client has been closed"
+CONNECT_S: Final = 1.0
+"""Timeout for connecting to one node when there are others to try."""
+KEEP_ALIVE_S: Final = 10
+"""Idle time before TCP keepalive probes. Without them, a long blocking call would not notice that the host is gone."""
+_SHORTEST_STEP_S: Final = 0.001
+WHO: Final = encode_request((b"ROLE",)) + encode_request((b"CLUSTER", b"SLOTS"))
+"""Request for the leader and the member list. It has two replies."""
+_INDEX: Final = encode_request((b"RAFTKV.INDEX",))
+_SCRIPTS: Final = (b"eval", b"evalsha")
+"""Commands that lack the write flag but may write, depending on the script."""
+_DENIED: Final = frozenset({"NOAUTH", "NOPERM", "NOPROTO", "WRONGPASS"})
+"""Handshake error codes for which trying another node would not help."""
+
+
+@dataclass(frozen=True, slots=True)
+class Open:
+    """Effect: connect to `address`, replacing any current connection. The outcome may be [peer IP, peer port]."""
+
+    address: Address
+    timeout_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class Exchange:
+    """Effect: send `data` and wait for `count` replies.
+
+    `timeout_s` restarts whenever bytes are transferred, up to a total of `limit_s`.
+    """
+
+    data: bytes
+    count: int
+    timeout_s: float
+    limit_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Listen:
+    """Effect: wait for pushed messages. The outcome is an empty list on timeout."""
+
+    timeout_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class Pause:
+    """Effect: sleep."""
+
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True)
+class Close:
+    """Effect: close the connection, if any."""
+
+
+@dataclass(frozen=True, slots=True)
+class Broken:
+    """Outcome: the connection failed for `reason`. `answers` holds the replies received before that."""
+
+    reason: str
+    answers: list[Answer] = field(default_factory=list)
+
+
+Effect = Open | Exchange | Listen | Pause | Close
+Outcome = list[Answer] | Broken | None
+"""The replies to an `Exchange` or `Listen`, a failure, or None for any other success."""
+Flow = Generator[Effect, Outcome, list[Any]]
+_Step = Generator[Effect, Outcome, str | None]
+"""A step that returns None on success, or the reason why it must be retried."""
+
+
+class Lane:
+    """The protocol state of one pool slot.
+
+    Attributes:
+        session: The session for writes. It survives reconnections.
+        address: The connected node, or None.
+        aim: The node to connect to next, or None for no preference.
+        ended: Why the slot is permanently closed, or None.
+        told: The consistency options last set on the connection.
+    """
+
+    __slots__ = ("address", "aim", "ended", "session", "told")
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self.address: Address | None = None
+        self.aim: Address | None = None
+        self.ended: str | None = None
+        self.told = Told()
+
+
+def place_for(lanes: Sequence[Lane], aim: Address | None, room: bool) -> int | None:
+    """Choose an idle slot for a call to `aim`. Return its index, or None if a new slot should be created.
+
+    `lanes` is ordered from least to most recently used. Prefer the most recent slot connected to `aim`, then an
+    unconnected one, then a new one if there is `room`. Otherwise reconnect the least recently used.
+    """
+    if aim is None and lanes:
+        return len(lanes) - 1
+    for wanted in (aim, None):
+        for position in reversed(range(len(lanes))):
+            if lanes[position].address == wanted:
+                return position
+    return None if room else 0
+
+
+class Core:
+    """State and protocol logic shared by all calls of one client. Not thread-safe: the pool serialises access.
+
+    Args:
+        settings: The parsed URL and options.
+        clock: A monotonic clock, in seconds.
+        rng: Randomness for backoff jitter and the choice of nodes.
+        draw: Returns random bytes for session IDs.
+        protocol: The RESP version to request. The command methods expect RESP3.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        clock: Callable[[], float],
+        rng: random.Random,
+        draw: Callable[[int], bytes],
+        protocol: Literal[2, 3] = 3,
+    ) -> None:
+        self.settings = settings
+        self.clock = clock
+        self.routes = Routes(settings.addresses, rng.randrange(len(settings.addresses)), settings.discover)
+        self.sessions: bool | None = None
+        """Whether the server supports sessions and the other RAFTKV.* commands. None until known."""
+        self.cluster: bytes | None = None
+        """The cluster ID that the first node reported. An address may later lead to another cluster with different
+        data, so nodes that report another ID are rejected."""
+        self.ended: str | None = None
+        """Why no node will be reachable again, or None. Once set, requests in flight are not retried."""
+        self.seen = Seen()
+        self._rng = rng
+        self._draw = draw
+        self._protocol = protocol
+        self._kinds: dict[str, Kind] = {}
+        self.log_in(None)
+
+    def log_in(self, login: tuple[bytes, bytes] | None) -> None:
+        """Use this (user, password) for future connections. None restores the credentials from the settings."""
+        settings = self.settings
+        if login is None and settings.password is not None:
+            login = settings.username.encode(), settings.password.encode()
+        self._login = login
+
+    def lane(self) -> Lane:
+        """Return a new slot with a fresh session."""
+        return Lane(Session(self._draw))
+
+    # Running a call.
+
+    def aim(self, commands: Sequence[AnyCommand], view: View) -> Address | None:
+        """Return the preferred node for a call, or None for no preference."""
+        policy = self._policy(commands, view)
+        return self.routes.leader if policy is None else self.routes.spread(policy, self.clock(), self._rng)
+
+    def _policy(self, commands: Sequence[AnyCommand], view: View) -> Policy | None:
+        """Return the load-balancing policy for a call, or None for the leader. Calls with effects use the leader."""
+        if view.spread is None:
+            return None
+        kinds = (self._kinds.get(command.name, command.kind) for command in commands)
+        return view.spread if all(kind.harmless for kind in kinds) else None
+
+    def perform(self, lane: Lane, commands: Sequence[AnyCommand], timeout_s: float, view: View = PLAIN) -> Flow:
+        """Run `commands` in order, retrying until each has an outcome or the time is up.
+
+        Args:
+            lane: The slot to use exclusively.
+            commands: The commands.
+            timeout_s: Seconds allowed for the call. The waits of blocking commands are added.
+            view: The consistency and load-balancing options.
+
+        Returns:
+            The converted reply or the error of each command.
+
+        Raises:
+            ReplyError: The handshake was rejected. No command was applied or can still be.
+        """
+        deadline_s = self.clock() + timeout_s + sum(command.waits_s for command in commands)
+        call: Call | None = None
+        finished = False
+        try:
+            reason = None
+            if any(command.kind is Kind.UNKNOWN for command in commands):
+                reason = yield from self.learn_kinds(lane, commands, deadline_s)
+            if reason is None:
+                commands = [self.with_kind(command) for command in commands]
+                call = Call(commands, None if self.sessions is False else lane.session, view, self._policy(commands, view))
+                reason = yield from self._finish(lane, call, deadline_s, timeout_s)
+            finished = True
+        except ReplyError as error:
+            if call is None or not call.begun:
+                raise
+            reason, finished = str(error), True
+            call.refusal = error
+        finally:
+            if not finished:  # cancelled, interrupted or rejected: sent commands may still be applied and answered
+                lane.address = None
+                if not lane.session.opened:  # never try to open the same session ID twice
+                    lane.session.renew()
+                if call is not None:
+                    call.settle()
+        if call is not None and call.refusal is not None and not call.floats:
+            reason = str(call.refusal)  # a node's refusal is more informative than a later timeout
+        late = self.ended or (f"{reason}; there was no outcome within {timeout_s:.3g} s" if timeout_s > 0 else "no time was left")
+        if call is None:
+            return [Unavailable(late)] * len(commands)
+        if not call.over:
+            call.give_up(late)
+        return call.outcomes
+
+    def _finish(self, lane: Lane, call: Call, deadline_s: float, reserve_s: float) -> _Step:
+        """Advance `call` until it is complete. Blocking commands may not spend the last `reserve_s` seconds waiting."""
+        while not call.over:
+            reason = yield from self.insist(partial(self._advance, lane, call, reserve_s), deadline_s)
+            if reason is not None:
+                return reason
+        return None
+
+    def insist(self, step: Callable[[float], _Step], deadline_s: float) -> _Step:
+        """Retry `step` with backoff until it succeeds. At the deadline, return the reason for the last failure.
+
+        `step` receives the seconds left. The final attempt may have had almost no time, so the reason also includes the
+        last failure from the first half of the timeout.
+        """
+        reason = earlier = "no node was asked"
+        failures = 0
+        half_s = (deadline_s - self.clock()) / 2
+        while (left_s := deadline_s - self.clock()) > 0:
+            problem = yield from step(left_s)
+            if problem is None:
+                return None
+            if self.ended is not None:
+                return self.ended
+            reason, earlier = problem, problem if left_s > half_s or not failures else earlier
+            failures += 1
+            seconds = min(self.routes.pause_s(failures, self._rng.random()), deadline_s - self.clock())
+            if seconds > 0:
+                yield Pause(seconds)
+        return reason if reason == earlier else f"{reason} (before that: {earlier})"
+
+    def _advance(self, lane: Lane, call: Call, reserve_s: float, left_s: float) -> _Step:
+        """Connect if necessary, send the next batch and process its replies."""
+        end_s = self.clock() + left_s
+        wait_s = left_s - reserve_s
+        problem = yield from self.connect(lane, left_s, call.policy)
+        if problem is None and self.sessions is None and call.view != PLAIN:
+            problem = yield from self._recognise(lane, self.left_s(end_s))
+        if problem is None and call.needs_session:
+            problem = yield from self._open_session(lane, self.left_s(end_s))
+            if self.sessions is False:
+                call.without_sessions()
+        if problem is not None:
+            return problem
+        if self.sessions is False and call.view != PLAIN:
+            call.refuse(InvalidRequest("these nodes are none of raftkv: they cannot promise what reading, writing or spreading ask for"))
+            return None
+        left_s = end_s - self.clock()
+        if left_s <= 0:  # send nothing, so that the failure stays definite
+            return f"{lane.address} took all of the time to let the client in"
+        # Connection setup does not shorten a blocking wait, as long as enough time remains for the reply.
+        wait_s = min(wait_s, left_s - reserve_s / 2)
+        data, count = call.next_request(wait_s)
+        waits_s = max(min(call.waits_s, wait_s), 0.0)
+        patience_s = waits_s + self._patience_s(left_s - waits_s) if call.repeatable else left_s
+        sent_s = self.clock()
+        outcome = yield from self._exchange(lane, call, data, count, patience_s, left_s)
+        if isinstance(outcome, Broken):
+            if self.clock() >= sent_s + patience_s:
+                self.seen.lose()  # the node may be waiting for an index that was lost with a leader
+            yield from self.leave(lane)
+            problem = call.answered(outcome.answers, broken=outcome.reason)
+        else:
+            problem = call.answered(outcome or [])
+            if call.elsewhere:
+                yield from self.leave(lane)
+            elif lane.address is not None:
+                now_s = self.clock()
+                self.routes.answered(lane.address, now_s, None if call.policy is None else now_s - sent_s)
+        return None if call.over else problem
+
+    def _exchange(
+        self, lane: Lane, call: Call, data: bytes, count: int, patience_s: float, left_s: float
+    ) -> Generator[Effect, Outcome, Outcome]:
+        """Send a batch, preceded by any changed consistency options, and return the replies to the batch alone.
+
+        For session reads, RAFTKV.INDEX follows the batch. A lagging node may refuse a read and then report an index
+        that is too old. If no index was known before, an index that follows a refusal is therefore ignored.
+        """
+        told, seen, view = lane.told, self.seen, call.view
+        call_reads, call_writes = call.reads, call.writes
+        reads = reads_request(view, seen) if call_reads else told.reads
+        writes = writes_request(view, patience_s) if call_writes else told.writes
+        words = [*([reads] if reads != told.reads else []), *([writes] if writes != told.writes else [])]
+        asks = (call_reads and view.reads == "session") or (call_writes and seen.index is not None)
+        lost, knew = seen.lost, seen.index is not None
+        data = b"".join(map(encode_request, words)) + data + (_INDEX if asks else b"")
+        outcome = yield Exchange(data, len(words) + count + asks, patience_s, left_s)
+        answers = outcome.answers if isinstance(outcome, Broken) else outcome or []
+        confirmed, answers = answers[: len(words)], answers[len(words) :]
+        for answer in confirmed:
+            if answer != b"OK":
+                return Broken(f"a node answered {str(answer)[:200]}")
+        told.reads, told.writes = reads, writes
+        index = answers.pop() if len(answers) > count else None
+        refused = sum(isinstance(answer, ReplyError) and answer.code in REFUSALS for answer in answers)
+        if isinstance(index, int) and (knew or not refused):
+            seen.learn(index, lost)
+        elif call_writes or (asks and refused < len(answers)):
+            seen.lose()
+        return Broken(outcome.reason, answers) if isinstance(outcome, Broken) else answers
+
+    def _recognise(self, lane: Lane, left_s: float) -> _Step:
+        """Detect whether the server is raftkv. Any other server would run the commands without the view's guarantees.
+        """
+        answer, problem = yield from self.ask(lane, encode_request((b"RAFTKV.READ",)), left_s)
+        if problem is None and isinstance(answer, ReplyError) and answer.code != "ERR":
+            yield from self.leave(lane)
+            return str(answer)
+        if problem is None:
+            self.sessions = not isinstance(answer, ReplyError)
+        return problem
+
+    def left_s(self, end_s: float) -> float:
+        """Return the seconds until `end_s`, at least 1 ms, so that an overdue step fails with a timeout."""
+        return max(end_s - self.clock(), _SHORTEST_STEP_S)
+
+    def _patience_s(self, left_s: float) -> float:
+        """Return how long to wait for one node: half the remaining time if another node could be tried."""
+        return left_s / 2 if len(self.routes.addresses) > 1 and left_s > 0.2 else left_s
+
+    # Command kinds.
+
+    def learn_kinds(self, lane: Lane, commands: Sequence[AnyCommand], deadline_s: float) -> _Step:
+        """Look up the kinds of `commands`. Return None on success, or the reason for failing by the deadline."""
+        return (yield from self.insist(partial(self._learn_kinds, lane, commands), deadline_s))
+
+    def with_kind(self, command: AnyCommand) -> AnyCommand:
+        """Return `command` with its kind resolved. It stays UNKNOWN if the server does not know the command."""
+        return command if command.kind is not Kind.UNKNOWN else replace(command, kind=self._kinds.get(command.name, Kind.UNKNOWN))
+
+    def _learn_kinds(self, lane: Lane, commands: Sequence[AnyCommand], left_s: float) -> _Step:
+        """Send COMMAND INFO for the names whose kind is not cached."""
+        unknown = (command.name for command in commands if command.kind is Kind.UNKNOWN)
+        names = list(dict.fromkeys(name for name in unknown if name not in self._kinds))
+        if not names:
+            return None
+        end_s = self.clock() + left_s
+        problem = yield from self.connect(lane, left_s)
+        if problem is not None:
+            return problem
+        request = encode_request((b"COMMAND", b"INFO", *(name.encode("utf-8", "replace") for name in names)))
+        answer, problem = yield from self.ask(lane, request, self.left_s(end_s))
+        if problem is None and isinstance(answer, list):
+            self._kinds.update({name: kind_of(row) for name, row in zip(names, answer, strict=False)})
+        return problem or (None if all(name in self._kinds for name in names) else f"a node answered {str(answer)[:200]}")
+
+    # Connections.
+
+    def connect(self, lane: Lane, left_s: float, policy: Policy | None = None) -> _Step:
+        """Ensure that the slot is connected, and refresh the member list if that is due.
+
+        Connect to the node that `policy` selects. Without a policy, connect to the leader if its address is known, or
+        else to any node.
+        """
+        end_s = self.clock() + left_s
+        strays = False
+        if lane.address is None:
+            aim, lane.aim = lane.aim, None
+            if aim is None:
+                now_s = self.clock()
+                aim = self.routes.pick(now_s) if policy is None else self.routes.spread(policy, now_s, self._rng)
+            problem = yield from self._greet(lane, aim, left_s)
+            if problem is not None:
+                return problem
+            strays = policy is None and self.routes.leader != lane.address
+        if not (strays or self.routes.is_due(self.clock())):
+            return None
+        problem = yield from self._look_around(lane, self.left_s(end_s))
+        leader = self.routes.leader
+        if problem is None and strays and leader is not None and leader != lane.address:
+            return (yield from self._greet(lane, leader, self.left_s(end_s)))
+        return problem
+
+    def _look_around(self, lane: Lane, left_s: float) -> _Step:
+        """Ask the connected node for the leader and the member list."""
+        address = lane.address
+        self.routes.asks(self.clock())
+        outcome = yield Exchange(WHO, 2, self._patience_s(left_s))
+        if not isinstance(outcome, list) or address is None:
+            yield from self.leave(lane)
+            return outcome.reason if isinstance(outcome, Broken) else "there was no answer"
+        role, slots = outcome
+        self.routes.told(members_in(slots), self.clock())
+        leader = _leader_in(role, address)
+        if leader == address or (leader is not None and self.routes.worth_following(leader, self.clock())):
+            self.routes.leads(leader)
+        else:
+            self.routes.follows(address)
+        return None
+
+    def _greet(self, lane: Lane, address: Address, left_s: float) -> _Step:
+        lane.address = None
+        most_s = left_s if len(self.routes.addresses) == 1 else CONNECT_S
+        end_s = self.clock() + left_s
+        outcome = yield Open(address, min(left_s, most_s))
+        match outcome:
+            case [bytes(host), int(port)]:
+                self.routes.leads_to(address, Address(host.decode("ascii", "replace"), port))
+        if not isinstance(outcome, Broken):
+            outcome = yield Exchange(self._hello(), 1, min(self.left_s(end_s), most_s))
+        answer = outcome[0] if isinstance(outcome, list) else None
+        reason = outcome.reason if isinstance(outcome, Broken) else str(answer)
+        if isinstance(answer, dict | list):
+            foreign = self._foreign(answer)
+            if foreign is None:
+                lane.address = address
+                lane.told = Told()
+                if _told_in(answer, b"role") == b"master":
+                    self.routes.leads(address)
+                else:
+                    self.routes.follows(address)
+                return None
+            reason = foreign
+        yield Close()
+        self.routes.failed(address, self.clock())
+        if isinstance(answer, ReplyError) and answer.code in _DENIED:
+            raise answer
+        return f"{address}: {reason}"
+
+    def _foreign(self, answer: dict[Answer, Answer] | list[Answer]) -> str | None:
+        """Check the cluster ID in a HELLO reply. Return None if it matches, or else the reason to reject the node."""
+        told = _told_in(answer, b"cluster")
+        cluster = told if isinstance(told, bytes) and told else None
+        if self.cluster is None:
+            self.cluster = cluster
+        if cluster == self.cluster:
+            return None
+        found, own = ((name or b"").decode("ascii", "replace")[:64] for name in (cluster, self.cluster))
+        return f"it is a node of {f'the cluster {found}' if found else 'no raftkv cluster'}, and the client belongs to the cluster {own}"
+
+    def _hello(self) -> bytes:
+        login = () if self._login is None else (b"AUTH", *self._login)
+        return encode_request((b"HELLO", b"%d" % self._protocol, *login))
+
+    def ask(self, lane: Lane, request: bytes, left_s: float) -> Generator[Effect, Outcome, tuple[Answer, str | None]]:
+        """Send one request that is safe to retry. Return (reply, None), or (None, reason) if the connection failed."""
+        outcome = yield Exchange(request, 1, self._patience_s(left_s))
+        if isinstance(outcome, list):
+            return outcome[0], None
+        yield from self.leave(lane)
+        return None, outcome.reason if outcome is not None else "there was no answer"
+
+    def leave(self, lane: Lane) -> Generator[Effect, Outcome, None]:
+        """Close the slot's connection and mark its node as failed."""
+        if lane.address is not None:
+            self.routes.failed(lane.address, self.clock())
+        lane.address = None
+        yield Close()
+
+    def _open_session(self, lane: Lane, left_s: float) -> _Step:
+        answer, problem = yield from self.ask(lane, lane.session.opening(), left_s)
+        if answer == b"OK" or (isinstance(answer, ReplyError) and answer.code == UNDER_REPLICATED):
+            self.sessions = lane.session.opened = True
+            return None
+        # The request may still be applied. If the same ID were in use by then, it could revive an expired session.
+        lane.session.renew()
+        if problem is not None:
+            return problem
+        if self.sessions is None and isinstance(answer, ReplyError) and answer.code == "ERR":
+            self.sessions = False
+            return None
+        if isinstance(answer, ReplyError) and answer.code in REFUSALS:
+            yield from self.leave(lane)
+        return f"a node answered {str(answer)[:200]}"
+
+
+def kind_of(row: Answer) -> Kind:
+    """Derive a command's kind from its COMMAND INFO row. A container uses the flags of its subcommands with keys."""
+    if not isinstance(row, list) or len(row) < 3 or not isinstance(row[2], list):
+        return Kind.UNKNOWN
+    flags = row[2]
+    for one in row[9] if len(row) > 9 and isinstance(row[9], list) else ():
+        match one:
+            case [_, _, list(inner), int(first_key), *_] if first_key:
+                flags = [*flags, *inner]
+    if b"readonly" in flags:
+        return Kind.READ
+    if b"write" in flags or row[0] in _SCRIPTS:
+        return Kind.BLOCKING if b"blocking" in flags else Kind.WRITE
+    return Kind.OTHER
+
+
+def _told_in(answer: dict[Answer, Answer] | list[Answer], field: bytes) -> Answer:
+    """Return `field` from a HELLO reply, which is a map in RESP3 and a flat list in RESP2, or None."""
+    if isinstance(answer, dict):
+        return answer.get(field)
+    return next((value for name, value in zip(answer[::2], answer[1::2], strict=False) if name == field), None)
+
+
+def _leader_in(answer: Answer, asked: Address) -> Address | None:
+    """Return the leader according to the ROLE reply of the node `asked`, or None."""
+    match answer:
+        case [b"master", *_]:
+            return asked
+        case [b"slave", bytes(host), int(port), *_] if host and 0 < port < 65536:
+            return Address(host.decode("utf-8", "replace"), port)
+        case _:
+            return None
+
+
+def members_in(answer: Answer) -> list[Address]:
+    """Return the nodes in a CLUSTER SLOTS reply, or an empty list unless each node serves all slots."""
+    match answer:
+        case [[0, 16383, *nodes]]:
+            pass
+        case _:
+            return []
+    found = []
+    for node in nodes:
+        match node:
+            case [bytes(host), int(port), *_] if host and 0 < port < 65536:
+                found.append(Address(host.decode("utf-8", "replace"), port))
+    return found

@@ -1,0 +1,204 @@
+"""The client's view of the cluster: the members, the leader, and which nodes are in backoff.
+
+A client starts with the addresses in its URL and discovers the others from the nodes. It trusts a reported member list
+only if the list shares an address with those already known. Behind NAT or in containers it does not, and the client
+keeps to its URL. The URL's addresses and recent former members stay as fallbacks.
+
+Every node serves every request, and the handshake rejects nodes of other clusters. Routing therefore affects only
+latency, never correctness.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Sequence
+from typing import Final
+
+from raftkv.client.load_balancing import Candidate, Policy
+from raftkv.client.url import Address
+
+AVOID_S: Final = 1.0
+"""Initial backoff for a failed node. It doubles with each consecutive failure, up to `LONGEST_AVOID_S`."""
+LONGEST_AVOID_S: Final = 4.0
+ASK_S: Final = 1.0
+"""Interval between refreshes of the member list while the client is in use."""
+MOST_KEPT: Final = 16
+"""Maximum number of former members kept as fallbacks."""
+FIRST_PAUSE_S: Final = 0.01
+LONGEST_PAUSE_S: Final = 0.32
+
+SLOW_S: Final = 0.05
+SLOW_TIMES: Final = 5.0
+"""A node counts as slow if its latency exceeds both `SLOW_S` and this multiple of the fastest node's."""
+NEWEST_SHARE: Final = 0.2
+"""Weight of the newest sample in the moving average of latency."""
+HALF_LIFE_S: Final = 5.0
+"""Half-life of a latency average without new samples. The decay gives a once-slow node another chance."""
+
+
+class _Standing:
+    """The health of one node. `failures` counts consecutive failures, and the backoff ends at `rests_until_s`."""
+
+    __slots__ = ("asked_s", "failures", "latency_s", "rests_until_s")
+
+    def __init__(self) -> None:
+        self.failures = 0
+        self.rests_until_s = float("-inf")
+        self.latency_s = 0.0
+        self.asked_s = 0.0
+
+    def fail(self, now_s: float) -> None:
+        """Start a backoff. Failures during a backoff come from earlier requests and are not counted again."""
+        if now_s >= self.rests_until_s:
+            self.failures += 1
+        self.rests_until_s = now_s + min(AVOID_S * (1 << min(self.failures - 1, 16)), LONGEST_AVOID_S)
+        self.latency_s = 0.0
+
+    def latency_at(self, now_s: float) -> float:
+        """Return the decayed average latency in seconds, or 0 if unknown."""
+        return self.latency_s * math.exp2(-max(now_s - self.asked_s, 0.0) / HALF_LIFE_S)
+
+
+class Routes:
+    """The nodes of a cluster as one client knows them. Times are seconds on a monotonic clock.
+
+    Args:
+        addresses: The seed addresses from the URL, at least one.
+        start: The index of the first address to try, so that clients do not all start with the same node.
+        discover: Whether to use members that the nodes report.
+    """
+
+    def __init__(self, addresses: tuple[Address, ...], start: int = 0, discover: bool = True) -> None:
+        self._first = addresses
+        self.members = addresses
+        """The current members, as far as the client knows."""
+        self.addresses = addresses
+        """All known addresses, members first."""
+        self._turn = start % len(addresses)
+        self._spread_turn = start
+        self._leader: Address | None = None
+        self._standings: dict[Address, _Standing] = {}
+        self._discover = discover
+        self._ask_again_s: float | None = float("-inf") if discover else None
+        """When to refresh the member list, or None if discovery is off or the reported addresses are unusable."""
+        self._numbers: dict[Address, Address] = {}
+        """The IP address that each seed address resolved to."""
+
+    @property
+    def leader(self) -> Address | None:
+        """The last reported leader, or None if it is unknown or has failed since."""
+        return self._leader
+
+    # Discovery.
+
+    def told(self, members: Sequence[Address], now_s: float) -> None:
+        """Record the member list that a node reported. It is empty if the server has no such list."""
+        if not self._discover:
+            return
+        known = {*self.addresses, *self._numbers.values()}
+        if not known.intersection(members):
+            self._ask_again_s = None if self.members is self._first else now_s + ASK_S
+            return
+        self._ask_again_s = now_s + ASK_S
+        former = [address for address in self.addresses if address not in members]
+        turn = self.addresses[self._turn]
+        self.members = tuple(dict.fromkeys(members))
+        self.addresses = tuple(dict.fromkeys((*self.members, *former[:MOST_KEPT], *self._first)))
+        self._turn = self.addresses.index(turn) if turn in self.addresses else 0
+        self._standings = {address: standing for address, standing in self._standings.items() if address in self.addresses}
+
+    def leads_to(self, address: Address, numbers: Address) -> None:
+        """Record that `address` resolved to `numbers`, the IP address that member lists may use for it."""
+        if address in self._first:
+            self._numbers[address] = numbers
+
+    def is_due(self, now_s: float) -> bool:
+        """Return whether the member list should be refreshed."""
+        return self._ask_again_s is not None and now_s >= self._ask_again_s
+
+    def asks(self, now_s: float) -> None:
+        """Record that a refresh has started, so that other calls skip it."""
+        if self._ask_again_s is not None:
+            self._ask_again_s = now_s + ASK_S
+
+    def leads(self, address: Address) -> None:
+        """Record that `address` is the leader."""
+        self._leader = address
+
+    def follows(self, address: Address) -> None:
+        """Record that `address` is not the leader."""
+        if self._leader == address:
+            self._leader = None
+
+    # Choosing a node.
+
+    def pick(self, now_s: float) -> Address:
+        """Return the leader if it is known. Otherwise return the next node in turn, avoiding those in backoff."""
+        if self._leader is not None:
+            return self._leader
+
+        def rank(address: Address) -> tuple[bool, float]:
+            return (True, self._standings[address].rests_until_s) if self._rests(address, now_s) else (False, address not in self.members)
+
+        return min(self.addresses[self._turn :] + self.addresses[: self._turn], key=rank)
+
+    def spread(self, policy: Policy, now_s: float, rng: random.Random) -> Address:
+        """Return the node for a load-balanced read. After a backoff, a node gets one probe and rejoins if it replies.
+        """
+        awake = [address for address in self.members if not self._rests(address, now_s)]
+        if not awake:
+            return min(self.addresses, key=lambda address: self._standing(address).rests_until_s)
+        self._spread_turn += 1
+        candidates = [Candidate(address, self._standing(address).latency_at(now_s)) for address in awake]
+        chosen = policy.choose(candidates, self._spread_turn, rng).address
+        standing = self._standing(chosen)
+        if standing.failures:
+            standing.fail(now_s)
+        return chosen
+
+    def worth_following(self, leader: Address, now_s: float) -> bool:
+        """Return whether to connect to the `leader` that a follower reported: it must be known and not in backoff."""
+        return leader in self.addresses and not self._rests(leader, now_s)
+
+    # Health.
+
+    def failed(self, address: Address, now_s: float) -> None:
+        """Record that `address` is unreachable or refuses requests."""
+        self._standing(address).fail(now_s)
+        self.follows(address)
+        if self.addresses[self._turn] == address:
+            self._turn = (self._turn + 1) % len(self.addresses)
+
+    def answered(self, address: Address, now_s: float, took_s: float | None = None) -> None:
+        """Record a reply from `address`, with a latency sample if `took_s` is given. A slow node enters backoff."""
+        standing = self._standing(address)
+        if took_s is not None:
+            before_s = standing.latency_at(now_s)
+            standing.latency_s = took_s if not before_s else before_s + NEWEST_SHARE * (took_s - before_s)
+            standing.asked_s = now_s
+            others = [found.latency_s for other, found in self._standings.items() if other != address and found.latency_s]
+            if others and standing.latency_s > max(SLOW_S, SLOW_TIMES * min(others)):
+                standing.fail(now_s)
+                return
+        standing.failures = 0
+        standing.rests_until_s = float("-inf")
+
+    def pause_s(self, failures: int, share: float) -> float:
+        """Return the delay before a retry: none until every node has been tried, then exponential backoff.
+
+        Args:
+            failures: The number of failed attempts of this call.
+            share: A random number from 0 to 1 for jitter, so that clients do not retry in lockstep.
+        """
+        rounds = failures - len(self.addresses)
+        if rounds < 0:
+            return 0.0
+        return min(LONGEST_PAUSE_S, FIRST_PAUSE_S * 2.0 ** min(rounds, 16)) * (0.5 + share / 2)
+
+    def _standing(self, address: Address) -> _Standing:
+        return self._standings.setdefault(address, _Standing())
+
+    def _rests(self, address: Address, now_s: float) -> bool:
+        standing = self._standings.get(address)
+        return standing is not None and now_s < standing.rests_until_s

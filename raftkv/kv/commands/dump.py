@@ -1,0 +1,226 @@
+"""DUMP and RESTORE: a value as the bytes that Redis makes of it, and the way back. With them data moves between Redis and raftkv.
+
+A RESTORE is in the log as it was sent, and each replica reads it: few bytes may make a large value, and take long, which is bounded there
+together with everything else that the commands of its entry do.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain
+from typing import ClassVar, Final
+
+from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, integer
+from raftkv.kv.command import MAX_REPLY_BYTES, Command, Read, Write, machine_spec
+from raftkv.kv.commands.hash_expiry import STEPS_PER_FIELD
+from raftkv.kv.commands.hashes import SetFields
+from raftkv.kv.commands.lists import ListPush
+from raftkv.kv.commands.sets import AddMembers
+from raftkv.kv.commands.string_ranges import MAX_STRING_BYTES
+from raftkv.kv.cost_limits import MAX_STEPS
+from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STREAM, STRING, Value
+from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
+from raftkv.kv.rdb.format import Content, dumped, restored
+from raftkv.kv.rdb.stream_dump import stream_content, write_stream
+from raftkv.kv.rdb.stream_format import FORMS, StreamContent, dumped_stream, restored_stream
+from raftkv.kv.replies import OK, Reply, fail
+from raftkv.kv.types.collection import Collection, decode_collection
+from raftkv.kv.types.hash_set import check_names, name_of
+from raftkv.kv.types.hash_ttl import let_expire
+from raftkv.kv.types.list import between
+from raftkv.kv.types.zset import ByRank, part, store
+
+_LONGEST_NUMBER: Final = 21
+"""What is longer spells no number in any case."""
+_SUMMED_SHIFT: Final = 7
+"""The checksum of so many bytes, as a power of two, takes as long as visiting an element."""
+_MOST_TIMED: Final = MAX_STEPS // (STEPS_PER_FIELD + 2)
+"""So many fields that expire may a hash have, before it takes too many steps."""
+
+_WRONG_TTL: Final = "Invalid TTL value, must be >= 0"
+
+
+class Dump(Read, frozen=True, array_like=True, gc=False, tag=51):
+    """DUMP: the value, or nil."""
+
+    key: bytes
+
+    def read(self, keys: Keyspace) -> Reply:
+        value = keys.value(self.key)
+        if value is None:
+            return None
+        if value.type == STREAM:
+            return _dumped_stream(keys, self.key)
+        content = _content(keys, self.key, value)
+        keys.spend(sum(map(len, content.elements)) >> _SUMMED_SHIFT)
+        return dumped(content)
+
+
+class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
+    """RESTORE. Redis reads `ttl` only when the key is free, so this does too; with `absolute` it is a moment, in milliseconds."""
+
+    slow: ClassVar[bool] = True
+
+    key: bytes
+    ttl: bytes
+    data: bytes
+    replace: bool
+    absolute: bool
+
+    def apply(self, changes: Changes) -> Reply:
+        before = changes.value(self.key)
+        if before is not None and not self.replace:
+            fail("Target key name already exists.", "BUSYKEY")
+        ttl_ms = integer(self.ttl)
+        if ttl_ms < 0:
+            fail(_WRONG_TTL)
+        changes.budget.step(0)
+        limits = MAX_STRING_BYTES, ELEMENTS_PER_COMMAND, changes.budget.step, changes.work
+        content = restored_stream(self.data, *limits) if self.data[:1] in FORMS else restored(self.data, *limits)
+        due_ms = ttl_ms + (0 if self.absolute or not ttl_ms else changes.clock_ms)
+        if due_ms > INT64_MAX:
+            fail(_WRONG_TTL)
+        if due_ms and self.absolute:
+            due_ms = changes.to_log_time(due_ms)
+        if before is not None:
+            changes.delete(self.key, before)
+        if 0 < due_ms <= changes.clock_ms:
+            return OK
+        if isinstance(content, StreamContent):
+            write_stream(changes, self.key, content)
+        else:
+            changes.budget.step(len(content.elements))
+            changes.budget.write(self.key, sum(map(len, content.elements)))
+            _write(changes, self.key, content)
+        made = changes.value(self.key)
+        if due_ms and made is not None:
+            changes.put(self.key, made.type, made.data, due_ms, made)
+        return OK
+
+
+def _content(keys: Keyspace, key: bytes, value: Value) -> Content:
+    """What is at `key`."""
+    if value.type == STRING:
+        return Content(STRING, [value.data])
+    collection = decode_collection(key, value)
+    if value.type == SORTED_SET:
+        elements = list(part(keys, collection, ByRank(0, -1), backwards=False))
+        return Content(SORTED_SET, _bounded(member for member, _ in elements), [score for _, score in elements])
+    return Content(value.type, _bounded(_ELEMENTS[value.type](keys, collection)))
+
+
+def _dumped_stream(keys: Keyspace, key: bytes) -> bytes:
+    data = dumped_stream(stream_content(keys, key, MAX_REPLY_BYTES))
+    keys.spend(len(data) >> _SUMMED_SHIFT)
+    return data
+
+
+def _bounded(elements: Iterable[bytes]) -> list[bytes]:
+    found = []
+    size = 0
+    for element in elements:
+        size += len(element)
+        if size > MAX_REPLY_BYTES:
+            fail(f"DUMP found more than {MAX_REPLY_BYTES} bytes; read the value in parts")
+        found.append(element)
+    return found
+
+
+def _members(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
+    return (name_of(row) for row, _ in keys.elements(collection.prefix, collection.end))
+
+
+def _fields(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
+    return chain.from_iterable((name_of(row), value) for row, value in keys.elements(collection.prefix, collection.end))
+
+
+_ELEMENTS: Final[dict[int, Callable[[Keyspace, Collection], Iterator[bytes]]]] = {
+    LIST: lambda keys, collection: between(keys, collection, 0, collection.count),
+    SET: _members,
+    HASH: _fields,
+}
+
+
+def _write(changes: Changes, key: bytes, content: Content) -> None:
+    """Make `content` the value of `key`, which has none."""
+    elements = content.elements
+    if content.kind == STRING:
+        changes.put_string(key, elements[0])
+    elif content.kind == LIST:
+        ListPush(key, tuple(elements), left=False).apply(changes)
+    elif content.kind == HASH:
+        check_names("field", elements[::2])
+        _write_hash(changes, key, content)
+    elif content.kind == SET:
+        check_names("member", elements)
+        AddMembers(key, tuple(elements)).apply(changes)
+    else:
+        check_names("member", elements)
+        store(changes, key, zip(elements, content.scores, strict=True))
+
+
+def _write_hash(changes: Changes, key: bytes, content: Content) -> None:
+    """The same of a hash. Fields that are due already are not made."""
+    elements = content.elements
+    if not content.due_ms:
+        SetFields(key, tuple(elements), counted=False).apply(changes)
+        return
+    changes.budget.step(STEPS_PER_FIELD * sum(map(bool, content.due_ms)))
+    times = [wall_ms and changes.to_log_time(wall_ms) for wall_ms in content.due_ms]
+    made = [field for field in zip(elements[::2], elements[1::2], times, strict=True) if not 0 < field[2] <= changes.clock_ms]
+    if not made:
+        return
+    SetFields(key, tuple(part for name, value, _ in made for part in (name, value)), counted=False).apply(changes)
+    collection = changes.open(key, HASH)
+    for name, _, due_ms in made:
+        if due_ms:
+            let_expire(changes, collection, name, due_ms)
+    changes.save(collection)
+
+
+def _parse_restore(args: Sequence[bytes]) -> Command:
+    replace = absolute = False
+    given = b""
+    at = 4
+    while at < len(args):
+        option, more = args[at].upper(), at + 1 < len(args)
+        if option == b"REPLACE":
+            replace = True
+        elif option == b"ABSTTL":
+            absolute = True
+        elif option in (b"IDLETIME", b"FREQ") and more and given in (b"", option):
+            number, given = integer(args[at + 1]), option
+            if number < 0 or (option == b"FREQ" and number > 255):
+                fail(f"Invalid {option.decode()} value, must be >= 0" + (" and <= 255" if option == b"FREQ" else ""))
+            at += 1
+        else:
+            fail(SYNTAX_ERROR)
+        at += 1
+    return Restore(args[1], args[2][:_LONGEST_NUMBER], args[3], replace, absolute)
+
+
+SPECS: Final = (
+    machine_spec(
+        "dump",
+        2,
+        lambda args: Dump(args[1]),
+        "Get a value in the form that RESTORE takes",
+        "generic",
+        "readonly",
+        tips=("nondeterministic_output",),
+        differs=f"what Redis 7 restores, and later ones, so without the times of single fields; at most {MAX_REPLY_BYTES >> 20} MiB",
+    ),
+    machine_spec(
+        "restore",
+        -4,
+        _parse_restore,
+        "Make a value of what DUMP has answered, here or in a Redis",
+        "generic",
+        "write denyoom",
+        differs=f"at most {MAX_STRING_BYTES >> 20} MiB and {ELEMENTS_PER_COMMAND:,} elements, and of compressed text some 3 MiB, "
+        "or 15,000 entries of a stream, or "
+        f"{_MOST_TIMED // 1000},000 fields that expire; a time to live that is too long is an error; IDLETIME and FREQ change nothing",
+    ),
+)
+
+COMMANDS: Final = (Dump, Restore)

@@ -1,0 +1,301 @@
+"""PFADD, PFCOUNT, PFMERGE: about how many different elements there were, in 12 KiB at most.
+
+An element is hashed; some bits of its hash name one of 16,384 registers, which keeps the longest run of zeros in the rest of any hash
+(Flajolet et al., 2007). From how many registers have which value follows the count, within 0.8 % or so (Ertl, 2017).
+
+The value is a string in Redis's own format, so that it may be copied, dumped and restored as any::
+
+    HYLL, form u8, 3 zeros, count u64     the count is what it was when somebody asked, or marked as not known, as it always is here
+    dense   (form 0)  registers of 6 bits, the first in the lowest bits of the first byte
+    sparse  (form 1)  runs of registers: 00llllll zeros, 01llllll llllllll more zeros, 1vvvvvll of another value; lengths and values less 1
+
+In memory it is a byte for each register, which both forms are made of and read into without a step for each. Still a short command may
+go through many registers, so what that takes is counted for each value.
+"""
+
+from __future__ import annotations
+
+import binascii
+import math
+import re
+import struct
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Final
+
+from raftkv.kv.command import Command, Read, Write, machine_spec
+from raftkv.kv.encoding import STRING
+from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
+from raftkv.kv.replies import OK, Reply, fail
+from raftkv.kv.types.hash_set import MAX_NAME_BYTES, check_names
+
+REGISTERS: Final = 1 << 14
+_RUN_BITS: Final = 50
+"""The bits of a hash that name no register."""
+_SPARSE_BYTES: Final = 3000
+"""A longer value is dense."""
+_DENSE_BYTES: Final = 16 + REGISTERS * 6 // 8
+_DENSE: Final = b"HYLL\0\0\0\0" + bytes(7) + b"\x80"
+_SPARSE: Final = b"HYLL\1\0\0\0" + bytes(7) + b"\x80"
+
+_DIGITS: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
+"""Those of base 64, each of which has the 6 bits of a register."""
+_FROM_DIGITS: Final = bytes.maketrans(_DIGITS, bytes(range(64)))
+_TO_DIGITS: Final = bytes.maketrans(bytes(range(64)), _DIGITS)
+_RUN: Final = re.compile(rb"\0\0+|([^\0])\1+", re.DOTALL)
+_ZEROS: Final = re.compile(rb"(\0\0*)")
+_ONES: Final = bytes([0, *(0x80 | value << 2 for value in range(32))]).ljust(256, b"\0")
+"""What a register of each value is in the sparse form, if those beside it have others."""
+_SPARSE_VALUES: Final = bytes(range(33))
+_RUNS: Final = (
+    *(bytes(length) for length in range(1, 65)),
+    *(bytes(length << 8) for length in range(64)),
+    *(bytes([value]) * length for value in range(1, 33) for length in range(1, 5)),
+)
+"""The registers that each mark of the sparse form stands for; of one with a second byte, those without that one's."""
+_HIGH_BITS: Final = int.from_bytes(b"\x80" * REGISTERS)
+
+_SCALE: Final = 0.721347520444481703680 * REGISTERS * REGISTERS
+_LEAST_TOTAL: Final = _SCALE / (1 << 62)
+_DAMAGED: Final = "Corrupted HLL object detected"
+
+_MASK: Final = (1 << 64) - 1
+_FACTOR: Final = 0xC6A4A7935BD1E995
+_SEED: Final = 0xADC83B19
+_HASHED_SHIFT: Final = 5
+"""So many bytes of an element, as a power of two, are hashed in a step."""
+_READ_STEPS: Final = 100
+"""As many steps (`kv.cost_limits`) as it takes to read a value and put it to others, or to write it."""
+_RUNS_SHIFT: Final = 5
+"""So many bytes of a sparse value, as a power of two, are read in a step more."""
+_COUNT_STEPS: Final = 400
+"""As many steps as it takes to make a count of the registers."""
+
+
+class AddToCount(Write, frozen=True, array_like=True, gc=False, tag=53):
+    """PFADD: whether the key is new, or a register has changed."""
+
+    key: bytes
+    elements: tuple[bytes, ...]
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.budget.overhead(2 * len(self.elements) + (sum(map(len, self.elements)) >> _HASHED_SHIFT))
+        before = changes.string(self.key)
+        changes.budget.overhead(_steps(before))
+        registers = bytearray(REGISTERS if before is None else _registers(before))
+        changed = before is None
+        for element in self.elements:
+            place, run = _place(element)
+            if run > registers[place]:
+                registers[place] = run
+                changed = True
+        if changed:
+            _put(changes, self.key, bytes(registers), dense=before is not None and _is_dense(before))
+        return int(changed)
+
+
+class CountDifferent(Read, frozen=True, array_like=True, gc=False, tag=54):
+    """PFCOUNT: about how many different elements all keys had together."""
+
+    keys: tuple[bytes, ...]
+
+    def read(self, keys: Keyspace) -> Reply:
+        registers, _ = _together(keys, self.keys)
+        keys.spend(_COUNT_STEPS)
+        return _estimate(registers)
+
+
+class MergeCounts(Write, frozen=True, array_like=True, gc=False, tag=55):
+    """PFMERGE: the first key becomes what all of them are together."""
+
+    keys: tuple[bytes, ...]
+
+    def apply(self, changes: Changes) -> Reply:
+        _put(changes, self.keys[0], *_together(changes, self.keys))
+        return OK
+
+
+def _together(keys: Keyspace, names: Sequence[bytes]) -> tuple[bytes, bool]:
+    """The greatest of each register, and whether any value is dense."""
+    merged = bytes(REGISTERS)
+    dense = False
+    for name in dict.fromkeys(names):
+        data = keys.string(name)
+        keys.spend(_steps(data))
+        if data is not None:
+            merged = _greatest(merged, _registers(data))
+            dense |= _is_dense(data)
+    return merged, dense
+
+
+def _steps(data: bytes | None) -> int:
+    """How many steps it takes to read a value, and to put it to others."""
+    return 1 if data is None else _READ_STEPS + (0 if _is_dense(data) else min(len(data), REGISTERS) >> _RUNS_SHIFT)
+
+
+def _greatest(some: bytes, others: bytes) -> bytes:
+    """The greater one of each two registers, of all at once: no register has the highest bit of its byte, so that it can tell."""
+    one, other = int.from_bytes(some), int.from_bytes(others)
+    high = (one | _HIGH_BITS) - other & _HIGH_BITS
+    return (other ^ (one ^ other) & high - (high >> 7)).to_bytes(REGISTERS)
+
+
+def _put(changes: Changes, key: bytes, registers: bytes, dense: bool) -> None:
+    changes.budget.overhead(_READ_STEPS + (0 if dense else REGISTERS - registers.count(0)))
+    before = changes.value(key)
+    packed = None if dense else _packed(registers)
+    if packed is None:
+        packed = _DENSE + binascii.a2b_base64(registers.translate(_TO_DIGITS)[::-1])[::-1]
+    changes.put_anew(key, STRING, packed, 0 if before is None else before.expiry_ms, before)
+
+
+def _is_dense(data: bytes) -> bool:
+    return data[4:5] == b"\0"
+
+
+def _packed(registers: bytes) -> bytes | None:
+    """The sparse form, if there is one that is short enough."""
+    if registers.translate(None, _SPARSE_VALUES):
+        return None
+    runs = _SPARSE + b"".join(map(_stretch, _ZEROS.split(registers)))
+    return runs if len(runs) <= _SPARSE_BYTES else None
+
+
+@lru_cache(maxsize=1024)
+def _stretch(registers: bytes) -> bytes:
+    """The sparse form of registers that are all zero, or all set. Cached, because every write encodes the whole value, and a value has
+    thousands of stretches of a few hundred kinds."""
+    return _RUN.sub(_run, registers.translate(_ONES))
+
+
+def _run(found: re.Match[bytes]) -> bytes:
+    """Several registers of one value, each as in `_ONES`."""
+    mark, length = found[0][0], len(found[0])
+    if mark == 0:
+        return bytes([length - 1]) if length <= 64 else (1 << 14 | length - 1).to_bytes(2)
+    whole = bytes([mark | 3]) * (length // 4)
+    return whole + bytes([mark | length % 4 - 1]) if length % 4 else whole
+
+
+def _registers(data: bytes) -> bytes:
+    """The registers in a value.
+
+    Raises:
+        CommandError: it is another string.
+    """
+    if data[:4] != b"HYLL" or len(data) < len(_SPARSE) or data[4] > 1 or (data[4] == 0 and len(data) != _DENSE_BYTES):
+        fail("Key is not a valid HyperLogLog string value.", "WRONGTYPE")
+    if _is_dense(data):
+        return binascii.b2a_base64(data[: len(_DENSE) - 1 : -1], newline=False).translate(_FROM_DIGITS)[::-1]
+    made = bytearray()
+    marks = iter(data[len(_SPARSE) :])
+    for mark in marks:
+        made += _RUNS[mark]
+        if mark & 0xC0 == 0x40:
+            made += bytes(next(marks, 0) + 1)
+        if len(made) > REGISTERS:
+            break
+    return bytes(made) if len(made) == REGISTERS else fail(_DAMAGED, "INVALIDOBJ")
+
+
+def _place(element: bytes) -> tuple[int, int]:
+    """The register of an element, and how long its run is."""
+    hashed = _hash(element)
+    rest = hashed >> 14 | 1 << _RUN_BITS
+    return hashed % REGISTERS, (rest & -rest).bit_length()
+
+
+def _hash(data: bytes) -> int:
+    """MurmurHash64A."""
+    hashed = _SEED ^ len(data) * _FACTOR & _MASK
+    whole = len(data) & ~7
+    for (word,) in struct.iter_unpack("<Q", data[:whole]):
+        word = word * _FACTOR & _MASK
+        word = (word ^ word >> 47) * _FACTOR & _MASK
+        hashed = (hashed ^ word) * _FACTOR & _MASK
+    if whole < len(data):
+        hashed = (hashed ^ int.from_bytes(data[whole:], "little")) * _FACTOR & _MASK
+    hashed = (hashed ^ hashed >> 47) * _FACTOR & _MASK
+    return hashed ^ hashed >> 47
+
+
+def _estimate(registers: bytes) -> int:
+    """About how many different elements there were (Ertl, arXiv:1702.01284, algorithm 6).
+
+    Raises:
+        CommandError: more than can be told, which no elements lead to.
+    """
+    values = [registers.count(value) for value in range(_RUN_BITS + 2)]
+    total = REGISTERS * _tau(1 - values[-1] / REGISTERS)
+    for count in reversed(values[1:-1]):
+        total = (total + count) * 0.5
+    total += REGISTERS * _sigma(values[0] / REGISTERS)
+    if total < _LEAST_TOTAL:
+        fail(_DAMAGED, "INVALIDOBJ")
+    return math.floor(_SCALE / total + 0.5)
+
+
+def _sigma(share: float) -> float:
+    if share == 1:
+        return math.inf
+    factor, total, before = 1.0, share, -1.0
+    while total != before:
+        share *= share
+        before = total
+        total += share * factor
+        factor += factor
+    return total
+
+
+def _tau(share: float) -> float:
+    if share in (0, 1):
+        return 0.0
+    factor, total, before = 1.0, 1 - share, -1.0
+    while total != before:
+        share = math.sqrt(share)
+        before = total
+        factor *= 0.5
+        total -= (1 - share) * (1 - share) * factor
+    return total / 3
+
+
+def _parse_add(args: Sequence[bytes]) -> Command:
+    check_names("an element", args[2:])
+    return AddToCount(args[1], tuple(args[2:]))
+
+
+_GROUP: Final = "hyperloglog"
+_ALL: Final = (1, -1, 1)
+
+SPECS: Final = (
+    machine_spec(
+        "pfadd",
+        -2,
+        _parse_add,
+        "Add elements to a HyperLogLog",
+        _GROUP,
+        "write denyoom fast",
+        differs=f"an element has at most {MAX_NAME_BYTES >> 10} KiB",
+    ),
+    machine_spec(
+        "pfcount",
+        -2,
+        lambda args: CountDifferent(tuple(args[1:])),
+        "Tell about how many different elements were added",
+        _GROUP,
+        "readonly",
+        keys=_ALL,
+    ),
+    machine_spec(
+        "pfmerge",
+        -2,
+        lambda args: MergeCounts(tuple(args[1:])),
+        "Merge HyperLogLogs into the first one",
+        _GROUP,
+        "write denyoom",
+        keys=_ALL,
+        differs=f"merges some {ELEMENTS_PER_COMMAND // (2 * _READ_STEPS)} values at once",
+    ),
+)
+
+COMMANDS: Final = (AddToCount, CountDifferent, MergeCounts)

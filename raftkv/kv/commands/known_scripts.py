@@ -1,0 +1,530 @@
+"""Scripts of programs that many use, as commands.
+
+There is no interpreter here. What such a script does is written down here a second time, in its own steps and with the commands that it
+calls, and is applied as one command of the log. So it is atomic, as in Redis. Unlike there, a script that ends in an error has changed
+nothing at all, and a counter beyond 2^53 is answered as it is, where the scripts' numbers would round it.
+
+A script is called with as many keys and arguments as its program gives it, and with the kinds of numbers that its program gives; others are
+refused. What the scripts call may visit a great deal, so each call counts towards the limits of one command (`kv.cost_limits`).
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Sequence
+from typing import Final, NoReturn, TypeAlias
+
+from msgspec import Struct
+
+from raftkv.errors import InvariantBroken
+from raftkv.kv.command import MAX_KEY_BYTES, Command, Read, Spec, Write
+from raftkv.kv.commands import expiry, generic, hashes, lists, sets, sorted_set_ranges, sorted_sets, string_counters, strings
+from raftkv.kv.keyspace import Changes
+from raftkv.kv.replies import CommandError, Pairs, Reply, fail, reply_bytes
+
+STEPS_OF_A_CALL: Final = 10
+"""A command that a script calls takes about so many times as long as a step."""
+_ARGUMENT_SHIFT: Final = 7
+"""Passing 2**7 bytes to a command is one step of work: a loop may write one long argument many times."""
+
+STEPS_OF_AN_ELEMENT: Final = 8
+"""So does an element that a script writes, beyond those that it was given."""
+
+_COMMANDS: Final[dict[str, Spec]] = {
+    spec.name: spec
+    for family in (
+        string_counters,
+        expiry,
+        hashes,
+        generic,
+        lists,
+        sets,
+        sorted_sets,
+        sorted_set_ranges,
+        strings,
+    )
+    for spec in family.SPECS
+}
+
+_NUMBER: Final = re.compile(rb"-?[0-9]{1,300}(?:\.[0-9]{1,300})?")
+
+
+class RunScript(Write, frozen=True, array_like=True, gc=False, tag=183):
+    """A script, by its SHA1, with its keys and arguments."""
+
+    script: str
+    keys: tuple[bytes, ...]
+    arguments: tuple[bytes, ...]
+
+    @property
+    def loops(self) -> bool:
+        """Whether the script uses its arguments again for each element that it finds."""
+        program = PROGRAMS.get(self.script)
+        return program is not None and program.run in (_promote, _release_and_promote, _release_stale_and_promote, _sweep_bindings)
+
+    def apply(self, changes: Changes) -> Reply:
+        program = PROGRAMS.get(self.script)
+        if program is None:
+            return fail("this script is not known here; upgrade raftkv on every node before it is used")
+        reply = program.run(_Calls(changes, self.script), self.keys, self.arguments)
+        changes.budget.answer(reply_bytes(reply))
+        return reply
+
+
+class _Calls:
+    """What a script calls.
+
+    Args:
+        changes: the keys.
+        script: its SHA1, for errors.
+    """
+
+    def __init__(self, changes: Changes, script: str) -> None:
+        self._changes = changes
+        self._script = script
+
+    @property
+    def clock_ms(self) -> int:
+        """What TIME tells a script: the wall clock according to the log, which is the same on every replica."""
+        return self._changes.to_wall_time(self._changes.clock_ms)
+
+    def make(self, elements: int) -> None:
+        """The script is about to write so many elements that it was not given.
+
+        Raises:
+            CommandError: these are too many.
+        """
+        self._changes.spend(STEPS_OF_AN_ELEMENT * elements)
+
+    def call(self, line: int, name: str, *args: bytes) -> Reply:
+        """The reply to a command that stands in a line of the script.
+
+        Raises:
+            CommandError: it is an error; so is the reply to the script then.
+        """
+        self._changes.budget.step(STEPS_OF_A_CALL)
+        self._changes.work(sum(map(len, args)) >> _ARGUMENT_SHIFT)
+        if any(len(key) > MAX_KEY_BYTES for key in (args if name == "del" else args[:1])):
+            fail(f"key is longer than {MAX_KEY_BYTES} bytes")
+        try:
+            command = _COMMANDS[name].parse((name.encode(), *args))
+            if not isinstance(command, (Read, Write)):
+                raise InvariantBroken(f"a script calls {name}, which is not for the state machine")
+            return command.apply(self._changes)
+        except CommandError as error:
+            self.refuse(line, error)
+
+    def count(self, line: int, name: str, *args: bytes) -> int:
+        """The same, where the reply is an integer."""
+        reply = self.call(line, name, *args)
+        return reply if isinstance(reply, int) else self._unexpected(name, reply)
+
+    def text(self, line: int, name: str, *args: bytes) -> bytes | None:
+        """The same, where the reply is a string or nil."""
+        reply = self.call(line, name, *args)
+        return reply if reply is None or isinstance(reply, bytes) else self._unexpected(name, reply)
+
+    def refuse(self, line: int, error: CommandError) -> NoReturn:
+        """Answer an error of a line of the script as Redis does."""
+        code, message = error.failure.code, error.failure.message
+        fail(f"{message} script: {self._script}, on @user_script:{line}.", code)
+
+    def _unexpected(self, name: str, reply: Reply) -> NoReturn:
+        raise InvariantBroken(f"{name} answered {reply!r} to a script")
+
+
+Run: TypeAlias = Callable[[_Calls, tuple[bytes, ...], tuple[bytes, ...]], Reply]
+
+
+class Program(Struct, frozen=True):
+    """A script: what does the same, and what it is called with. `numbers` says which arguments, counted from 0, have to be numbers."""
+
+    run: Run
+    keys: int
+    arguments: int
+    more: bool = False
+    """Whether fields and values may follow the arguments."""
+    numbers: tuple[int, ...] = ()
+
+    def command(self, script: str, keys: Sequence[bytes], arguments: Sequence[bytes]) -> Command:
+        """The command that does what the script does with these keys and arguments.
+
+        Raises:
+            CommandError: it is not called so.
+        """
+        more = len(arguments) - self.arguments
+        if len(keys) != self.keys or more < 0 or (more and not self.more) or more % 2:
+            count = f"{self.arguments} arguments{', and fields with values behind them,' if self.more else ''}"
+            fail(f"this script is known with {self.keys} keys and {count} only")
+        if any(_NUMBER.fullmatch(arguments[at]) is None for at in self.numbers):
+            fail("this script is known with decimal numbers only")
+        return RunScript(script, tuple(keys), tuple(arguments))
+
+
+# Numbers, which the language of the scripts has of one kind only.
+
+
+def _number(data: bytes) -> float:
+    """A number that an argument spells."""
+    return float(data)
+
+
+def _spelled(number: float) -> bytes:
+    """A number as a command is given it."""
+    return b"%.17g" % number
+
+
+# django-redis: a counter, which is increased only if it is there.
+
+
+def _increase_existing(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    if calls.call(2, "exists", keys[0]) == 1:
+        return calls.call(4, "incrby", keys[0], arguments[0])
+    return None
+
+
+def _increase(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    return calls.call(2, "incrby", keys[0], arguments[0])
+
+
+# RQ: jobs with a name of their own are made once.
+
+
+def _enqueue_once(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    job, queue = keys
+    name, end, ttl, *fields = arguments
+    if not _make_job(calls, job, fields, _number(ttl), (10, 16, 22)):
+        return 0
+    if end == b"L":
+        calls.call(27, "lpush", queue, name)
+    elif end == b"R":
+        calls.call(29, "rpush", queue, name)
+    return 1
+
+
+def _schedule_once(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    job, registry, queues = keys
+    name, ttl, due, queue, *fields = arguments
+    if not _make_job(calls, job, fields, _number(ttl), (12, 18, 24)):
+        return 0
+    calls.call(28, "zadd", registry, _spelled(_number(due)), name)
+    calls.call(31, "sadd", queues, queue)
+    return 1
+
+
+def _make_job(calls: _Calls, job: bytes, fields: Sequence[bytes], ttl: float, lines: tuple[int, int, int]) -> bool:
+    """Whether there was no such job. `lines` are those that ask for it, fill it and let it expire."""
+    asks, fills, expires = lines
+    if calls.call(asks, "exists", job) == 1:
+        return False
+    if fields:
+        calls.call(fills, "hset", job, *fields)
+    if ttl > 0:
+        calls.call(expires, "expire", job, _spelled(ttl))
+    return True
+
+
+# RQ: the locks of schedulers.
+
+
+def _acquire_lock(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    owner = calls.text(6, "get", keys[0])
+    if owner is None:
+        calls.call(8, "set", keys[0], arguments[0], b"EX", arguments[1])
+        return 1
+    if owner == arguments[0]:
+        calls.call(11, "expire", keys[0], arguments[1])
+        return 2
+    return 0
+
+
+def _release_lock(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    if calls.text(5, "get", keys[0]) == arguments[0]:
+        return calls.call(6, "del", keys[0])
+    return 0
+
+
+# RQ: a queue is emptied.
+
+
+def _empty_queue(calls: _Calls, keys: tuple[bytes, ...], _: tuple[bytes, ...]) -> Reply:
+    return _empty(calls, keys[0], (b"rq:job:", b"rq:results:"), 7)
+
+
+def _empty_queue_before_results(calls: _Calls, keys: tuple[bytes, ...], _: tuple[bytes, ...]) -> Reply:
+    return _empty(calls, keys[0], (b"rq:job:",), 6)
+
+
+def _empty(calls: _Calls, queue: bytes, prefixes: tuple[bytes, ...], line: int) -> int:
+    """How many jobs were in the queue, which are deleted. `line` is the one that takes a job from it."""
+    count = 0
+    while (job := calls.text(line, "lpop", queue)) is not None:
+        calls.call(line + 6, "del", *(prefix + job for prefix in prefixes))
+        calls.call(line + 7, "del", b"rq:job:" + job + b":dependents")
+        count += 1
+    return count
+
+
+# RQ: limits of how many jobs are under way.
+
+
+def _promote(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...], above: int = 0) -> Reply:
+    """`above` is how many lines other scripts have before these."""
+    allowed, waiting = keys[:2]
+    concurrency, now, since, queue_prefix, job_prefix = arguments[:5]
+    promoted: list[Reply] = []
+    while calls.count(above + 9, "zcard", allowed) < _number(concurrency):
+        popped = calls.call(above + 10, "zpopmin", waiting)
+        if not popped:
+            break
+        job = popped[0] if isinstance(popped, list) else popped.pairs[0][0] if isinstance(popped, Pairs) else None
+        if not isinstance(job, bytes):
+            raise InvariantBroken(f"zpopmin answered {popped!r} to a script")
+        fields = calls.call(above + 16, "hmget", job_prefix + job, b"origin", b"status", b"enqueue_at_front")
+        if not isinstance(fields, list):
+            raise InvariantBroken(f"hmget answered {fields!r} to a script")
+        origin, status, at_front = fields
+        if not isinstance(origin, bytes) or status != b"rate_limited":
+            continue
+        calls.call(above + 20, "zadd", allowed, _spelled(_number(now)), job)
+        if at_front == b"1":
+            calls.call(above + 22, "lpush", queue_prefix + origin, job)
+        else:
+            calls.call(above + 24, "rpush", queue_prefix + origin, job)
+        calls.call(above + 26, "hset", job_prefix + job, b"status", b"queued", b"enqueued_at", since)
+        promoted.append(job)
+    return promoted
+
+
+def _release_and_promote(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    calls.call(1, "zrem", keys[0], arguments[5])
+    return _promote(calls, keys, arguments, above=1)
+
+
+def _release_stale_and_promote(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    allowed, _, job, executions = keys
+    if calls.text(2, "hget", job, b"status") in (b"queued", b"started"):
+        return []
+    if calls.count(6, "zcount", executions, b"(" + arguments[1], b"+inf") > 0:
+        return []
+    if calls.count(9, "zrem", allowed, arguments[5]) == 0:
+        return []
+    return _promote(calls, keys, arguments, above=11)
+
+
+def _forget_limit(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    allowed, waiting, settings, limits = keys
+    if calls.count(2, "zcard", allowed) == 0 and calls.count(2, "zcard", waiting) == 0:
+        calls.call(3, "srem", limits, arguments[0])
+        calls.call(4, "del", allowed, waiting, settings)
+        return 1
+    return 0
+
+
+# Celery: which queues an exchange has, and until when.
+
+
+def _refresh_binding(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    member, exchange, ttl_ms = arguments
+    calls.call(2, "sadd", keys[0], member)
+    calls.call(5, "zadd", keys[1], b"GT", _spelled(calls.clock_ms + _number(ttl_ms)), exchange)
+    return None
+
+
+def _sweep_bindings(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    table, permanent, most = arguments
+    overdue = calls.call(4, "zrangebyscore", keys[0], b"-inf", b"%d" % calls.clock_ms, b"LIMIT", b"0", _spelled(_number(most)))
+    exchanges = [each for each in overdue if isinstance(each, bytes)] if isinstance(overdue, list) else []
+    for exchange in exchanges:
+        if calls.call(7, "exists", permanent + exchange) == 0:
+            calls.call(8, "del", table + exchange)
+        calls.call(10, "zrem", keys[0], exchange)
+    return len(exchanges)
+
+
+# Celery: the results of a chord, and who calls what follows when all are there.
+
+
+def _return_part(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    results, difference, size, done, group, claim = keys
+    task, value, ordered, place, ttl, group_ttl, claim_ttl, token = arguments
+    if calls.text(9, "get", claim) == b"done":
+        return [-1, 0, 0, 0]
+    if calls.call(17, "sismember", done, task + b":" + place) == 0:
+        if ordered == b"1":
+            calls.call(19, "zadd", results, place, value)
+        else:
+            calls.call(21, "rpush", results, value)
+        calls.call(23, "sadd", done, task + b":" + place)
+    ready = calls.call(27, "zcount", results, b"-inf", b"+inf") if ordered == b"1" else calls.call(29, "llen", results)
+    if _number(ttl) > 0:
+        for key in (results, difference, size, done):
+            calls.call(33, "expire", key, _spelled(_number(ttl)))
+        if _number(group_ttl) > 0:
+            calls.call(36, "expire", group, _spelled(_number(group_ttl)))
+    more, wanted = calls.text(40, "get", difference), calls.text(41, "get", size)
+    claimed = 0
+    if wanted is not None and ready == _stored_number(wanted) + _stored_number(more or b"0"):
+        claimed = int(calls.call(44, "set", claim, token, b"NX", b"EX", _spelled(_number(claim_ttl))) is not None)
+    return [ready, more, wanted, claimed]
+
+
+def _stored_number(data: bytes) -> float:
+    """A number that Celery has stored."""
+    return _number(data) if _NUMBER.fullmatch(data) else fail("the size of a chord is no number")
+
+
+def _forget_chord(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    claim, *rest = keys
+    token, ttl = arguments
+    if calls.text(10, "get", claim) != token:
+        return 0
+    calls.call(11, "del", *rest)
+    if _number(ttl) > 0:
+        calls.call(13, "set", claim, b"done", b"EX", _spelled(_number(ttl)))
+    return 1
+
+
+def _extend_claim(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    claim, size = keys
+    token, ttl = arguments[0], _spelled(_number(arguments[1]))
+    owner = calls.text(5, "get", claim)
+    if owner == token:
+        return calls.call(6, "expire", claim, ttl)
+    if owner is None and calls.call(8, "exists", size) == 1:
+        return int(calls.call(9, "set", claim, token, b"EX", ttl, b"NX") is not None)
+    return 0
+
+
+# Huey: tasks whose time has come.
+
+
+def _take_due(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    now = _spelled(_number(arguments[0]))
+    due = calls.call(2, "zrangebyscore", keys[0], b"-inf", now)
+    calls.call(3, "zremrangebyscore", keys[0], b"-inf", now)
+    return due
+
+
+# The library `limits`, which Flask-Limiter and SlowAPI count with: what may happen so many times within some seconds.
+
+
+def _count_until(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    ttl, amount = arguments
+    count = calls.count(3, "incrby", keys[0], _spelled(_number(amount)))
+    if count == _number(amount):
+        calls.call(6, "expire", keys[0], ttl)
+    return count
+
+
+def _look_at_moving_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    since, count = map(_number, arguments)
+    low, high = 0, int(count) - 1
+    while low <= high:
+        middle = (low + high) // 2
+        moment = _moment(calls.text(11, "lindex", keys[0], b"%d" % middle))
+        low, high = (middle + 1, high) if moment is not None and moment >= since else (low, middle - 1)
+    oldest = _moment(calls.text(28, "lindex", keys[0], b"%d" % (low - 1))) if low else None
+    return None if oldest is None else [b"%.14g" % oldest, low]
+
+
+def _enter_moving_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    now, most, ttl, amount = map(_number, arguments)
+    if amount > most:
+        return None
+    entry = _moment(calls.text(10, "lindex", keys[0], _spelled(most - amount)))
+    if entry is not None and entry >= now - ttl:
+        return None
+    if amount > _MOST_ENTRIES:
+        fail(f"this script is known with {_MOST_ENTRIES} entries at a time only")
+    if amount >= 1:
+        calls.make(int(amount))
+        calls.call(21, "lpush", keys[0], *[_spelled(now)] * int(amount))
+    calls.call(23, "ltrim", keys[0], b"0", _spelled(most - 1))
+    calls.call(24, "expire", keys[0], _spelled(ttl))
+    return 1
+
+
+def _moment(entry: bytes | None) -> float | None:
+    return None if entry is None or _NUMBER.fullmatch(entry) is None else _number(entry)
+
+
+_MOST_ENTRIES: Final = 5000
+"""What the script itself writes at once."""
+
+
+def _look_at_sliding_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    before, now = keys
+    width_ms = _number(arguments[0]) * 1000
+    counts = [calls.call(2, "get", before), calls.call(3, "pttl", before), calls.call(4, "get", now), calls.call(5, "pttl", now)]
+    if not _shift_window(calls, keys, width_ms, calls.count(5, "pttl", now), 9):
+        return counts
+    return [calls.call(11, "get", before), calls.call(12, "pttl", before), calls.call(13, "get", now), calls.call(14, "pttl", now)]
+
+
+def _enter_sliding_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+    before, now = keys
+    most, width_ms, amount = _number(arguments[0]), _number(arguments[1]) * 1000, _number(arguments[2])
+    if width_ms <= 0:
+        fail("this script is known with windows of some seconds only")
+    if amount > most:
+        return None
+    _shift_window(calls, keys, width_ms, calls.count(11, "pttl", now), 15)
+    count_before = _moment(calls.text(19, "get", before)) or 0.0
+    left_ms = max(calls.count(20, "pttl", before), 0)
+    count = _moment(calls.text(21, "get", now)) or 0.0
+    weighted = count_before * left_ms / width_ms  # which is beyond any number for what another program has written there
+    if (math.floor(weighted) if math.isfinite(weighted) else weighted) + count + amount > most:
+        return None
+    if calls.call(38, "exists", now) == 1:
+        calls.call(39, "incrby", now, _spelled(amount))
+    else:
+        calls.call(42, "set", now, _spelled(amount), b"PX", _spelled(width_ms * 2))
+    return 1
+
+
+def _shift_window(calls: _Calls, keys: tuple[bytes, ...], width_ms: float, left_ms: int, line: int) -> bool:
+    """Begin another window if the present one is over; whether it is."""
+    if not 0 < left_ms < width_ms:
+        return False
+    calls.call(line, "rename", keys[1], keys[0])
+    calls.call(line + 1, "set", keys[1], b"0", b"PX", _spelled(left_ms + width_ms))
+    return True
+
+
+PROGRAMS: Final[dict[str, Program]] = {
+    # django-redis 5.4 to 7.0
+    "f4a7da3e5d8ea3b46642af08427151cae0190400": Program(_increase_existing, 1, 1),
+    "4d15273b16b10c15e1d9202cbe93c959ab7d250b": Program(_increase, 1, 1),
+    # RQ 2.12 and 3.0
+    "5cee5213d2ee93f19f93badbfc1c8abbccde5baf": Program(_enqueue_once, 2, 3, more=True, numbers=(2,)),
+    "10808fbebdc9b5ffafa2b7f5f2ce29a5bc6a1e07": Program(_schedule_once, 3, 4, more=True, numbers=(1, 2)),
+    "4227fa753143e6f652e2e185d254964b3a7413a5": Program(_acquire_lock, 1, 2),
+    "d44df6e1a0e76df1009084a91af26cc23ac035a9": Program(_release_lock, 1, 1),
+    # RQ 2.0 to 2.12, and 3.0; with the prefix of keys that it has unless it is told another one
+    "0f72f97be1eabbfce0148fd466da8c4ad73236fe": Program(_empty_queue_before_results, 1, 0),
+    "b3ee5dcfdd9c987f22a7271c7eea4d326e2f58d6": Program(_empty_queue, 1, 0),
+    # RQ 3.0
+    "5b83f28203fe8c5d659dad4a4d9cb09dddab19fe": Program(_promote, 2, 5, numbers=(0, 1)),
+    "a716b92c4190e42558ccd53d80fe6b942719be32": Program(_release_and_promote, 2, 6, numbers=(0, 1)),
+    "4ce96f07c3f3cca3ca58da6fbeb7d07ebf1e23d4": Program(_release_stale_and_promote, 4, 6, numbers=(0, 1)),
+    "cfc2f03eedca3549565274b1b2452765456ea38c": Program(_forget_limit, 4, 1),
+    # Huey 2 and 3
+    "4f30a2b0c2d7759adb15efd0d270a583531c67e2": Program(_take_due, 1, 1, numbers=(0,)),
+    # limits 5.8
+    "628bd136a573a06b346879695681af12ccef300f": Program(_count_until, 1, 2, numbers=(1,)),
+    "ad795214f59fe26d6fdec07973836dd16586f5ec": Program(_look_at_moving_window, 1, 2, numbers=(0, 1)),
+    "741eab638ba93ed71020bb821c45c022d0fa02c4": Program(_enter_moving_window, 1, 4, numbers=(0, 1, 2, 3)),
+    "e7a0a27d4101baabb124af209bb0245197a359a1": Program(_look_at_sliding_window, 2, 1, numbers=(0,)),
+    "e8ac2a60cb040b0dbb56815a1e9c6fd032ce62e7": Program(_enter_sliding_window, 2, 3, numbers=(0, 1, 2)),
+    # Celery and kombu 5.7
+    "ef7a9e205fbaf46bf959e1522ff796622fc676c7": Program(_refresh_binding, 2, 3, numbers=(2,)),
+    "9a2b966a0a2d2d0e36ec32bc30fc89342b94a4bf": Program(_sweep_bindings, 1, 3, numbers=(2,)),
+    "b8fc152c83a7e634103ccebd49dcd3146a8f4366": Program(_return_part, 6, 8, numbers=(4, 5, 6)),
+    "59d7aab41242d82196947ba8926cab712416da4f": Program(_forget_chord, 5, 2, numbers=(1,)),
+    "dc87180d6bcb7f73c7275eb0fe7a70baf0a8b7c7": Program(_extend_claim, 2, 2, numbers=(1,)),
+}
+"""Each script by its SHA1."""
+
+COMMANDS: Final = (RunScript,)

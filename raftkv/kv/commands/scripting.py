@@ -1,0 +1,86 @@
+"""EVAL and EVALSHA of the few scripts that are known here, and of nothing else.
+
+There is no interpreter. A script is recognised by the SHA1 of its text, and what it does is done by a command of ours, like any other in
+the log: those of redis-py's locks (`kv.commands.lock_scripts`), and of programs that many use (`kv.commands.known_scripts`).
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from raftkv.kv.arguments import integer
+from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
+from raftkv.kv.commands import known_scripts, lock_scripts
+from raftkv.kv.replies import fail
+
+POSSIBLE: Final = "only the scripts of some programs can be run here, which docs/programs.md names; MULTI with WATCH does what others do"
+"""What to tell who asks for more."""
+
+_SHA1_DIGITS: Final = 40
+
+
+def sha1_of(text: bytes) -> str:
+    """What a script with this text is called."""
+    return hashlib.sha1(text, usedforsecurity=False).hexdigest()
+
+
+def is_known(script: str) -> bool:
+    """Whether the script with this SHA1 can be run."""
+    return script in lock_scripts.SCRIPTS or script in known_scripts.PROGRAMS
+
+
+def _parse_eval(args: Sequence[bytes]) -> Command:
+    count = _key_count(args)
+    script = sha1_of(args[1])
+    if not is_known(script):
+        fail(f"this script cannot be run: {POSSIBLE}")
+    return _call(script, args, count)
+
+
+def _parse_evalsha(args: Sequence[bytes]) -> Command:
+    if len(args[1]) != _SHA1_DIGITS:
+        fail("No matching script. Please use EVAL.", "NOSCRIPT")
+    count = _key_count(args)
+    script = args[1].lower().decode("latin-1")
+    if not is_known(script):
+        fail("No matching script. Please use EVAL.", "NOSCRIPT")
+    return _call(script, args, count)
+
+
+def _key_count(args: Sequence[bytes]) -> int:
+    count = integer(args[2])
+    if count > len(args) - 3:
+        fail("Number of keys can't be greater than number of args")
+    if count < 0:
+        fail("Number of keys can't be negative")
+    return count
+
+
+def _call(script: str, args: Sequence[bytes], count: int) -> Command:
+    keys, arguments = args[3 : 3 + count], args[3 + count :]
+    if any(len(key) > MAX_KEY_BYTES for key in keys):
+        fail(f"key is longer than {MAX_KEY_BYTES} bytes")
+    of_lock = lock_scripts.SCRIPTS.get(script)
+    return known_scripts.PROGRAMS[script].command(script, keys, arguments) if of_lock is None else of_lock(script, keys, arguments)
+
+
+def _spec(name: str, parse: Callable[[Sequence[bytes]], Command], summary: str) -> Spec:
+    return Spec(
+        name=name,
+        arity=-3,
+        kind=Kind.WRITE,
+        parse=parse,
+        summary=summary,
+        group="scripting",
+        flags=("noscript", "stale", "skip_monitor", "no_mandatory_keys", "movablekeys"),
+        counted_keys=2,
+        differs="There is no interpreter: the scripts of programs in [programs.md](programs.md) are recognised, and no others.",
+    )
+
+
+SPECS: Final = (
+    _spec("eval", _parse_eval, "Execute one of the scripts that are known here"),
+    _spec("evalsha", _parse_evalsha, "Execute one of the scripts that are known here, by its SHA1"),
+)

@@ -1,0 +1,108 @@
+"""Transactions in one request, which a client can send again at any node: RAFTKV.REVISIONS, RAFTKV.EXEC.
+
+::
+
+    RAFTKV.REVISIONS key [key …]                                    what WATCH keeps of these keys, as a list of numbers
+    RAFTKV.EXEC watches [key revision …] [count arg [arg …] …]      MULTI … EXEC: `watches` pairs, then each command with its arguments
+
+What WATCH and MULTI keep is kept by one connection, and is gone with it. Here the client keeps it: it reads the revisions of the keys that
+its transaction rests on, and sends them with the commands. So the request means the same wherever and whenever it is sent; in a session,
+as ``RAFTKV.ONCE … RAFTKV.EXEC …``, it has one effect and one reply, however often it is asked for.
+
+What always holds: the revisions that count are those that the client read first, and are never read again on its behalf. Nothing is done
+if one of the commands cannot be understood; its error is the reply. What has no place in a transaction, and what concerns a connection or
+the node, is no part of it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from raftkv.kv.arguments import parse_integer
+from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
+from raftkv.kv.commands.transactions import Revisions, Transaction
+from raftkv.kv.replies import fail
+
+Draw = Callable[[], int]
+Parse = Callable[[Sequence[bytes], Draw], tuple[Spec, Command]]
+
+_WRAPPERS: Final = (b"RAFTKV.EXEC", b"RAFTKV.ONCE")
+"""The commands that contain other commands."""
+
+_CALLED: Final = "RAFTKV.EXEC is called with how many keys are watched, these with their revisions, and each command behind its length"
+
+
+def _counted(arg: bytes, most: int) -> int:
+    number = parse_integer(arg)
+    if number is None or not 0 <= number <= most:
+        fail(_CALLED)
+    return number
+
+
+def _watches(args: Sequence[bytes]) -> tuple[tuple[bytes, int], ...]:
+    """Keys and revisions, in turn."""
+    watches: list[tuple[bytes, int]] = []
+    for key, text in zip(args[::2], args[1::2], strict=True):
+        revision = parse_integer(text)
+        if revision is None:
+            fail(_CALLED)
+        if len(key) > MAX_KEY_BYTES:
+            fail(f"key is longer than {MAX_KEY_BYTES} bytes")
+        watches.append((key, revision))
+    return tuple(watches)
+
+
+def specs(parse: Parse, encode: Callable[[Sequence[Command]], bytes]) -> tuple[Spec, ...]:
+    """What the table says of these commands.
+
+    Args:
+        parse: makes a command of a request, as for any client, and says what the table knows of it.
+        encode: the bytes of commands.
+    """
+
+    def member(args: Sequence[bytes], draw: Draw) -> Command:
+        if (name := args[0].upper()) in _WRAPPERS:  # before parsing it, which would recurse to any depth
+            fail(f"{name.decode()} can be no part of RAFTKV.EXEC")
+        spec, command = parse(args, draw)
+        if spec.kind is Kind.CONNECTION or "no_multi" in spec.flags:
+            fail(f"{spec.name.upper()} can be no part of RAFTKV.EXEC")
+        return command
+
+    def parse_exec(args: Sequence[bytes], draw: Draw = lambda: 0) -> Command:
+        position = 2 + 2 * _counted(args[1], (len(args) - 2) // 2)
+        watches = _watches(args[2:position])
+        members: list[Command] = []
+        while position < len(args):
+            count = _counted(args[position], len(args) - position - 1)
+            if count == 0:
+                fail(_CALLED)
+            members.append(member(args[position + 1 : position + 1 + count], draw))
+            position += 1 + count
+        return Transaction(watches, encode(members))
+
+    return (
+        Spec(
+            name="raftkv.exec",
+            arity=-2,
+            kind=Kind.WRITE,
+            parse=parse_exec,
+            random=True,
+            compose=parse_exec,
+            summary="Execute commands together, if keys still have the revisions that they had",
+            group="transactions",
+            flags=("write", "denyoom", "noscript", "no_multi", "movablekeys"),
+        ),
+        Spec(
+            name="raftkv.revisions",
+            arity=-2,
+            kind=Kind.READ,
+            parse=lambda args: Revisions(tuple(args[1:])),
+            summary="Get the numbers that tell whether keys have changed",
+            group="transactions",
+            flags=("readonly", "noscript", "no_multi", "fast"),
+            first_key=1,
+            last_key=-1,
+            step=1,
+        ),
+    )

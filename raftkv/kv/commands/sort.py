@@ -1,0 +1,258 @@
+"""SORT and SORT_RO: the elements of a list, set or sorted set in an order, or what other keys say of them.
+
+Elements are compared as numbers, or with ALPHA by their bytes, whatever the language of the node. With BY they are compared by what is at
+the key that the pattern makes of each; what is at the keys of GET takes the place of the element in the reply. A pattern without an
+asterisk names no key: BY then leaves the elements in the order in which they are.
+
+SORT goes through the log also where it stores nothing, because it is a write by its name; so what it may visit is bounded as for
+any write. SORT_RO is a read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+from typing import Annotated, ClassVar, Final
+
+from msgspec import Meta, Struct
+
+from raftkv.kv.algorithms.floats import parse_score
+from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, integer
+from raftkv.kv.command import MAX_KEY_BYTES, MAX_REPLY_BYTES, Command, Read, Write, machine_spec
+from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STRING
+from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
+from raftkv.kv.keyspace_values import WRONG_TYPE
+from raftkv.kv.replies import Reply, fail
+from raftkv.kv.types.collection import Collection, decode_collection
+from raftkv.kv.types.hash_set import MAX_NAME_BYTES, name_of
+from raftkv.kv.types.hash_ttl import is_due
+from raftkv.kv.types.list import between, push
+from raftkv.kv.types.zset import elements_of
+
+_ITSELF: Final = b"#"
+_SPACES: Final = b" \t\n\v\f\r"
+_ITEM_BYTES: Final = 8
+
+_Integer = Annotated[int, Meta(ge=INT64_MIN, le=INT64_MAX)]
+
+
+class Order(Struct, frozen=True, array_like=True, gc=False):
+    """What SORT was asked for: `by` is a pattern or None, `gets` are patterns; a `count` below 0 is for all."""
+
+    by: bytes | None = None
+    offset: _Integer = 0
+    count: _Integer = -1
+    gets: tuple[bytes, ...] = ()
+    descending: bool = False
+    alphabetic: bool = False
+
+    @property
+    def sorts(self) -> bool:
+        """Whether the elements are to be compared at all."""
+        return self.by is None or b"*" in self.by
+
+    def within(self, total: int) -> tuple[int, int]:
+        """Which of `total` elements are wanted: the first one, and the one behind the last."""
+        start = min(max(self.offset, 0), total)
+        return start, total if self.count < 0 else min(start + self.count, total)
+
+
+class SortedElements(Read, frozen=True, array_like=True, gc=False, tag=194):
+    """SORT_RO."""
+
+    key: bytes
+    order: Order
+
+    def read(self, keys: Keyspace) -> Reply:
+        return list(_bounded(_found(keys, self.key, self.order, stored=False)))
+
+
+class Sort(Write, frozen=True, array_like=True, gc=False, tag=195):
+    """SORT: a list of what it comes to takes the place of whatever is at `to`; None answers it."""
+
+    slow: ClassVar[bool] = True
+
+    key: bytes
+    order: Order
+    to: bytes | None = None
+
+    def apply(self, changes: Changes) -> Reply:
+        found = _found(changes, self.key, self.order, stored=self.to is not None)
+        if self.to is None:
+            reply: list[Reply] = list(_bounded(found))
+            changes.budget.answer(sum(len(item) for item in reply if isinstance(item, bytes)))
+            return reply
+        values = list(_visited(changes, found))
+        before = changes.value(self.to)
+        if before is not None:
+            changes.delete(self.to, before)
+        if values:
+            made = changes.open(self.to, LIST)
+            push(changes, made, values, left=False)
+            changes.save(made)
+        return len(values)
+
+
+def _bounded(found: Iterable[bytes | None]) -> Iterator[bytes | None]:
+    size = 0
+    for item in found:
+        size += _ITEM_BYTES + (0 if item is None else len(item))
+        if size > MAX_REPLY_BYTES:
+            fail(f"SORT found more than {MAX_REPLY_BYTES} bytes; use LIMIT")
+        yield item
+
+
+def _visited(changes: Changes, found: Iterable[bytes | None]) -> Iterator[bytes]:
+    """What is found, and each counts as another visit, for it is written."""
+    for item in found:
+        value = item or b""
+        changes.visit(len(value))
+        yield value
+
+
+def _found(keys: Keyspace, key: bytes, order: Order, *, stored: bool) -> Iterator[bytes | None]:
+    """What SORT comes to, item by item."""
+    value = keys.value(key)
+    if value is None:
+        return iter(())
+    if value.type not in (LIST, SET, SORTED_SET):
+        fail(WRONG_TYPE, "WRONGTYPE")
+    collection = decode_collection(key, value)
+    if not order.sorts and stored and collection.kind == SET:  # as Redis does, whose sets are in no order
+        order = Order(None, order.offset, order.count, order.gets, order.descending, alphabetic=True)
+    elements = _in_order(keys, collection, order) if order.sorts else _as_they_are(keys, collection, order)
+    if not order.gets:
+        return iter(elements)
+    patterns = [*map(_Pattern, order.gets)]
+    return (pattern.look_up(keys, element) for element in elements for pattern in patterns)
+
+
+def _as_they_are(keys: Keyspace, collection: Collection, order: Order) -> list[bytes]:
+    start, stop = order.within(collection.count)
+    if collection.kind == LIST:
+        if order.descending:
+            start, stop = collection.count - stop, collection.count - start
+        return list(between(keys, collection, start, stop, backwards=order.descending))
+    return list(islice(_elements(keys, collection, backwards=order.descending), start, stop))
+
+
+def _elements(keys: Keyspace, collection: Collection, *, backwards: bool = False) -> Iterator[bytes]:
+    if collection.kind == LIST:
+        return between(keys, collection, 0, collection.count)
+    if collection.kind == SET:
+        return (name_of(row) for row, _ in keys.elements(collection.prefix, collection.end))
+    return (member for member, _ in elements_of(keys, collection, backwards=backwards))
+
+
+def _in_order(keys: Keyspace, collection: Collection, order: Order) -> list[bytes]:
+    by = None if order.by is None else _Pattern(order.by)
+    keys.expect(collection.count)
+    weighed: list[tuple[object, bytes]] = []
+    for element in _elements(keys, collection):
+        weight = element if by is None else by.look_up(keys, element)
+        weighed.append((_place(weight) if order.alphabetic else (_number(weight), element), element))
+    weighed.sort(key=lambda pair: pair[0], reverse=order.descending)  # type: ignore[arg-type,return-value]  # all places are of one kind
+    start, stop = order.within(len(weighed))
+    return [element for _, element in weighed[start:stop]]
+
+
+def _place(weight: bytes | None) -> tuple[bool, bytes]:
+    """Where an element is by the alphabet; those without a weight come first."""
+    return weight is not None, weight or b""
+
+
+def _number(weight: bytes | None) -> float:
+    """The number that C's strtod makes of a weight; 0 where there is none."""
+    text = b"" if weight is None else weight.partition(b"\0")[0]
+    number = parse_score(text.lstrip(_SPACES)) if text else 0.0
+    return fail("One or more scores can't be converted into double") if number is None else number
+
+
+class _Pattern:
+    """A BY or GET pattern, parsed once: it may be megabytes long, and is used for every element."""
+
+    def __init__(self, pattern: bytes) -> None:
+        self._is_element = pattern == _ITSELF
+        self._prefix, star, rest = pattern.partition(b"*")
+        self._names_key = bool(star)
+        suffix, _, self._field = rest.partition(b"->")
+        self._suffix = suffix if self._field else rest
+
+    def look_up(self, keys: Keyspace, element: bytes) -> bytes | None:
+        """The string at the key that the pattern makes of `element`, or the value of the hash field that follows an arrow."""
+        if not self._names_key:
+            keys.work(1)
+            return element if self._is_element else None
+        found = self._find(keys, element)
+        keys.visit(0 if found is None else len(found))
+        return found
+
+    def _find(self, keys: Keyspace, element: bytes) -> bytes | None:
+        if len(self._prefix) + len(element) + len(self._suffix) > MAX_KEY_BYTES:
+            return None
+        value = keys.value(self._prefix + element + self._suffix)
+        field = self._field
+        if value is None or value.type != (HASH if field else STRING) or len(field) > MAX_NAME_BYTES:
+            return None
+        if not field:
+            return value.data
+        collection = decode_collection(b"", value)
+        return None if is_due(keys, collection, field) else keys.row(collection.hashed(field))
+
+
+def _parse(args: Sequence[bytes], *, may_store: bool) -> tuple[Order, bytes | None]:
+    by: bytes | None = None
+    to: bytes | None = None
+    offset, count = 0, -1
+    gets: list[bytes] = []
+    descending = alphabetic = False
+    rest = list(args[:1:-1])  # from the last one to the first, so that the next one is at the end
+    while rest:
+        option = rest.pop().upper()
+        if option in (b"ASC", b"DESC"):
+            descending = option == b"DESC"
+        elif option == b"ALPHA":
+            alphabetic = True
+        elif option == b"LIMIT" and len(rest) >= 2:
+            offset, count = integer(rest.pop()), integer(rest.pop())
+        elif option == b"STORE" and rest and may_store:
+            to = rest.pop()
+        elif option == b"BY" and rest:
+            pattern = rest.pop()
+            if by is None or b"*" in by:  # nothing makes Redis sort again that was once told not to
+                by = pattern
+        elif option == b"GET" and rest:
+            gets.append(rest.pop())
+        else:
+            fail(SYNTAX_ERROR)
+    if to is not None and len(to) > MAX_KEY_BYTES:
+        fail(f"key is longer than {MAX_KEY_BYTES} bytes")
+    return Order(by, offset, count, tuple(gets), descending, alphabetic), to
+
+
+def _parse_sort(args: Sequence[bytes]) -> Command:
+    order, to = _parse(args, may_store=True)
+    return Sort(args[1], order, to)
+
+
+def _parse_sort_ro(args: Sequence[bytes]) -> Command:
+    order, _ = _parse(args, may_store=False)
+    return SortedElements(args[1], order)
+
+
+_BYTES: Final = "ALPHA compares bytes, whatever the language"
+_ALL: Final = f"at most {MAX_REPLY_BYTES >> 20} MiB of them are answered"
+
+_SUMMARY: Final = "Sort the elements of a list, a set or a sorted set"
+
+SPECS: Final = (
+    machine_spec(
+        "sort", -2, _parse_sort, _SUMMARY, "generic", "write denyoom movablekeys",
+        differs=f"{_BYTES}. What is visited, looked up and stored is bounded: {ELEMENTS_PER_COMMAND:,}, also without STORE; "
+        "SORT_RO has no such bound.",
+    ),
+    machine_spec("sort_ro", -2, _parse_sort_ro, f"{_SUMMARY}, as SORT without STORE", "generic", "readonly movablekeys",
+                 differs=f"{_BYTES}; {_ALL}"),
+)  # fmt: skip
+
+COMMANDS: Final[tuple[type[Command], ...]] = (SortedElements, Sort)

@@ -1,0 +1,571 @@
+"""Commands on streams: XADD, XLEN, XRANGE, XREVRANGE, XREAD, XDEL, XTRIM, XSETID. Consumer groups are in `kv.commands.consumer_groups`.
+
+The ID that a stream gives to an entry itself is the time of the log, which all replicas share. A stream is cut to the very length, or at
+the very ID, also where `~` allows Redis to leave some entries more.
+
+XREAD with BLOCK takes nothing away. It is in the log all the same, as blocking pops are (`kv.commands.blocking`), unless its client asks
+for no more than the state of his node: so whoever finds nothing misses nothing that comes after.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import islice
+from typing import Annotated, ClassVar, Final, Self, cast
+
+import msgspec
+from msgspec import Meta, Struct
+
+from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, integer, parse_integer
+from raftkv.kv.command import MAX_KEY_BYTES, NO_KEYS, Command, Read, Write, machine_spec
+from raftkv.kv.commands.blocking import Blocking
+from raftkv.kv.encoding import STREAM
+from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
+from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Named, Reply, fail, reply_bytes
+from raftkv.kv.types.copy import copy_collection
+from raftkv.kv.types.stream import (
+    GREATEST_ID,
+    LEAST_ID,
+    MOST,
+    Fields,
+    Id,
+    Stream,
+    append,
+    cut_before,
+    cut_to_length,
+    entries,
+    find,
+    find_entry,
+    following_id,
+    open_stream,
+    parse_bound,
+    parse_id,
+    parse_new_id,
+    preceding_id,
+    remove,
+    save,
+    spell_id,
+)
+
+_CUT_AT_ONCE: Final = 10_000
+"""So many entries are removed at most where `~` is said and no LIMIT, as in Redis."""
+
+AFTER_WAITING: Final = 1_000
+"""So many entries are given to a client who has waited, and has not said how many he wants, as in Redis."""
+
+STEPS_PER_STREAM: Final = 25
+"""Looking for new entries of one more stream takes as long as visiting so many elements, also where there are none."""
+
+# No more than msgpack can hold, which is 2**64 - 1.
+_Part = Annotated[int, Meta(ge=0)]
+Place = tuple[_Part, _Part]
+"""An ID in a command."""
+_Count = Annotated[int, Meta(ge=0, le=INT64_MAX)]
+
+
+class Cut(Struct, frozen=True, array_like=True, gc=False):
+    """Removes the oldest entries: those beyond `length`, or those below the ID `least`. At most `limit`, if that is not 0."""
+
+    length: _Count | None
+    least: Place
+    limit: _Count
+
+    def apply_to(self, changes: Changes, stream: Stream) -> int:
+        """How many were removed. The stream is to be saved."""
+        if self.length is None:
+            return cut_before(changes, stream, self.least, self.limit)
+        return cut_to_length(changes, stream, self.length, self.limit)
+
+
+_FAR_AHEAD_MS: Final = 60_000
+
+
+def _id_time_ms(changes: Changes, last_ms: int) -> int:
+    """The time for a generated ID in a stream whose last ID has the time `last_ms`: normally the wall clock.
+
+    IDs never decrease, so a stream that was written while the clocks ran far ahead would repeat one millisecond until the wall clock caught
+    up, and `Machine.now` would stand still with it. Such a stream keeps following the log's clock, which ran ahead too.
+    """
+    wall_ms = changes.to_wall_time(changes.clock_ms)
+    return changes.clock_ms if last_ms - wall_ms > max(_FAR_AHEAD_MS, changes.clock_ms - last_ms) and changes.offset_ms < 0 else wall_ms
+
+
+class Append(Write, frozen=True, array_like=True, gc=False, tag=200):
+    """XADD. Of the ID, None is what the stream makes itself. Without `create` nothing is added to a stream that is not there."""
+
+    key: bytes
+    ms: _Part | None
+    sequence: _Part | None
+    fields: tuple[bytes, ...]
+    create: bool
+    cut: Cut | None
+
+    def apply(self, changes: Changes) -> Reply:
+        stream = open_stream(changes, self.key)
+        if not self.create and not stream.collection.count:
+            return None
+        place = self._place(stream.last, _id_time_ms(changes, stream.last[0]))
+        append(changes, stream, place, self.fields)
+        if self.cut is not None:
+            self.cut.apply_to(changes, stream)
+        save(changes, stream)
+        return spell_id(place)
+
+    def _place(self, last: Id, clock_ms: int) -> Id:
+        """The ID of the new entry."""
+        following = following_id(last)
+        if following is None:
+            return fail("The stream has exhausted the last possible ID, unable to add more items")
+        if self.ms is None:
+            return max(following, (clock_ms, 0))
+        if self.sequence is not None:
+            place = self.ms, self.sequence
+        elif self.ms == last[0] and last[1] < MOST:
+            place = following
+        else:
+            place = self.ms, 0
+        if place <= last:
+            fail("The ID specified in XADD is equal or smaller than the target stream top item")
+        return place
+
+
+class Length(Read, frozen=True, array_like=True, gc=False, tag=201):
+    """XLEN."""
+
+    key: bytes
+
+    def read(self, keys: Keyspace) -> Reply:
+        stream = find(keys, self.key)
+        return 0 if stream is None else stream.length
+
+
+class Range(Read, frozen=True, array_like=True, gc=False, tag=202):
+    """XRANGE, and XREVRANGE with `backwards`: up to `count` entries, all if it is None."""
+
+    key: bytes
+    start: Place
+    end: Place
+    count: _Count | None
+    backwards: bool
+
+    def read(self, keys: Keyspace) -> Reply:
+        stream = find(keys, self.key)
+        if stream is None:
+            return []
+        if self.count == 0:
+            return NO_ARRAY
+        found = entries(keys, stream, self.start, self.end, backwards=self.backwards)
+        return [shown(*entry) for entry in islice(found, self.count)]
+
+
+class Delete(Write, frozen=True, array_like=True, gc=False, tag=203):
+    """XDEL; None instead of IDs that cannot be read, which matters only if there is a stream."""
+
+    key: bytes
+    places: tuple[Place, ...] | None
+
+    def apply(self, changes: Changes) -> Reply:
+        stream = find(changes, self.key)
+        if stream is None:
+            return 0
+        if self.places is None:
+            return parse_id(b"")[0]
+        removed = sum(remove(changes, stream, place) for place in self.places)
+        if removed:
+            save(changes, stream)
+        return removed
+
+
+class Trim(Write, frozen=True, array_like=True, gc=False, tag=204):
+    """XTRIM."""
+
+    key: bytes
+    cut: Cut
+
+    def apply(self, changes: Changes) -> Reply:
+        stream = find(changes, self.key)
+        removed = 0 if stream is None else self.cut.apply_to(changes, stream)
+        if stream is not None and removed:
+            save(changes, stream)
+        return removed
+
+
+class SetLast(Write, frozen=True, array_like=True, gc=False, tag=215):
+    """XSETID. `added` and `deleted` are None where they stay."""
+
+    key: bytes
+    last: Place
+    added: _Count | None
+    deleted: Place | None
+
+    def apply(self, changes: Changes) -> Reply:
+        stream = find(changes, self.key)
+        if stream is None:
+            fail("no such key")
+        if stream.length:
+            [(top, _)] = islice(entries(changes, stream, LEAST_ID, GREATEST_ID, backwards=True), 1)
+            if self.last < top:
+                fail("The ID specified in XSETID is smaller than the target stream top item")
+            if self.added is not None and self.added < stream.length:
+                fail("The entries_added specified in XSETID is smaller than the target stream length")
+        elif self.last < stream.last and changes.has_cut(stream.collection):
+            stream = self._anew(changes, stream)
+        stream.last = self.last
+        stream.added = stream.added if self.added is None else self.added
+        stream.deleted = self.deleted or stream.deleted
+        save(changes, stream)
+        return OK
+
+    def _anew(self, changes: Changes, stream: Stream) -> Stream:
+        """The same stream without entries, in other rows: those that this batch has cut off are still found, and new ones may come before
+        and among them."""
+        copy_collection(changes, stream.collection, self.key, changes.value(self.key))
+        return open_stream(changes, self.key)
+
+
+class Wanted(Struct, frozen=True, array_like=True, gc=False):
+    """What XREAD asks for: up to `count` entries (0: all) of each stream behind an ID, or behind the last one where that is None.
+    `refusal`, if it is not empty, is what is wrong with the ID of the last key; it is told unless a key before it is no stream."""
+
+    keys: tuple[bytes, ...]
+    after: tuple[Place | None, ...]
+    count: _Count
+    refusal: str
+
+    def find(self, keys: Keyspace, *, waiting: bool) -> tuple[Named | None, list[Id]]:
+        """The new entries, or None; and behind which each stream is read."""
+        found: list[tuple[Reply, Reply]] = []
+        most = self.count or (AFTER_WAITING if waiting else None)
+        streams = [self._stream(keys, key, waiting) for key in self.keys]
+        if self.refusal:
+            fail(self.refusal)
+        after = [
+            after if after is not None else LEAST_ID if stream is None else stream.last
+            for stream, after in zip(streams, self.after, strict=True)
+        ]
+        for key, stream, last in zip(self.keys, streams, after, strict=True):
+            start = following_id(last)
+            if stream is None or start is None:
+                continue
+            new = [shown(*entry) for entry in islice(entries(keys, stream, start, GREATEST_ID), most)]
+            if new:
+                found.append((key, new))
+        return Named(found) if found else None, after
+
+    def answer(self, keys: Keyspace, *, waiting: bool, asks: bool) -> Reply:
+        """The new entries, or that there are none. One that `asks` is answered then behind which entries the next attempt has to look."""
+        found, after = self.find(keys, waiting=waiting)
+        if found is not None:
+            return found
+        return [list(each) for each in after] if asks else NO_ARRAY
+
+    @staticmethod
+    def _stream(keys: Keyspace, key: bytes, waiting: bool) -> Stream | None:
+        value = keys.value(key) if waiting else None
+        return None if value is not None and value.type != STREAM else find(keys, key)
+
+
+class ReadStreams(Read, frozen=True, array_like=True, gc=False, tag=205):
+    """XREAD without BLOCK; or an attempt of one with it, which the state of a node will do for: see `AwaitStreams`."""
+
+    wanted: Wanted
+    waiting: bool = False
+    asks: bool = False
+
+    def read(self, keys: Keyspace) -> Reply:
+        return self.wanted.answer(keys, waiting=self.waiting, asks=self.asks)
+
+
+class AwaitStreams(Blocking, frozen=True, array_like=True, gc=False, tag=206):
+    """XREAD with BLOCK: one attempt. One that `asks` answers, if it finds nothing, behind which entries the next one has to look."""
+
+    of: ClassVar[int] = STREAM
+    shares: ClassVar[bool] = True
+
+    wanted: Wanted
+    asks: bool = False
+
+    @property
+    def sources(self) -> tuple[bytes, ...]:
+        return self.wanted.keys
+
+    def begin(self) -> Self:
+        return msgspec.structs.replace(self, asks=None in self.wanted.after)
+
+    def again(self, reply: Reply) -> Self | None:
+        if isinstance(reply, list):
+            after = tuple(cast("list[Id]", [tuple(cast("list[int]", each)) for each in reply]))
+            wanted = msgspec.structs.replace(self.wanted, after=after)
+            return msgspec.structs.replace(self, waiting=True, wanted=wanted, asks=False)
+        return super().again(reply)
+
+    def look(self) -> Read:
+        return ReadStreams(self.wanted, self.waiting, self.asks)
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.spend(STEPS_PER_STREAM * (len(self.wanted.keys) - 1))
+        answer = self.wanted.answer(changes, waiting=self.waiting, asks=self.asks)
+        if isinstance(answer, Named):
+            changes.budget.answer(reply_bytes(answer))
+        return answer
+
+
+def shown(place: Id, fields: Fields) -> Reply:
+    """An entry as it is answered."""
+    return [spell_id(place), list(fields)]
+
+
+def shown_at(keys: Keyspace, stream: Stream, place: Id) -> Reply:
+    """The entry at `place` as it is answered; None if the stream has none there."""
+    fields = find_entry(keys, stream, place)
+    return None if fields is None else shown(place, fields)
+
+
+# Requests.
+
+
+def _parse_options(args: Sequence[bytes], *, adding: bool) -> tuple[int, bool, Cut | None]:
+    """What XADD and XTRIM are told before the ID: where that is, whether the stream may be made, and how it is cut."""
+    at, create = 2, True
+    length: int | None = None
+    least: Id | None = None
+    limit: int | None = None
+    about = False
+    while at < len(args):
+        option, more = args[at].upper().partition(b"\0")[0], len(args) - 1 - at
+        if adding and args[at] == b"*":
+            break
+        if option in (b"MAXLEN", b"MINID") and more:
+            if length is not None or least is not None:
+                fail("syntax error, MAXLEN and MINID options at the same time are not compatible")
+            about = more >= 2 and args[at + 1] == b"~"
+            at += 1 + (more >= 2 and args[at + 1] in (b"~", b"="))
+            if option == b"MINID":
+                least = parse_id(args[at])
+            else:
+                length = _not_negative(args[at], "MAXLEN")
+        elif option == b"LIMIT" and more:
+            at += 1
+            limit = _not_negative(args[at], "LIMIT")
+        elif adding and option == b"NOMKSTREAM":
+            create = False
+        elif adding:
+            parse_new_id(args[at])
+            break
+        else:
+            fail(SYNTAX_ERROR)
+        at += 1
+    return at, create, _cut(length, least, limit, about, adding)
+
+
+def _cut(length: int | None, least: Id | None, limit: int | None, about: bool, adding: bool) -> Cut | None:
+    cuts = length is not None or least is not None
+    if limit and not cuts:
+        fail("syntax error, LIMIT cannot be used without specifying a trimming strategy")
+    if not cuts and not adding:
+        fail("syntax error, XTRIM must be called with a trimming strategy")
+    if limit is not None and not about:
+        fail("syntax error, LIMIT cannot be used without the special ~ option")
+    if not cuts:
+        return None
+    if limit is None:
+        limit = _CUT_AT_ONCE if about else 0
+    return Cut(length, least or LEAST_ID, limit)
+
+
+def _not_negative(data: bytes, option: str) -> int:
+    number = integer(data)
+    return number if number >= 0 else fail(f"The {option} argument must be >= 0.")
+
+
+def _parse_append(args: Sequence[bytes]) -> Command:
+    at, create, cut = _parse_options(args, adding=True)
+    fields = tuple(args[at + 1 :])
+    if len(fields) < 2 or len(fields) % 2:
+        fail("wrong number of arguments for 'xadd' command")
+    ms, sequence = (None, None) if args[at] == b"*" else parse_new_id(args[at])
+    if (ms, sequence) == LEAST_ID:
+        fail("The ID specified in XADD must be greater than 0-0")
+    return Append(args[1], ms, sequence, fields, create, cut)
+
+
+def _parse_trim(args: Sequence[bytes]) -> Command:
+    _, _, cut = _parse_options(args, adding=False)
+    return Trim(args[1], cut or Cut(None, LEAST_ID, 0))
+
+
+def _parse_delete(args: Sequence[bytes]) -> Command:
+    try:
+        return Delete(args[1], tuple(map(parse_id, args[2:])))
+    except CommandError:
+        return Delete(args[1], None)
+
+
+def _parse_set_last(args: Sequence[bytes]) -> Command:
+    last = parse_id(args[2])
+    added: int | None = None
+    deleted = LEAST_ID
+    at = 3
+    while at < len(args):
+        option = args[at].upper()
+        if option == b"ENTRIESADDED" and at + 1 < len(args):
+            added = integer(args[at + 1])
+            if added < 0:
+                fail("entries_added must be positive")
+        elif option == b"MAXDELETEDID" and at + 1 < len(args):
+            deleted = parse_id(args[at + 1])
+            if last < deleted:
+                fail("The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
+        else:
+            fail(SYNTAX_ERROR)
+        at += 2
+    return SetLast(args[1], last, added, None if deleted == LEAST_ID else deleted)
+
+
+def _parse_range(args: Sequence[bytes], *, backwards: bool) -> Command:
+    start_arg, end_arg = (args[3], args[2]) if backwards else (args[2], args[3])
+    start, start_open = parse_bound(start_arg, 0)
+    first = following_id(start) if start_open else start
+    if first is None:
+        return fail("invalid start ID for the interval")
+    end, end_open = parse_bound(end_arg, MOST)
+    last = preceding_id(end) if end_open else end
+    if last is None:
+        return fail("invalid end ID for the interval")
+    count: int | None = None
+    at = 4
+    while at < len(args):
+        if args[at].upper() != b"COUNT" or at + 1 == len(args):
+            fail(SYNTAX_ERROR)
+        count = max(integer(args[at + 1]), 0)
+        at += 2
+    return Range(args[1], first, last, count, backwards)
+
+
+def _parse_read(args: Sequence[bytes]) -> Command:
+    count, timeout_ms = 0, None
+    at = 1
+    while at < len(args):
+        option, more = args[at].upper(), len(args) - 1 - at
+        if option == b"STREAMS" and more:
+            wanted = _parse_streams(args[at + 1 :], count)
+            return ReadStreams(wanted) if timeout_ms is None else AwaitStreams(timeout_ms, False, wanted)
+        if option == b"BLOCK" and more:
+            timeout_ms = block_timeout(args[at + 1])
+        elif option == b"COUNT" and more:
+            count = max(integer(args[at + 1]), 0)
+        elif (option == b"GROUP" and more >= 2) or option == b"NOACK":
+            name = option.decode()
+            fail(f"The {name} option is only supported by XREADGROUP. You called XREAD instead.")
+        else:
+            fail(SYNTAX_ERROR)
+        at += 2
+    return fail(SYNTAX_ERROR)
+
+
+def block_timeout(data: bytes) -> int:
+    """The milliseconds that BLOCK is told to wait; 0 is for ever.
+
+    Raises:
+        CommandError: `data` says nothing of the kind.
+    """
+    timeout_ms = parse_integer(data)
+    if timeout_ms is None:
+        return fail("timeout is not an integer or out of range")
+    return timeout_ms if timeout_ms >= 0 else fail("timeout is negative")
+
+
+def _parse_streams(args: Sequence[bytes], count: int) -> Wanted:
+    """Keys, and as many IDs."""
+    if len(args) % 2:
+        fail("Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.")
+    half = len(args) // 2
+    after: list[Id | None] = []
+    refusal = ""
+    for key, spelled in zip(args[:half], args[half:], strict=True):
+        if len(key) > MAX_KEY_BYTES:
+            fail(f"key is longer than {MAX_KEY_BYTES} bytes")
+        try:
+            after.append(_after(spelled))
+        except CommandError as error:
+            after.append(None)
+            refusal = error.failure.message
+            break
+    return Wanted(tuple(args[: len(after)]), tuple(after), count, refusal)
+
+
+def _after(spelled: bytes) -> Id | None:
+    match spelled.partition(b"\0")[0]:
+        case b"$":
+            return None
+        case b">":
+            fail("The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.")
+    return parse_id(spelled)
+
+
+_GROUP: Final = "stream"
+_VISITS: Final = f"visits at most {ELEMENTS_PER_COMMAND:,} elements"
+_EXACT: Final = "cuts to the very length or ID also with `~`"
+
+SPECS: Final = (
+    machine_spec(
+        "xadd",
+        -5,
+        _parse_append,
+        "Append an entry to a stream",
+        _GROUP,
+        "write denyoom fast",
+        tips=("nondeterministic_output",),
+        differs=f"{_EXACT}; {_VISITS}",
+    ),
+    machine_spec("xlen", 2, lambda args: Length(args[1]), "Return the number of entries of a stream", _GROUP, "readonly fast"),
+    machine_spec(
+        "xrange",
+        -4,
+        lambda args: _parse_range(args, backwards=False),
+        "Return a part of a stream",
+        _GROUP,
+        "readonly",
+    ),
+    machine_spec(
+        "xrevrange",
+        -4,
+        lambda args: _parse_range(args, backwards=True),
+        "Return a part of a stream, from the last entry",
+        _GROUP,
+        "readonly",
+    ),
+    machine_spec(
+        "xread",
+        -4,
+        _parse_read,
+        "Return the entries of streams behind given ones, or wait until there are any",
+        _GROUP,
+        "readonly blocking movablekeys",
+        keys=NO_KEYS,
+        differs=f"with BLOCK as `BLPOP`, but all who wait for a stream get what comes, and {_VISITS}; COMMAND GETKEYS does not know its "
+        "keys",
+    ),
+    machine_spec("xdel", -3, _parse_delete, "Remove entries from a stream", _GROUP, "write fast"),
+    machine_spec(
+        "xtrim",
+        -4,
+        _parse_trim,
+        "Remove the oldest entries of a stream",
+        _GROUP,
+        "write",
+        tips=("nondeterministic_output",),
+        differs=f"{_EXACT}; {_VISITS}",
+    ),
+    machine_spec(
+        "xsetid",
+        -3,
+        _parse_set_last,
+        "Set the last ID of a stream, and what it remembers",
+        _GROUP,
+        "write denyoom fast",
+        differs="counts as a change for those who watch the key",
+    ),
+)
+
+COMMANDS: Final = (Append, Length, Range, Delete, Trim, ReadStreams, AwaitStreams, SetLast)

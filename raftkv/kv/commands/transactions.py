@@ -1,0 +1,149 @@
+"""Transactions: the commands between MULTI and EXEC, applied as one command of the log, if what was watched has not changed.
+
+What always holds: nothing comes between the commands of a transaction, on any replica. When a watched key has changed in any way since its
+revision was read, nothing of the transaction is done; a key that came and went again has changed. A command that fails leaves the others
+in force, as in Redis; but if the transaction exceeds its budget (`kv.cost_limits`), nothing of it is done. A transaction holds no
+transaction.
+
+What a connection has queued and watched is not known here: that is the router's (`router.commands.transactions`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from raftkv.errors import InvariantBroken, ProtocolError
+from raftkv.kv.command import Command, ConnectionCommand, Kind, Read, Spec, Write
+from raftkv.kv.command_codec import stop_at_unknown
+from raftkv.kv.commands import families, sessions
+from raftkv.kv.commands.families import decode_members
+from raftkv.kv.execute import apply_one
+from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.replies import NO_ARRAY, Failure, Reply, fail, reply_bytes
+from raftkv.kv.versions import MACHINE_VERSION
+
+MAX_REPLY_BYTES: Final = 64 << 20
+"""About how many bytes the replies to one transaction take together, in the memory of every node. A rule of the machine."""
+
+LEFT_OUT: Final = Failure(
+    "ERR", f"the command was executed, but not answered: the replies to one transaction have {MAX_REPLY_BYTES} bytes at most"
+)
+
+_MOST_FOUND: Final = 4
+"""When reads have found so many times as much, the others are not executed: what is left out has taken its time too."""
+
+_SMALL_BYTES: Final = 64
+"""A reply that is never left out."""
+
+
+class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
+    """EXEC. `watches` are keys with the revisions that they must have; `commands` is an encoded list of reads and writes.
+
+    Answers the list of their replies, `NO_ARRAY` when a watched key has another revision, or why there was no room for all of it.
+    """
+
+    watches: tuple[tuple[bytes, int], ...]
+    commands: bytes
+
+    def apply(self, changes: Changes) -> Reply:
+        if any(changes.revision(key) != revision for key, revision in dict.fromkeys(self.watches)):
+            return NO_ARRAY
+        changes.begin_transaction()
+        replies: list[Reply] = []
+        size = found = 0
+        for command in self.members(changes.version):
+            if found > _MOST_FOUND * MAX_REPLY_BYTES and command.kind is Kind.READ:
+                replies.append(LEFT_OUT)
+                continue
+            reply = apply_one(command, changes)
+            if changes.budget.has_refused(reply):
+                changes.undo_transaction()
+                return reply
+            reply_size = reply_bytes(reply)
+            found += reply_size
+            if size + reply_size > MAX_REPLY_BYTES and reply_size > _SMALL_BYTES:
+                reply, reply_size = LEFT_OUT, _SMALL_BYTES
+            replies.append(reply)
+            size += reply_size
+        changes.end_transaction()
+        return replies
+
+    def members(self, version: int = MACHINE_VERSION) -> list[Read | Write]:
+        """The commands, as an entry of the machine `version` applies them.
+
+        Raises:
+            CommandError: there is something else in their place.
+            UnknownFormat: see `command_codec.stop_at_unknown`.
+            InvariantBroken: they are nested too deeply; what may enter the log is not.
+        """
+        try:
+            return decode_members(self.commands, version)
+        except ProtocolError:
+            stop_at_unknown(self.commands, (*families.COMMANDS, *COMMANDS, *sessions.COMMANDS), version)
+            fail("the commands of this transaction cannot be read; it had no effect")
+        except RecursionError as error:
+            # Whether the stack is deep enough differs between processes: a replica that made an answer of it could differ from others.
+            raise InvariantBroken(f"the commands of a transaction are nested too deeply to be read: {error}") from error
+
+
+class Revisions(Read, frozen=True, array_like=True, gc=False, tag=171):
+    """WATCH: the revision of each key."""
+
+    keys: tuple[bytes, ...]
+
+    def read(self, keys: Keyspace) -> Reply:
+        found: dict[bytes, int] = {}
+        for key in dict.fromkeys(self.keys):
+            before = keys.read_bytes
+            found[key] = keys.revision(key)
+            keys.visit_value(keys.read_bytes - before)  # it was read whole, and may be long
+        return [found[key] for key in self.keys]
+
+
+def _parse(args: Sequence[bytes]) -> Command:
+    return ConnectionCommand(args[0].lower().decode("ascii"), tuple(args[1:]))
+
+
+def _spec(name: str, arity: int, summary: str, flags: str, last_key: int = 0, differs: str = "") -> Spec:
+    watches = 1 if last_key else 0
+    return Spec(
+        name=name,
+        arity=arity,
+        kind=Kind.CONNECTION,
+        parse=_parse,
+        summary=summary,
+        group="transactions",
+        flags=tuple(flags.split()),
+        first_key=watches,
+        last_key=last_key,
+        step=watches,
+        differs=differs,
+    )
+
+
+SPECS: Final = (
+    _spec("discard", 1, "Discard all commands issued after MULTI", "noscript loading stale fast allow_busy"),
+    _spec("exec", 1, "Execute all commands issued after MULTI", "noscript loading stale skip_slowlog"),
+    _spec(
+        "multi",
+        1,
+        "Mark the start of a transaction block",
+        "noscript loading stale fast allow_busy",
+        differs="a transaction takes no longer than 100,000 `SET`s or 50,000 other commands, and has at most 20 about the connection or "
+        "the node, such as `PING` and `INFO`; a read in it visits at most 100,000 elements; `HELLO`, `MONITOR`, and to subscribe or "
+        "unsubscribe, are refused in it",
+    ),
+    _spec("unwatch", 1, "Forget about all watched keys", "noscript loading stale fast allow_busy"),
+    _spec(
+        "watch",
+        -2,
+        "Watch the given keys to determine execution of the MULTI/EXEC block",
+        "noscript loading stale fast allow_busy",
+        -1,
+        differs="when it is refused, the next `EXEC` does nothing: it answers `EXECABORT`, or nil where other keys are watched; `UNWATCH` "
+        "before it has that forgotten",
+    ),
+)
+
+COMMANDS: Final = (Transaction, Revisions)

@@ -1,0 +1,441 @@
+"""The bytes that Redis makes of a value for DUMP, and reads for RESTORE, so that data moves between Redis and raftkv.
+
+::
+
+    type u8, value, version u16, checksum u64     the last two in little-endian order; the checksum is that of all before it
+
+What is written is the plain form of each type, which every Redis reads that knows the version. What is read are all forms of strings,
+lists, hashes, sets and sorted sets that Redis writes since 4.0: elements one after another, or packed as an intset, a ziplist or a
+listpack, each string plain, as a number, or compressed by LZF. Streams are in `kv.rdb.stream_format`.
+
+Nothing is known here of keys and rows. Every length is compared with what is there, and with the bounds of the caller, before anything is
+made of it. So is what a string is compressed in: each piece takes its time, however short it is.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, NoReturn
+
+from msgspec import Struct
+
+from raftkv.kv.algorithms.floats import parse_score
+from raftkv.kv.arguments import parse_integer
+from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STRING
+from raftkv.kv.rdb.crc64 import crc64
+from raftkv.kv.replies import fail
+
+VERSION: Final = 10
+"""That of Redis 7.0."""
+
+_FOOTER: Final = struct.Struct("<HQ")
+_PLAIN: Final = {STRING: 0, LIST: 1, SET: 2, HASH: 4, SORTED_SET: 5}
+"""What begins the plain form of a type."""
+_NUMBERS: Final = (struct.Struct("<b"), struct.Struct("<h"), struct.Struct("<i"))
+"""Behind the marks 0xC0 and on: strings that spell a number."""
+_COMPRESSED: Final = 0xC3
+_DOUBLE: Final = struct.Struct("<d")
+
+Counter = Callable[[int], None]
+"""Counts steps, and raises when they are too many: `Budget.step` or `Budget.work`."""
+
+_CHECKSUM_SHIFT: Final = 5
+"""The checksum of 2**5 bytes is one step of work."""
+
+_EXPANDED_SHIFT: Final = 8
+"""Producing 2**8 bytes from compressed ones is one step of work."""
+
+MOST_PIECES: Final = 600_000
+"""Of so many pieces the compressed strings of a value may be: some tenths of a second. Text has one for every four to seven bytes."""
+_PIECES_SHIFT: Final = 2
+"""So many pieces, as a power of two, are read in a step (`kv.cost_limits`)."""
+
+
+class Content(Struct, frozen=True):
+    """A value of the type `kind`: one string, or elements; of a hash fields and values in turn. `scores` are those of a sorted set.
+    `due_ms` is when each field of a hash is due, in ms since the epoch, 0 for never; it is empty if none ever is."""
+
+    kind: int
+    elements: list[bytes]
+    scores: list[float] = []
+    due_ms: list[int] = []
+
+
+def dumped(content: Content) -> bytes:
+    """What DUMP answers of a value."""
+    parts = [bytes([_PLAIN[content.kind]])]
+    if content.kind != STRING:
+        parts.append(length(len(content.elements) // (2 if content.kind == HASH else 1)))
+    strings = map(string_of, content.elements)
+    if content.kind == SORTED_SET:
+        parts += (part for element in zip(strings, map(_DOUBLE.pack, content.scores), strict=True) for part in element)
+    else:
+        parts += strings
+    return sealed(parts)
+
+
+def sealed(parts: Sequence[bytes]) -> bytes:
+    """The parts of a value, with the version and the checksum."""
+    data = b"".join(parts) + VERSION.to_bytes(2, "little")
+    return data + crc64(data).to_bytes(8, "little")
+
+
+def string_of(data: bytes) -> bytes:
+    """A string as it is written."""
+    number = parse_integer(data) if len(data) <= 11 else None
+    if number is not None:
+        for mark, form in enumerate(_NUMBERS, 0xC0):
+            if -(1 << 8 * form.size - 1) <= number < 1 << 8 * form.size - 1:
+                return bytes([mark]) + form.pack(number)
+    return length(len(data)) + data
+
+
+def length(size: int) -> bytes:
+    """A length, or a number below 2**64, as it is written."""
+    if size < 1 << 6:
+        return size.to_bytes()
+    if size < 1 << 14:
+        return (1 << 14 | size).to_bytes(2)
+    return b"\x80" + size.to_bytes(4) if size < 1 << 32 else b"\x81" + size.to_bytes(8)
+
+
+def uncounted(steps: int) -> None:
+    """The `Counter` of a caller without a budget."""
+
+
+def restored(data: bytes, most_bytes: int, most_elements: int, step: Counter = uncounted, work: Counter = uncounted) -> Content:
+    """The value that `data` was made of.
+
+    Args:
+        data: what some DUMP has answered.
+        most_bytes: how many bytes the value may have.
+        most_elements: how many elements it may have.
+        step: told of the steps that it takes to decompress what is compressed.
+        work: counts the rest of the decoding, which is done also for a value that is then discarded.
+
+    Raises:
+        CommandError: it is no value, or is larger; or what `step` raises.
+    """
+    reader = opened(data, most_bytes, most_elements, step, work)
+    form = reader.take(1)[0]
+    kind, read = _FORMS.get(form) or refuse()
+    elements = read(reader)
+    reader.end()
+    scores: list[float] = []
+    due_ms: list[int] = []
+    if form in _WITH_TIMES:
+        due_ms = [_time(text) for text in elements[2::3]]
+        elements = [part for at, part in enumerate(elements) if at % 3 < 2]
+    if kind == SORTED_SET:
+        elements, scores = elements[::2], [_score(text) for text in elements[1::2]]
+    names = elements[::2] if kind == HASH else elements if kind in (SET, SORTED_SET) else []
+    if not elements or len(set(names)) != len(names):
+        refuse()
+    return Content(kind, elements, scores, due_ms if any(due_ms) else [])
+
+
+def opened(data: bytes, most_bytes: int, most_elements: int, step: Counter, work: Counter) -> Reader:
+    """What takes `data` apart, whose checksum is right; the arguments are those of `restored`.
+
+    Raises:
+        CommandError: it is not.
+    """
+    work(len(data) >> _CHECKSUM_SHIFT)
+    if len(data) < _FOOTER.size or crc64(data[:-8]) != int.from_bytes(data[-8:], "little"):
+        fail("DUMP payload version or checksum are wrong")
+    return Reader(data[: -_FOOTER.size], most_bytes, most_elements, step, work)
+
+
+def refuse() -> NoReturn:
+    """There is something in a value that cannot be there."""
+    fail("Bad data format")
+
+
+def _score(text: bytes) -> float:
+    number = parse_score(text)
+    return refuse() if number is None else number
+
+
+def _time(text: bytes) -> int:
+    number = parse_integer(text)
+    return refuse() if number is None or number < 0 else number
+
+
+class Reader:
+    """Takes bytes apart, from the first to the last."""
+
+    def __init__(self, data: bytes, most_bytes: int, most_elements: int, step: Counter, work: Counter) -> None:
+        self._work = work
+        self._data = data
+        self._at = 0
+        self._bytes_left = most_bytes
+        self._elements_left = most_elements
+        self._pieces_left = MOST_PIECES
+        self.step = step
+
+    def take(self, size: int) -> bytes:
+        """The next `size` bytes."""
+        taken = self._data[self._at : self._at + size]
+        if len(taken) != size:
+            refuse()
+        self._at += size
+        return taken
+
+    def end(self) -> None:
+        """There is nothing more."""
+        if self._at != len(self._data):
+            refuse()
+
+    def grow(self, size: int) -> None:
+        """The value is about to have `size` bytes more."""
+        self._bytes_left -= size
+        if self._bytes_left < 0:
+            fail("the value is longer than one command may write")
+
+    def number(self) -> int:
+        """A length."""
+        first = self.take(1)[0]
+        if first < 0x40:
+            return first
+        if first < 0x80:
+            return (first & 0x3F) << 8 | self.take(1)[0]
+        if first in (0x80, 0x81):
+            return int.from_bytes(self.take(4 if first == 0x80 else 8))
+        return refuse()
+
+    def string(self) -> bytes:
+        """A string in any of its forms."""
+        mark = self._data[self._at : self._at + 1]
+        if mark < b"\xc0":
+            size = self.number()
+            self.grow(size)
+            return self.take(size)
+        self._at += 1
+        if mark[0] == _COMPRESSED:
+            packed, size = self.number(), self.number()
+            self.grow(size)
+            self._work(size >> _EXPANDED_SHIFT)
+            found, pieces = _decompressed(self.take(packed), size, self._pieces_left)
+            self._pieces_left -= pieces
+            self.step(pieces >> _PIECES_SHIFT)
+            return found
+        if mark[0] > _COMPRESSED:
+            refuse()
+        form = _NUMBERS[mark[0] - 0xC0]
+        return b"%d" % int.from_bytes(self.take(form.size), "little", signed=True)
+
+    def counted(self, each: int = 1) -> range:
+        """How many elements follow, which are `each` times as many strings."""
+        count = self.number()
+        self.add(count)
+        return range(count * each)
+
+    def nodes(self) -> range:
+        """How many nodes follow, each of them with elements, unless it is left over: so there are no more than elements may be."""
+        count = self.number()
+        self.add(count)
+        self.add(-count)
+        return range(count)
+
+    def add(self, count: int) -> None:
+        """There are `count` elements more."""
+        self._elements_left -= count
+        if self._elements_left < 0:
+            fail("the value has more elements than one command may write")
+        self._work(max(count, 0))
+
+    def packed(self, entries: Callable[[bytes], Iterator[bytes]], each: int) -> list[bytes]:
+        """The strings that are packed in the next one, `each` of which make an element."""
+        found: list[bytes] = []
+        for entry in entries(self.string()):
+            self.add(len(found) % each == 0)
+            self.grow(len(entry))
+            found.append(entry)
+        return found if len(found) % each == 0 else refuse()
+
+
+def _decompressed(data: bytes, size: int, most_pieces: int) -> tuple[bytes, int]:
+    """What LZF has made `data` of, which has `size` bytes; and of how many pieces, which are runs of bytes, and distances back to what came
+    before."""
+    made = bytearray()
+    at = pieces = 0
+    try:
+        while at < len(data):
+            pieces += 1
+            if pieces > most_pieces:
+                fail("the value is compressed in too many pieces; set rdbcompression to no where it is dumped")
+            head = data[at]
+            if head < 0x20:
+                following = at + head + 2
+                made += data[at + 1 : following]
+                at = following
+                continue
+            count = (head >> 5) + 2
+            if count == 9:
+                at += 1
+                count += data[at]
+            back = ((head & 0x1F) << 8 | data[at + 1]) + 1
+            at += 2
+            start = len(made) - back
+            if start < 0 or len(made) > size:
+                refuse()
+            made += made[start : start + count] if back >= count else (made[start:] * (1 + count // back))[:count]
+    except IndexError:
+        refuse()
+    return (bytes(made), pieces) if len(made) == size and at == len(data) else refuse()
+
+
+# Packed elements.
+
+
+def _of_intset(data: bytes) -> Iterator[bytes]:
+    width, count = int.from_bytes(data[:4], "little"), int.from_bytes(data[4:8], "little")
+    if width not in (2, 4, 8) or len(data) != 8 + width * count:
+        refuse()
+    for at in range(8, len(data), width):
+        yield b"%d" % int.from_bytes(data[at : at + width], "little", signed=True)
+
+
+def of_listpack(data: bytes) -> Iterator[bytes]:
+    """Each entry is a head, what it tells of, and how long both are, in a form that is read backwards."""
+    at = 6
+    while data[at : at + 1] not in (b"", b"\xff"):
+        start, head = at, data[at]
+        at += 1
+        if head < 0x80:
+            yield b"%d" % head
+        elif head < 0xC0:
+            yield _cut(data, at, head & 0x3F)
+            at += head & 0x3F
+        elif head < 0xE0:
+            number = (head & 0x1F) << 8 | _cut(data, at, 1)[0]
+            yield b"%d" % (number - (1 << 13) if number >= 1 << 12 else number)
+            at += 1
+        elif head < 0xF1:
+            width = 1 if head < 0xF0 else 4
+            size = (head & 0xF) << 8 | _cut(data, at, 1)[0] if width == 1 else int.from_bytes(_cut(data, at, 4), "little")
+            yield _cut(data, at + width, size)
+            at += width + size
+        elif head < 0xF5:
+            width = (2, 3, 4, 8)[head - 0xF1]
+            yield b"%d" % int.from_bytes(_cut(data, at, width), "little", signed=True)
+            at += width
+        else:
+            refuse()
+        at += bytes_of_size(at - start)
+    if at != len(data) - 1:
+        refuse()
+
+
+def bytes_of_size(size: int) -> int:
+    """In how many bytes a listpack says behind an entry how long it is. Where there are more than one, the greatest number of that many is
+    written with one more."""
+    return 1 + (size >= 1 << 7) + sum(size >= (1 << bits) - 1 for bits in (14, 21, 28))
+
+
+def _of_ziplist(data: bytes) -> Iterator[bytes]:
+    """Each entry is how long the one before it is, a head, and what that tells of."""
+    at = 10
+    while data[at : at + 1] not in (b"", b"\xff"):
+        at += 5 if data[at] == 0xFE else 1
+        head = _cut(data, at, 1)[0]
+        at += 1
+        if head < 0xC0:
+            width = (0, 1, 4)[head >> 6]
+            size = int.from_bytes(_cut(data, at, width)) | (0 if width == 4 else (head & 0x3F) << 8 * width)
+            yield _cut(data, at + width, size)
+            at += width + size
+        elif 0xF1 <= head <= 0xFD:
+            yield b"%d" % (head - 0xF1)
+        else:
+            width = _WIDTHS.get(head) or refuse()
+            yield b"%d" % int.from_bytes(_cut(data, at, width), "little", signed=True)
+            at += width
+    if at != len(data) - 1:
+        refuse()
+
+
+_WIDTHS: Final = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
+"""How many bytes a number in a ziplist has, by its head."""
+
+
+def _cut(data: bytes, at: int, size: int) -> bytes:
+    found = data[at : at + size]
+    return found if len(found) == size else refuse()
+
+
+# Forms of values.
+
+
+def _strings(each: int) -> Callable[[Reader], list[bytes]]:
+    return lambda reader: [reader.string() for _ in reader.counted(each)]
+
+
+def _packed(entries: Callable[[bytes], Iterator[bytes]], each: int = 1) -> Callable[[Reader], list[bytes]]:
+    return lambda reader: reader.packed(entries, each)
+
+
+def _scored(reader: Reader) -> list[bytes]:
+    """Members and scores, which are doubles."""
+    found: list[bytes] = []
+    for _ in reader.counted():
+        found += (reader.string(), repr(_DOUBLE.unpack(reader.take(8))[0]).encode())
+    return found
+
+
+def _timed(reader: Reader) -> list[bytes]:
+    """Fields, values, and when each field is due: how long after the first one that ever is, and 1 more, or 0 for never."""
+    first_ms = int.from_bytes(reader.take(8), "little")
+    found: list[bytes] = []
+    for _ in reader.counted():
+        later_ms = reader.number()
+        found += (reader.string(), reader.string(), b"%d" % (first_ms + later_ms - 1 if later_ms else 0))
+    return found
+
+
+def _packed_timed(reader: Reader) -> list[bytes]:
+    """The same, with the times themselves."""
+    reader.take(8)  # when the first one is due
+    return reader.packed(of_listpack, 3)
+
+
+def _nodes(reader: Reader) -> list[bytes]:
+    """A list of ziplists."""
+    return [element for _ in reader.nodes() for element in reader.packed(_of_ziplist, 1)]
+
+
+def _marked_nodes(reader: Reader) -> list[bytes]:
+    """A list of listpacks, and of elements that are too long for one."""
+    found: list[bytes] = []
+    for _ in reader.nodes():
+        if reader.number() == 1:
+            reader.add(1)
+            found.append(reader.string())
+        else:
+            found += reader.packed(of_listpack, 1)
+    return found
+
+
+_FORMS: Final[dict[int, tuple[int, Callable[[Reader], list[bytes]]]]] = {
+    0: (STRING, lambda reader: [reader.string()]),
+    1: (LIST, _strings(1)),
+    2: (SET, _strings(1)),
+    4: (HASH, _strings(2)),
+    5: (SORTED_SET, _scored),
+    10: (LIST, _packed(_of_ziplist)),
+    11: (SET, _packed(_of_intset)),
+    12: (SORTED_SET, _packed(_of_ziplist, 2)),
+    13: (HASH, _packed(_of_ziplist, 2)),
+    14: (LIST, _nodes),
+    16: (HASH, _packed(of_listpack, 2)),
+    17: (SORTED_SET, _packed(of_listpack, 2)),
+    18: (LIST, _marked_nodes),
+    20: (SET, _packed(of_listpack)),
+    24: (HASH, _timed),
+    25: (HASH, _packed_timed),
+}
+"""By what begins it, the type of a value and how it is read."""
+
+_WITH_TIMES: Final = (24, 25)
+"""The forms of hashes with fields that expire, which Redis writes since 7.4."""

@@ -1,0 +1,89 @@
+"""DUMP and RESTORE of streams: between the rows of a stream and its groups, and the content that `kv.rdb.stream_format` writes."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.rdb.stream_format import Delivered, GroupContent, Member, StreamContent
+from raftkv.kv.replies import fail
+from raftkv.kv.types.stream import GREATEST_ID, LEAST_ID, Fields, Id, Stream, append, entries, find, open_stream, save
+from raftkv.kv.types.stream_groups import (
+    Group,
+    Pending,
+    all_consumers,
+    all_groups,
+    create_consumer,
+    create_group,
+    deliver,
+    entries_read,
+    pending,
+    save_group,
+)
+
+_ENTRY_BYTES: Final = 16
+"""About what an entry takes there besides its fields and values: an ID, and their lengths."""
+_PENDING_BYTES: Final = 48
+"""About what a pending entry takes where it is dumped: two IDs and a time."""
+
+
+def stream_content(keys: Keyspace, key: bytes, most_bytes: int) -> StreamContent:
+    """What is in the stream at `key`, which is one.
+
+    Raises:
+        CommandError: it has more than `most_bytes`.
+    """
+    stream = find(keys, key)
+    if stream is None:
+        return StreamContent([], LEAST_ID, LEAST_ID, 0, [])
+    size = 0
+    found: list[tuple[Id, Fields]] = []
+    for place, fields in entries(keys, stream, LEAST_ID, GREATEST_ID):
+        size += _ENTRY_BYTES + sum(map(len, fields))
+        if size > most_bytes:
+            fail(f"DUMP found more than {most_bytes} bytes; read the value in parts")
+        found.append((place, fields))
+    groups = list(all_groups(keys, stream))
+    if size + _PENDING_BYTES * sum(group.pending + group.consumers for group in groups) > most_bytes:
+        fail(f"DUMP found more than {most_bytes} bytes; read the value in parts")
+    return StreamContent(found, stream.last, stream.deleted, stream.added, [_group(keys, group) for group in groups])
+
+
+def _group(keys: Keyspace, group: Group) -> GroupContent:
+    places: dict[bytes, list[Id]] = {}
+    delivered: dict[Id, Delivered] = {}
+    for place, each in pending(keys, group, LEAST_ID, GREATEST_ID):
+        places.setdefault(each.consumer, []).append(place)
+        delivered[place] = Delivered(keys.to_wall_time(each.delivered_ms), each.deliveries)
+    members = [Member(each.name, keys.to_wall_time(each.seen_ms), places.get(each.number, [])) for each in all_consumers(keys, group)]
+    return GroupContent(group.name, group.last, group.read, delivered, members)
+
+
+def write_stream(changes: Changes, key: bytes, content: StreamContent) -> None:
+    """Make `content` the value of `key`, which has none.
+
+    Raises:
+        CommandError: the commands of this entry do too much.
+    """
+    sizes = [sum(map(len, fields)) for _, fields in content.entries]
+    changes.budget.step(len(sizes) + 2 * sum(len(group.pending) for group in content.groups))
+    changes.budget.write(key, sum(sizes))
+    stream = open_stream(changes, key)
+    for place, fields in content.entries:
+        append(changes, stream, place, fields)
+    stream.last, stream.deleted, stream.added = content.last, content.deleted, content.added
+    save(changes, stream)
+    for each in content.groups:
+        _write_group(changes, stream, each)
+
+
+def _write_group(changes: Changes, stream: Stream, content: GroupContent) -> None:
+    read = entries_read(stream, content.last) if content.read is None else content.read
+    group = create_group(changes, stream, content.name, content.last, read)
+    for member in content.members:
+        consumer = create_consumer(changes, group, member.name)
+        consumer.seen_ms = changes.to_log_time(member.seen_ms)
+        for place in member.places:
+            known = content.pending[place]
+            deliver(changes, group, consumer, place, None, Pending(consumer.number, changes.to_log_time(known.ms), known.deliveries))
+    save_group(changes, group)

@@ -1,0 +1,247 @@
+"""Streams in the bytes that DUMP answers and RESTORE takes; `kv.rdb.format` has what is around them, and other types.
+
+Entries are in nodes, each of which has an ID and a listpack. That begins with fields which its entries may share, and tells the IDs of the
+entries as distances from that of the node. Behind the nodes is what the stream remembers, and then its consumer groups.
+
+What is written is the form of Redis 7.0. What is read are those of Redis 5, 7.0 and 7.2.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator
+from itertools import islice, pairwise
+from typing import Final
+
+from msgspec import Struct
+
+from raftkv.kv.arguments import INT64_MAX
+from raftkv.kv.rdb.format import Counter, Reader, bytes_of_size, length, of_listpack, opened, refuse, sealed, string_of, uncounted
+from raftkv.kv.types.stream import LEAST_ID, MOST, Fields, Id
+
+FORMS: Final = (b"\x0f", b"\x13", b"\x15")
+"""What the forms begin with, the oldest first."""
+
+_FIRST, _WRITTEN, _LAST = (form[0] for form in FORMS)
+_ENTRIES_PER_NODE: Final = 100
+_DELETED: Final = 1
+_SHARES_FIELDS: Final = 2
+_WORDS_OF_ENTRY: Final = 3
+"""Flags, and two parts of an ID."""
+_WORDS_AT_ONCE: Final = 1024
+_STEPS_PER_WORD: Final = 2
+"""So many steps (`kv.cost_limits`) it takes to read a word of a listpack, and what is made of it."""
+_LONGEST_NUMBER: Final = 20
+
+_id = struct.Struct(">QQ")
+_ms = struct.Struct("<q")
+_listpack = struct.Struct("<IH")
+_word = struct.Struct("<q")
+
+
+class Delivered(Struct, frozen=True):
+    """An entry that is pending: since when, and how often it was delivered."""
+
+    ms: int
+    deliveries: int
+
+
+class Member(Struct, frozen=True):
+    """A consumer: when it was seen, and the IDs of what is pending for it."""
+
+    name: bytes
+    seen_ms: int
+    places: list[Id]
+
+
+class GroupContent(Struct, frozen=True):
+    """A consumer group. `read` is how many entries it has read, None where that is to be found out."""
+
+    name: bytes
+    last: Id
+    read: int | None
+    pending: dict[Id, Delivered]
+    members: list[Member]
+
+
+class StreamContent(Struct, frozen=True):
+    """A stream: its entries, the last ID that it gave, the greatest that was deleted, how many were added, and its groups."""
+
+    entries: list[tuple[Id, Fields]]
+    last: Id
+    deleted: Id
+    added: int
+    groups: list[GroupContent]
+
+
+# Writing.
+
+
+def dumped_stream(content: StreamContent) -> bytes:
+    """What DUMP answers of a stream."""
+    entries = content.entries
+    nodes = [entries[at : at + _ENTRIES_PER_NODE] for at in range(0, len(entries), _ENTRIES_PER_NODE)]
+    parts = [bytes([_WRITTEN]), length(len(nodes))]
+    for node in nodes:
+        parts += (string_of(_id.pack(*node[0][0])), string_of(_packed(node)))
+    first = entries[0][0] if entries else LEAST_ID
+    parts += map(length, (len(entries), *content.last, *first, *content.deleted, content.added, len(content.groups)))
+    for group in content.groups:
+        parts += _group(group)
+    return sealed(parts)
+
+
+def _group(group: GroupContent) -> Iterator[bytes]:
+    yield string_of(group.name)
+    yield from map(length, (*group.last, (group.read or 0) & MOST, len(group.pending)))
+    for place, each in group.pending.items():
+        yield from (_id.pack(*place), _ms.pack(each.ms), length(each.deliveries))
+    yield length(len(group.members))
+    for member in group.members:
+        yield from (string_of(member.name), _ms.pack(member.seen_ms), length(len(member.places)))
+        yield from (_id.pack(*place) for place in member.places)
+
+
+def _packed(node: list[tuple[Id, Fields]]) -> bytes:
+    """The listpack of some entries."""
+    base_ms, base_sequence = node[0][0]
+    names = node[0][1][::2]
+    words: list[int | bytes] = [len(node), 0, len(names), *names, 0]
+    for (ms, sequence), fields in node:
+        distance = ms - base_ms, sequence - base_sequence
+        if fields[::2] == names:
+            words += (_SHARES_FIELDS, *distance, *fields[1::2], _WORDS_OF_ENTRY + len(names))
+        else:
+            words += (0, *distance, len(fields) // 2, *fields, _WORDS_OF_ENTRY + 1 + len(fields))
+    data = b"".join(map(_spelled, words))
+    return _listpack.pack(_listpack.size + len(data) + 1, min(len(words), 0xFFFF)) + data + b"\xff"
+
+
+def _spelled(word: int | bytes) -> bytes:
+    """An entry of a listpack, with its length behind it, seven bits in a byte and the lowest last."""
+    if isinstance(word, int):
+        data = bytes([word]) if 0 <= word < 1 << 7 else b"\xf4" + _word.pack((word + (1 << 63)) % (1 << 64) - (1 << 63))
+    elif len(word) < 1 << 6:
+        data = bytes([0x80 | len(word)]) + word
+    else:
+        data = ((0xE << 12 | len(word)).to_bytes(2) if len(word) < 1 << 12 else b"\xf0" + len(word).to_bytes(4, "little")) + word
+    size = len(data)
+    if size < 1 << 7:
+        return data + bytes([size])
+    last = bytes_of_size(size) - 1
+    return data + bytes([size >> 7 * last, *(size >> 7 * at & 0x7F | 0x80 for at in range(last - 1, -1, -1))])
+
+
+# Reading.
+
+
+def restored_stream(
+    data: bytes, most_bytes: int, most_elements: int, step: Counter = uncounted, work: Counter = uncounted
+) -> StreamContent:
+    """The stream that `data` was made of; arguments and errors are those of `kv.rdb.format.restored`."""
+    reader = opened(data, most_bytes, most_elements, step, work)
+    form = reader.take(1)[0]
+    if form not in (_FIRST, _WRITTEN, _LAST):
+        refuse()
+    entries = [entry for _ in reader.nodes() for entry in _node(reader)]
+    count, last = reader.number(), _numbers(reader)
+    deleted, added = LEAST_ID, count
+    if form != _FIRST:
+        _numbers(reader)  # the first entry, which is known
+        deleted, added = _numbers(reader), min(reader.number(), INT64_MAX)
+    groups = [_read_group(reader, form) for _ in reader.counted()]
+    reader.end()
+    places = [LEAST_ID, *(place for place, _ in entries), last]
+    rising = all(one < other for one, other in pairwise(places[:-1])) and places[-2] <= last
+    if count != len(entries) or not rising or not _all_differ(each.name for each in groups):
+        refuse()
+    return StreamContent(entries, last, deleted, added, groups)
+
+
+def _numbers(reader: Reader) -> Id:
+    return reader.number(), reader.number()
+
+
+def _place(reader: Reader) -> Id:
+    ms, sequence = _id.unpack(reader.take(_id.size))
+    return ms, sequence
+
+
+def _moment(reader: Reader) -> int:
+    [ms] = _ms.unpack(reader.take(_ms.size))
+    return max(int(ms), 0)
+
+
+def _all_differ(names: Iterable[bytes]) -> bool:
+    known = list(names)
+    return len(set(known)) == len(known)
+
+
+def _node(reader: Reader) -> Iterator[tuple[Id, Fields]]:
+    """The entries of a node that have not been deleted."""
+    base = reader.string()
+    if len(base) != _id.size:
+        refuse()
+    base_ms, base_sequence = _id.unpack(base)
+    words = _words(reader)
+    count = _number(words) + _number(words)
+    names = [_string(words) for _ in range(_number(words))]
+    _number(words)
+    for _ in range(count):
+        flags, ms, sequence = (_number(words, least=-INT64_MAX - 1) for _ in range(3))
+        if flags & _SHARES_FIELDS:
+            fields = [word for name in names for word in (name, _string(words))]
+        else:
+            fields = [_string(words) for _ in range(2 * _number(words))]
+        _number(words)
+        if not flags & _DELETED:
+            reader.add(1)
+            reader.grow(sum(map(len, fields)))
+            yield ((base_ms + ms) & MOST, (base_sequence + sequence) & MOST), fields
+    if next(words, None) is not None:
+        refuse()
+
+
+def _words(reader: Reader) -> Iterator[bytes]:
+    """What is in a listpack, each of which takes its time."""
+    words: list[bytes] = []
+    found = of_listpack(reader.string())
+    while some := list(islice(found, _WORDS_AT_ONCE)):
+        reader.step(_STEPS_PER_WORD * len(some))
+        words += some
+    return iter(words)
+
+
+def _string(words: Iterator[bytes]) -> bytes:
+    word = next(words, None)
+    return refuse() if word is None else word
+
+
+def _number(words: Iterator[bytes], least: int = 0) -> int:
+    word = next(words, b"")
+    if len(word) > _LONGEST_NUMBER or not word.removeprefix(b"-").isdigit():
+        refuse()
+    number = int(word)
+    return number if number >= least else refuse()
+
+
+def _read_group(reader: Reader, form: int) -> GroupContent:
+    name, last = reader.string(), _numbers(reader)
+    read = None if form == _FIRST else reader.number()
+    if read is not None and read > INT64_MAX:
+        read -= MOST + 1
+    pending = {_place(reader): Delivered(_moment(reader), min(reader.number(), INT64_MAX)) for _ in reader.counted()}
+    members = [_member(reader, form) for _ in reader.counted()]
+    owned = [place for member in members for place in member.places]
+    if len(owned) != len(pending) or set(owned) != pending.keys() or not _all_differ(each.name for each in members):
+        refuse()
+    if read is not None and read < -1:
+        refuse()
+    return GroupContent(name, last, read, pending, members)
+
+
+def _member(reader: Reader, form: int) -> Member:
+    name, seen_ms = reader.string(), _moment(reader)
+    if form == _LAST:
+        _moment(reader)  # when it was given something last
+    return Member(name, seen_ms, [_place(reader) for _ in reader.counted()])

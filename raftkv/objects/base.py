@@ -1,0 +1,305 @@
+"""Base classes of the replicated objects: client selection, read consistency and the size limit on writes.
+
+Every method sends one command or one transaction. It therefore takes effect atomically and at most once, or raises an
+error that says whether it took effect. A write that exceeds the server's limits is rejected here, before it is sent.
+
+Each operation is written once, as a coroutine, and serves both the blocking classes (`ForThreads`) and the asyncio
+classes (`ForTasks`)::
+
+    @operation
+    async def add(self, member: Member) -> bool: ...
+
+A blocking object awaits a client that blocks instead of suspending, so `at_once` can run the coroutine to completion
+without an event loop.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Awaitable, Callable, Coroutine
+from copy import copy
+from types import MethodType
+from typing import Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar, cast, overload
+
+from raftkv.client import AsyncClient, Client
+from raftkv.client.aio import AsyncNow
+from raftkv.client.command import AnyCommand, Awaited, Blocking, Command, Kind, encode
+from raftkv.client.commands import Commands
+from raftkv.client.pipeline import CommandQueue
+from raftkv.client.replies import Answer
+from raftkv.client.url import check_timeout
+from raftkv.errors import InvalidRequest, InvalidSettings, InvariantBroken, RaftkvError
+from raftkv.objects.node import Node
+from raftkv.server.settings import Limits
+
+_LIMITS: Final = Limits()
+_FRAME_ARGUMENTS: Final = 8
+"""Number of arguments that the client adds to a request."""
+REPR_SECONDS: Final = 1.0
+"""Timeout for `repr`, which a debugger may call while the cluster is unreachable."""
+
+_P = ParamSpec("_P")
+_Result = TypeVar("_Result")
+
+
+class AskedAtOnce(Awaited[bytes], Commands):
+    """Adapter that gives a blocking client an awaitable interface. Its coroutines block and never suspend."""
+
+    def __init__(self, client: Blocking[bytes]) -> None:
+        self.client = client
+
+    async def run(self, command: AnyCommand) -> Any:
+        """Send `command` and block until the reply arrives."""
+        return self.client.run(command)
+
+
+Where = Node | Client[bytes] | Client[str] | AsyncClient[bytes] | AsyncClient[str]
+"""The embedded node or the client through which an object reaches its cluster."""
+Asked = AskedAtOnce | AsyncClient[bytes] | AsyncNow[bytes]
+"""Any client that an operation can await."""
+Attempt = Callable[[Asked, CommandQueue], Coroutine[Any, Any, _Result]]
+"""The body of an optimistic transaction: it reads through the client and adds its writes to the queue."""
+
+
+def at_once(work: Coroutine[Any, Any, _Result]) -> _Result:
+    """Run a coroutine that never suspends and return its result."""
+    try:
+        work.send(None)
+    except StopIteration as end:
+        result: _Result = end.value
+        return result
+    work.close()
+    raise InvariantBroken("an operation of a thread was suspended")
+
+
+class Operation(Generic[_P, _Result]):
+    """Descriptor that exposes a coroutine function as a blocking method on `ForThreads` and unchanged on `ForTasks`."""
+
+    def __init__(self, work: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _Result]]) -> None:
+        @functools.wraps(work)
+        def call(self: Any, *args: _P.args, **kwargs: _P.kwargs) -> _Result:
+            return at_once(work(self, *args, **kwargs))
+
+        self._work = work
+        self._call = call
+        self.__doc__ = work.__doc__
+
+    @overload
+    def __get__(self, instance: None, owner: type) -> Callable[..., Any]: ...
+
+    @overload
+    def __get__(self, instance: ForThreads, owner: type) -> Callable[_P, _Result]: ...
+
+    @overload
+    def __get__(self, instance: ForTasks, owner: type) -> Callable[_P, Coroutine[Any, Any, _Result]]: ...
+
+    def __get__(self, instance: object, owner: type) -> Callable[..., Any]:
+        function: Callable[..., Any] = self._call if issubclass(owner, ForThreads) else self._work
+        return function if instance is None else MethodType(function, instance)
+
+
+def operation(work: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _Result]]) -> Operation[_P, _Result]:
+    """Decorate a coroutine method so that both the blocking and the asyncio classes can inherit it."""
+    return Operation(work)
+
+
+class Replicated:
+    """Base of all replicated objects, blocking or asyncio. `ForThreads` documents the arguments."""
+
+    def __init__(self, where: Where, name: str) -> None:
+        self._where = where
+        self._name = name
+        self._timeout_s: float | None = None
+        self._views: tuple[object, Asked, Asked] | None = None
+        """Cache of (underlying client, view for default reads, view for linearizable reads)."""
+
+    @property
+    def name(self) -> str:
+        """The key under which the object is stored."""
+        return self._name
+
+    def within(self, timeout: float) -> Self:
+        """Return a view of this object with a timeout of `timeout` seconds per call.
+
+        Example: ``settings.within(0.5)["colour"]``.
+        """
+        view = copy(self)
+        view._timeout_s = check_timeout(timeout)
+        view._views = None
+        return view
+
+    def _found(self) -> Client[bytes] | Client[str] | AsyncClient[bytes] | AsyncClient[str]:
+        """Return the current client of the node, or the client that was passed in."""
+        raise NotImplementedError
+
+    def _asked(self, client: Any) -> Asked:
+        """Wrap `client` so that operations can await it."""
+        raise NotImplementedError
+
+    async def _together(self, commands: list[AnyCommand]) -> list[Any]:
+        """Run `commands` in one transaction and return their replies."""
+        raise NotImplementedError
+
+    async def _transact(self, attempt: Attempt[_Result]) -> _Result:
+        """Retry `attempt` until it commits without a concurrent change to the object, and return its result."""
+        raise NotImplementedError
+
+    def _client(self, consistent: bool = False) -> Asked:
+        """Return the client view for an operation. If `consistent`, its reads are linearizable."""
+        client, views = self._found(), self._views
+        if views is None or views[0] is not client:  # a restarted node has a new client
+            plain = client.in_bytes()
+            if self._timeout_s is not None:
+                plain = plain.within(self._timeout_s)
+            near = plain.reading("local") if isinstance(self._where, Node) else plain
+            views = self._views = client, self._asked(near), self._asked(plain.reading("linearizable"))
+        return views[2] if consistent else views[1]
+
+    @operation
+    async def clear(self) -> None:
+        """Delete the object and all its contents."""
+        await self._write(CommandQueue().delete(self._name))
+
+    async def _write(self, queue: CommandQueue) -> list[Any]:
+        """Run the commands in `queue` as one log entry and return their replies.
+
+        Raises:
+            InvalidRequest: The commands do not fit in one entry. Nothing was sent.
+        """
+        commands = queue.take()
+        if len(commands) == 1:
+            return [await self._do(commands[0])]
+        self._check_size(commands)
+        return await self._together(commands)
+
+    async def _do(self, command: AnyCommand) -> Any:
+        """Check the size of one write command, run it and return its reply."""
+        self._check_size([command])
+        return await self._client().run(command)
+
+    def _check_size(self, commands: list[AnyCommand]) -> None:
+        arguments = sum([len(command.args) + 1 for command in commands]) + _FRAME_ARGUMENTS
+        size_bytes = sum([sum(map(len, command.args)) for command in commands])
+        if arguments > _LIMITS.max_request_arguments or size_bytes > _LIMITS.max_entry_bytes:
+            raise InvalidRequest(
+                f"this would be {size_bytes} bytes in {arguments} arguments in one entry of the log, which holds "
+                f"{_LIMITS.max_entry_bytes} bytes in {_LIMITS.max_request_arguments} arguments; write less at a time"
+            )
+
+
+class ForThreads(Replicated):
+    """Base of the replicated objects with blocking methods.
+
+    Every method may also raise the errors of `raftkv.client.Client`: after `Refused` or `InvalidRequest` nothing
+    happened, and after `Uncertain` a write may have been applied. Methods use the client's timeout, 5 seconds by
+    default.
+
+    Args:
+        where: An embedded node or a client. With a node, reads come from its local state and may be stale. With a
+            client, the object uses that client's read consistency and write acknowledgement level.
+        name: The key under which the object is stored.
+
+    Raises:
+        InvalidSettings: `where` is neither a node nor a blocking client.
+    """
+
+    def __init__(self, where: Node | Client[bytes] | Client[str], name: str) -> None:
+        if not isinstance(where, Node | Client):
+            kind = type(self).__name__
+            raise InvalidSettings(
+                f"{kind} is kept by a raftkv.Node, or by what raftkv.connect returns, not by a {type(where).__name__}; with asyncio, take "
+                f"raftkv.aio.{kind}"
+            )
+        super().__init__(where, name)
+        self._key = encode(name)
+
+    def _found(self) -> Client[bytes] | Client[str]:
+        where = self._where
+        return where.client if isinstance(where, Node) else cast("Client[bytes] | Client[str]", where)
+
+    def _asked(self, client: Client[bytes]) -> Asked:
+        return AskedAtOnce(client)
+
+    async def _together(self, commands: list[AnyCommand]) -> list[Any]:
+        with self._plain().transaction() as transaction:
+            for command in commands:
+                transaction.run(command)
+        return transaction.results
+
+    async def _transact(self, attempt: Attempt[_Result]) -> _Result:
+        return self._plain().transact(lambda transaction: at_once(attempt(AskedAtOnce(transaction.now), transaction)), self._name)
+
+    def _plain(self) -> Client[bytes]:
+        return cast("Client[bytes]", cast(AskedAtOnce, self._client()).client)
+
+    def _look(self, command: bytes, argument: bytes, shape: Callable[[Answer], Any]) -> Any:
+        """Run a read whose reply is a string, an integer or nil.
+
+        This is the fast path for the most common reads. With an embedded node it reads the local state directly.
+        Otherwise it sends the command and converts the reply with `shape`.
+        """
+        where = self._where
+        if isinstance(where, Node):
+            found = where.state.read((command, self._key, argument))
+            if found is None or isinstance(found, (bytes, int)):
+                return found
+        return self._plain().run(Command((command, self._key, argument), Kind.READ, shape))
+
+    def __repr__(self) -> str:
+        try:
+            state = self.within(REPR_SECONDS)._shown()
+        except RaftkvError as error:
+            state = f"<{type(error).__name__}: {error}>"
+        return f"{type(self).__name__}({self._name!r}, {state})"
+
+    def _shown(self) -> str:
+        """Return the contents as text for `repr`."""
+        raise NotImplementedError
+
+
+class ForTasks(Replicated):
+    """Base of the replicated objects for asyncio.
+
+    Cancelling a task during a write leaves the outcome unknown, as `Uncertain` does: the write may have been applied or
+    may be applied later.
+
+    Args:
+        where: An embedded node or a client from `raftkv.connect_async`. See `ForThreads`.
+        name: The key under which the object is stored.
+
+    Raises:
+        InvalidSettings: `where` is neither a node nor an asyncio client.
+    """
+
+    def __init__(self, where: Node | AsyncClient[bytes] | AsyncClient[str], name: str) -> None:
+        if not isinstance(where, Node | AsyncClient):
+            kind = type(self).__name__
+            raise InvalidSettings(
+                f"raftkv.aio.{kind} is kept by a raftkv.Node, or by what raftkv.connect_async returns, not by a {type(where).__name__}; "
+                f"without asyncio, take raftkv.{kind}"
+            )
+        super().__init__(where, name)
+
+    def _found(self) -> AsyncClient[bytes] | AsyncClient[str]:
+        where = self._where
+        return where.async_client if isinstance(where, Node) else cast("AsyncClient[bytes] | AsyncClient[str]", where)
+
+    def _asked(self, client: AsyncClient[bytes]) -> Asked:
+        return client
+
+    async def _together(self, commands: list[AnyCommand]) -> list[Any]:
+        async with self._plain().transaction() as transaction:
+            for command in commands:
+                transaction.run(command)
+        return transaction.results
+
+    async def _transact(self, attempt: Attempt[_Result]) -> _Result:
+        # typed
+        work: Callable[[Any], Awaitable[_Result]] = lambda transaction: attempt(transaction.now, transaction)  # noqa: E731
+        return await self._plain().transact(work, self._name)
+
+    def _plain(self) -> AsyncClient[bytes]:
+        return cast("AsyncClient[bytes]", self._client())
+
+    def __repr__(self) -> str:
+        return f"raftkv.aio.{type(self).__name__}({self._name!r})"

@@ -1,0 +1,80 @@
+"""Clients of an embedded node that serve local reads without a round trip.
+
+Under ``reading("local")``, the calling thread reads the node's state directly. All other commands take the normal
+client path.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from contextlib import suppress
+from typing import Any
+
+from raftkv.client import AsyncClient, Client
+from raftkv.client.command import AnyCommand, Kind
+from raftkv.client.options import View
+from raftkv.client.pipeline import delivered
+from raftkv.client.replies import Answer, ReplyReader
+from raftkv.client.retry import shaped
+from raftkv.errors import ReplyError
+from raftkv.server.local_reads import NOT_AT_HAND, Encoded, NotAtHand, StateAtHand
+
+
+class ClientHere(Client[bytes]):
+    """Blocking client with direct local reads.
+
+    Args:
+        url: The URL of the embedded node.
+        state: Read access to the node's state.
+    """
+
+    def __init__(self, url: str, state: StateAtHand) -> None:
+        super().__init__(url)
+        self._state = state
+
+    def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:
+        """See `Client.run`."""
+        found = _look(self._state, command, self._view)
+        return super().run(command, timeout=timeout) if found is NOT_AT_HAND else delivered(found, self._decode)
+
+
+class AsyncClientHere(AsyncClient[bytes]):
+    """Asyncio client with direct local reads. The user does not own it, so it closes itself with its event loop."""
+
+    def __init__(self, url: str, state: StateAtHand) -> None:
+        super().__init__(url)
+        self._state = state
+        self._end = self._close_at_the_end()
+        with suppress(StopIteration):  # advance the generator to its yield
+            anext(self._end).send(None)
+
+    async def _close_at_the_end(self) -> AsyncGenerator[None, None]:
+        """Close the client at loop shutdown, when `asyncio.run` finalises all started async generators."""
+        try:
+            yield
+        finally:
+            self.close()
+
+    async def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:  # noqa: ASYNC109 # inherited
+        """See `AsyncClient.run`."""
+        found = _look(self._state, command, self._view)
+        return await super().run(command, timeout=timeout) if found is NOT_AT_HAND else delivered(found, self._decode)
+
+
+def _look(state: StateAtHand, command: AnyCommand, view: View) -> object | NotAtHand:
+    """Return the result of `command` from the local state, or `NOT_AT_HAND` if it must be sent to the node."""
+    if view.reads != "local" or command.kind is not Kind.READ or command.waits_s:
+        return NOT_AT_HAND
+    found = state.read(command.args)
+    if found is NOT_AT_HAND:
+        return NOT_AT_HAND
+    answer = _decoded(found) if type(found) is Encoded else found
+    return answer if isinstance(answer, ReplyError) else shaped(command, answer)  # type: ignore[arg-type]
+
+
+def _decoded(found: Encoded) -> Answer:
+    reader = ReplyReader()
+    reader.feed(found.data)
+    answers: list[Answer] = []
+    reader.take(answers, 1)
+    return answers[0]

@@ -1,0 +1,114 @@
+"""Check that a machine's state restores exactly: no shared mutable objects and no undeclared types.
+
+Saving and restoring turns two references to one object into two objects. A command that mutates one would no longer
+change the other, so a restored process would diverge from one that kept running. Immutable objects may be shared
+freely.
+
+Undeclared types diverge in the same way: a Counter in a field annotated as dict is restored as a plain dict.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import gc
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import cache
+from typing import Final, get_origin
+from uuid import UUID
+
+import msgspec
+from msgspec import inspect
+
+from raftkv.objects.machine.definition import Definition, Machine, definition_of
+
+_BUILT_IN: Final = {
+    inspect.ListType: list,
+    inspect.SetType: set,
+    inspect.TupleType: tuple,
+    inspect.VarTupleType: tuple,
+    inspect.AnyType: list,
+    inspect.ByteArrayType: bytearray,
+    inspect.DateTimeType: datetime,
+    inspect.DateType: date,
+    inspect.TimeType: time,
+    inspect.TimeDeltaType: timedelta,
+    inspect.DecimalType: Decimal,
+    inspect.UUIDType: UUID,
+}
+_SPELLED: Final = (Enum, date, time, timedelta, Decimal, UUID)
+"""Types that are saved as a string or number, and restored as such unless an annotation names them."""
+
+
+def check_places(machine: Machine) -> None:
+    """Check every object reachable from the fields of `machine`. A machine with a custom `snapshot` is not checked.
+
+    Raises:
+        ValueError: A mutable object is referenced twice, or an object would be restored with another type or zone.
+    """
+    if type(machine).snapshot is not Machine.snapshot:
+        return
+    definition = definition_of(type(machine))
+    restored = _restored(definition)
+    seen: set[int] = set()
+    found = [getattr(machine, name) for name in definition.fields]
+    while found:
+        kinds = set(map(type, found))
+        changing, holding = set(filter(_changes, kinds)), set(filter(_holds, kinds))
+        foreign = {kind for kind in kinds if kind in holding or issubclass(kind, _SPELLED)} - restored
+        zones = {id(one.tzinfo): one.tzinfo for one in found if type(one) is datetime}.values() if datetime in kinds else ()
+        if None not in zones:
+            foreign.discard(datetime)  # MessagePack has a type for aware datetimes; only naive ones become strings
+        if foreign:
+            kind = min(foreign, key=str)
+            raise ValueError(f"a {kind.__name__} is in the state, and would come back as something else: no annotation of a field names it")
+        if away := [zone for zone in zones if zone is not None and zone.utcoffset(None) != timedelta(0)]:
+            raise ValueError(f"a time of the zone {away[0]} is in the state, and would come back in UTC; convert it when it is read")
+        objects = [one for one in found if type(one) in changing]
+        places = set(map(id, objects))
+        if len(places) < len(objects) or not seen.isdisjoint(places):
+            for twice in objects:
+                if id(twice) in seen:
+                    break
+                seen.add(id(twice))
+            raise ValueError(
+                f"one {type(twice).__name__} is in two places of the state, and would become two: {twice!r:.100}; keep it in one, and its "
+                "name in the other"
+            )
+        seen |= places
+        found = gc.get_referents(*[one for one in found if type(one) in holding])
+
+
+@cache
+def _restored(definition: Definition) -> set[type]:
+    """Return the types that can occur in a restored state, according to the annotations."""
+    kinds: set[type] = {dict}  # instances may hold a __dict__, whatever their fields are
+    seen: set[int] = set()
+    found: list[object] = [inspect.type_info(definition.state.type)]
+    while found:
+        one = found.pop()
+        if id(one) in seen:
+            continue
+        seen.add(id(one))
+        if isinstance(one, tuple):
+            found += one
+        elif isinstance(one, inspect.Type | inspect.Field):
+            named = getattr(one, "cls", None) or _BUILT_IN.get(type(one), dict)
+            kinds.add(get_origin(named) or named)
+            found += [getattr(one, name) for name in one.__struct_fields__]
+    return kinds
+
+
+def _changes(kind: type) -> bool:
+    """Return whether instances of `kind` are mutable."""
+    if issubclass(kind, msgspec.Struct):
+        return not kind.__struct_config__.frozen
+    if dataclasses.is_dataclass(kind):
+        return not kind.__dataclass_params__.frozen  # type: ignore[attr-defined]  # every dataclass has it
+    return issubclass(kind, (dict, list, set, bytearray)) or hasattr(kind, "__attrs_attrs__")
+
+
+def _holds(kind: type) -> bool:
+    """Return whether instances of `kind` contain other objects."""
+    return _changes(kind) or issubclass(kind, (tuple, msgspec.Struct)) or dataclasses.is_dataclass(kind)

@@ -1,0 +1,356 @@
+"""`Machine`, the base class of user-defined replicated state machines, and the introspection of its subclasses.
+
+- A machine is an ordinary class. `Bank()` creates a local instance that can be tested without a cluster.
+- A machine is a dataclass, and its annotated fields are its state.
+- Every version of a command has a signature with types that msgspec supports. The newest version is the method that has
+  the command's name.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from dataclasses import MISSING, dataclass, field
+from datetime import UTC, datetime
+from inspect import Parameter, signature
+from types import FunctionType, GenericAlias, TracebackType, UnionType
+from typing import (
+    Annotated,
+    Any,
+    ClassVar,
+    Final,
+    Literal,
+    Self,
+    TypeVar,
+    Union,
+    dataclass_transform,
+    get_args,
+    get_origin,
+    get_type_hints,
+    overload,
+)
+
+import msgspec
+from msgspec import UNSET, Struct, UnsetType
+
+from raftkv.client import Client
+from raftkv.errors import InvalidRequest, InvalidSettings, UnknownFormat
+from raftkv.objects.node import Node
+
+_MARK: Final = "_raftkv_mark"
+_Function = TypeVar("_Function", bound=Callable[..., Any])
+
+
+class Mark(Struct, frozen=True):
+    """Metadata that `command` and `query` attach to a method. A query has version 0."""
+
+    name: str
+    version: int = 0
+
+
+@overload
+def command(function: _Function, /) -> _Function: ...
+
+
+@overload
+def command(*, version: int = 1, name: str | None = None) -> Callable[[_Function], _Function]: ...
+
+
+def command(function: _Function | None = None, /, *, version: int = 1, name: str | None = None) -> Any:
+    """Mark a method of a `Machine` as a command, which may change the state.
+
+    Every process that follows the machine runs all commands in the same order. A command must therefore be
+    deterministic: it may depend only on the state, its arguments and `Machine.now`. If it raises, its changes are
+    rolled back and the caller gets the exception.
+
+    Args:
+        version: The version of this implementation, at least 1. Raise it when the behaviour or signature changes.
+        name: The command that this method is an older version of. By default, the method's own name.
+    """
+
+    def mark(method: _Function) -> _Function:
+        if version < 1:
+            raise InvalidSettings(f"the version of a command is 1 or more, not {version}")
+        setattr(method, _MARK, Mark(name or method.__name__, version))
+        return method
+
+    return mark if function is None else mark(function)
+
+
+def query(function: _Function, /) -> _Function:
+    """Mark a method of a `Machine` as a query, which must not change the state. Only the calling process runs it."""
+    setattr(function, _MARK, Mark(function.__name__))
+    return function
+
+
+@dataclass_transform(field_specifiers=(field,))
+class Machine:
+    """Base class of user-defined replicated state machines::
+
+        class Bank(raftkv.Machine):
+            accounts: dict[str, int] = field(default_factory=dict)
+
+            @raftkv.command
+            def deposit(self, who: str, amount: int) -> int:
+                self.accounts[who] = self.accounts.get(who, 0) + amount
+                return self.accounts[who]
+
+        with raftkv.Node("data") as node, Bank.replicated(node, "bank") as bank:
+            bank.deposit("alice", 5)
+
+    Each subclass becomes a dataclass. Its fields need defaults, because ``Bank()`` is the initial state.
+    """
+
+    now: datetime = datetime.fromtimestamp(0, UTC)
+    """The log time of the current or most recent command. It is the same in every process and never decreases."""
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        dataclass(cls)
+
+    @classmethod
+    def replicated(
+        cls, where: Node | Client[bytes] | Client[str], name: str, *, timeout: float = 60.0, check: bool | None = None
+    ) -> Self:
+        """Open the replicated machine `name` and follow its state until `close` or the end of a ``with`` block.
+
+        Args:
+            where: An embedded node or a blocking client.
+            name: The key under which the machine is stored.
+            timeout: Seconds allowed for catching up with the latest state.
+            check: Before sending a command, run it on two copies of the state and reject it if the results differ. By
+                default this is on in Python's development mode (``python -X dev``).
+
+        Returns:
+            A proxy with the methods of the class. A command returns once this process has applied it. A query reads
+            this process's copy of the state. Both may raise the errors of `raftkv.client.Client`: after `Refused` or
+            `InvalidRequest` the command was not applied, and after `Uncertain` it may have been.
+
+        Raises:
+            InvalidSettings: The class cannot be replicated. The message says why.
+            Unavailable: The cluster did not reply in time.
+            UnknownFormat: The cluster uses a command version that this class lacks.
+        """
+        from raftkv.objects.machine.proxy import replicate  # imported late because the proxy module imports this one
+
+        return replicate(cls, where, name, timeout, check)
+
+    def within(self, timeout: float) -> Self:
+        """Return a view of the machine with a timeout of `timeout` seconds per call instead of 5.
+
+        Example: ``bank.within(0.5).deposit("alice", 5)``.
+        """
+        return self
+
+    def consistent(self) -> Self:
+        """Return a view of the machine whose queries see every command acknowledged before them.
+
+        Example: ``bank.consistent().balance("alice")``.
+        """
+        return self
+
+    def close(self) -> None:
+        """Stop following the machine. Its state stays in the cluster."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        self.close()
+
+    def snapshot(self) -> bytes:
+        """Serialise the whole state. An override must give equal bytes for equal states and override `restore` too."""
+        return msgspec.msgpack.encode({name: getattr(self, name) for name in definition_of(type(self)).fields})
+
+    def restore(self, snapshot: bytes) -> None:
+        """Load `snapshot` into this newly created machine. Fields that the snapshot lacks keep their defaults."""
+        stored = definition_of(type(self)).state.decode(snapshot)
+        for name in definition_of(type(self)).fields:
+            if (value := getattr(stored, name)) is not UNSET:
+                setattr(self, name, value)
+
+
+AnyMachine = TypeVar("AnyMachine", bound=Machine)
+
+
+_thread: Final = threading.local()
+
+
+def running() -> str | None:
+    """Return the name of the command or query that this thread is running, or None."""
+    name: str | None = getattr(_thread, "running", None)
+    return name
+
+
+class Method:
+    """A query or one version of a command, with codecs for its arguments and result.
+
+    Args:
+        function: The method as the user wrote it.
+        mark: The metadata from its decorator.
+
+    Raises:
+        InvalidSettings: The signature lacks an annotation, has a parameter that cannot be passed by name, or uses a
+            type that msgspec does not support.
+    """
+
+    def __init__(self, function: FunctionType, mark: Mark) -> None:
+        self.name = function.__qualname__.rpartition("<locals>.")[2]
+        self.mark = mark
+        self.function = function
+        self.signature = signature(function)
+        self.parameters = list(self.signature.parameters)[1:]
+        hints = _hints(function, self.name)
+        if unclear := [name for name in [*self.parameters, "return"] if name not in hints]:
+            raise InvalidSettings(f"{self.name} has no annotation for {', '.join(unclear)}")
+        named = {Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY}
+        if loose := [str(self.signature.parameters[name]) for name in self.parameters if self.signature.parameters[name].kind not in named]:
+            raise InvalidSettings(f"{self.name} takes {loose[0]}, which has no name for callers; each parameter needs one")
+        self.arguments_type: Any = GenericAlias(tuple, tuple(hints[name] for name in self.parameters))
+        self._arguments: msgspec.msgpack.Decoder[tuple[Any, ...]] = _decoder(self.arguments_type, self.name)
+        self._result: msgspec.msgpack.Decoder[Any] = _decoder(hints["return"], self.name)
+
+    def encode(self, args: tuple[object, ...], named: dict[str, object]) -> bytes:
+        """Encode the arguments of a call for the journal.
+
+        Raises:
+            TypeError: The arguments do not match the signature.
+            InvalidRequest: An argument has the wrong type.
+        """
+        bound = self.signature.bind(None, *args, **named)
+        bound.apply_defaults()
+        try:
+            stored = msgspec.msgpack.encode([bound.arguments[name] for name in self.parameters])
+            self._arguments.decode(stored)
+        except (TypeError, ValueError, OverflowError, RecursionError) as error:  # msgspec's own errors are ValueErrors
+            raise InvalidRequest(f"{self.name} cannot be called so: {error}") from error
+        return stored
+
+    def arguments(self, stored: bytes) -> dict[str, Any]:
+        """Decode the output of `encode` into keyword arguments.
+
+        Raises:
+            UnknownFormat: The arguments do not fit, because another program changed the signature but not the version.
+        """
+        try:
+            return dict(zip(self.parameters, self._arguments.decode(stored), strict=True))
+        except msgspec.DecodeError as error:
+            raise UnknownFormat(
+                f"{self.name} has other parameters in another program, in the same version ({error}); run the program that the others run"
+            ) from error
+
+    def run(self, machine: Machine, arguments: dict[str, Any]) -> Any:
+        """Call the method on `machine` and return a deep copy of the result, which shares nothing with the state.
+
+        Raises:
+            TypeError: The result does not match the return annotation.
+            Exception: Anything that the method raises.
+        """
+        outer, _thread.running = running(), self.name
+        try:
+            result = self.function(machine, **arguments)
+        finally:
+            _thread.running = outer
+        try:
+            return self._result.decode(msgspec.msgpack.encode(result))
+        except (TypeError, ValueError, OverflowError, RecursionError) as error:
+            raise TypeError(f"{self.name} returned {result!r:.100}, which is not what it announces: {error}") from error
+
+
+class Definition:
+    """The commands, queries and state fields of a `Machine` subclass.
+
+    Raises:
+        InvalidSettings: The class cannot be replicated. The message says why.
+    """
+
+    def __init__(self, kind: type[Machine]) -> None:
+        self.commands: dict[str, dict[int, Method]] = {}
+        """Methods by command name and version."""
+        self.queries: dict[str, Method] = {}
+        for name in sorted(dir(kind)):
+            function = getattr(kind, name)
+            mark = getattr(function, _MARK, None)
+            if not isinstance(mark, Mark):
+                continue
+            method = Method(function, mark)
+            if mark.version == 0:
+                self.queries[name] = method
+            elif self.commands.setdefault(mark.name, {}).setdefault(mark.version, method) is not method:
+                raise InvalidSettings(f"{kind.__name__} has version {mark.version} of the command {mark.name} twice")
+        for name, versions in self.commands.items():
+            if versions[max(versions)].function.__name__ != name:
+                raise InvalidSettings(f"the newest version of the command {name} of {kind.__name__} must be the method {name}")
+        hints = _hints(kind, kind.__name__)
+        self.fields: list[str] = []
+        for name, declared in getattr(kind, "__dataclass_fields__", {}).items():
+            if name in hints and not _is_constant(hints[name]):
+                self.fields.append(name)
+            elif name in hints and declared.default_factory is not MISSING:
+                raise InvalidSettings(f"{kind.__name__}.{name} is Final, so no part of the state, and can change: declare it without that")
+        for name in [*self.fields, *self.commands, *self.queries]:
+            if hasattr(Machine, name) or name == "_replica":
+                raise InvalidSettings(f"{kind.__name__}.{name} needs another name: every machine has something that is called so")
+        columns = [(name, _keeping_ints(hints[name]) | UnsetType, UNSET) for name in self.fields]
+        self.state: msgspec.msgpack.Decoder[Any] = _decoder(msgspec.defstruct(kind.__name__, columns), kind.__name__)
+
+    @property
+    def newest(self) -> dict[str, int]:
+        """The newest version of each command."""
+        return {name: max(versions) for name, versions in self.commands.items()}
+
+
+def definition_of(kind: type[Machine]) -> Definition:
+    """Return the cached definition of `kind`. It is built on first use, when forward references can be resolved."""
+    if kind not in _definitions:
+        _definitions[kind] = Definition(kind)
+    return _definitions[kind]
+
+
+_definitions: Final[dict[type, Definition]] = {}
+
+
+def _hints(named: Any, name: str) -> dict[str, Any]:
+    try:
+        return get_type_hints(named, include_extras=True)
+    except (NameError, TypeError) as error:
+        raise InvalidSettings(f"the annotations of {name} cannot be read: {error}") from error
+
+
+def _is_constant(hint: Any) -> bool:
+    """Return whether `hint` is ClassVar or Final. Such attributes are not part of the state."""
+    return any(hint is constant or get_origin(hint) is constant for constant in (ClassVar, Final))
+
+
+def _keeping_ints(hint: Any) -> Any:
+    """Return `hint` with every ``float`` widened to ``int | float``.
+
+    Python allows an int in a float field, but msgspec would decode it as a float. A process restored from a snapshot
+    would then diverge from the others.
+    """
+    exact = _with_int(hint)
+    try:
+        msgspec.msgpack.Decoder(exact)
+    except TypeError:  # another member of the union is already encoded as an int
+        return hint
+    return exact
+
+
+def _with_int(hint: Any) -> Any:
+    if hint is float:
+        return int | float
+    origin, parts = get_origin(hint), get_args(hint)
+    if origin is Annotated:
+        return Annotated[(int, *parts[1:])] | hint if parts[0] is float else Annotated[(_with_int(parts[0]), *parts[1:])]
+    if origin in (Union, UnionType):
+        return Union[tuple(map(_with_int, parts))]  # noqa: UP007 # dynamic union
+    if origin in (None, Literal):
+        return hint
+    return origin[tuple(map(_with_int, parts))]
+
+
+def _decoder(kind: Any, name: str) -> msgspec.msgpack.Decoder[Any]:
+    try:
+        return msgspec.msgpack.Decoder(kind)
+    except TypeError as error:
+        raise InvalidSettings(f"{name} has a type that cannot be stored: {error}") from error

@@ -1,0 +1,250 @@
+"""A journal: a totally ordered log of records in the cluster, whose oldest part is replaced by a snapshot.
+
+The journal uses only ordinary client commands:
+- The stream `name` holds the records. Each entry has one field, a MessagePack map from record name to data, because a
+  node's cost grows with the number of fields and hardly with their size.
+- The key `name:checkpoint` holds a JSON pointer: the last entry that the snapshot covers, and the list that holds the
+  snapshot's chunks.
+
+Invariants:
+- A snapshot takes effect when the pointer names it, in the same transaction that trims the older entries. Until then
+  its chunks are an unreferenced list with a TTL.
+- The newest entry is never trimmed, so stream IDs keep increasing.
+- A reader also fetches the last entry it has seen. Trimming removes the oldest entries first, so if that entry exists,
+  no later one is missing. Otherwise the result is valid only if the pointer, read afterwards, is not past that entry.
+- An entry exists until a snapshot covers it. If a reader's last entry is neither present nor covered, the journal was
+  deleted or the cluster was restored to an older state.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final, Protocol
+
+import msgspec
+import structlog
+from msgspec import Struct
+
+from raftkv.client import Client, Transaction
+from raftkv.client.command import LONGEST_WAIT_S, SHORTEST_WAIT_S
+from raftkv.errors import Corrupt, ReplyError, Unavailable
+from raftkv.objects.node import Node
+
+if TYPE_CHECKING:
+    from raftkv.server.local_reads import News
+
+Place = tuple[int, int]
+"""A stream entry ID: (log time in ms, sequence number)."""
+
+START: Final[Place] = (0, 0)
+
+_PIECE_BYTES: Final = 4 << 20
+_ORPHAN_SECONDS: Final = 3600
+"""TTL of the chunks of an unfinished snapshot, and thus the time limit for an upload."""
+_TOGETHER: Final = b"records"
+"""The field that holds all records of an entry. Older entries have one field per record."""
+_records: Final = msgspec.msgpack.Decoder(dict[str, bytes])
+
+_events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
+
+
+class Seal(Protocol):
+    """Signs journal entries, so that readers accept only entries from cluster members."""
+
+    def close(self, data: bytes) -> bytes:
+        """Return `data` with a signature."""
+
+    def open(self, sealed: bytes) -> bytes:
+        """Verify the signature and return the data. Raise `Corrupt` if it is invalid."""
+
+
+class Checkpoint(Struct, frozen=True):
+    """The snapshot pointer: the list `state` holds, in `pieces` chunks, the state up to the entry `place`."""
+
+    place: Place
+    state: str
+    pieces: int
+
+
+class Journal:
+    """The journal `name`, accessed through an embedded node or a client.
+
+    With a `seal`, entries are signed, and entries without a valid signature are logged and skipped.
+    """
+
+    def __init__(self, where: Node | Client[bytes] | Client[str], name: str, seal: Seal | None = None) -> None:
+        self.where = where
+        """The node or client in use. It may be replaced by another node of the same cluster."""
+        self.name = name
+        self._pointer = f"{name}:checkpoint"
+        self._seal = seal
+        self._key = name.encode()
+        self._end: tuple[Place | None, News | None, int] = None, None, 0
+        """Where the last read reached the end: (entry ID, the embedded node's change notifier, its count before the
+        read)."""
+
+    def _client(self, reads: bool = False) -> Client[bytes]:
+        """Return a client with quorum writes and linearizable reads, overriding the options of the user's client.
+
+        With `reads`, use cheaper reads: local on an embedded node, session consistency otherwise.
+        """
+        client = self.where.client if isinstance(self.where, Node) else self.where.in_bytes().writing("quorum")
+        return client.reading("linearizable" if not reads else "local" if isinstance(self.where, Node) else "session")
+
+    def append(self, records: Mapping[str, bytes], timeout_s: float) -> Place:
+        """Append `records` in order as one entry and return its ID.
+
+        Raises:
+            Refused, InvalidRequest: The entry was not appended and never will be.
+            Uncertain: The entry may have been appended.
+        """
+        together = msgspec.msgpack.encode(records)
+        data = together if self._seal is None else self._seal.close(together)
+        entry = self._client().within(timeout_s).xadd(self.name, {_TOGETHER: data})
+        return _place(entry or b"")
+
+    def last(self, timeout_s: float) -> Place:
+        """Return the ID of the newest entry, using a linearizable read."""
+        newest = self._client().within(timeout_s).xrevrange(self.name, count=1)
+        return _place(newest[0][0]) if newest else START
+
+    def read(self, after: Place, count: int, wait_s: float) -> list[tuple[Place, dict[str, bytes]]] | None:
+        """Read the entries that follow `after`.
+
+        Args:
+            after: The ID of the last entry that the caller has seen.
+            count: The maximum number of entries to return.
+            wait_s: Seconds to wait if there are none. Less than 1 ms means no wait, and the maximum is one day.
+
+        Returns:
+            A list of (entry ID, records by name), or None if entries were trimmed and the caller must load the
+            snapshot.
+
+        Raises:
+            Corrupt: `after` does not belong to this journal, or another program wrote to the stream.
+        """
+        client = self._client(reads=True)
+        news = self.where.state.news_of(self._key) if isinstance(self.where, Node) else None
+        if wait_s >= SHORTEST_WAIT_S and self._end[:2] == (after, news):
+            self._wait(client, after, min(wait_s, LONGEST_WAIT_S))
+        heard = 0 if news is None else news.count
+        found = client.xrange(self.name, _spelled(after), count=count + 1)
+        if found and _place(found[0][0]) == after:
+            del found[0]  # it still exists, so no later entry was trimmed
+        else:
+            saved = self._saved(client)
+            if saved > after:
+                return None
+            if found and saved < after:
+                self._check_there(after)
+                return []
+        entries = [(_place(entry), self._records_in(fields)) for entry, fields in found[:count]]
+        if len(entries) < count:
+            self._end = entries[-1][0] if entries else after, news, heard
+        return entries
+
+    def _wait(self, client: Client[bytes], after: Place, wait_s: float) -> None:
+        """Wait for an entry that follows `after`, the end of the journal at the last read."""
+        _, news, heard = self._end
+        if news is not None:
+            news.wait(heard, wait_s)
+            return
+        try:
+            client.xread({self.name: _spelled(after)}, 1, wait_s)
+        except ReplyError as error:
+            if error.code != "UNBLOCKED":  # CLIENT UNBLOCK only ends the wait early
+                raise
+
+    def _check_there(self, place: Place) -> None:
+        """Raise `Corrupt` if the entry `place` neither exists nor is covered by a snapshot.
+
+        The reads are linearizable, because a single node may briefly lack the entry after reverting to an older state.
+        """
+        client = self._client()
+        if not client.xrange(self.name, _spelled(place), _spelled(place)) and self._saved(client) < place:
+            raise Corrupt(
+                f"the journal {self.name} was deleted, or its cluster set back: it goes on behind the entry {_spelled(place)}, which "
+                "it does not have; start all programs again that follow it"
+            )
+
+    def _records_in(self, fields: Mapping[bytes, bytes]) -> dict[str, bytes]:
+        found: dict[str, bytes] = {}
+        for name, data in fields.items():
+            try:
+                record = data if self._seal is None else self._seal.open(data)
+                if self._seal is not None and name != _TOGETHER:
+                    raise Corrupt("a member has written it, and not as a record")
+            except Corrupt as error:
+                _events.error("record_refused", reason=str(error))
+                continue
+            try:
+                found |= _records.decode(record) if name == _TOGETHER else {name.decode(): record}
+            except ValueError as error:  # includes msgspec's errors
+                raise Corrupt(f"the journal {self.name} has an entry that is none ({error}); something else has written it") from error
+        return found
+
+    def _saved(self, client: Client[bytes]) -> Place:
+        """Return the ID of the last entry that the current snapshot covers."""
+        pointer = client.get(self._pointer)
+        return START if pointer is None else self._decode(pointer).place
+
+    def load(self) -> tuple[Place, bytes | None]:
+        """Return (last covered entry, data) of the current snapshot, or (START, None) if there is none.
+
+        Raises:
+            Unavailable: The snapshot was replaced during each of 10 attempts to read it.
+            Corrupt: Another program overwrote the pointer.
+        """
+        client = self._client(reads=True)
+        for _ in range(10):
+            stored = client.get(self._pointer)
+            if stored is None:
+                return START, None
+            pointer = self._decode(stored)
+            pieces = [client.lindex(pointer.state, number) for number in range(pointer.pieces)]
+            found = [piece for piece in pieces if piece is not None]
+            if len(found) == pointer.pieces:
+                return pointer.place, b"".join(found)
+        raise Unavailable(f"the checkpoint of {self.name} was replaced whenever it was read; try again")
+
+    def save(self, place: Place, state: bytes) -> bool:
+        """Store `state` as the snapshot up to `place` and trim older entries. Return False if it is not the newest."""
+        client = self._client()
+        key = f"{self.name}:{secrets.token_hex(8)}"
+        pieces = [state[start : start + _PIECE_BYTES] for start in range(0, len(state), _PIECE_BYTES)] or [b""]
+        for piece in pieces:
+            with client.transaction() as begun:
+                begun.rpush(key, piece)
+                begun.expire(key, _ORPHAN_SECONDS)
+
+        def replace(transaction: Transaction[bytes]) -> bool:
+            stored = transaction.now.get(self._pointer)
+            known = None if stored is None else self._decode(stored)
+            newer = known is None or known.place < place
+            if newer and transaction.now.llen(key) != len(pieces):
+                raise Unavailable(f"to save the state of {self.name} took more than {_ORPHAN_SECONDS} s; it was not saved")
+            if newer:
+                transaction.persist(key)
+                transaction.set(self._pointer, msgspec.json.encode(Checkpoint(place, key, len(pieces))))
+                transaction.xtrim(self.name, minid=_spelled(place))
+            if known is not None or not newer:
+                transaction.delete(known.state if newer and known is not None else key)
+            return newer
+
+        return client.transact(replace, self._pointer, key)  # retries if another process saved a snapshot meanwhile
+
+    def _decode(self, stored: bytes) -> Checkpoint:
+        try:
+            return msgspec.json.decode(stored, type=Checkpoint)
+        except msgspec.DecodeError as error:
+            raise Corrupt(f"the key {self._pointer} does not name a checkpoint ({error}); something else has written it") from error
+
+
+def _place(entry: bytes) -> Place:
+    ms, _, number = entry.partition(b"-")
+    return int(ms), int(number)
+
+
+def _spelled(place: Place) -> str:
+    return f"{place[0]}-{place[1]}"

@@ -1,0 +1,265 @@
+"""Notices that a node runs from an old copy of its data directory, and keeps that mark on disk until a leader has caught the node up.
+
+The evidence, any of which is enough:
+
+- the files were copied, or the log is shorter than the node had recorded (`storage.history`);
+- a peer remembers a start of this node that the directory does not, or a committed index that the log does not reach;
+- the operator says so.
+
+Nodes exchange what they remember in their `Health`. A start has a number that grows with the clock and ends in random bits: a plain
+counter would give the first start of a copy the same number as the first start that the copy missed. When the mark ends, the node begins a
+new list of starts, which voids what peers remember of the time before.
+
+What a marked node may do is decided by the core: see `raft.restored`.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+from structlog.typing import FilteringBoundLogger
+
+from raftkv.codec.history import MAX_STARTS, HistoryReport, PeerMemory
+from raftkv.errors import DiskFull
+from raftkv.raft import Raft
+from raftkv.raft.types import NodeId
+from raftkv.replica.interfaces import Shell
+from raftkv.storage.disk import Disk
+from raftkv.storage.history import History, Mark, load_history, store_history
+
+SAVE_MS: Final = 5_000
+"""How long log positions may go unsaved. Starts and the mark are saved at once."""
+CHECK_MS: Final = 20
+"""Interval at which a marked node checks whether the core has been caught up."""
+REMIND_MS: Final = 10_000
+"""Interval at which a marked node logs what it waits for."""
+_RANDOM_BITS: Final = 16
+
+
+class OldCopyGuard:
+    """Detects an old copy of one node's directory, and remembers the other members on their behalf.
+
+    Args:
+        raft: the node's core, before its first event.
+        disk: the data directory.
+        shell: runs writes off the event loop, and timers.
+        wall_ms: the wall clock.
+        rng: for the numbers of starts.
+        events: the node's log.
+    """
+
+    def __init__(
+        self, raft: Raft, disk: Disk, shell: Shell, wall_ms: Callable[[], int], rng: random.Random, events: FilteringBoundLogger
+    ) -> None:
+        self._raft = raft
+        self._disk = disk
+        self._shell = shell
+        self._wall_ms = wall_ms
+        self._rng = rng
+        self._events = events
+        self._saved = History()
+        """What the disk holds. Peers hear only of starts that are durable."""
+        self._starts = self._saved.starts
+        self._index = raft.durable_commit
+        self._peers: dict[NodeId, PeerMemory] = {}
+        self._mark: Mark | None = None
+        self._saving = False
+        self._save_planned = False
+        self._disk_full = False
+
+    def open(self, *, restored: bool = False, trust_copy: str | None = None) -> None:
+        """Examine the directory and record this start. Blocks.
+
+        Args:
+            restored: the operator says that the directory may be old.
+            trust_copy: the code of an alarm that the operator declares false.
+
+        Raises:
+            StorageError: the disk failed. A full disk is no failure: the write is retried.
+        """
+        raft = self._raft
+        self._saved, evidence = load_history(self._disk)
+        self._starts, self._mark = self._saved.starts, self._saved.mark
+        self._peers = {memory.node: memory for memory in self._saved.peers}
+        self._starts = (*self._starts, self._next_start())[-MAX_STARTS:]
+        if evidence is None and self._lacks(self._saved.index):
+            evidence = f"its log once reached entry {self._saved.index} and now ends at {raft.last_index}"
+        if evidence is None and restored and self._mark is None:
+            evidence = "it was started with the setting `restored`, which is meant for one start"
+        if evidence is not None:
+            self._mark = self._new_mark(evidence)
+        if self._mark is not None and self._mark.code == trust_copy:
+            self._events.warning("old_copy_trusted", reason=self._mark.reason)
+            self._end_mark()
+        elif trust_copy is not None:
+            self._events.warning("trust_copy_ignored", reason=f"there is no alarm with the code {trust_copy}; remove the setting")
+        if self._mark is not None:
+            self._raise_alarm(self._mark)
+        history = self._history()
+        try:
+            store_history(self._disk, history)
+        except DiskFull as error:
+            self._written(history, error)
+        else:
+            self._written(history, None)
+
+    def close(self) -> None:
+        """Save the history for the last time, when all other work in the directory has ended. Blocks.
+
+        Raises:
+            StorageError: the disk failed or is full. The previous history stays in force.
+        """
+        if self._mark is not None and self._raft.restored is None:
+            self._end_mark()
+        store_history(self._disk, replace(self._history(), stopped=True))
+
+    @property
+    def waiting(self) -> str:
+        """What a marked node waits for and what the operator can do; empty on any other node."""
+        raft, restored, mark = self._raft, self._raft.restored, self._mark or self._saved.mark
+        if mark is None or (restored is None and self._disk_full):
+            return ""
+        if restored is None:
+            return "the node has been caught up after a restore, and is saving that"
+        if raft.leader is not None and restored.is_term_current():
+            awaited = f"for {raft.leader} to catch it up"
+        elif raft.leader is not None:
+            awaited = f"for {', '.join(restored.silent())} to confirm that {raft.leader} still leads: start every voter"
+        elif missing := restored.unanswered():
+            awaited = f"for an answer from {', '.join(missing)}: start every voter"
+        elif newer := restored.newer_than(raft.last_index, raft.log.last_term):
+            awaited = f"for the election of a node with a newer log ({', '.join(newer)})"
+        else:
+            awaited = "for an election"
+        return (
+            f"the data directory may be an old copy: {mark.reason[:300]}. The node waits {awaited[:400]}. If the directory is current, "
+            f"or you accept losing the writes that it lacks, restart the node with --trust-copy {mark.code}"
+        )
+
+    # The exchange with peers.
+
+    def report(self) -> HistoryReport:
+        """Return what goes into this node's `Health`. A leader first notes what its followers have acknowledged."""
+        raft = self._raft
+        self._index = max(self._index, raft.durable_commit)
+        for node, progress in raft.progress().items():
+            memory, index = self._peers.get(node), min(progress.match, raft.committed)
+            if memory is not None and memory.incarnation == progress.incarnation and index > memory.index:
+                self._peers[node] = replace(memory, index=index)
+        self._save_later()
+        return HistoryReport(raft.incarnation, self._saved.starts, self._index, tuple(self._peers.values()), self.waiting)
+
+    def heard(self, node: NodeId, report: HistoryReport | None) -> None:
+        """Take the report in the `Health` of `node`. A release of format version 1 sends none."""
+        if report is None:
+            return
+        self._remember(node, report)
+        for memory in report.peers:
+            if (memory.node, memory.incarnation) == (self._raft.node, self._raft.incarnation):
+                self._compare(node, memory)
+
+    def peer_lost(self) -> None:
+        """A connection broke: save how far that peer had come, since it may return from a copy."""
+        self.report()
+        self._save()
+
+    def _remember(self, node: NodeId, report: HistoryReport) -> None:
+        if not self._raft.view.knows(node, report.incarnation):
+            return
+        known, index = self._peers.get(node), report.index
+        if known is not None and known.incarnation == report.incarnation and known.start >= report.starts[0]:
+            if known.start not in report.starts:
+                return  # the evidence stays until that node has saved its mark
+            index = max(index, known.index)
+        self._peers[node] = PeerMemory(node, report.incarnation, report.starts[-1], index)
+        if known is None or known.start != report.starts[-1]:
+            self._save()
+
+    def _compare(self, node: NodeId, memory: PeerMemory) -> None:
+        if memory.start < self._starts[0]:
+            return
+        if memory.start not in self._starts:
+            self._starts = tuple(sorted((*self._starts, memory.start)))[-MAX_STARTS:]
+            evidence = f"{node} remembers a start of this node that the directory does not"
+        elif self._mark is None and self._lacks(memory.index):
+            evidence = f"{node} remembers that its log reached entry {memory.index}, and it ends at {self._raft.last_index}"
+        else:
+            return
+        if self._mark is None:
+            self._mark = self._new_mark(evidence)
+            self._raise_alarm(self._mark)
+        self._save()
+
+    def _lacks(self, index: int) -> bool:
+        """Whether the log should reach `index` and does not. A log whose tail is uncertain has a known cause, and rules of its own."""
+        return index > self._raft.last_index and self._raft.suspect is None
+
+    # The mark.
+
+    def _next_start(self) -> int:
+        return max(self._starts[-1] + 1, self._wall_ms() << _RANDOM_BITS) + self._rng.getrandbits(_RANDOM_BITS)
+
+    def _new_mark(self, reason: str) -> Mark:
+        return Mark(f"copy-{self._rng.getrandbits(32):08x}", reason)
+
+    def _raise_alarm(self, mark: Mark) -> None:
+        self._raft.mark_restored()
+        self._events.warning("old_copy_suspected", reason=self.waiting, code=mark.code)
+        self._shell.after(CHECK_MS, lambda: self._check(CHECK_MS))
+
+    def _check(self, waited_ms: int) -> None:
+        if self._raft.restored is None:
+            self._events.info("old_copy_caught_up", last=self._raft.last_index)
+            self._end_mark()
+            self._save()
+            return
+        if waited_ms % REMIND_MS == 0:
+            self._events.warning("old_copy_waiting", reason=self.waiting)
+        self._shell.after(CHECK_MS, lambda: self._check(waited_ms + CHECK_MS))
+
+    def _end_mark(self) -> None:
+        self._mark = None
+        self._starts = (self._next_start(),)
+
+    # Saving.
+
+    def _history(self) -> History:
+        self._peers = {node: memory for node, memory in self._peers.items() if self._raft.view.member(node) is not None}
+        return History(self._starts, self._index, tuple(self._peers.values()), self._mark, stamp=self._saved.stamp)
+
+    def _save_later(self) -> None:
+        def save() -> None:
+            self._save_planned = False
+            self._save()
+
+        if not self._save_planned and self._history() != self._saved:
+            self._save_planned = True
+            self._shell.after(SAVE_MS, save)
+
+    def _save(self) -> None:
+        history = self._history()
+        if not self._saving and history != self._saved:
+            self._saving = True
+            self._shell.background(lambda: store_history(self._disk, history), lambda result: self._written(history, result))
+
+    def _written(self, history: History, error: BaseException | None) -> None:
+        self._saving = False
+        if isinstance(error, DiskFull):
+            if not self._disk_full:
+                self._events.warning("history_not_saved", reason=str(error))
+            self._disk_full = True
+            self._save_later()
+        elif error is not None:
+            raise error
+        else:
+            self._saved, self._disk_full = history, False
+            if _urgent(self._history()) != _urgent(history):
+                self._save()
+
+
+def _urgent(history: History) -> object:
+    """The part of a history that is saved without delay."""
+    return history.starts, history.mark, [memory.start for memory in history.peers]

@@ -1,0 +1,44 @@
+"""Logs when this node's wall clock disagrees with the voters' majority, and when that majority moves away from the log's clock."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from raftkv.kv.log_clock import LogClock
+
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
+
+WARN_MS: Final = 1_000
+"""A difference is logged when it has changed by this much since it was last logged."""
+
+
+class DriftLog:
+    """Reports each change of skew or drift once."""
+
+    def __init__(self, clock: LogClock, events: FilteringBoundLogger) -> None:
+        self._clock = clock
+        self._events = events
+        self._skew_ms = 0
+        self._drift_ms = 0
+
+    def check(self) -> None:
+        """Log what has changed. Called at every heartbeat."""
+        walls = self._clock.walls
+        if walls.median_range(walls.voter_bases().values()) is None:
+            return
+        skew_ms, drift_ms = self._clock.skew_ms, self._clock.drift_ms
+        if abs(skew_ms - self._skew_ms) > WARN_MS:
+            self._skew_ms = skew_ms
+            if abs(skew_ms) > WARN_MS:
+                reason = "this node's wall clock differs from that of the voters' majority; check its time synchronization"
+                self._events.warning("clock_skew", seconds=skew_ms / 1000, reason=reason)
+            else:
+                self._events.info("clock_skew_ended")
+        if abs(drift_ms - self._drift_ms) > WARN_MS:
+            self._drift_ms = drift_ms
+            if abs(drift_ms) > WARN_MS:
+                reason = "the voters' wall clocks differ from the log's clock; at machine version 1, absolute times are off by this much"
+                self._events.warning("clock_drift", seconds=drift_ms / 1000, reason=reason)
+            else:
+                self._events.info("clock_drift_ended")

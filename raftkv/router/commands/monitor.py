@@ -1,0 +1,81 @@
+"""MONITOR: who is shown what the clients of this node ask for.
+
+A request is shown as it arrives, before it is known what comes of it; what is for administrators is not, and no password, as in Redis. Who
+reads too slowly is disconnected by the server, as any client.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from raftkv.kv.commands.table import find_spec, find_subcommand
+from raftkv.kv.replies import OK, Reply, Simple
+from raftkv.router.connection import Connection, Handler
+from raftkv.router.interfaces import NodeFacts
+
+_SHOWN_BYTES: Final = 1024
+"""So much is shown of an argument: one may have megabytes, and there may be many who watch."""
+_SHOWN_ARGUMENTS: Final = 64
+"""So many are shown of a request with more."""
+_NAMES: Final = {"\\": r"\\", '"': r"\"", "\n": r"\n", "\r": r"\r", "\t": r"\t", "\a": r"\a", "\b": r"\b"}
+_SHOWN: Final = tuple(_NAMES.get(chr(byte), chr(byte) if 0x20 <= byte < 0x7F else f"\\x{byte:02x}") for byte in range(256))
+"""What is shown of each byte."""
+_REDACTED: Final = b"(redacted)"
+
+
+class Monitors:
+    """Those who watch. `facts` tells the time."""
+
+    def __init__(self, facts: Callable[[], NodeFacts]) -> None:
+        self._facts = facts
+        self.watching: dict[int, Connection] = {}
+        self.handlers: dict[str, Handler] = {"monitor": self._begin}
+
+    def _begin(self, connection: Connection, args: Sequence[bytes]) -> Reply:
+        self.watching[connection.id] = connection
+        return OK
+
+    def watches(self, connection: Connection) -> bool:
+        """Whether it is shown anything."""
+        return connection.id in self.watching
+
+    def forget(self, connection: Connection) -> None:
+        """Show it nothing more."""
+        self.watching.pop(connection.id, None)
+
+    def asked(self, connection: Connection, requests: Sequence[Sequence[bytes]]) -> None:
+        """A client asks for `requests`. Who watches is not shown himself."""
+        if self.watches(connection):
+            return
+        seconds, microseconds = divmod(self._facts().wall_us, 1_000_000)
+        for request in requests:
+            if _is_shown(request):
+                line = Simple(f"{seconds}.{microseconds:06} [0 {connection.address}] {_shown(request)}")
+                for one in self.watching.values():
+                    one.push(line)
+
+
+def _is_shown(request: Sequence[bytes]) -> bool:
+    spec = find_spec(request[0])
+    if spec is None:
+        return False
+    inside = find_subcommand(spec, request[1]) if len(request) > 1 else None
+    return "admin" not in (spec.flags if inside is None else inside.flags)
+
+
+def _shown(request: Sequence[bytes]) -> str:
+    shown = list(request[:_SHOWN_ARGUMENTS])
+    if len(shown) < len(request):
+        shown[-1] = b"... (%d more arguments)" % (len(request) - len(shown) + 1)
+    name = request[0].lower()
+    if name == b"auth":
+        shown[1:] = [_REDACTED] * (len(shown) - 1)
+    elif name == b"hello":
+        options = [argument.lower() for argument in shown]
+        shown = [_REDACTED if b"auth" in options[max(at - 2, 2) : at] else argument for at, argument in enumerate(shown)]
+    return " ".join(map(_quoted, shown))
+
+
+def _quoted(argument: bytes) -> str:
+    return f'"{"".join([_SHOWN[byte] for byte in argument[:_SHOWN_BYTES]])}"'

@@ -1,0 +1,642 @@
+"""The writes of this node's clients, from their arrival to their answer: the session that makes a retry apply once.
+
+A write waits in the queue until it can leave. Then consecutive ones are *sealed* into a `Group`: only there do they get their
+sequence numbers, and from there they may happen. What always holds:
+
+- Every number from 1 to the last one given out belongs to exactly one command of the session, for ever. Groups are sealed and
+  leave in the order of their numbers, and are sent again unchanged.
+- A command in the queue has no number and never left this node, so it can be dropped with a definite answer. A group that could not
+  leave is unsealed at once.
+- A sealed group stays in the window until the state machine has answered it, also when its clients were told UNCERTAIN or are gone:
+  later numbers cannot apply without it.
+- A command that the state machine deferred returns to the queue, and gets a new number (resubmission.py).
+
+Bulk writes may have to wait before they come into the queue (bulk.py).
+
+How a group leaves (proposed here, or forwarded to the leader) is not known here.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from itertools import islice, takewhile
+from typing import Final, Protocol
+
+import msgspec
+
+from raftkv.errors import InvariantBroken
+from raftkv.kv.batch import Group
+from raftkv.kv.command import Command
+from raftkv.kv.commands.table import decode_logged, encode_commands
+from raftkv.kv.deferral import count_applied, is_unconditional
+from raftkv.kv.replies import OK, Failure, Reply
+from raftkv.kv.state_machine import GroupReplies
+from raftkv.raft.types import Index, Term
+from raftkv.router.interfaces import MachinePort, RouterSettings
+from raftkv.router.overload.admission_queue import COMMAND_WEIGHT, Bulk
+from raftkv.router.overload.large_writes import BulkWrites
+from raftkv.router.writes.ack_levels import NOTHING, AckedByLeader
+from raftkv.router.writes.resubmission import Resubmission
+
+LATE = Failure("UNCERTAIN", "the time for this request is over and its outcome is not known; it may still happen")
+LOST = Failure("UNCERTAIN", "the outcome of this request was lost with its session; it may have happened")
+
+_BUSY_COMMANDS: Final = 8192
+"""Some tenths of a second, and enough for several groups that are large."""
+
+_BUSY_BYTES: Final = 32 << 20
+
+_SLOW_BYTES_PER_MS: Final = 64
+"""The slowest replication, about 0.5 Mbit/s, that is not taken for a stall."""
+
+
+class Asker(Protocol):
+    """Who is answered: a connection, or what stands for one."""
+
+    gave_up: bool
+
+    @property
+    def closed(self) -> bool:
+        """Whether nobody wants an answer any more."""
+
+    def writes_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
+        """The replies to consecutive writes, the first of which is request `ticket`; the entry `index` brought them, or 0."""
+
+
+class Run(msgspec.Struct, eq=False):
+    """Consecutive writes of one connection. `connection` is None once they were dropped, or their client has been told an outcome; `logged`
+    says that this was that the leader has them. `sender` is the connection's id."""
+
+    connection: Asker | None
+    ticket: int
+    count: int
+    deadline_ms: int
+    sender: int = 0
+    logged: bool = False
+
+    @property
+    def awaited(self) -> bool:
+        """Whether its client is there, and has not been told an outcome."""
+        return self.connection is not None and not self.connection.closed
+
+    def split(self, count: int) -> Run:
+        """Remove the first `count` writes, and return them as a run of their own."""
+        head = Run(self.connection, self.ticket, count, self.deadline_ms, self.sender)
+        self.ticket += count
+        self.count -= count
+        return head
+
+    def survives(self, verdict: Callable[[Run], Failure | None]) -> bool:
+        """Whether it is awaited, and `verdict` has nothing against it. If that has, the client is told."""
+        if not self.awaited:
+            self.connection = None
+        elif (failure := verdict(self)) is not None:
+            self.give_up(failure)
+        return self.awaited
+
+    def answer(self, replies: list[Reply], index: Index) -> None:
+        """Hand `replies`, which the entry `index` brought (0 for none), to the client, unless it has been told already."""
+        if self.connection is not None:
+            self.connection.writes_answered(self.ticket, replies, index)
+            self.connection = None
+
+    def give_up(self, failure: Failure) -> None:
+        """Tell the client `failure`, unless it has been told something already."""
+        connection = self.connection
+        if connection is not None:
+            self.answer([failure] * self.count, 0)
+            connection.gave_up = True
+
+
+class Sealed:
+    """A group of the window, and who waits for its replies."""
+
+    __slots__ = (
+        "commands",
+        "deadline_ms",
+        "first_sent_ms",
+        "group",
+        "logged",
+        "on_disk",
+        "runs",
+        "sent_ms",
+        "size",
+        "sizes",
+        "transmissions",
+        "undeferrable",
+    )
+
+    def __init__(self, group: Group, runs: list[Run], commands: list[Command], sizes: list[int], size: int) -> None:
+        self.group = group
+        self.runs = runs
+        self.commands = commands
+        self.sizes = sizes
+        self.size = size
+        self.deadline_ms: int | None = min([run.deadline_ms for run in runs])
+        self.logged = False
+        """Whether a client was told that the leader has some of it."""
+        self.on_disk: tuple[Index, Term] | None = None
+        """The index and term up to which this node, as leader, has synced a log that holds the group."""
+        self.undeferrable: int | None = None
+        """How many of its first commands cannot be deferred, unless an earlier group's are; None until somebody asks."""
+        self.first_sent_ms = 0
+        self.sent_ms = 0
+        self.transmissions = 0
+
+    def answer(self, replies: list[Reply], index: Index) -> None:
+        """Hand each client its part of `replies`, which the entry `index` brought, or one before it."""
+        runs = self.runs
+        if len(runs) == 1:
+            runs[0].answer(replies, index)
+            return
+        start = 0
+        for run in runs:
+            end = start + run.count
+            run.answer(replies[start:end], index)
+            start = end
+
+    def count_undeferrable(self) -> int:
+        """See `undeferrable`."""
+        if self.undeferrable is None:
+            if all(type(run.connection) is AckedByLeader for run in self.runs):
+                self.undeferrable = self.group.count
+            else:
+                self.undeferrable = sum(1 for _ in takewhile(is_unconditional, decode_logged(self.group.commands)))
+        return self.undeferrable
+
+    def keep_first(self, count: int) -> list[Run]:
+        """Keep the runs of the first `count` commands, and return the others."""
+        runs, self.runs = deque(self.runs), []
+        while count:
+            self.runs.append(runs.popleft() if runs[0].count <= count else runs[0].split(count))
+            count -= self.runs[-1].count
+        return list(runs)
+
+    def take_back_logged(self) -> None:
+        """What only an earlier leader was asked to have is not asked for again, for its client may have written the same anew since. If it
+        did not get into the log, it is lost. Nothing takes the place of it, under the same numbers."""
+        commands: list[Command] = list(decode_logged(self.group.commands))
+        start = 0
+        for run in self.runs:
+            if run.logged:
+                commands[start : start + run.count] = [NOTHING] * run.count
+            start += run.count
+        self.group = msgspec.structs.replace(self.group, commands=encode_commands(commands))
+        self.logged = False
+
+    def answer_all(self, failure: Failure) -> None:
+        """Tell every client that still waits the same."""
+        for run in self.runs:
+            run.give_up(failure)
+
+    def expire(self, now_ms: int) -> None:
+        """Tell the clients whose time is over that the outcome is not known."""
+        later: int | None = None
+        for run in self.runs:
+            if run.connection is None:
+                continue
+            if run.deadline_ms <= now_ms:
+                run.give_up(LATE)
+            elif later is None or run.deadline_ms < later:
+                later = run.deadline_ms
+        self.deadline_ms = later
+
+
+class OwnWrites:
+    """The queue, the session and its window.
+
+    Args:
+        settings: the bounds.
+        session: the first session, 16 random bytes.
+        new_session: draws another.
+        bulk: where bulk writes wait.
+    """
+
+    def __init__(self, settings: RouterSettings, session: bytes, new_session: Callable[[], bytes], bulk: BulkWrites) -> None:
+        self._settings = settings
+        self._new_session = new_session
+        self.session = session
+        self._next_sequence = 1
+        self._used_ms = 0
+        self._answered_ms = 0
+        self._bulk = bulk
+        self._commands: list[Command] = []
+        self._sizes: list[int] = []
+        self._runs: deque[Run] = deque()
+        self._queued_bytes = 0
+        self._queue_deadline_ms: int | None = None
+        self._window: deque[Sealed] = deque()
+        self._next = 0
+        """The first group of the window that has to be sent (again); everything before it is on its way."""
+        self._resume_ms = 0
+        self._pause_ms = settings.retry_ms
+        self._some_closed = False
+        self._news = False
+        self._early = False
+        """Whether somebody may be waiting for the leader's disk only."""
+        self._last_runs = 0
+        self._resubmission = Resubmission(settings.group_commands)
+
+    # What the router asks.
+
+    @property
+    def waiting(self) -> bool:
+        """Whether something has to be sent."""
+        return self._next < len(self._window) or bool(self._commands or self._bulk.commands)
+
+    @property
+    def awaits_log(self) -> bool:
+        """Whether something has to be sent, or is answered as soon as it is on this node's disk."""
+        return self.waiting or self._early
+
+    @property
+    def crowded(self) -> bool:
+        """Whether writes have been coming in several runs at a time, as from several clients, and do not fill a group yet."""
+        return (len(self._runs) > 1 or self._last_runs > 1) and len(self._commands) < self._settings.group_commands
+
+    @property
+    def queued(self) -> int:
+        """Commands without a sequence number."""
+        return len(self._commands) + self._bulk.commands
+
+    @property
+    def in_flight(self) -> int:
+        """Commands with a sequence number and without an answer."""
+        return sum(sealed.group.count for sealed in self._window)
+
+    @property
+    def awaited(self) -> bool:
+        """Whether the time of any of these is not over. Later nobody waits for them: their clients have been told UNCERTAIN."""
+        return any(sealed.deadline_ms is not None for sealed in self._window)
+
+    def busy(self) -> bool:
+        """Whether so many commands, or bytes, wait for an answer that more would only wait behind them. Those whose clients have been
+        told UNCERTAIN do not count: they stay for as long as nobody leads."""
+        commands, size = self._bulk.soon
+        commands += len(self._commands)
+        size += self._queued_bytes
+        for sealed in self._window:
+            if sealed.deadline_ms is not None:
+                commands += sealed.group.count
+                size += sealed.size
+        return commands >= _BUSY_COMMANDS or size >= _BUSY_BYTES
+
+    @property
+    def ahead(self) -> int:
+        """Groups that are on their way."""
+        return self._next
+
+    def paused(self, now_ms: int) -> bool:
+        """Whether a refusal or a loss is to be waited out."""
+        return now_ms < self._resume_ms
+
+    # Queueing.
+
+    def add(self, connection_id: int, run: Run, commands: list[Command], sizes: list[int]) -> None:
+        """Queue `run`, the consecutive writes `commands` of a connection, which have `sizes` bytes."""
+        if type(run.connection) is AckedByLeader:
+            self._early = True
+        run.sender = connection_id
+        size = sum(sizes)
+        bulk = Bulk(connection_id, run, commands, sizes, size, size + COMMAND_WEIGHT * len(commands))
+        if not self._bulk.holds_back(bulk):
+            self._let_in(bulk)
+
+    def _let_in(self, bulk: Bulk) -> None:
+        self.add_runs([bulk.run], bulk.commands, bulk.sizes, bulk.size, bulk.run.deadline_ms)
+
+    def add_runs(self, runs: list[Run], commands: list[Command], sizes: list[int], size: int, deadline_ms: int) -> None:
+        """Queue `runs`, of which `commands` are and which have the same deadline."""
+        self._news = True
+        self._runs += runs
+        self._commands += commands
+        self._sizes += sizes
+        self._queued_bytes += size
+        if self._queue_deadline_ms is None or deadline_ms < self._queue_deadline_ms:
+            self._queue_deadline_ms = deadline_ms
+
+    def take_news(self) -> bool:
+        """Whether writes have come since this was asked last."""
+        news, self._news = self._news, False
+        return news
+
+    def client_gone(self) -> None:
+        """A client disconnected: its queued writes are dropped before the next group is sealed."""
+        self._some_closed = True
+        self._bulk.client_gone()
+
+    def fail_queued(self, failure: Failure) -> None:
+        """Answer everything that never left with `failure`, which must be definite."""
+        self._sift(lambda run: failure)
+        self._bulk.sift(lambda run: failure)
+
+    def _sift(self, verdict: Callable[[Run], Failure | None]) -> None:
+        """Keep the runs of the queue for which `verdict` is None; answer the others with it; forget those of clients that left."""
+        commands: list[Command] = []
+        sizes: list[int] = []
+        runs: deque[Run] = deque()
+        deadline_ms: int | None = None
+        start = 0
+        for run in self._runs:
+            end = start + run.count
+            if run.survives(verdict):
+                commands += self._commands[start:end]
+                sizes += self._sizes[start:end]
+                runs.append(run)
+                deadline_ms = run.deadline_ms if deadline_ms is None else min(deadline_ms, run.deadline_ms)
+            start = end
+        self._commands, self._sizes, self._runs = commands, sizes, runs
+        self._queued_bytes = sum(sizes)
+        self._queue_deadline_ms = deadline_ms
+        self._some_closed = False
+
+    # Sending.
+
+    def take(self, now_ms: int) -> Sealed | None:
+        """The next group to send: one of the window that has to be sent again, else a new one. None when there is nothing.
+
+        The caller says what became of it: `transmitted` or `put_back`.
+        """
+        if self._window and self._window[0].transmissions and self._too_old(now_ms):
+            self._abandon()
+        if self._next < len(self._window):
+            sealed = self._window[self._next]
+        else:
+            if self._some_closed:
+                self._sift(lambda run: None)
+            if self._bulk.commands:
+                for bulk in self._bulk.let_in(now_ms):
+                    self._let_in(bulk)
+            if not self._commands or len(self._window) >= self._settings.window_groups:
+                return None
+            if self._resubmission.active:
+                if self._window:
+                    return None
+                self._resubmission.reorder(self._runs, self._commands, self._sizes)
+            sealed = self._seal(now_ms)
+            self._window.append(sealed)
+        self._next += 1
+        return sealed
+
+    def put_back(self, sealed: Sealed) -> None:
+        """`sealed`, the last one taken, did not leave this node."""
+        self._next -= 1
+        if self._window[self._next] is not sealed:
+            raise InvariantBroken(f"group {sealed.group.first} of the session was put back out of order")
+        if sealed.transmissions == 0:
+            self._window.pop()
+            self._next_sequence = sealed.group.first
+            self._commands[:0] = sealed.commands
+            self._sizes[:0] = sealed.sizes
+            self._runs.extendleft(reversed(sealed.runs))
+            self._queued_bytes += sealed.size
+            for run in sealed.runs:
+                if self._queue_deadline_ms is None or run.deadline_ms < self._queue_deadline_ms:
+                    self._queue_deadline_ms = run.deadline_ms
+
+    def transmitted(self, sealed: Sealed, now_ms: int) -> None:
+        """`sealed` may have left this node: from here on it may happen."""
+        if sealed.transmissions == 0:
+            sealed.first_sent_ms = now_ms
+            sealed.commands = []
+            sealed.sizes = []
+        sealed.transmissions += 1
+        sealed.sent_ms = self._used_ms = now_ms
+
+    def _seal(self, now_ms: int) -> Sealed:
+        settings = self._settings
+        if not self._window and self._next_sequence > 1 and now_ms - self._used_ms > settings.session_renewal_ms:
+            self._begin_session()
+        count, size = len(self._commands), self._queued_bytes
+        if count > self._resubmission.max_commands or size > settings.group_bytes:
+            count, size = self._cut()
+        encoded = encode_commands(self._commands[:count])
+        while len(encoded) > settings.max_entry_bytes and count > 1:  # many short arguments take more than they have
+            count //= 2
+            encoded, size = encode_commands(self._commands[:count]), sum(self._sizes[:count])
+        commands, sizes = self._commands[:count], self._sizes[:count]
+        del self._commands[:count], self._sizes[:count]
+        self._queued_bytes -= size
+        first = self._next_sequence
+        floor = (self._window[0].group.first if self._window else first) - 1
+        group = Group(0, self.session, first, floor, count, encoded)
+        self._next_sequence = first + count
+        runs = self._take_runs(count)
+        self._last_runs = len(runs)
+        return Sealed(group, runs, commands, sizes, size)
+
+    def _cut(self) -> tuple[int, int]:
+        """How many commands, of how many bytes together, the next group holds: at least one."""
+        size = 0
+        limit = self._settings.group_bytes
+        for count, one in enumerate(self._sizes[: self._resubmission.max_commands]):
+            if size + one > limit and count:
+                return count, size
+            size += one
+        return min(len(self._sizes), self._resubmission.max_commands), size
+
+    def _take_runs(self, count: int) -> list[Run]:
+        taken: list[Run] = []
+        if not self._commands:  # so these are all of them
+            taken += self._runs
+            self._runs.clear()
+            self._queue_deadline_ms = None
+            return taken
+        while count:
+            run = self._runs[0]
+            if run.count <= count:
+                taken.append(self._runs.popleft())
+                count -= run.count
+            else:
+                taken.append(run.split(count))
+                count = 0
+        if not self._runs:
+            self._queue_deadline_ms = None
+        return taken
+
+    # Trouble.
+
+    def resend(self) -> None:
+        """Everything unanswered has to be sent again, now: another leader, or another connection to it."""
+        for sealed in self._window:
+            sealed.on_disk = None
+            if sealed.logged:
+                sealed.take_back_logged()
+        self._bulk.leader_changed()
+        self._next = 0
+        self._resume_ms = 0
+        self._pause_ms = self._settings.retry_ms
+
+    def hold(self, now_ms: int) -> None:
+        """Send nothing for a while; longer each time in a row."""
+        if now_ms >= self._resume_ms:
+            self._resume_ms = now_ms + self._pause_ms
+            self._pause_ms = min(2 * self._pause_ms, self._settings.max_retry_ms)
+
+    def refused(self, session: bytes, first: int, now_ms: int) -> None:
+        """The leader did not take the group that begins with `first`: it and what follows have to be sent again."""
+        if session != self.session:
+            return
+        for position, sealed in enumerate(self._window):
+            if sealed.group.first == first:
+                self._next = min(self._next, position)
+                self.hold(now_ms)
+                return
+
+    def logged(self, index: Index, term: Term) -> None:
+        """This node leads in `term`, and all that is on its way is on its own disk, up to the entry `index`: answer those to whom that is
+        enough. The groups stay in the window until they have been applied."""
+        if not self._early:
+            return
+        for sealed in islice(self._window, self._next):
+            sealed.on_disk = index, term
+        self._acknowledge_on_disk()
+        self._early = self.waiting
+
+    def _acknowledge_on_disk(self) -> None:
+        """Acknowledge `RAFTKV.ACK leader` writes. One that follows a command which may be deferred could be deferred with it, and so waits
+        until that command is applied."""
+        for sealed in self._window:
+            if sealed.on_disk is None:
+                return
+            left = sealed.count_undeferrable()
+            for run in sealed.runs:
+                left -= run.count
+                if left >= 0 and type(run.connection) is AckedByLeader:
+                    run.connection.is_logged(*sealed.on_disk)
+                    run.answer([OK] * run.count, 0)
+                    run.logged = sealed.logged = True
+            if left < 0:
+                return
+
+    def check_stall(self, now_ms: int) -> None:
+        """Send everything again when nothing has been answered for `stall_ms` plus the time that it would take on a slow link.
+
+        A live connection loses nothing, and a broken connection or a new leader causes a resend at once. So this only covers a refusal
+        that the leader could not send, and can afford to wait.
+        """
+        if not self._next:
+            return
+        overdue_ms = now_ms - max(self._window[0].sent_ms, self._answered_ms) - self._settings.stall_ms
+        if overdue_ms >= 0 and overdue_ms >= sum(len(one.group.commands) for one in islice(self._window, self._next)) // _SLOW_BYTES_PER_MS:
+            self._next = 0
+
+    def expire(self, now_ms: int, unsent: Failure) -> None:
+        """Answer what has waited too long: `unsent`, which is definite, for what never left; UNCERTAIN for the rest."""
+        for sealed in self._window:
+            if sealed.deadline_ms is not None and sealed.deadline_ms <= now_ms:
+                sealed.expire(now_ms)
+        if self._window and self._too_old(now_ms):
+            self._abandon()
+        if self._some_closed or (self._queue_deadline_ms is not None and self._queue_deadline_ms <= now_ms):
+            self._sift(lambda run: unsent if run.deadline_ms <= now_ms else None)
+        self._bulk.expire(now_ms, unsent)
+
+    # Answers.
+
+    def answered(self, replies: GroupReplies, index: Index, now_ms: int) -> None:
+        """The state machine has come to a group of this session, in the entry `index`."""
+        if not self._window or replies.session != self.session or replies.first < self._window[0].group.first:
+            return
+        if replies.problem is not None:
+            self._rejected(replies, now_ms)
+            return
+        while self._window and self._window[0].group.first < replies.first:
+            self._pop().answer_all(LOST)
+            self._expect_deferrals()
+        if not self._window or self._window[0].group.first != replies.first:
+            return
+        given, expected = len(replies.replies), self._window[0].group.count
+        if given != expected:
+            raise InvariantBroken(f"the machine answered {given} of the {expected} commands from number {replies.first} on")
+        self._answer(self._pop(), replies.replies, index, now_ms)
+        self._used_ms = self._answered_ms = now_ms
+        self._pause_ms = self._settings.retry_ms
+
+    def _answer(self, sealed: Sealed, replies: list[Reply], index: Index, now_ms: int) -> None:
+        """Hand out the replies to `sealed`, which has left the window, and queue its deferred commands again."""
+        applied = count_applied(replies)
+        if applied < len(replies):
+            self._requeue(sealed, applied, now_ms)
+            replies = replies[:applied]
+        elif self._resubmission.active:
+            self._resubmission.fitted()
+        sealed.answer(replies, index)
+        if self._window and self._window[0].on_disk is not None:
+            self._acknowledge_on_disk()
+
+    def _requeue(self, sealed: Sealed, applied: int, now_ms: int) -> None:
+        """Return all but the first `applied` commands of `sealed` to the queue. The cluster is making progress, so every queued write gets
+        its full time again."""
+        self._expect_deferrals()
+        returned = sealed.keep_first(applied)
+        commands = decode_logged(sealed.group.commands)[applied:]
+        sizes = [len(encode_commands([command])) for command in commands]
+        runs = list(self._runs)
+        place = self._resubmission.deferred(sealed.runs, returned, runs)
+        start = sum(run.count for run in runs[:place])
+        self._commands[start:start] = commands
+        self._sizes[start:start] = sizes
+        self._runs = deque(runs[:place] + returned + runs[place:])
+
+        def extend(run: Run) -> None:
+            run.deadline_ms = max(run.deadline_ms, now_ms + self._settings.timeout_ms)
+
+        self._sift(extend)
+        self._bulk.sift(extend)
+        self._news = True
+
+    def _expect_deferrals(self) -> None:
+        """A command before the window was deferred, or may have been: then the whole window will be."""
+        for sealed in self._window:
+            sealed.undeferrable = 0
+
+    def _rejected(self, replies: GroupReplies, now_ms: int) -> None:
+        """The machine has not seen what comes before the group: that is sent again if it is here, else the session is lost."""
+        lowest = self._window[0].group.first
+        if (replies.problem == "gap" and lowest < replies.first) or (replies.problem == "unknown_session" and lowest == 1):
+            self._next = 0
+            self.hold(now_ms)
+        else:
+            self._abandon()
+
+    def _too_old(self, now_ms: int) -> bool:
+        """Whether the machine might have forgotten the session since the lowest group first left: then it must not be sent again,
+        for if it opens the session it would apply twice."""
+        return now_ms - self._window[0].first_sent_ms > self._settings.session_renewal_ms
+
+    def _pop(self) -> Sealed:
+        self._next = max(self._next - 1, 0)
+        return self._window.popleft()
+
+    def _abandon(self) -> None:
+        """The session cannot go on. What was in flight may have happened."""
+        while self._window:
+            self._pop().answer_all(LOST)
+        self._begin_session()
+
+    def _begin_session(self) -> None:
+        self.session = self._new_session()
+        self._next_sequence = 1
+
+    def state_jumped(self, machine: MachinePort, now_ms: int) -> None:
+        """A snapshot took the place of the state, and entries were skipped: look up what became of the window.
+
+        What the session says was applied is answered with the replies that it keeps; the rest is sent again. A session that the
+        state does not know was either not opened yet, or (only if it is old) forgotten with everything that it knew.
+        """
+        self._next = 0
+        last = machine.session_last(self.session)
+        if last is None:
+            if self._window and (self._window[0].group.first > 1 or self._too_old(now_ms)):
+                self._abandon()
+            return
+        while self._window and self._window[0].group.first + self._window[0].group.count - 1 <= last:
+            sealed = self._pop()
+            replies = machine.stored_replies(self.session, sealed.group.first, sealed.group.count)
+            if replies is None or len(replies) != sealed.group.count:
+                sealed.answer_all(LOST)
+                self._expect_deferrals()
+            else:
+                self._answer(sealed, replies, machine.applied_index, now_ms)

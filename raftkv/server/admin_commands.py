@@ -1,0 +1,107 @@
+"""What an operator may ask of a node, through any client: how the cluster is, another leader, other members."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from raftkv.codec.peer_messages import Transfer
+from raftkv.errors import Busy, InvalidRequest, NotLeader, Unavailable
+from raftkv.raft import Role
+from raftkv.raft.changes import Change
+from raftkv.raft.types import Index, Member, NodeId
+from raftkv.replica.replica import Replica
+from raftkv.server.settings import Address, check_name
+from raftkv.server.status import Reporter
+
+
+class Operations:
+    """Does it.
+
+    Args:
+        replica: the replica of this node.
+        reporter: knows how the cluster is.
+        send: sends a frame to a node; False when it surely was not sent.
+    """
+
+    def __init__(self, replica: Replica, reporter: Reporter, send: Callable[[NodeId, object], bool]) -> None:
+        self._replica = replica
+        self._reporter = reporter
+        self._send = send
+
+    def status(self) -> bytes:
+        """The cluster as this node sees it, in JSON."""
+        return self._reporter.status_json()
+
+    def transfer(self, to: NodeId | None) -> None:
+        """See `OperationsPort`."""
+        raft = self._replica.raft
+        if raft.role is Role.LEADER:
+            self._replica.transfer_leadership(to)
+            return
+        if to is not None and to not in raft.view.voting:
+            raise InvalidRequest(f"{to} is not a voter; the voters are {', '.join(sorted(raft.view.voting))}")
+        if to is not None and to == raft.leader:
+            raise InvalidRequest(f"{to} leads already")
+        if raft.leader is None or not self._send(raft.leader, Transfer(to or "")):
+            raise Unavailable("there is no leader to ask")
+
+    def change(self, at: Index, steps: Sequence[tuple[str, str]]) -> Index:
+        """See `OperationsPort`."""
+        raft = self._replica.raft
+        if raft.role is not Role.LEADER:
+            raise NotLeader(raft.leader)
+        if at != raft.membership.index:
+            raise Busy(f"the membership has changed since entry {at}: it is now that of entry {raft.membership.index}; look again")
+        voters, joining, removed = [], [], []
+        standbys: list[Member] = []
+        leases: bool | None = None
+        paused: bool | None = None
+        for verb, argument in steps:
+            name, _, address = argument.partition("=")
+            known = raft.view.member(name)
+            if verb == "leases":
+                leases = _switch(verb, argument)
+            elif verb == "autopilot":
+                paused = not _switch(verb, argument)
+            elif verb == "add" and known is None:
+                check_name(name, what="a new member")
+                joining.append(Member(name, 0, str(Address.parse(address, what=f"the address of {name}"))))
+            elif verb == "add":
+                raise InvalidRequest(f"{name} is a member already")
+            elif known is None:
+                raise InvalidRequest(f"{name} is no member; the members are {', '.join(raft.view.nodes)}")
+            elif verb == "replace":
+                (standbys if name in raft.configuration.standbys else joining).append(self._successor(known))
+            elif verb == "promote":
+                voters.append(Member(name))
+            elif verb == "demote":
+                standbys.append(Member(name))
+            elif verb == "remove":
+                removed.append(name)
+            else:
+                raise InvalidRequest(f"{verb} is none of add, remove, replace, promote, demote, leases and autopilot")
+        change = Change(
+            voters=tuple(voters),
+            joining=tuple(joining),
+            standbys=tuple(standbys),
+            removed=tuple(removed),
+            lease_reads=leases,
+            autopilot_paused=paused,
+        )
+        return self._replica.propose_change(change).index
+
+    def _successor(self, member: Member) -> Member:
+        """The node that has come under the name of `member`, with another data directory."""
+        progress = self._replica.raft.progress().get(member.id)
+        incarnation = progress.incarnation if progress is not None else 0
+        if incarnation in (0, member.incarnation):
+            raise InvalidRequest(
+                f"no other node has come under the name {member.id}: start it with an empty data directory and --join, then replace it"
+            )
+        return Member(member.id, incarnation)
+
+
+def _switch(what: str, text: str) -> bool:
+    if text not in ("on", "off"):
+        raise InvalidRequest(f"{what} can be on or off, not {text}")
+    return text == "on"

@@ -1,0 +1,72 @@
+"""The state machine of a simulated node, which the judge watches."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from raftkv.kv.command import Command
+from raftkv.kv.replies import Reply
+from raftkv.kv.state_machine import KvMachine, MachineView, Position, Turns
+from raftkv.kv.store import Ranges, Store, Writes
+from raftkv.raft.types import EntryKind, Index
+from raftkv.sim.checkers.divergence import STRAY_ROW
+from raftkv.sim.trace import Violation
+
+if TYPE_CHECKING:
+    from raftkv.sim.node import SimNode
+
+
+_STEPS_PER_TURN: Final = 100
+"""So few that entries take several turns, and anything may happen between them."""
+
+
+class WatchedMachine(KvMachine):
+    """The machine, which tells the judge what it is about to apply, serves nothing while it is fenced, and miscalculates when its node is
+    to."""
+
+    def __init__(self, store: Store, node: SimNode) -> None:
+        self._node = node
+        self._slip: Callable[[Index], None] | None = None
+        """It has miscalculated the entry that it is about to write; told which."""
+        entry_load = node.world.tuning.entry_load
+        super().__init__(store, supported_version=node.supported_version, steps_per_turn=_STEPS_PER_TURN, entry_load=entry_load)
+
+    def apply_in_turns(self, index: int, term: int, payload: bytes) -> Turns:
+        self._node.world.watch.applies(self._node, index, term, EntryKind.BATCH, payload)
+        return super().apply_in_turns(index, term, payload)
+
+    def apply_empty(self, index: int, term: int, configuration: bytes | None = None) -> None:
+        self._node.world.watch.applies(self._node, index, term, EntryKind.NOOP, configuration)
+        super().apply_empty(index, term, configuration)
+
+    def read(self, command: Command, now_ms: int = 0) -> Reply:
+        self._check_serves()
+        return super().read(command, now_ms)
+
+    def view(self) -> MachineView:
+        self._check_serves()
+        return super().view()
+
+    def _check_serves(self) -> None:
+        fenced = self._node.replica.raft.fenced
+        if fenced is not None:
+            raise Violation("fenced", f"{self._node.name} reads its state for somebody, and is fenced: {fenced}")
+
+    def _position_after(
+        self, index: int, term: int, clock_ms: int, sessions_ms: int, version: int, writes: Writes, cleared: Ranges
+    ) -> Position:
+        self._slip = self._node.slip
+        if self._slip is not None:
+            writes[STRAY_ROW] = index.to_bytes(8, "big") + self._node.name.encode()
+        position = super()._position_after(index, term, clock_ms, sessions_ms, version, writes, cleared)
+        # Told before it is written: it may be there when the node starts again that dies in this.
+        self._node.world.watch.astray.computed(self._node.name, self.digest, position.digest, self._slip is not None)
+        return position
+
+    def _commit(self, position: Position, write: Callable[[], None]) -> None:
+        super()._commit(position, write)
+        slip, self._slip = self._slip, None
+        if slip is not None:
+            self._node.slip = None
+            slip(position.index)

@@ -1,0 +1,49 @@
+"""Checks the machine versions in the committed log against the releases and settings of the simulated machines."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Protocol
+
+from raftkv.kv.versions import FIRST_VERSION
+from raftkv.raft.types import Index, Member, NodeId
+from raftkv.sim.trace import Violation
+
+
+class Installation(Protocol):
+    """What is installed on a machine; see `sim.env.host.Host`."""
+
+    supported_version: int
+    max_version: int
+
+
+class VersionChecker:
+    """Is given each committed entry once, in order. Every method raises `Violation` when a rule of `raftkv.membership.upgrade` is broken."""
+
+    def __init__(self) -> None:
+        self.machines: Mapping[NodeId, Installation] = {}
+        self.version = FIRST_VERSION
+        """The version of the newest batch."""
+        self.members: tuple[Member, ...] = ()
+        """The members in the newest configuration."""
+
+    def check_batch(self, index: Index, version: int) -> None:
+        """The version never falls, and rises only as far as every member supports and allows."""
+        if version < self.version:
+            raise Violation("version order", f"entry {index} has version {version}, after an entry of version {self.version}")
+        if version > self.version:
+            self.version = version
+            self._check_support(index)
+            holding = [member.id for member in self.members if self.machines[member.id].max_version < version]
+            if holding:
+                raise Violation("version held", f"entry {index} raises the version to {version} while {holding} hold it back")
+
+    def check_configuration(self, index: Index, members: tuple[Member, ...]) -> None:
+        """No node becomes a member that cannot apply the log."""
+        self.members = members
+        self._check_support(index)
+
+    def _check_support(self, index: Index) -> None:
+        outdated = [member.id for member in self.members if self.machines[member.id].supported_version < self.version]
+        if outdated:
+            raise Violation("version supported", f"at entry {index} the members {outdated} do not support version {self.version}")

@@ -1,0 +1,165 @@
+"""The faults of a storm: each firing of the plan at its time, and the end of all of them.
+
+The calm has two parts. First only a *core* is healed, a majority of nodes that have lost nothing: these run, hear each other, and have
+prompt disks. Each of the others is as bad off as the seed says, for as long as that part lasts. Then everything is healed. Where the
+members change, the core is a majority in every configuration that may still decide.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import combinations
+from random import Random
+from typing import Final
+
+from raftkv.raft import Raft
+from raftkv.raft.types import SnapshotMeta
+from raftkv.sim.env.network import CALM
+from raftkv.sim.faults import disk, membership, network, process, upgrades
+from raftkv.sim.faults.base import Storm
+from raftkv.sim.faults.plan import Firing, choices, stream
+from raftkv.sim.node import SimNode
+
+KINDS: Final[dict[str, Callable[[Storm, Random], None]]] = {
+    "kill": process.kill,
+    "power": process.power,
+    "blackout": process.blackout,
+    "crash_in_operation": process.crash_in_operation,
+    "crash_at_point": process.crash_at_point,
+    "pause": process.pause,
+    "transfer": process.transfer,
+    "compact": process.compact,
+    "clock_jump": process.clock_jump,
+    "clock_rate": process.clock_rate,
+    "partition": network.partition,
+    "one_way": network.one_way,
+    "partial": network.partial,
+    "reset": network.reset,
+    "slow_disk": disk.slow_disk,
+    "hung_disk": disk.hung_disk,
+    "disk_error": disk.disk_error,
+    "read_error": disk.read_error,
+    "full_disk": disk.full_disk,
+    "lose_state": disk.lose_state,
+    "wipe": disk.wipe,
+    "rot_log": disk.rot_log,
+    "rot_hard_state": disk.rot_hard_state,
+    "rot_identity": disk.rot_identity,
+    "rot_manifest": disk.rot_manifest,
+    "rot_state": disk.rot_state,
+    "rot_snapshot": disk.rot_snapshot,
+    "diverge": process.diverge,
+    "join": membership.join,
+    "remove": membership.remove,
+    "replace": membership.replace,
+    "promote": membership.promote,
+    "demote": membership.demote,
+    "reshape": membership.reshape,
+    "upgrade": upgrades.upgrade,
+    "roll_back": upgrades.roll_back,
+    "restore": disk.restore,
+}
+"""What each kind of `swarm.Rates` does."""
+
+MESSAGE_FAULTS: Final = ("loss", "duplication", "reordering", "refusal", "held")
+"""What the network does to single messages, and counts."""
+
+
+class Faults(Storm):
+    """Makes the faults of one cluster, and ends them."""
+
+    def begin(self, firings: Sequence[Firing]) -> None:
+        """Let the storm begin."""
+        self.network.faults = self.swarm.network
+        for firing in firings:
+            self.schedule.after(firing.at_ms * 1_000, lambda firing=firing: self._happen(firing))  # type: ignore[misc]
+        if self.swarm.leases:
+            membership.allow_leases(self)
+
+    def _happen(self, firing: Firing) -> None:
+        if not self.calm:
+            KINDS[firing.kind](self, choices(self._seed, firing))
+
+    def end(self, formed: bool) -> list[SimNode]:
+        """The storm is over. Choose the core and heal it, and tell what it is: all nodes if the cluster has not `formed`, because
+        that takes all of them."""
+        self.calm = True
+        self.aims.clear()
+        self.network.faults = CALM
+        rng = stream(self._seed, "core")
+        core = self._core(rng) if formed else self.nodes
+        for node in self.nodes:
+            if node not in core:
+                self._leave_out(node, rng)
+        for node in core:
+            self._heal(node)
+        outside = {node.name for node in self.nodes if node not in core and node.name in self._cut_off}
+        for one in self.nodes:
+            for other in self.nodes:
+                if one is not other and not {one.name, other.name} & outside:
+                    self.network.mend(one.name, other.name)
+        return core
+
+    def _core(self, rng: Random) -> list[SimNode]:
+        """A majority that can do without the others: of nodes that have lost nothing, or, where there is one, of a kind that is the
+        hardest: some have no state, and their logs hold all that the others need."""
+        if self.members is not None:
+            return self.members.core(rng)
+        majority = len(self.nodes) // 2 + 1
+        hard = [chosen for chosen in combinations(self.nodes, majority) if _lacks_only_states(chosen)]
+        if hard and majority < len(self.nodes):
+            return list(rng.choice(hard))
+        whole = [node for node in self.nodes if not node.impaired]
+        return sorted(rng.sample(whole, majority), key=lambda node: node.name) if len(whole) > majority else whole
+
+    def _leave_out(self, node: SimNode, rng: Random) -> None:
+        """`node` is of no use to the core: dead, cut off, paused, or slow. Who is no member is not slow, for it would soon be one, and
+        needed."""
+        how = rng.choice(("dead", "cut off", "paused", "slow"))
+        if self.members is not None and node.name not in self.member_names:
+            how = "dead"
+        self.trace.note(node.name, "left out", how)
+        self.left_out.add(node.name)
+        node.crash_in, node.rots_snapshot, node.slip = None, None, None
+        match how:
+            case "dead":
+                node.kill()
+            case "cut off":
+                self._cut_off.add(node.name)
+                for other in self.nodes:
+                    if other is not node:
+                        self.network.cut(node.name, other.name)
+                        self.network.cut(other.name, node.name)
+            case "paused":
+                node.pause()
+            case _:
+                node.disk_pace = "slow_disk"
+
+    def heal(self) -> None:
+        """Undo everything, and start every node that is down."""
+        self.network.heal()
+        self.left_out.clear()
+        for node in self.nodes:
+            self._heal(node)
+
+    def _heal(self, node: SimNode) -> None:
+        node.disk_pace = ""
+        node.crash_in, node.rots_snapshot, node.slip = None, None, None
+        node.disk.capacity_bytes = None
+        node.disk.disarm()
+        node.resume()
+        node.start()
+
+
+def _lacks_only_states(nodes: Sequence[SimNode]) -> bool:
+    """Whether some of these nodes have lost their states, not all, and their logs go back far enough to bring every other up to date."""
+    if not all(node.serves and not node.wiped and not node.astray and node.replica.raft.counts for node in nodes):
+        return False
+    rafts = [node.replica.raft for node in nodes]
+    fenced = [raft for raft in rafts if raft.fenced is not None]
+    return 0 < len(fenced) < len(rafts) and all(_meets(raft.log.begin, other) for raft in fenced for other in rafts)
+
+
+def _meets(begin: SnapshotMeta, other: Raft) -> bool:
+    """Whether a log that begins after `begin` and goes on far enough brings `other` up to date without a snapshot."""
+    return begin.index <= other.log.begin.index or other.log.term_at(begin.index) == begin.term

@@ -1,0 +1,73 @@
+"""Rolling upgrades in the simulator: operators install the new release one node at a time, hold the version back, and roll back.
+
+The old release is simulated by this code with `supported_version` 1. Operators follow docs/upgrading.md: they roll back only a member that
+holds the version, and only while the cluster is at version 1.
+"""
+
+from __future__ import annotations
+
+import random
+
+from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
+from raftkv.sim.faults.base import Storm
+from raftkv.sim.node import SimNode
+from raftkv.sim.trace import Violation
+
+HOLDING = 0.5
+"""The share of upgrades after which the node holds the version back."""
+
+RAISE_MS = 10_000
+"""Simulated time within which an idle, fully upgraded cluster must have raised its version."""
+
+
+def upgrade(storm: Storm, rng: random.Random) -> None:
+    """One node is restarted with the new release, or without its version limit."""
+    pending = [node for node in storm.nodes if node.max_version < MACHINE_VERSION]
+    if pending:
+        node = rng.choice(pending)
+        holds = node.supported_version < MACHINE_VERSION and rng.random() < HOLDING
+        storm.fired(node, "upgrade", *(["holding the version"] if holds else []))
+        _install(node, MACHINE_VERSION, FIRST_VERSION if holds else MACHINE_VERSION)
+
+
+def roll_back(storm: Storm, rng: random.Random) -> None:
+    """A member that holds the version back is restarted with the old release."""
+    checker = storm.machines[0].world.watch.versions
+    members = {(member.id, member.incarnation) for member in checker.members}
+    holding = [node for node in storm.nodes if node.max_version < node.supported_version and (node.name, node.incarnation) in members]
+    if holding and checker.version == FIRST_VERSION:
+        node = rng.choice(holding)
+        storm.fired(node, "roll_back")
+        _install(node, FIRST_VERSION, FIRST_VERSION)
+
+
+def upgrade_refused(storm: Storm) -> None:
+    """Upgrade the nodes that the cluster has left behind, as its refusal tells operators to."""
+    for node in storm.nodes:
+        if node.supported_version < node.world.watch.versions.version:
+            _install(node, MACHINE_VERSION, MACHINE_VERSION)
+
+
+def finish_upgrade(storm: Storm) -> None:
+    """Upgrade every remaining node of a healthy, idle cluster, and wait for the version to rise.
+
+    Raises:
+        Violation: it does not rise, although every member runs with its own data.
+    """
+    for node in storm.nodes:
+        if node.max_version < MACHINE_VERSION:
+            _install(node, MACHINE_VERSION, MACHINE_VERSION)
+            node.start()
+    checker, schedule = storm.machines[0].world.watch.versions, storm.schedule
+    if {(member.id, member.incarnation) for member in checker.members} - {(node.name, node.incarnation) for node in storm.nodes}:
+        return
+    deadline_us = schedule.now_us + RAISE_MS * 1_000
+    while checker.version < MACHINE_VERSION:
+        if schedule.now_us > deadline_us:
+            raise Violation("version raised", f"every member is upgraded, and after {RAISE_MS} ms the version is still {checker.version}")
+        schedule.run_until(schedule.now_us + 50_000)
+
+
+def _install(node: SimNode, supported_version: int, max_version: int) -> None:
+    node.kill()
+    node.supported_version, node.max_version = supported_version, max_version

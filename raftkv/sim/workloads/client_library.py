@@ -1,0 +1,385 @@
+"""Programs that use the client library in a simulated cluster: the real core of `raftkv.client`, with the simulated network under it.
+
+Each has one lane of a client and a counter that nobody else changes. It sends increments and reads, alone and in pipelines, to whatever
+node the library chooses, and what it is told must be true:
+
+- An increment that was answered happened once, in order, after all that was answered before it.
+- One that was refused never happens; one that is uncertain happens once or not at all.
+- A read sees everything that was answered before it, and nothing that was asked for after it.
+
+Now and then a program adds one to a number that all of them share, in a transaction: it watches the number, reads it, and writes what it
+read and one more, besides an increment of its own counter. That happens once or not at all, and not if another program was faster: so the
+number counts the transactions that happened. A DEL of a *tag*, a key that never exists, tells the model which transaction it is.
+
+Every other program reads in a session, at whatever node chance chooses, and it must be as true.
+
+All of them push to one queue and pop from it, waiting where it is empty. An element is told to one of them, once; one that was popped and
+told to nobody was taken by a call whose outcome is uncertain.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Generator, Sequence
+from typing import Any, Protocol
+
+from raftkv.client.command import AnyCommand, blocking, read, write
+from raftkv.client.load_balancing import AtRandom
+from raftkv.client.options import PLAIN, View
+from raftkv.client.protocol import Broken, Close, Core, Effect, Exchange, Lane, Open, Outcome, Pause
+from raftkv.client.replies import Answer, as_done, as_integer, as_popped, as_string_or_none
+from raftkv.client.transaction import Attempt
+from raftkv.client.url import Address, Settings
+from raftkv.codec.resp import RequestLimits, RequestParser
+from raftkv.errors import RaftkvError, Refused, ReplyError, WatchFailed
+from raftkv.kv.replies import Failure, Muted, Named, NoArray, Pairs, Pushes, Reply, SetReply, Simple, Verbatim
+from raftkv.sim.checkers.model import POPPED, TAG, Model
+from raftkv.sim.env.clock import Schedule
+from raftkv.sim.node import SimNode
+from raftkv.sim.trace import Trace, Violation
+
+PORT = 7000
+TIMEOUT_S = 2.0
+THINK_US = (1_000, 80_000)
+DELAY_US = (100, 3_000)
+"""How long it takes until a node has a connection or a request, or the library an answer."""
+MOST_COMMANDS = 8
+TRANSACTIONS = 0.3
+"""The share of calls that are transactions."""
+QUEUED = 0.25
+"""The share of calls that push to the queue or pop from it."""
+WAIT_S = 0.3
+QUEUE = b"library:queue"
+"""What all programs work off."""
+SHARED = b"library:all"
+"""The number that all programs count in transactions."""
+
+
+SESSION = View(reads="session", spread=AtRandom())
+
+
+class Nodes(Protocol):
+    """Where the nodes are found."""
+
+    @property
+    def running(self) -> list[SimNode]: ...
+
+
+def addresses(names: tuple[str, ...]) -> tuple[Address, ...]:
+    """Where the library is told that the nodes are."""
+    return tuple(Address(name, PORT) for name in names)
+
+
+class Library:
+    """One program, its lane and its connection.
+
+    Args:
+        number: tells it from the others.
+        core: the client that it shares with them.
+        schedule, trace, rng, model: of the simulation.
+        nodes: where the nodes are found.
+        connect: draws the number of a connection whose replies are to come here.
+    """
+
+    def __init__(
+        self,
+        number: int,
+        core: Core,
+        schedule: Schedule,
+        trace: Trace,
+        rng: random.Random,
+        model: Model,
+        nodes: Callable[[], Nodes],
+        connect: Callable[[Library], int],
+    ) -> None:
+        self.key = b"library:%d" % number
+        self.stopped = False
+        self.answered = 0
+        """Increments that were answered."""
+        self.counted = 0
+        """Transactions that were answered."""
+        self.possible = 0
+        """Transactions that may have happened."""
+        self.popped: list[bytes] = []
+        """What it was told to have popped."""
+        self.lost = 0
+        """Pops that may have taken an element without telling."""
+        self._model = model
+        self._pushed = 0
+        self._seen = 0
+        self._transactions = 0
+        self._core = core
+        self._lane: Lane = core.lane()
+        self._view = SESSION if number % 2 else PLAIN
+        self._schedule = schedule
+        self._trace = trace
+        self._rng = rng
+        self._nodes = nodes
+        self._connect = connect
+        self._node: SimNode | None = None
+        self._connection = 0
+        self._commands: list[AnyCommand] = []
+        self._flow: Generator[Effect, Outcome, list[Any]] | None = None
+        self._answers: list[Answer] = []
+        self._awaited = 0
+        self._timer = 0
+        self._highest = 0
+        self._possible = 0
+
+    def begin(self) -> None:
+        """Think, and then make a call."""
+        self._schedule.after(self._rng.randint(*THINK_US), self._call)
+
+    def waits_for(self, node: SimNode) -> int:
+        """How many answers of `node` it waits for."""
+        return self._awaited - len(self._answers) if node is self._node else 0
+
+    # A call.
+
+    def _call(self) -> None:
+        if self.stopped:
+            return
+        rng = self._rng
+        count = 1 if rng.random() < 0.5 else rng.randint(2, MOST_COMMANDS)
+        increment: AnyCommand = write(as_integer, "INCR", self.key)
+        look: AnyCommand = read(as_string_or_none, "GET", self.key)
+        if rng.random() < TRANSACTIONS:
+            self._flow = self._transaction(increment)
+        else:
+            if rng.random() < QUEUED:
+                self._commands = [self._push() if rng.random() < 0.5 else blocking(as_popped, WAIT_S, "BLPOP", QUEUE)]
+            else:
+                self._commands = [increment if rng.random() < 0.7 else look for _ in range(count)]
+            if self._view == SESSION:
+                self._take_place()
+            self._flow = self._core.perform(self._lane, self._commands, TIMEOUT_S, self._view)
+        self._go_on(None)
+
+    def _take_place(self) -> None:
+        """Have a connection to the node that the call is for, or none, as the pool of a client does."""
+        aim = self._core.aim(self._commands, self._view)
+        if aim not in (None, self._lane.address):
+            self._leave()
+            self._lane.address, self._lane.aim = None, aim
+
+    def _push(self) -> AnyCommand:
+        self._pushed += 1
+        return write(as_integer, "RPUSH", QUEUE, b"%s:%d" % (self.key, self._pushed))
+
+    def _transaction(self, increment: AnyCommand) -> Generator[Effect, Outcome, list[Any]]:
+        """Count one more in the shared number. Returns no outcomes: what was told is judged here."""
+        attempt = Attempt(self._core, self._lane, (SHARED,), TIMEOUT_S)
+        begun = yield from attempt.begin()
+        looked = begun if isinstance(begun, RaftkvError) else (yield from attempt.look(read(as_string_or_none, "GET", SHARED)))
+        if isinstance(looked, RaftkvError) or isinstance(looked[0], RaftkvError):
+            self._judge_step(looked if isinstance(looked, RaftkvError) else looked[0])
+            return []
+        before = int(looked[0] or 0)
+        if before < self._seen:
+            raise Violation("counters", f"{SHARED!r} of the libraries is {before} after {self._seen}")
+        self._transactions += 1
+        tag = b"%slibrary:%s:%d" % (TAG, self.key, self._transactions)
+        commands = [write(as_done, "SET", SHARED, before + 1), increment, write(as_integer, "DEL", tag)]
+        self._commands = [increment]
+        self.possible += 1
+        outcomes = yield from attempt.commit(commands)
+        self._commands = []
+        self._judge_transaction(tag, before, outcomes)
+        return []
+
+    def _go_on(self, outcome: Outcome) -> None:
+        """Hand `outcome` to the core, and carry out what it wants next."""
+        if self._flow is None:
+            return
+        try:
+            effect = self._flow.send(outcome)
+        except StopIteration as stop:
+            self._flow = None
+            self._judge(stop.value)
+            self.begin()
+            return
+        match effect:
+            case Open(address):
+                self._leave()
+                self._later(lambda: self._open(address.host))
+            case Close():
+                self._leave()
+                self._later(lambda: self._go_on(None))
+            case Pause(seconds):
+                self._schedule.after(int(seconds * 1_000_000) + 1, lambda: self._go_on(None))
+            case Exchange(data, count, timeout_s):
+                self._answers, self._awaited = [], count
+                self._timer = self._schedule.after(int(timeout_s * 1_000_000) + 1, lambda: self._end_exchange("no answer in time"))
+                requests = RequestParser(RequestLimits()).feed(data)
+                connection = self._connection
+                self._later(lambda: self._ask(connection, requests))
+
+    def _later(self, action: Callable[[], None]) -> None:
+        self._schedule.after(self._rng.randint(*DELAY_US), action)
+
+    def _open(self, name: str) -> None:
+        node = next((node for node in self._nodes().running if node.name == name), None)
+        if node is None:
+            self._go_on(Broken("the node does not run"))
+            return
+        self._node, self._connection = node, self._connect(self)
+        node.open_client(self._connection)
+        self._go_on(None)
+
+    def _leave(self) -> None:
+        node, self._node = self._node, None
+        if node is not None:
+            node.close_client(self._connection)
+
+    def _ask(self, connection: int, requests: list[list[bytes]]) -> None:
+        if connection != self._connection:  # it broke while they were on their way, and the client has another by now
+            return
+        if self._node is None:
+            self._end_exchange("the node died")
+        else:
+            self._node.submit(self._connection, requests)
+
+    # What nodes do.
+
+    def replied(self, connection: int, replies: list[Reply]) -> None:
+        """Answers have come, in the middle of the node's work."""
+        if connection != self._connection or self._node is None or not self._awaited:
+            return
+        self._answers += map(answer_of, replies)
+        if len(self._answers) >= self._awaited:
+            answers = self._answers
+            self._stop_waiting()
+            self._later(lambda: self._go_on(answers))
+
+    def node_died(self, node: SimNode) -> None:
+        """All connections to `node` have broken."""
+        if node is self._node:
+            self._node = None
+            if self._awaited:
+                self._later(lambda: self._end_exchange("the node died"))
+
+    def _end_exchange(self, reason: str) -> None:
+        if self._awaited:
+            answers = self._answers
+            self._stop_waiting()
+            self._leave()
+            self._go_on(Broken(reason, answers))
+
+    def _stop_waiting(self) -> None:
+        self._schedule.cancel(self._timer)
+        self._answers, self._awaited = [], 0
+
+    # What it was told.
+
+    def _judge_step(self, error: RaftkvError) -> None:
+        """Nothing has been asked for that has an effect."""
+        if not isinstance(error, Refused):
+            raise Violation("known errors", f"the library tells {error!r} of a watch or a read")
+
+    def _judge_transaction(self, tag: bytes, before: int, outcomes: list[Any] | RaftkvError) -> None:
+        self._trace.note(f"library {self.key.decode()}", "is told", f"{tag.decode()}: {str(outcomes)[:60]}")
+        effect = self._model.effects.get(tag)
+        match outcomes:
+            case [True, int(own), 0]:
+                if effect is None or not self._highest < own <= self._possible + 1:
+                    told = f"{tag!r} of the library gives {outcomes} after {self._highest}"
+                    raise Violation("transactions", f"{told}; in the log it is {effect}")
+                self._highest, self._seen = own, before + 1
+                self._possible += 1
+                self.counted += 1
+            case Refused():
+                if effect is not None or (isinstance(outcomes, WatchFailed) and tag not in self._model.aborted):
+                    raise Violation("definite refusal", f"the library tells {outcomes!r} of {tag!r}; in the log it is {effect}")
+                self._model.refused.add(tag)
+                self.possible -= 1
+            case RaftkvError() if not isinstance(outcomes, ReplyError):
+                self._possible += 1
+            case _:
+                raise Violation("known errors", f"the library tells {outcomes!r} of {tag!r}")
+
+    def _judge(self, outcomes: list[object]) -> None:
+        told = ", ".join(str(outcome)[:40] for outcome in outcomes)
+        self._trace.note(f"library {self.key.decode()}", "is told", told)
+        for command, outcome in zip(self._commands, outcomes, strict=True):
+            if command.args[1] == QUEUE:
+                self._judge_queue(command, outcome)
+                continue
+            counts = command.name == "INCR"
+            if isinstance(outcome, Refused):
+                continue
+            self._possible += counts
+            if isinstance(outcome, ReplyError) or not isinstance(outcome, RaftkvError | int | bytes | None):
+                raise Violation("known errors", f"the library tells {outcome!r} of {command.name} {self.key!r}")
+            if isinstance(outcome, RaftkvError):
+                continue
+            value = int(outcome or 0)
+            if not self._highest + counts <= value <= self._possible:
+                raise Violation(
+                    "counters",
+                    f"{command.name} {self.key!r} of the library gives {value} after {self._highest}; {self._possible} may have happened",
+                )
+            self._highest = value
+            self.answered += counts
+        self._commands = []
+
+    def _judge_queue(self, command: AnyCommand, outcome: object) -> None:
+        effects = self._model.effects
+        element = command.args[2]
+        match outcome:
+            case int(length) if command.name == "RPUSH" and effects.get(element, (0, None))[1] == length:
+                pass
+            case Refused() if command.name == "RPUSH" and element not in effects:
+                self._model.refused.add(element)
+            case (bytes(), bytes(popped)) if POPPED + popped in effects:
+                self.popped.append(popped)
+            case Refused() | None if command.name == "BLPOP":
+                pass
+            case RaftkvError() if not isinstance(outcome, ReplyError | Refused):
+                self.lost += command.name == "BLPOP"
+            case _:
+                raise Violation("blocking pops", f"{command.name} of {self.key!r} is told {outcome!r}")
+
+    def check(self) -> None:
+        """The counter in the end. What a call that has not ended asked for may have happened."""
+        self.lost += sum(command.name == "BLPOP" for command in self._commands)
+        value = int(self._model.string(self.key) or 0)
+        possible = self._possible + sum(command.name == "INCR" for command in self._commands)
+        if not self._highest <= value <= possible:
+            raise Violation("counters", f"{self.key!r} is {value}; {self._highest} were told and {possible} may have happened")
+
+
+def check_shared(libraries: Sequence[Library], model: Model) -> None:
+    """The number that all of them count in transactions, and the queue, in the end."""
+    value = int(model.string(SHARED) or 0)
+    counted, possible = sum(library.counted for library in libraries), sum(library.possible for library in libraries)
+    if not counted <= value <= possible:
+        raise Violation("counters", f"{SHARED!r} is {value}; {counted} transactions were told and {possible} may have happened")
+    popped = [element for library in libraries for element in library.popped]
+    taken = sum(tag.startswith(POPPED) for tag in model.effects)
+    lost = sum(library.lost for library in libraries)
+    if len(set(popped)) != len(popped) or taken > len(popped) + lost:
+        raise Violation("blocking pops", f"{taken} elements were popped, and {sorted(popped)} told; {lost} may have been lost")
+
+
+def new_core(names: tuple[str, ...], schedule: Schedule, rng: random.Random) -> Core:
+    """A client of the nodes `names`, with the time and the chance of the simulation."""
+    return Core(Settings(addresses=addresses(names)), lambda: schedule.now_us / 1_000_000, rng, rng.randbytes)
+
+
+def answer_of(reply: Reply) -> Answer:
+    """A reply as a client reads it from the wire."""
+    if isinstance(reply, Failure):
+        return ReplyError(f"{reply.code} {reply.message}")
+    if isinstance(reply, Simple):
+        return reply.text.encode()
+    if isinstance(reply, list):
+        return [answer_of(item) for item in reply]
+    if isinstance(reply, SetReply):
+        return [answer_of(member) for member in reply.members]
+    if isinstance(reply, (Pairs, Named)):
+        return [[answer_of(half) for half in pair] for pair in reply.pairs]
+    if isinstance(reply, dict):
+        return {answer_of(key): answer_of(value) for key, value in reply.items()}
+    if isinstance(reply, (Pushes, Verbatim, Muted)):
+        raise TypeError("this client asks for no such thing")
+    return None if isinstance(reply, NoArray) else reply

@@ -1,0 +1,64 @@
+"""The data directory of an ephemeral node: a temporary directory, in memory if possible, deleted on close.
+
+The node locks the directory before giving it its final name, and holds the lock until it deletes the directory. So an
+unlocked directory with such a name was left by a killed process, and the next ephemeral node deletes it.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from raftkv.errors import StorageError
+from raftkv.storage.disk import OsDisk, make_private_directory, temporary_place
+from raftkv.storage.wal.wal import LOCK_PATH
+
+IN_MEMORY: Final = Path("/dev/shm")
+LEAST_BYTES: Final = 1 << 30
+"""The free space required of `IN_MEMORY`. With less, the system's temporary directory is used instead."""
+PREFIX: Final = "raftkv-in-memory-"
+_NAMELESS: Final = "raftkv-new-"
+
+
+class VanishingDisk(OsDisk):
+    """A new, empty directory that only the current user can read.
+
+    Raises:
+        StorageError: the directory cannot be created.
+    """
+
+    def __init__(self) -> None:
+        place = _place()
+        _remove_left(place)
+        made = make_private_directory(place.root, _NAMELESS)
+        super().__init__(made)
+        self._held = self.lock(LOCK_PATH)
+        name = PREFIX + made.name.removeprefix(_NAMELESS)
+        place.rename(made.name, name)
+        self.root = place.root / name
+
+    def vanish(self) -> None:
+        """Delete the directory. Files that cannot be deleted while open are left to the next ephemeral node."""
+        self._held.release()
+        with suppress(StorageError):
+            self.remove_tree("")
+
+
+def _place() -> OsDisk:
+    if IN_MEMORY.is_dir():
+        with suppress(StorageError):
+            place = OsDisk(IN_MEMORY)
+            if place.free_space() >= LEAST_BYTES:
+                return place
+    return OsDisk(temporary_place())
+
+
+def _remove_left(place: OsDisk) -> None:
+    """Delete the directories left by killed processes. Those of other users are inaccessible and are skipped."""
+    for name in place.list(""):
+        if name.startswith(PREFIX):
+            with suppress(StorageError):
+                left = OsDisk(place.root / name)
+                left.lock(LOCK_PATH).release()
+                left.remove_tree("")

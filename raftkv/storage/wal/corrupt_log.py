@@ -1,0 +1,311 @@
+"""A WAL with corrupt live entries: reading its intact parts, and the operations that repair it.
+
+There are four repairs. Each is atomic or safe to interrupt:
+
+- `repair`: peers supplied the entries. The batch is re-encoded with them, and is written in place only if it has its
+  original checksum, which is recorded elsewhere in the log. A crash leaves the batch no more corrupt than before.
+- `compact_to`: the local state, or one received from another voter, already includes the corrupt entries. The log is
+  compacted up to that state.
+- `reset_to`: that state is ahead of the log or conflicts with it. The log is emptied and restarts after the state, as
+  on any snapshot installation.
+- `truncate_at_corruption`: a leader has every committed entry but cannot supply these. The log is truncated before the
+  first corrupt batch, and its tail is marked uncertain up to its former end.
+
+No other part of the log is modified. The log counts as repaired only after `Wal.open` has verified all of it again.
+`raftkv.recovery.log_repair` chooses among the repairs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from raftkv.codec.checksum import crc32c
+from raftkv.codec.wal_record import DATA_OFFSET, Record, SegmentHeader, Surveyed, encode_group, entry_record
+from raftkv.errors import InvariantBroken
+from raftkv.raft.types import Configuration, Entry, EntryId, Index, SnapshotMeta, Term
+from raftkv.storage.disk import BLOCK_BYTES, DirectoryLock, Disk, File, Salvaged
+from raftkv.storage.state.damaged import give_up_aside
+from raftkv.storage.wal.hard_state import open_hard_state
+from raftkv.storage.wal.manifest import Manifest, SegmentEntry, store_manifest
+from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH, RottenGroup, Survey, WalSettings, segment_ids, survey_log
+from raftkv.storage.wal.segment import MIN_SEGMENT_BYTES, Window, create_segment_or_small, giving_up, read_entry, segment_path
+from raftkv.storage.wal.wal import LOCK_PATH
+
+_READ_BYTES = 256 << 10
+
+
+class RottenEntry(Struct, frozen=True):
+    """A corrupt log entry.
+
+    Attributes:
+        term: the entry's term, or None if it is unknown.
+        anchor: the last entry of its batch, taken from the valid batch header. By Log Matching (Raft paper, section
+            5.3), a log that contains the anchor also contains this entry.
+        file, offset: the entry's location. The offset is approximate if the record header is lost.
+    """
+
+    index: Index
+    term: Term | None
+    anchor: EntryId
+    file: str
+    offset: int
+
+
+class _Group:
+    """A batch with corrupt live entries. `corrupt_records` maps each corrupt entry to its record."""
+
+    def __init__(self, bad: RottenGroup) -> None:
+        self.bad = bad
+        path = segment_path(LOG_DIRECTORY, bad.segment)
+        last = bad.group.head.last
+        self.places: dict[RottenEntry, Surveyed] = {}
+        for found in bad.rot.records:
+            if found.record is None:
+                self.places[RottenEntry(found.index, found.term, last, path, found.offset)] = found
+
+    def records(self, entries: Mapping[RottenEntry, Entry]) -> list[Record] | None:
+        """Return the batch's records with the corrupt ones replaced from `entries`, or None if one is missing."""
+        replaced = {found.offset: entries.get(rotten) for rotten, found in self.places.items()}
+        records: list[Record] = []
+        for found in self.bad.rot.records:
+            entry = replaced.get(found.offset)
+            if found.record is not None:
+                records.append(found.record)
+            elif entry is not None:
+                records.append(entry_record(entry))
+        return records if len(records) == len(self.bad.rot.records) else None
+
+
+class RottenLog:
+    """A log for which `Wal.open` raised `LogCorrupt`. Create it with `CorruptLog.open`. Not thread-safe."""
+
+    def __init__(self, disk: Disk, settings: WalSettings, survey: Survey, term: Term, lock: DirectoryLock) -> None:
+        self._disk = disk
+        self._settings = settings
+        self._lock = lock
+        self._take(survey)
+        self.term = term
+        """The node's durable term."""
+
+    @classmethod
+    def open(cls, disk: Disk, settings: WalSettings) -> RottenLog:
+        """Lock the directory and read the log. Raises the errors of `Wal.open`, except `LogCorrupt`.
+
+        As at every start, both hard state slots are rewritten: a repair can take long, and corruption must not
+        accumulate in the meantime.
+        """
+        with contextlib.ExitStack() as held:
+            lock = disk.lock(LOCK_PATH)
+            held.callback(lock.release)
+            survey = survey_log(disk, settings)
+            for file in survey.files.values():
+                held.callback(file.close)
+            with contextlib.closing(open_hard_state(disk)) as hard_state:
+                term = hard_state.current.term
+            log = cls(disk, settings, survey, term, lock)
+            held.pop_all()
+            return log
+
+    @property
+    def needed(self) -> tuple[RottenEntry, ...]:
+        """The corrupt entries of all batches that need repair, in log order. Empty once the log is intact."""
+        return self._needed
+
+    @property
+    def begin(self) -> SnapshotMeta:
+        """The snapshot position after which the log begins."""
+        return self._survey.index.begin
+
+    @property
+    def last_index(self) -> Index:
+        """The index of the last entry."""
+        return self._survey.index.last.index
+
+    @property
+    def configuration(self) -> Configuration:
+        """The newest intact configuration. It has no members if none survives."""
+        configurations = self._survey.index.configurations
+        return configurations[-1][1] if configurations else self.begin.configuration
+
+    def term_at(self, index: Index) -> Term | None:
+        """Return the term at `index`, which may be `begin.index`, or None if it is outside the log or unknown."""
+        return None if index in self._unknown else self._survey.index.term_at(index)
+
+    def read(self, first: Index, last: Index, max_bytes: int) -> list[Entry]:
+        """Return the intact entries from `first` to `last`, up to `max_bytes` of payload but at least one entry."""
+        entries: list[Entry] = []
+        index_ = self._survey.index
+        first, last = max(first, index_.first), min(last, index_.last.index)
+        taken = 0
+        for stretch in index_.locate(first, last) if first <= last else ():
+            window = Window(self._survey.files[stretch.segment], _READ_BYTES)
+            for index, offset in enumerate(stretch.offsets, start=stretch.first):
+                if index in self._rotten:
+                    continue
+                found = read_entry(window, stretch.segment, offset, index, self._settings.max_entry_bytes)
+                if isinstance(found, Entry):
+                    taken += len(found.payload)
+                    if entries and taken > max_bytes:
+                        return entries
+                    entries.append(found)
+        return entries
+
+    def accepts(self, rotten: RottenEntry, entry: Entry) -> bool:
+        """Return whether `entry` matches everything still known about `corrupt`. `repair` does the full check."""
+        if entry.index != rotten.index or rotten.term not in (None, entry.term):
+            return False
+        header = next((group.places[rotten].header for group in self._groups if rotten in group.places), None)
+        if header is None:
+            return True
+        known = (header.kind, header.length, header.payload_crc)
+        return known == (entry.kind, len(entry.payload), crc32c(entry.payload))
+
+    def mend(self, entries: Mapping[RottenEntry, Entry]) -> list[RottenEntry]:
+        """Durably rewrite every batch for which `entries` supplies all corrupt entries.
+
+        Returns:
+            The entries of the batches that failed verification against the original checksum. Those batches were not
+            modified.
+
+        Raises:
+            StorageError: the data may or may not be durable. Reopen the log in a new process.
+        """
+        useless: list[RottenEntry] = []
+        mended = False
+        for group in self._groups:
+            records = group.records(entries)
+            if records is None:
+                continue
+            if self._write(group.bad, records):
+                mended = True
+            else:
+                useless += group.places
+        if mended:
+            self._read_again()
+        return useless
+
+    def _write(self, bad: RottenGroup, records: list[Record]) -> bool:
+        """Overwrite `bad` with `records` if they reproduce the original batch. Return whether they did."""
+        group = bad.group
+        encoded = encode_group(bad.segment, group.offset, group.head, records)
+        if encoded.checksum != group.checksum or len(encoded.data) != group.end - group.offset:
+            return False
+        file = self._survey.files[bad.segment]
+        file.write_at(group.offset, encoded.data + self._rest_of_block(bad, file))
+        file.sync()
+        return True
+
+    def _rest_of_block(self, bad: RottenGroup, file: File) -> bytes:
+        """Return the padding to write after `bad` if it is the last batch of a closed segment.
+
+        A disk can overwrite an unreadable block only as a whole.
+        """
+        end = bad.group.end
+        last = Salvaged(file)
+        last.read_at(end - 1, 1)
+        recorded = any(listed.id == bad.segment and listed.end == end for listed in self._survey.manifest.segments)
+        return bytes(-end % BLOCK_BYTES) if recorded and not last.is_whole else b""
+
+    def begin_after(self, meta: SnapshotMeta) -> None:
+        """Compact the log up to `meta`, which the state must already include.
+
+        Does nothing if the log already begins there or later, or does not contain that entry.
+
+        Raises:
+            DiskFull: there is no space for the manifest. Nothing has changed.
+            StorageError: the change may or may not be durable.
+        """
+        if meta.index <= self.begin.index or self.term_at(meta.index) != meta.term:
+            return
+        manifest = self._survey.manifest
+        store_manifest(self._disk, MANIFEST_PATH, Manifest(manifest.group, meta, manifest.segments, manifest.suspect))
+        self._read_again()
+
+    def end_before_rot(self) -> None:
+        """Truncate the log before the first corrupt batch, and mark its tail uncertain up to its former end.
+
+        Raises:
+            DiskFull: there is no space for a small segment and the manifest. Nothing has changed.
+            StorageError: the change may or may not be durable.
+        """
+        if not self._groups:
+            raise InvariantBroken("the log is whole: nothing of it may be given up")
+        manifest, bad = self._survey.manifest, self._groups[0].bad
+        group = bad.group
+        begin, last = self.begin, group.before
+        kept = tuple(segment for segment in manifest.segments if segment.id < bad.segment)
+        ended = next(segment for segment in manifest.segments if segment.id == bad.segment)
+        if group.offset > DATA_OFFSET:
+            kept += (SegmentEntry(ended.id, ended.capacity, group.offset, group.head.number - 1, group.head.previous),)
+        first = min([found.index for found in bad.rot.records], default=last.index + 1)
+        # the entries that this batch overwrote were removed with their segments, or conflict with `begin`
+        if first <= begin.index + 1 or not kept:
+            kept, last = (), EntryId(begin.index, begin.term)
+        self._go_on(kept, begin, last, max(manifest.suspect or 0, self.last_index, self._survey.last))
+
+    def begin_anew(self, meta: SnapshotMeta) -> None:
+        """Discard all entries and restart the log after `meta`, the state's position. An uncertain tail stays so.
+
+        Raises:
+            DiskFull: there is no space for a small segment and the manifest. Nothing has changed.
+            StorageError: the change may or may not be durable.
+        """
+        if not self._groups:
+            raise InvariantBroken("the log is whole: it is not begun anew here")
+        suspect = self._survey.manifest.suspect
+        if self._survey.last > self.last_index:
+            suspect = max(suspect or 0, self._survey.last)
+        self._go_on((), meta, EntryId(meta.index, meta.term), suspect)
+
+    def _go_on(self, kept: tuple[SegmentEntry, ...], begin: SnapshotMeta, last: EntryId, suspect: Index | None) -> None:
+        """Continue after entry `last` in a new segment that follows `kept`. Storing the manifest commits this."""
+        manifest, first = self._survey.manifest, self._groups[0].bad.group
+        header = SegmentHeader(
+            manifest.group,
+            max(segment_ids(self._disk)) + 1,
+            self._settings.segment_bytes,
+            first.head.number,
+            first.head.previous,
+            last,
+        )
+        header, file = create_segment_or_small(self._disk, LOG_DIRECTORY, header, MIN_SEGMENT_BYTES)
+        listed = (*kept, SegmentEntry(header.id, header.capacity))
+        with giving_up(self._disk, segment_path(LOG_DIRECTORY, header.id), file):
+            store_manifest(self._disk, MANIFEST_PATH, Manifest(manifest.group, begin, listed, suspect))
+        file.close()
+        self._read_again()
+
+    def give_up_damaged(self) -> bool:
+        """Delete a damaged state that was set aside, to free its space. Return whether there was one.
+
+        Raises:
+            StorageError: it could not be removed completely.
+        """
+        return give_up_aside(self._disk)
+
+    def close(self) -> None:
+        """Close the files and unlock the directory. Idempotent."""
+        for file in self._survey.files.values():
+            file.close()
+        self._lock.release()
+
+    def _read_again(self) -> None:
+        for file in self._survey.files.values():
+            file.close()
+        self._take(survey_log(self._disk, self._settings))
+
+    def _take(self, survey: Survey) -> None:
+        self._survey = survey
+        self._groups = [_Group(bad) for bad in survey.rotten]
+        self._needed = tuple(rotten for group in self._groups for rotten in group.places)
+        counting = [
+            rotten
+            for group in self._groups
+            for rotten, found in group.places.items()
+            if survey.index.counts(found.index, group.bad.segment, found.offset)
+        ]
+        self._rotten = {rotten.index for rotten in counting}
+        self._unknown = {rotten.index for rotten in counting if rotten.term is None}

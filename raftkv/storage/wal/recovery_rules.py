@@ -1,0 +1,298 @@
+"""The rules of WAL recovery, as pure decision tables from facts to actions.
+
+`raftkv.storage.wal.replay` gathers the facts and performs the actions; it makes no decisions. Each table is a total
+function, and the tests enumerate every combination of facts.
+
+The tables follow from six rules:
+
+1. *One batch at a time.* A batch is written only after the previous batch's fsync has returned. Likewise, a segment is
+   durable before the manifest lists it, and its content before the manifest records its end. So a bad batch with
+   anything after it is corrupt, not torn, and recovery never truncates it. If the corrupt entries can be identified,
+   the node fetches them from its peers and takes no part in Raft until it has them (`raftkv.recovery.log_repair`). Otherwise it
+   stops and reports what is lost and how to recover.
+2. *The last batch is ambiguous.* It may be torn (its fsync never returned, so it was never acknowledged) or corrupt (it
+   was acknowledged). It is treated as torn only on proof: one of its sectors still holds the zeroes of preallocation.
+   This assumes that a zeroed sector was never written, as every preallocated log must in order to find its end. Without
+   proof, the batch is dropped and the log tail is marked *uncertain*: the node may have acknowledged entries that it no
+   longer has.
+3. *A seal removes the ambiguity.* When the writer is idle or closing, it appends a seal after the last durable batch. A
+   bad batch before a seal is corrupt by rule 1. A bad seal loses no data.
+4. *Readable does not mean durable.* After a failed fsync, the page cache may show a batch that is not on the disk, and
+   a later fsync will not report that. So a valid but unsealed last batch is copied to a new segment, and the old
+   segment is ended before it. A seal is rewritten in place, and so is the last batch if the disk is full.
+5. *Missing data gets no default.* A file that is missing from a node's data directory is lost, not new.
+6. *Corruption of dead records is harmless.* Records that were compacted or overwritten are not needed, provided that
+   all live records are intact and in place. A batch's own header and whatever follows the batch prove that it is in
+   place.
+"""
+
+from __future__ import annotations
+
+import enum
+
+from msgspec import Struct
+
+WAY_BACK = (
+    "The way back: do not delete or edit single files. Restore the whole data directory from a copy taken while the node was "
+    "stopped and that has missed no write since, or else move the directory away and start the node with an empty one: it then "
+    "gets all data from the other nodes, and counts again once it has been replaced as a member"
+)
+"""Advice for the operator, appended to the message of a `Corrupt` error that the node cannot repair."""
+
+
+class Copy(enum.Enum):
+    """The condition of a small file that is written whole."""
+
+    MISSING = "missing"
+    BAD = "bad"
+    GOOD = "good"
+
+
+class CopiesAction(enum.Enum):
+    """What to do about the two copies of the identity file."""
+
+    NONE = "there is no identity yet"
+    USE = "use it"
+    REPAIR = "use the sound copy and write the other again"
+    CORRUPT = "stop"
+
+
+def decide_copies(first: Copy, second: Copy, *, differ: bool) -> CopiesAction:
+    """Decide on the two copies of an immutable file. `differ` means that both are valid but not equal.
+
+    The first copy is durable before the second is written, and each is created atomically.
+    """
+    found = (first, second)
+    if found == (Copy.MISSING, Copy.MISSING):
+        return CopiesAction.NONE
+    if Copy.GOOD not in found:
+        return CopiesAction.CORRUPT
+    if found != (Copy.GOOD, Copy.GOOD):
+        return CopiesAction.REPAIR
+    return CopiesAction.CORRUPT if differ else CopiesAction.USE
+
+
+class SlotsAction(enum.Enum):
+    """What to do about the two slots of the hard state."""
+
+    REWRITE = "take the sound slot with the larger sequence number, and write it to both under a new number"
+    CORRUPT = "stop"
+
+
+def decide_slots(first_sound: bool, second_sound: bool, *, contradict: bool) -> SlotsAction:
+    """Decide on the two slots of the hard state, which are written one after the other.
+
+    `contradict` means that both are valid and hold different states under the same sequence number. Even identical
+    slots are rewritten, because readable does not mean durable (rule 4).
+    """
+    if not first_sound and not second_sound:
+        return SlotsAction.CORRUPT
+    return SlotsAction.CORRUPT if contradict else SlotsAction.REWRITE
+
+
+class DirectoryAction(enum.Enum):
+    """What to do with a data directory."""
+
+    CREATE = "create the log; what an unfinished creation left is removed"
+    OPEN_NEW = "open the log of a node that has not got its identity yet"
+    OPEN = "open the log"
+    IDENTITY_LOST = "stop: the log has been used and there is no identity"
+    MANIFEST_LOST = "stop: there is an identity and no manifest"
+    MANIFEST_BAD = "stop: the manifest is damaged"
+    HARD_STATE_LOST = "stop: there is an identity or manifest and no hard state"
+    HARD_STATE_BAD = "stop: no slot of the hard state is sound"
+
+
+def decide_directory(*, identity: bool, manifest: Copy, hard_state: Copy, used: bool) -> DirectoryAction:
+    """Decide whether to create, open or refuse a data directory.
+
+    The files are created in this order, each durable before the next: hard state, first segment, manifest, identity.
+    The node acknowledges nothing before the identity is durable.
+
+    Args:
+        identity: at least one copy of the identity file exists.
+        used: the directory holds a term, a vote or any log data.
+    """
+    if not identity and used:
+        return DirectoryAction.IDENTITY_LOST
+    if not identity and manifest is Copy.MISSING:
+        return DirectoryAction.CREATE
+    if manifest is Copy.MISSING:
+        return DirectoryAction.MANIFEST_LOST
+    if manifest is Copy.BAD:
+        return DirectoryAction.MANIFEST_BAD
+    if hard_state is Copy.MISSING:
+        return DirectoryAction.HARD_STATE_LOST
+    if hard_state is Copy.BAD:
+        return DirectoryAction.HARD_STATE_BAD
+    return DirectoryAction.OPEN if identity else DirectoryAction.OPEN_NEW
+
+
+class HeaderFound(enum.Enum):
+    """The condition of the header of a segment that the manifest lists."""
+
+    SOUND = "sound, and what the manifest and the segment before it say"
+    ILLEGIBLE = "does not match its checksum"
+    OTHER_VERSION = "sound, of a format version that this program does not know"
+    MISMATCH = "sound, of another segment, group or place in the log"
+
+
+class SegmentAction(enum.Enum):
+    """What to do with a segment that the manifest lists."""
+
+    READ = "read it"
+    MISSING = "stop: the file is not there"
+    SHORT = "stop: the file is shorter than what was written to it"
+    ILLEGIBLE = "stop: its header is damaged"
+    OTHER_VERSION = "stop: a newer program wrote it"
+    MISMATCH = "stop: it is another file than the one that was listed"
+
+
+def decide_segment(*, exists: bool, long_enough: bool, header: HeaderFound) -> SegmentAction:
+    """Decide on a listed segment. Its header and full length were durable before the manifest listed it."""
+    if not exists:
+        return SegmentAction.MISSING
+    match header:
+        case HeaderFound.ILLEGIBLE:
+            return SegmentAction.ILLEGIBLE if long_enough else SegmentAction.SHORT
+        case HeaderFound.OTHER_VERSION:
+            return SegmentAction.OTHER_VERSION
+        case HeaderFound.MISMATCH:
+            return SegmentAction.MISMATCH
+        case HeaderFound.SOUND:
+            return SegmentAction.READ if long_enough else SegmentAction.SHORT
+
+
+class UnlistedFacts(Struct, frozen=True):
+    """Facts about a segment file that the manifest does not list.
+
+    Attributes:
+        older: its id is lower than that of the newest listed segment.
+        blank: it contains only zeroes after its header.
+        copy: its header is valid and says that it starts with a batch copied from an older segment.
+        beyond: it contains a batch after the first, or its header is invalid.
+    """
+
+    older: bool
+    blank: bool
+    copy: bool
+    beyond: bool
+
+
+class UnlistedAction(enum.Enum):
+    """What to do with a segment file that the manifest does not list."""
+
+    REMOVE = "remove it: it holds nothing that is not elsewhere or given up"
+    CORRUPT = "stop: the manifest is older than the file"
+
+
+def decide_unlisted(facts: UnlistedFacts) -> UnlistedAction:
+    """Decide on a segment file that the manifest does not list.
+
+    An older file is left over from an interrupted compaction. A newer file was created but not yet listed. Since new
+    batches go only into listed segments, it must be blank or hold just a copy of the last batch (rule 4); the original
+    may have vanished if it was never durable. Anything else means that the manifest has reverted to an older version.
+    """
+    if facts.older or facts.blank:
+        return UnlistedAction.REMOVE
+    if facts.copy and not facts.beyond:
+        return UnlistedAction.REMOVE
+    return UnlistedAction.CORRUPT
+
+
+class RotFacts(Struct, frozen=True):
+    """Facts about a batch whose header is valid and in sequence, but whose body is corrupt.
+
+    Attributes:
+        checksum_known: the batch's checksum is recorded right after it: in the next batch header, in its seal, or in
+            the manifest if it is the last batch of a closed segment.
+        identified: the index of every record in the batch is known.
+        reset: one of the corrupt records is a `RESET` record, which peers cannot supply.
+        live: one of the corrupt records is a live entry, neither compacted nor overwritten.
+    """
+
+    checksum_known: bool
+    accounted: bool
+    reset: bool
+    counts: bool
+
+
+class RotAction(enum.Enum):
+    """What to do about a batch with a corrupt body."""
+
+    NOTE = "go on behind it: nothing that counts is rotten"
+    REPAIR = "ask the other nodes for the entries, and write the group again at its place"
+    CORRUPT = "judge it as the end of what can be read"
+
+
+def decide_rot(facts: RotFacts) -> RotAction:
+    """Decide whether replay can continue past a corrupt batch, and whether the batch needs repair.
+
+    `live` is tested last because it is known only after the whole log has been read. Without the checksum, there is no
+    proof that the batch was ever durable, and no way to verify a repaired batch against the original.
+    """
+    if not facts.checksum_known or not facts.accounted or facts.reset:
+        return RotAction.CORRUPT
+    return RotAction.REPAIR if facts.counts else RotAction.NOTE
+
+
+class Next(enum.Enum):
+    """What the open segment contains where the next batch header would be, after the last valid batch or seal."""
+
+    ZERO = "64 zero bytes, or the end of the segment"
+    ILLEGIBLE = "bytes that are no group record"
+    GROUP = "a sound group record of the next group, and a bad body"
+    FOREIGN = "a sound group record that does not belong here: another number, or it chains to another group"
+
+
+class Beyond(enum.Enum):
+    """What follows `Next`: from the end of the batch if its header is valid, otherwise from the end of the header."""
+
+    ZERO = "zeroes to the end of the segment"
+    BYTES = "bytes, but no sound record of a later group"
+    GROUP = "a sound record of a later group, or a seal, or a place that cannot be read, where some may stand"
+
+
+class TailFacts(Struct, frozen=True):
+    """Facts about the end of the open segment.
+
+    Attributes:
+        unwritten_sector: a sector of the bad batch holds zeroes although other data was written to it. If the batch
+            header is zeroed or invalid: only zeroes follow from its start to the end of its sector.
+        sealed: the last valid item is a seal, or the segment contains no batch.
+        compacted_past_end: the log was compacted beyond the last valid entry, so later entries were once durable.
+    """
+
+    next: Next
+    beyond: Beyond
+    missing_piece: bool
+    sealed: bool
+    vouched: bool
+
+
+class TailAction(enum.Enum):
+    """What to do about the end of the open segment."""
+
+    APPEND = "all is sound and sealed: write the seal again, go on after it"
+    REWRITE = "all is sound and not sealed: write the last group again in a new segment, end this one before it"
+    DROP = "what follows was never acknowledged: end this segment before it, go on in a new one"
+    SUSPECT = "what follows may have been acknowledged: end this segment before it, go on in a new one, as suspect"
+    CORRUPT = "stop: what is bad was acknowledged"
+
+
+def decide_tail(facts: TailFacts) -> TailAction:
+    """Decide on the end of the log, by rules 1 to 4 of this module."""
+    if facts.vouched or facts.next is Next.FOREIGN or facts.beyond is Beyond.GROUP:
+        return TailAction.CORRUPT
+    match facts.next, facts.beyond:
+        case Next.ZERO, Beyond.ZERO:
+            return TailAction.APPEND if facts.sealed else TailAction.REWRITE
+        case Next.ILLEGIBLE, Beyond.ZERO:
+            # A complete batch would have left bytes after its header, so this was a seal or a torn batch.
+            return TailAction.DROP
+        case Next.GROUP, Beyond.BYTES:
+            return TailAction.CORRUPT  # a later write was started, so this batch's fsync had returned
+        case Next.ILLEGIBLE, _:
+            return TailAction.SUSPECT
+        case _:
+            return TailAction.DROP if facts.missing_piece else TailAction.SUSPECT

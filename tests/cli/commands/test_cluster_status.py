@@ -1,0 +1,64 @@
+"""What commands know of a cluster before they ask it for anything."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from raftkv.errors import Unavailable, Uncertain
+from raftkv_cli.commands import member
+from raftkv_cli.commands import status as module
+from raftkv_cli.commands.member import leaders_view
+from raftkv_cli.commands.status import ClusterStatus, NodeStatus, ask, cluster_status
+from raftkv_cli.devcluster.connection import ErrorReply
+from tests.cli.fake_node import FakeNode, bulk
+
+
+def test_a_leader_that_was_removed_is_none(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It leads until another has taken over, and is no member meanwhile: there is nobody to ask at present."""
+    node = NodeStatus("n1", "follower", 1, "127.0.0.1:1", "127.0.0.1:2", 1, 1, 1, None, 0)
+    answer = msgspec.json.encode(ClusterStatus("c", "n3", 1, [node]))
+    monkeypatch.setattr(module, "answers", lambda *arguments, timeout_s: iter([answer]))
+    assert module.cluster_status("127.0.0.1:1").leader is None
+    with pytest.raises(Unavailable, match="no leader at present"):
+        leaders_view("127.0.0.1:1")
+
+
+def test_a_node_that_is_cut_off_is_not_taken_for_all() -> None:
+    """Who answers and knows of no leader is not the one to ask, if another knows one; nor is who refuses because of that."""
+    node = NodeStatus("n2", "leader", 1, "127.0.0.1:1", "127.0.0.1:2", 1, 1, 1, None, 0)
+
+    def knowing(leader: str | None) -> FakeNode:
+        status = msgspec.json.encode(ClusterStatus("c", leader, 1, [node]))
+        refusal = b"-CLUSTERDOWN there is no leader\r\n"
+        return FakeNode(lambda request: bulk(status) if request[0] == b"RAFTKV.STATUS" else refusal if leader is None else b"+OK\r\n")
+
+    with knowing(None) as alone, knowing("n2") as other:
+        assert cluster_status(f"{alone.address},{other.address}").leader == "n2"
+        assert cluster_status(alone.address).leader is None
+        assert ask(f"{alone.address},{other.address}", "RAFTKV.TRANSFER") in ("OK", b"OK")
+        with pytest.raises(ErrorReply, match="no leader"):
+            ask(alone.address, "RAFTKV.TRANSFER")
+
+
+@pytest.mark.parametrize(
+    ("steps", "configuration", "error"),
+    [
+        ([("remove", "n3")], 100, None), ([("leases", "off")], 100, None), ([("leases", "off")], 50, Unavailable),
+        ([("remove", "n3")], 50, Unavailable), ([("remove", "n2")], 120, Uncertain),
+    ],
+)  # fmt: skip
+def test_a_change_is_told_from_others(
+    monkeypatch: pytest.MonkeyPatch, steps: list[tuple[str, str]], configuration: int, error: type[Exception] | None
+) -> None:
+    """One that its leader took when nobody listened to it any more is lost, whatever has its place in the log."""
+    nodes = [NodeStatus(name, "follower", 1, f"{name}:1", f"{name}:2", 150, 150, 150, None, 0, "voter") for name in ("n1", "n2")]
+    after = ClusterStatus("c", "n2", 2, nodes, configuration)
+    monkeypatch.setattr(member, "ask", lambda *_: 100)
+    monkeypatch.setattr(member, "leaders_view", lambda _: after)
+    before = ClusterStatus("c", "n1", 1, nodes, 50)
+    if error is None:
+        member.carry_out(before, steps)
+    else:
+        with pytest.raises(error):
+            member.carry_out(before, steps)

@@ -1,0 +1,58 @@
+"""`raftkv recover` where it cannot begin the cluster anew: it says what can be done, and touches nothing."""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import sys
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from raftkv.storage.disk import OsDisk
+from raftkv.storage.state.damaged import note_damage
+from raftkv_cli.chaos.corruption import rot
+from raftkv_cli.main import main
+from tests.cli.chaos.test_corruption import contents, written
+
+
+def test_an_entry_that_is_nowhere_here_is_looked_for_elsewhere(tmp_path: Path) -> None:
+    """The log has rotted and the state does not make it good. What a node is advised at its start, to get everything
+    from the others, would cost the last copy here."""
+    written(tmp_path, 60).close()
+    flip = rot(tmp_path, random.Random(1))
+    assert flip is not None
+    before = contents(tmp_path)
+    result = CliRunner().invoke(main, ["recover", "--data-dir", str(tmp_path), "--show"])
+    assert result.exit_code == 1
+    assert f"{flip.file} at offset {flip.offset}: entry {flip.index} has rotted" in result.output
+    assert "Keep this directory" in result.output
+    assert "move the directory away" not in result.output
+    assert contents(tmp_path) == before
+
+
+@pytest.mark.usefixtures("own_logging")
+def test_what_is_said_about_the_state_is_no_part_of_the_answer(tmp_path: Path) -> None:
+    """A program that reads the answer gets JSON and nothing else, also when the state was damaged; that goes to standard error."""
+    written(tmp_path, 5).close()
+    (tmp_path / "state").mkdir()
+    note_damage(OsDisk(tmp_path), "a file is missing")
+    result = CliRunner().invoke(main, ["recover", "--data-dir", str(tmp_path), "--json"])
+    assert json.loads(result.stdout)["last"] == [5, 1]
+    assert "state_damaged" in result.stderr
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="files belong to nobody in particular")
+def test_what_another_user_would_write_is_not_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An operator is root more often than not, and the node is not: it could not open what he leaves."""
+    written(tmp_path, 5).close()
+    before = contents(tmp_path)
+    user = os.geteuid()
+    monkeypatch.setattr(os, "geteuid", lambda: user + 1)
+    result = CliRunner().invoke(main, ["recover", "--data-dir", str(tmp_path), "--show"])
+    assert result.exit_code == 1
+    assert "sudo -u" in result.output
+    assert contents(tmp_path) == before
+    assert not (tmp_path / "state").exists()

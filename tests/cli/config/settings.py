@@ -1,0 +1,108 @@
+"""Settings for tests: every command that has some, values for each, and how they are written in each of the three places."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from unittest import mock
+
+import click
+from click.core import ParameterSource
+
+from raftkv_cli.config.options import PREFIX, AddressType, MembersType, NameType, Setting, as_text
+from raftkv_cli.config.server_option import ServersType
+from raftkv_cli.main import main
+
+Value = str | int | bool | dict[str, str]
+"""As TOML has it."""
+
+
+WHOLE: dict[str, Value] = {
+    "name": "n1", "data_dir": "/no such place/data", "client": "127.0.0.1:7001", "peer": "127.0.0.1:7101", "admin": "127.0.0.1:7201",
+    "advertise_client": "a:1", "advertise_peer": "b:2", "cluster_name": "c", "cluster": {"n1": "b:2", "n2": "127.0.0.1:7102"},
+    "secret_file": "secret", "insecure": True, "log_format": "json", "log_level": "debug", "max_connections": 11,
+    "max_output_bytes": 20_000_000, "max_bytes_in_flight": 30_000_000, "request_timeout_ms": 400, "election_timeout_ms": 500,
+    "compact_entries": 9, "compact_bytes": 99, "snapshot_bytes_per_second": 7_000_000,
+    "leader_priority": 20, "leader_moves_after_ms": 2_000, "remove_member_after_ms": 6_000, "min_voters": 5, "max_machine_version": 1,
+    "restored": True, "trust_copy": "copy-1f0c93ab",
+}  # fmt: skip
+"""A node that has nothing by default."""
+
+
+def commands(command: click.Command = main, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], click.Command]]:
+    """Every command with the words that call it."""
+    if isinstance(command, click.Group):
+        for name, one in command.commands.items():
+            yield from commands(one, (*path, name))
+    yield path, command
+
+
+EVERY = [(path, one) for path, command in commands() for one in command.params if isinstance(one, Setting)]
+"""Every setting of every command."""
+NAMES = [" ".join([*path, setting.opts[0]]) for path, setting in EVERY]
+
+
+def some_values(setting: Setting) -> list[Value]:
+    """Values of a setting that differ; the first and the last are the extremes, where there are such."""
+    kind = setting.type
+    if isinstance(kind, click.IntRange) and kind.min is not None and kind.max is not None:
+        return [kind.min, kind.min + 1, kind.max - 1, kind.max]
+    if isinstance(kind, click.Choice):
+        return [str(choice) for choice in kind.choices]
+    if isinstance(kind, click.types.BoolParamType):
+        return [False, True]
+    if isinstance(kind, MembersType):
+        return [{"n1": "h:1"}, {"n1": "h:1", "n2": "[::1]:65535"}]
+    if isinstance(kind, AddressType):
+        return ["127.0.0.1:1", "[::1]:65535", "db-1.example:7001"]
+    if isinstance(kind, NameType):
+        return ["n", "a-name_of.63" + "-" * 51]
+    if isinstance(kind, ServersType):
+        return ["127.0.0.1:1,[::1]:2", "db-1.example", "raftkv://u:p@h1:7001,h2?timeout=2"]
+    return ["/no such place/a", "/no such place/b"]
+
+
+def toml(values: Mapping[str, Value]) -> str:
+    """A settings file that says `values`, which are by key."""
+    plain = [(key, value) for key, value in values.items() if not isinstance(value, dict) and "." not in key]
+    tables: dict[str, list[tuple[str, Value]]] = {key: list(value.items()) for key, value in values.items() if isinstance(value, dict)}
+    for key, value in values.items():
+        table, dot, name = key.partition(".")
+        if dot:
+            tables.setdefault(table, []).append((name, value))
+    lines = [f"{key} = {_literal(value)}" for key, value in plain]
+    for table, inner in tables.items():
+        lines += ["", f"[{table}]", *(f"{json.dumps(name)} = {_literal(value)}" for name, value in inner)]
+    return "\n".join([*lines, ""])
+
+
+def _literal(value: Value) -> str:
+    return str(value).lower() if isinstance(value, bool) else json.dumps(value, ensure_ascii=False)
+
+
+def parsed(
+    path: tuple[str, ...],
+    *options: str,
+    environment: Mapping[str, str] | None = None,
+    file: Path | None = None,
+) -> click.Context:
+    """What the command called by `path` was told, without doing anything, in an environment of these settings only."""
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(PREFIX)}
+    config = [] if file is None else ["--config", str(file)]
+    with mock.patch.dict(os.environ, kept | dict(environment or {}), clear=True):
+        ctx = click.Context(main, info_name="raftkv")
+        for name in path[:-1]:
+            group = ctx.command
+            ctx = click.Context(group.commands[name], parent=ctx, info_name=name) if isinstance(group, click.Group) else ctx
+        last = ctx.command.commands[path[-1]] if isinstance(ctx.command, click.Group) else ctx.command
+        needed = [one for one in last.params if isinstance(one, click.Argument) and one.required]
+        words = [str(one.type.choices[0]) if isinstance(one.type, click.Choice) else "word" for one in needed]
+        return last.make_context(path[-1], [*config, *options, *words], parent=ctx)
+
+
+def told(ctx: click.Context, setting: Setting) -> tuple[str | None, ParameterSource | None]:
+    """The value of `setting` as a command line would have it, and where it came from."""
+    value = ctx.params[str(setting.name)]
+    return None if value is None else as_text(value), ctx.get_parameter_source(str(setting.name))

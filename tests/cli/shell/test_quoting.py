@@ -1,0 +1,65 @@
+"""Bytes as people write and read them."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from raftkv_cli.shell.quoting import BadQuotes, is_plain, key_of, line_of, quoted, words_of
+
+# Bytes that mean something to the one or the other, and any.
+SPECIAL = st.sampled_from([b'"', b"'", b"\\", b"x", b"0a", b" ", b"\n", b"\0", b"\xff", b"\xc3\xa4"])
+DATA = st.one_of(st.lists(SPECIAL).map(b"".join), st.binary())
+
+
+@given(st.lists(DATA, max_size=5))
+def test_quoted_words_are_read_back(words: list[bytes]) -> None:
+    """Any words, each quoted, are the words of the line; and that is one line of ASCII."""
+    line = b"  ".join(map(quoted, words))
+    assert words_of(line) == words
+    assert line.isascii()
+    assert b"\n" not in line
+
+
+@given(DATA)
+def test_a_key_is_read_back_from_its_line(key: bytes) -> None:
+    """Any key, on a line of its own, is that key for who reads keys, and does nothing to a terminal."""
+    line = line_of(key)
+    assert key_of(line) == key
+    assert is_plain(line)
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        (b" SET  k\tv \n", [b"SET", b"k", b"v"]),
+        (rb'"a\x00b" "\n\r\t\a\b" "\"\\\q"', [b"a\0b", b"\n\r\t\a\b", b'"\\q']),
+        (rb"'x y' 'it\'s' 'a\nb'", [b"x y", b"it's", rb"a\nb"]),
+        (rb'"\x4" "\xZZ"', [b"x4", b"xZZ"]),
+        (b"\"\" ''", [b"", b""]),
+        (b'a"b c"', [b"ab c"]),
+        (b"\xff\xc3\xa4", [b"\xff\xc3\xa4"]),
+        (b"", []),
+    ],
+)
+def test_words_are_those_of_redis_cli(line: bytes, words: list[bytes]) -> None:
+    """Spaces separate, double quotes have escapes, single quotes have one."""
+    assert words_of(line) == words
+
+
+@pytest.mark.parametrize("line", [b'"a', b"'a", b'"a"b', b"'a''b'", b'x "', b'"\\"', b"'\\'"])
+def test_wrong_quotes_are_refused(line: bytes) -> None:
+    """A quote that is not closed, or that something follows, is no line: it would not be what was meant."""
+    with pytest.raises(BadQuotes):
+        words_of(line)
+
+
+def test_a_key_on_a_line_is_quoted_only_where_it_must() -> None:
+    """Plain text stands as it is, spaces and other alphabets included."""
+    kept = ("a b", "ä", " x", "it's", 'a"b', "-")
+    assert [line_of(key.encode()) for key in kept] == [key.encode() for key in kept]
+    assert [line_of(key) for key in (b"", b'"', b"\x1b[2J", b"\xff")] == [b'""', rb'"\""', rb'"\x1b[2J"', rb'"\xff"']
+    for wrong in (b'"a', b'"a"b', b'"'):
+        with pytest.raises(BadQuotes):
+            key_of(wrong)

@@ -1,0 +1,193 @@
+"""One error for several commands: what it says is true of all of them, and no outcome is lost by it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any
+
+import pytest
+
+from raftkv import connect, connect_async
+from raftkv.client import Message, Transaction
+from raftkv.client.command import AnyCommand, Kind, write
+from raftkv.client.pipeline import any_command
+from raftkv.client.protocol import Broken, Effect, Exchange, Outcome
+from raftkv.client.replies import as_done
+from raftkv.client.subscription import heard
+from raftkv.errors import Busy, RaftkvError, ReplyError, Unavailable, Uncertain, Undecodable, UnderReplicated, WatchFailed
+from tests.client.test_protocol import GET, INCR, Stand
+from tests.client.test_transactions import attempt
+
+NOT_READ = Unavailable("no leader; GET did not happen")
+NOT_DONE = Busy("INCR did not happen")
+
+
+def test_nothing_happens_behind_what_a_node_cannot_read() -> None:
+    """It says so of the first of three commands and closes the connection: the others are done at another node, none is uncertain."""
+    stand = Stand()
+    stand.do(INCR)
+    step = stand.step
+
+    def closing(effect: Effect) -> Outcome:
+        if isinstance(effect, Exchange) and effect.count == 3:
+            return Broken("reset", [ReplyError("ERR Protocol error: invalid multibulk length")])
+        return step(effect)
+
+    stand.step = closing  # type: ignore[method-assign]
+    refused, *others = stand.do(INCR, INCR, INCR)
+    assert isinstance(refused, ReplyError)
+    assert others == [2, 3]
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "kind"),
+    [
+        ([1, NOT_READ, 2], Uncertain),
+        ([1, b"1", NOT_DONE], Uncertain),
+        ([NOT_DONE, NOT_READ, Uncertain("it may have happened")], Uncertain),
+        ([ReplyError("WRONGTYPE no number"), b"1", Uncertain("it may have happened")], Uncertain),
+        ([UnderReplicated("n2 does not have it"), b"1", NOT_DONE], Uncertain),
+        ([UnderReplicated("n2 does not have it"), b"1", 2], UnderReplicated),
+        ([NOT_DONE, b"1", NOT_DONE], Busy),
+        ([NOT_DONE, NOT_READ, NOT_DONE], Busy),
+        ([ReplyError("WRONGTYPE no number"), b"1", 1], ReplyError),
+    ],
+)
+def test_an_error_of_a_pipeline_speaks_for_all_of_it(outcomes: list[Any], kind: type[RaftkvError], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Who is told that nothing happened does it all again, and counts twice if a part had happened."""
+    client = connect("raftkv://127.0.0.1:1")
+    monkeypatch.setattr(client, "_perform", lambda commands, timeout: outcomes)
+    with pytest.raises(kind) as caught:
+        client.pipeline().incr("paid").get("paid").incr("total").execute()
+    assert type(caught.value) is kind
+    assert client.pipeline().incr("paid").get("paid").incr("total").execute(raise_on_error=False) == outcomes
+    client._pool.core._kinds = {"INCR": Kind.WRITE, "GET": Kind.READ}
+    with pytest.raises(kind):
+        client.pipeline().incr("paid").add("GET", "paid").add("INCR", "total").execute()
+
+    async def perform(commands: list[AnyCommand], timeout_s: float | None) -> list[Any]:
+        return outcomes
+
+    async def main() -> None:
+        awaited = connect_async("raftkv://127.0.0.1:1")
+        monkeypatch.setattr(awaited, "_perform", perform)
+        await awaited.pipeline().incr("paid").get("paid").incr("total").execute()
+
+    with pytest.raises(kind):
+        asyncio.run(main())
+
+
+def test_an_answer_that_is_no_text_takes_no_other_along(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What was popped in the same pipeline is nowhere else. The error has what could not be decoded."""
+    client = connect("raftkv://127.0.0.1:1", decode_responses=True)
+    monkeypatch.setattr(client, "_perform", lambda commands, timeout: [b"job", b"\xff\x00"][-len(commands) :])
+    job, image = client.pipeline().lpop("jobs").get("image").execute(raise_on_error=False)
+    assert job == "job"
+    assert isinstance(image, Undecodable)
+    assert image.stored == b"\xff\x00"
+    with pytest.raises(Undecodable, match="no text"):
+        client.lpop("images")
+    message = Message(b"c", b"\xff")
+    with pytest.raises(Undecodable, match="no text") as caught:
+        heard(message, decode=True)
+    assert caught.value.stored is message
+
+
+def test_who_is_let_in_no_more_keeps_what_he_was_answered() -> None:
+    """The password is changed in the middle of a pipeline: what had happened is told."""
+    stand = Stand()
+    stand.do(INCR)
+    step = stand.step
+    refused: list[bool] = []
+
+    def refusing(effect: Effect) -> Outcome:
+        if isinstance(effect, Exchange) and refused:
+            return [ReplyError("WRONGPASS no")]
+        if isinstance(effect, Exchange):
+            refused.append(True)
+            return [2, ReplyError("CLUSTERDOWN no leader")]
+        return step(effect)
+
+    stand.step = refusing  # type: ignore[method-assign]
+    first, second = stand.do(INCR, INCR)
+    assert first == 2
+    assert isinstance(second, Unavailable)
+    assert "WRONGPASS" in str(second)
+
+
+def test_who_is_let_in_no_more_keeps_his_transaction() -> None:
+    """It has happened when what it publishes is refused."""
+    stand = Stand()
+    begun = attempt(stand)
+    step = stand.step
+    happened: list[bool] = []
+
+    def refusing(effect: Effect) -> Outcome:
+        if isinstance(effect, Exchange) and happened:
+            return [ReplyError("WRONGPASS no")]
+        outcome = step(effect)
+        if isinstance(effect, Exchange) and b"RAFTKV.EXEC" in effect.data:
+            happened.append(True)
+            stand.lane.address = None
+        return outcome
+
+    stand.step = refusing  # type: ignore[method-assign]
+    first, second = stand.drive(begun.commit([INCR, any_command(("PUBLISH", "c", "m"))]))
+    assert first == 1
+    assert isinstance(second, Unavailable)
+    assert "WRONGPASS" in str(second)
+
+
+def test_a_write_whose_answer_does_not_fit_may_have_happened() -> None:
+    """It was answered, so it is no error that says that nothing happened."""
+    stand = Stand()
+    [outcome] = stand.do(write(as_done, "INCR", "n"))
+    assert isinstance(outcome, Uncertain)
+    assert stand.do(INCR) == [2]
+
+
+@pytest.mark.parametrize("answer", [ReplyError("FORGOTTEN applied before"), b"nonsense"])
+def test_a_number_that_was_used_is_given_to_no_other_command(answer: bytes | ReplyError) -> None:
+    """Else that would be answered what the first was, and never happen."""
+    stand = Stand()
+    stand.do(INCR)
+    session = stand.lane.session.name
+    stand.script = lambda request: answer if request[2:3] == [b"2"] else ReplyError("CLUSTERDOWN no leader")
+    outcomes = stand.do(INCR, INCR, timeout_s=0.5)
+    assert [type(outcome) for outcome in outcomes] == [Uncertain, Unavailable]
+    assert stand.lane.session.name != session
+
+
+def test_all_of_a_repeated_transaction_has_one_deadline() -> None:
+    """To watch, to read and to execute take no longer together than was asked for."""
+    client = connect("raftkv://127.0.0.1:1")
+    assert 2 < client.transact(lambda transaction: transaction._end_s - time.monotonic(), timeout=3) <= 3
+    stand = Stand()
+    began_s = stand.world.now_s
+    begun = attempt(stand, b"n", end_s=began_s + 5.0)
+    stand.world.now_s += 4.0
+    stand.world.down = set(stand.world.nodes)
+    [outcome] = stand.drive(begun.look(GET))
+    assert isinstance(outcome, Unavailable)
+    assert isinstance(stand.drive(begun.commit([INCR])), Unavailable)
+    assert stand.world.now_s < began_s + 5.5
+
+
+def test_a_transaction_is_not_begun_again_without_time_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Who is always too late is told so, which is definite, and not that the last attempt ended in the middle."""
+    client = connect("raftkv://127.0.0.1:1")
+    now_s = 0.0
+    attempts = 0
+
+    def work(transaction: Transaction[bytes]) -> None:
+        nonlocal now_s, attempts
+        now_s += 2.0
+        attempts += 1
+        raise WatchFailed("a watched key has changed")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(time, "monotonic", lambda: now_s)
+        with pytest.raises(WatchFailed):
+            client.transact(work, timeout=5)
+    assert attempts == 2

@@ -1,0 +1,64 @@
+"""Long replies in pieces: the same bytes, and none too long."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from raftkv.codec import resp_chunked
+from raftkv.codec.resp import encode_replies
+from raftkv.codec.resp_chunked import PIECE_VALUES, Pieces
+from raftkv.kv.replies import Named, Pairs, Reply, SetReply
+from tests.codec.test_resp import replies
+from tests.scale import scaled
+
+
+def taken(wanted: list[Reply], protocol: int) -> list[bytes]:
+    found = Pieces(wanted, protocol)
+    made: list[bytes] = []
+    while not found.done:
+        made.append(found.take())
+    return made
+
+
+@settings(max_examples=scaled(100), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@given(st.lists(replies, max_size=8), st.sampled_from([2, 3]), st.integers(1, 12))
+def test_the_pieces_are_the_replies(monkeypatch: pytest.MonkeyPatch, wanted: list[Reply], protocol: int, size: int) -> None:
+    """However replies are cut into pieces, these are together what they are when encoded at once."""
+    monkeypatch.setattr(resp_chunked, "PIECE_VALUES", size)
+    assert b"".join(taken(wanted, protocol)) == encode_replies(wanted, protocol)
+
+
+MANY = 10 * PIECE_VALUES
+
+LINE: Reply = [b"v"] * MANY
+ROW: Reply = [b"v"] * 60
+WIDE: Reply = [ROW] * 60
+
+LONG: dict[str, Reply] = {
+    "list": [b"v"] * MANY,
+    "set": SetReply([b"v"] * MANY),
+    "map": {b"%d" % number: b"v" for number in range(MANY)},
+    "pairs": Pairs([(b"v", 1)] * MANY),
+    "entries": [[b"1-1", [b"f", b"v"]]] * MANY,
+    "streams": Named([(b"s", [[b"1-1", [b"f", b"v"]]] * MANY)]),
+    "one long inside": [LINE, [LINE], 1],
+    "wide at each level": [WIDE] * 60,
+}
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize("kind", LONG)
+def test_no_piece_is_long(kind: str, protocol: int) -> None:
+    """No piece has many more values than a piece may have, however the reply is made; and the replies are left as they were."""
+    made = taken([LONG[kind]], protocol)
+    assert max(piece.count(b"\r\n") for piece in made) <= 6 * PIECE_VALUES  # a value has up to two lines, and the arrays have theirs
+    assert b"".join(made) == encode_replies([LONG[kind]], protocol)
+
+
+def test_long_strings_make_shorter_pieces() -> None:
+    """Strings count by their bytes: a piece has no more than one that is long."""
+    values: Reply = [*[bytes(4 << 20)] * 5, *[bytes(100_000)] * 100]
+    made = taken([values], 2)
+    assert max(map(len, made)) < 7 << 20

@@ -1,0 +1,105 @@
+"""Faults for the targets to find: each takes one check out of a parser."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import zlib
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import pytest
+
+from raftkv.client import raw_replies
+from raftkv.codec import peer_messages, resp, wal_record
+from raftkv.codec.frames import FrameDecoder
+from raftkv.kv import state_machine
+from raftkv.kv.algorithms import glob
+from raftkv.kv.commands import table
+from raftkv.kv.rdb import format
+from raftkv.objects.syncobj import admin_protocol
+from raftkv.server import settings
+from raftkv.storage import founder_record
+from raftkv.storage.state.snapshot_staging import Staging
+from raftkv.storage.wal.index import Hole, LogIndex
+from raftkv_cli.config import file
+
+
+@dataclass(frozen=True)
+class Fault:
+    """`plant` puts the fault into the product, until the test is over."""
+
+    target: str
+    name: str
+    plant: Callable[[pytest.MonkeyPatch], None]
+
+
+def _decode_raw(data, version):
+    return table._decoders[version].decode(data)
+
+
+def _unchecked_lengths(patch: pytest.MonkeyPatch) -> None:
+    """The short way takes an argument for what it is, whatever length was announced."""
+
+    class AnyLine:
+        def __ne__(self, other: object) -> bool:
+            return False
+
+        __hash__ = None  # type: ignore[assignment]
+
+        def __eq__(self, other: object) -> bool:
+            return True
+
+    patch.setattr(resp, "_BULK_LINES", [AnyLine()] * 4097)
+
+
+def _hosts_not_checked(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(settings, "_HOST", re.compile(".+", re.DOTALL))
+    patch.setattr(settings, "is_name", lambda host: True)
+
+
+def _holes_are_taken(patch: pytest.MonkeyPatch) -> None:
+    """An entry that does not follow the log is taken for the next one."""
+    right = LogIndex._cut
+
+    def cut(self: LogIndex, index: int) -> None:
+        with contextlib.suppress(Hole):
+            right(self, index)
+
+    patch.setattr(LogIndex, "_cut", cut)
+
+
+def _payloads_without_a_bound(patch: pytest.MonkeyPatch) -> None:
+    """The bound is set, and does not hold."""
+    patch.setattr(FrameDecoder, "max_payload_bytes", property(lambda decoder: 1 << 62, lambda decoder, most: None), raising=False)
+
+
+FAULTS = (
+    Fault("requests", "lengths not compared", _unchecked_lengths),
+    Fault("answers", "numbers not checked", lambda patch: patch.setattr(raw_replies, "_integer", int)),
+    Fault("frames", "no bound on a payload", _payloads_without_a_bound),
+    Fault("handshake", "proofs not compared", lambda patch: patch.setattr("hmac.compare_digest", lambda one, other: True)),
+    Fault("values", "errors not translated", lambda patch: patch.setattr("tests.fuzz.values.decode_value", peer_messages._decoder.decode)),
+    Fault("batches", "errors not translated", lambda patch: patch.setattr(state_machine, "decode_applied", _decode_raw)),
+    Fault(
+        "records",
+        "a snapshot not compared with its record",
+        lambda patch: patch.setattr("tests.fuzz.records.record_snapshot", lambda found: wal_record._snapshot_decoder.decode(found.payload)),
+    ),
+    Fault("founder", "decoding errors escape", lambda patch: patch.setattr(founder_record, "ValueError", KeyError, raising=False)),
+    Fault("log", "holes are taken", _holes_are_taken),
+    Fault("state", "files not verified", lambda patch: patch.setattr(Staging, "_verify", lambda self, number, info, handle: None)),
+    Fault("texts", "a host not checked", _hosts_not_checked),
+    Fault(
+        "settings",
+        "types not compared",
+        lambda patch: patch.setattr(file, "_value", lambda setting, value, found, reading: setting.type(value, setting, reading)),
+    ),
+    Fault("dumps", "a length not compared", lambda patch: patch.setattr(format, "_cut", lambda data, at, size: data[at : at + size])),
+    Fault("admin", "unpacked without a bound", lambda patch: patch.setattr(admin_protocol, "_unpacked", zlib.decompress)),
+    Fault(
+        "patterns",
+        "a set written out",
+        lambda patch: patch.setattr(glob, "_one_of", lambda members: b"".join(b"\\x%02x" % member for member in sorted(members))),
+    ),
+)

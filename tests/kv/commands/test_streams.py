@@ -1,0 +1,214 @@
+"""Streams where there is nothing to compare with: IDs by the clock of the log, many commands in one entry, bounds, broken rules."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from raftkv.errors import StateDamaged
+from raftkv.kv import keyspace
+from raftkv.kv.commands import streams as stream_commands
+from raftkv.kv.commands.streams import Append
+from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.keyspace import Changes
+from raftkv.kv.replies import Failure, Named
+from raftkv.kv.types import stream as streams
+from raftkv.kv.types.stream import MOST, Id, Stream
+from tests.kv.driver import Driver, rows_of
+
+Plant = Callable[[pytest.MonkeyPatch], None]
+
+
+def added(driver: Driver, count: int, key: str = "s") -> None:
+    """Add `count` entries, in entries of the log of a thousand each."""
+    for first in range(0, count, 1000):
+        driver.write(*[f"XADD {key} * f {number}" for number in range(first, min(first + 1000, count))])
+
+
+def test_ids_are_made_by_the_clock_of_the_log() -> None:
+    """An entry without an ID gets the time of the log, and counts on within a millisecond and where the last ID is ahead of the clock."""
+    driver = Driver()
+    start_ms = driver.now_ms
+    assert driver.write("XADD s * f v", "XADD s * f v") == [b"%d-0" % start_ms, b"%d-1" % start_ms]
+    driver.now_ms += 5
+    assert driver.write("XADD s * f v") == [b"%d-0" % (start_ms + 5)]
+    assert driver.write(f"XADD s {start_ms + 1000}-7 f v", "XADD s * f v")[1] == b"%d-8" % (start_ms + 1000)
+    assert driver.write(f"XADD s {start_ms + 1001}-18446744073709551615 f v", "XADD s * f v")[1] == b"%d-0" % (start_ms + 1002)
+
+
+def test_the_length_is_exact_also_where_some_more_may_stay() -> None:
+    """With `~` nothing more stays, up to 10,000 entries at once or as many as LIMIT says, so that a short command does not take long."""
+    driver = Driver()
+    added(driver, 12_000)
+    assert driver.run("XADD s MAXLEN ~ 11999 * f v")
+    assert driver.run("XLEN s") == 11_999
+    assert driver.run("XTRIM s MAXLEN ~ 11000 LIMIT 10") == 10
+    assert driver.run("XTRIM s MAXLEN ~ 5") == 10_000
+    assert driver.run("XTRIM s MINID ~ 99999999999999 LIMIT 80") == 80
+    assert driver.run("XLEN s") == 1909
+    assert driver.run("XTRIM s MINID ~ 99999999999999 LIMIT 0") == 1909
+    assert driver.run("EXISTS s") == 1
+
+
+@pytest.mark.long
+def test_many_commands_of_one_entry_see_one_another() -> None:
+    """What one of them adds, deletes and cuts off, in ranges and one by one, the next one sees; as in entries of their own."""
+    rng = random.Random(3)
+    together, apart = Driver(), Driver()
+    for _ in range(40):
+        requests = ["XADD s * f v"] * rng.randint(1, 200)
+        for _ in range(20):
+            requests.append(
+                rng.choice(["XADD s * f v", f"XTRIM s MAXLEN {rng.randint(0, 150)}", "XTRIM s MAXLEN 30", "RENAME s t", "RENAME t s"])
+            )
+            if rng.random() < 0.1:
+                requests.append("DEL s")
+        replies = together.write(*requests)
+        assert replies == [apart.write(request)[0] for request in requests]
+        assert together.run("XRANGE s - +") == apart.run("XRANGE s - +")
+        assert together.run("XLEN s") == apart.run("XLEN s")
+    entries = [row for row, _ in rows_of(together.store) if row.startswith(b"e")]
+    held = [together.run(f"XLEN {key}") for key in ("s", "t") if together.run(f"EXISTS {key}")]
+    assert all(isinstance(length, int) for length in held)
+    assert len(entries) == sum(length + 1 for length in held if isinstance(length, int))
+
+
+def test_what_is_deleted_leaves_no_row() -> None:
+    """DEL of a stream, long or short, takes its entries and what it remembers along."""
+    for count in (3, 3000):
+        driver = Driver()
+        added(driver, count)
+        driver.write("DEL s")
+        assert not [row for row, _ in rows_of(driver.store) if row.startswith(b"e")]
+        assert driver.run("XADD s 1-0 f v") == b"1-0"
+
+
+def test_what_was_cut_off_is_not_looked_at_in_the_same_entry() -> None:
+    """A second cut, and a read behind it, begin where the first one ended, though its rows are still found until the entry is done."""
+    driver = Driver()
+    added(driver, 300)
+    [_, _, _, first] = driver.write("XTRIM s MAXLEN 200", "XTRIM s MAXLEN 190", "XADD s * f v", "XREAD BLOCK 1 COUNT 1 STREAMS s 0")
+    assert driver.run("XLEN s") == 191
+    read = driver.run("XRANGE s - +")
+    assert isinstance(read, list)
+    assert len(read) == 191
+    assert first == Named([(b"s", read[:1])])
+
+
+def test_what_was_cut_off_is_deleted_only_once() -> None:
+    """Also the entry with the greatest ID, behind which no other could begin."""
+    driver = Driver()
+    driver.write(*[f"XADD s {number}-1 f v" for number in range(1, 80)], f"XADD s {MOST}-{MOST} f v")
+    assert driver.write("XTRIM s MAXLEN 0", f"XDEL s {MOST}-{MOST}", "XLEN s") == [80, 0, 0]
+
+
+def test_a_cut_in_the_middle_of_very_many_is_refused() -> None:
+    """To count more entries than one entry of the log may visit would stop the nodes. From either end it is possible, and so is all."""
+    driver = Driver()
+    added(driver, 2100)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 1_000)
+        refused = driver.run("XTRIM s MAXLEN 1050")
+        assert isinstance(refused, Failure)
+        assert "would visit more than 1000 elements" in refused.message
+        assert driver.run("XTRIM s MAXLEN 2090") == 10
+        assert driver.run("XTRIM s MAXLEN 10") == 2080
+        assert driver.run("XTRIM s MAXLEN 0") == 10
+
+
+def test_long_reads_are_for_another_thread() -> None:
+    """XRANGE and XREAD of more entries than one turn of the event loop allows say so; a few of many are read at once."""
+    driver = Driver()
+    added(driver, 5_000)
+    for request in ("XRANGE s - +", "XREAD STREAMS s 0"):
+        with pytest.raises(TakesLong):
+            driver.read(request)
+    assert isinstance(driver.read("XRANGE s - + COUNT 5"), list)
+    assert isinstance(driver.read("XREAD COUNT 5 STREAMS s 0"), Named)
+
+
+@pytest.mark.parametrize("line", ["XRANGE s - +", "XREAD STREAMS s 0", "XINFO STREAM s FULL"])
+def test_nothing_is_looked_for_behind_the_last_entry(monkeypatch: pytest.MonkeyPatch, line: str) -> None:
+    """What was removed there would be passed over each time, while an entry before it stays."""
+    driver = Driver()
+    driver.write(*[f"XADD s {number} f v" for number in range(1, 100)])
+    driver.write(" ".join(["XDEL s", *map(str, range(3, 100))]))
+    scan, ended = driver.store.scan, []
+
+    def watched(start: bytes, end: bytes, **options: bool) -> Iterator[tuple[bytes, bytes]]:
+        yield from scan(start, end, **options)
+        ended.append(start)
+
+    monkeypatch.setattr(driver.store, "scan", watched)
+    assert b"2-0" in str(driver.run(line)).encode()
+    assert [start for start in ended if start[13:14] == b"i"] == []
+
+
+def test_a_stream_without_its_memory_is_damage() -> None:
+    """A stream whose row for what it remembers is gone is told of as damage, and not taken for an empty one."""
+    driver = Driver()
+    driver.write("XADD s 5-0 f v")
+    [name] = [row for row, _ in rows_of(driver.store) if row.startswith(b"e") and row.endswith(b"h")]
+    driver.store.write({name: None})
+    with pytest.raises(StateDamaged, match="restart the node"):
+        driver.run("XLEN s")
+
+
+# Rules broken on purpose.
+
+
+def keep_the_beginning(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A stream that was cut is still looked at from where it began."""
+    cut = streams._cut
+
+    def faulty(changes: Changes, stream: Stream, count: int, first: Id | None) -> int:
+        before = stream.first
+        removed = cut(changes, stream, count, first)
+        stream.first = before
+        return removed
+
+    monkeypatch.setattr(streams, "_cut", faulty)
+
+
+def go_by_the_clock_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An entry gets the time for its ID, whatever was there before it."""
+    monkeypatch.setattr(Append, "_place", lambda self, last, clock_ms: (clock_ms, 0))
+
+
+def end_with_the_last_entry(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A stream goes away with its last entry, and what it remembers with it."""
+
+    def faulty(changes: Changes, stream: Stream) -> None:
+        if stream.length:
+            save(changes, stream)
+        else:
+            stream.collection.count = 0
+            changes.save(stream.collection)
+
+    save = streams.save
+    monkeypatch.setattr(stream_commands, "save", faulty)
+
+
+def visit_without_counting(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What goes through a stream counts nothing."""
+    monkeypatch.setattr(Changes, "elements", Changes.walk)
+    monkeypatch.setattr(Changes, "expect", lambda changes, count: None)
+
+
+@pytest.mark.parametrize(
+    ("plant", "test"),
+    [
+        (keep_the_beginning, test_what_was_cut_off_is_not_looked_at_in_the_same_entry),
+        (go_by_the_clock_alone, test_ids_are_made_by_the_clock_of_the_log),
+        (end_with_the_last_entry, test_the_length_is_exact_also_where_some_more_may_stay),
+        (visit_without_counting, test_a_cut_in_the_middle_of_very_many_is_refused),
+    ],
+    ids=lambda value: value.__name__,
+)
+def test_a_broken_rule_of_streams_is_caught(monkeypatch: pytest.MonkeyPatch, plant: Plant, test: Callable[[], None]) -> None:
+    """With this fault, the test of the rule fails."""
+    plant(monkeypatch)
+    with pytest.raises(AssertionError):
+        test()

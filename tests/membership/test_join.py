@@ -1,0 +1,91 @@
+"""What a node believes of its own membership, and whom."""
+
+from __future__ import annotations
+
+import random
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from raftkv.codec.peer_messages import Standing, Verdict
+from raftkv.errors import Corrupt
+from raftkv.membership.join import ASK_AGAIN_MS, HOPELESS_MS, Admission, Place
+from raftkv.raft.config import Config
+from raftkv.raft.messages import Heartbeat
+from raftkv.raft.node import Raft
+from raftkv.raft.types import Configuration, EntryId, HardState, Member, SnapshotMeta, Stored
+from tests.router.versions import FixedVersions
+
+OTHERS = tuple(Member(f"n{number}", number, f"host:{number}") for number in (1, 2, 3))
+JOINED = Configuration((*OTHERS, Member("n4", 4, "host:4")), ("n1", "n2", "n3", "n4"))
+
+
+class Surroundings:
+    """Takes down why the node was dismissed."""
+
+    def __init__(self) -> None:
+        self.reasons: list[str] = []
+
+    def dismissed(self, reason: str) -> None:
+        self.reasons.append(reason)
+
+
+@pytest.mark.parametrize(("configuration", "believed"), [(4, False), (7, False), (8, True)])
+def test_a_removal_is_older_than_the_node_or_believed(configuration: int, believed: bool) -> None:
+    """A node that became a member at entry 7 stays one, whatever somebody says who led before that and does not know of it."""
+    begin = SnapshotMeta(4, 1, Configuration(OTHERS, ("n1", "n2", "n3")))
+    stored = Stored("n4", 4, HardState(2), begin, (EntryId(5, 2),), (), EntryId(7, 2), ((7, JOINED),), committed=7, applied=7)
+    replica: Any = SimpleNamespace(node="n4", raft=Raft(Config(), stored, random.Random(1)))
+    surroundings: Any = Surroundings()
+    place = Place(incarnation=4, peer_address="host:4", joins=True)
+    admission = Admission(replica, place, lambda node, value: True, surroundings)
+    admission.answered("n1", Standing(Verdict.REMOVED, "not in my log", configuration=configuration))
+    assert surroundings.reasons == (["not in my log"] if believed else [])
+
+
+@pytest.mark.parametrize(
+    ("voters", "outgoing", "committed", "stops"),
+    [
+        (("n1",), (), 8, True),
+        (("n1", "n2"), (), 8, True),
+        (("n1", "n2", "n3"), (), 8, False),
+        (("n2", "n3"), ("n1",), 8, True),
+        (("n2", "n3"), (), 8, False),
+        (("n1", "n2"), ("n1", "n2", "n3"), 7, False),
+    ],
+)
+def test_who_doubts_its_log_stops_where_nobody_can_end_that(
+    voters: tuple[str, ...], outgoing: tuple[str, ...], committed: int, stops: bool
+) -> None:
+    """Without the vote of this node the others elect no leader, and its vote waits for one. It says so, and what can be done. Before that
+    it has asked the others, and while somebody leads it waits for that. Of a change that is not committed the others may know nothing."""
+    configuration = Configuration(OTHERS, voters, outgoing)
+    begin = SnapshotMeta(7, 2, Configuration(OTHERS, ("n1", "n2", "n3")))
+    last = EntryId(8, 2)
+    stored = Stored("n1", 1, HardState(2), begin, (last,), (), last, ((8, configuration),), committed=committed, applied=7, suspect=9)
+    raft = Raft(Config(), stored, random.Random(1))
+    asked: set[object] = set()
+
+    def send(node: str, value: object) -> bool:
+        asked.add(value)
+        return True
+
+    admission = Admission(
+        SimpleNamespace(node="n1", raft=raft, versions=FixedVersions()),
+        Place(incarnation=1, peer_address="host:1"),
+        send,
+        Surroundings(),  # type: ignore[arg-type]  # nobody to seek
+    )
+    raft.step(Heartbeat("n2", "n1", 2, 2, 0, 1))
+    for now_ms in range(0, 2 * HOPELESS_MS, ASK_AGAIN_MS):
+        admission.tick(now_ms)
+    raft.become_follower(3, None)
+    for now_ms in range(2 * HOPELESS_MS, 3 * HOPELESS_MS - ASK_AGAIN_MS, ASK_AGAIN_MS):
+        admission.tick(now_ms)
+    assert asked
+    if stops:
+        with pytest.raises(Corrupt, match=r"n1 may lack entries up to 9 .*`raftkv recover --data-dir"):
+            admission.tick(3 * HOPELESS_MS)
+    else:
+        admission.tick(3 * HOPELESS_MS)

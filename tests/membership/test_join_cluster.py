@@ -1,0 +1,183 @@
+"""Nodes that join, are removed before they have heard of it, and come back: real cores, and what their nodes say of themselves."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from raftkv.codec.peer_messages import Announce, Health
+from raftkv.membership.join import Admission, Place, is_counted_on
+from raftkv.raft.changes import Change
+from raftkv.raft.types import Member
+from raftkv.recovery.startup import first_configuration
+from raftkv.storage.identity import Identity
+from tests.raft.network import NOTHING, Network, formed
+from tests.router.versions import FixedVersions
+
+
+class Town:
+    """Three members with a leader, n1, and n4, which was made to join them. Nodes hear what others say of themselves at once."""
+
+    def __init__(self, *, standby: bool = False, keeps_nothing: bool = False) -> None:
+        self.network = network = Network(formed("n1", "n2", "n3"))
+        network.elect("n1")
+        network.propose("n1", *[b"x"] * 5)
+        network.stabilize()
+        identity = Identity(b"x", "c", "n4", 444, 0, (Member("n1", 101, "n1:1"),), joins=True, standby=standby)
+        members, network.configuration = network.configuration, first_configuration(identity)
+        network.add("n4", 444, NOTHING)
+        network.configuration = members
+        self.dismissed: list[str] = []
+        self._said: list[tuple[str, str, Any]] = []
+        self.admissions = {
+            "n1": self._admission("n1", Place(incarnation=101, peer_address="n1:1")),
+            "n4": self._admission(
+                "n4", Place(incarnation=444, peer_address="n4:1", joins=True, standby=standby, keeps_nothing=keeps_nothing)
+            ),
+        }
+        self._now_ms = 0
+
+    def _admission(self, name: str, place: Place) -> Admission:
+        def send(to: str, value: object) -> bool:
+            self._said.append((name, to, value))
+            return True
+
+        replica: Any = SimpleNamespace(node=name, raft=self.network[name].raft, propose_change=self.change, versions=FixedVersions())
+        neighbours: Any = SimpleNamespace(
+            members_changed=lambda view: None, seek=lambda node, address: None, dismissed=self.dismissed.append
+        )
+        return Admission(replica, place, send, neighbours)
+
+    def change(self, change: Change) -> None:
+        """The leader changes the members."""
+        self.network["n1"].does(lambda raft: raft.propose_change(change))
+
+    def talk(self, seconds: int) -> None:
+        """n4 says what it is, as often as it would in this time, and is answered."""
+        for _ in range(2 * seconds):
+            self._now_ms += 500
+            self.admissions["n4"].tick(self._now_ms)
+            while self._said:
+                sender, to, value = self._said.pop(0)
+                if to in self.admissions:
+                    hear = self.admissions[to].announced if isinstance(value, Announce) else self.admissions[to].answered
+                    hear(sender, value)
+
+    def go_on(self) -> None:
+        """Some election timeouts pass."""
+        for _ in range(12):
+            self.network.tick("n1", times=3)
+            self.network.stabilize()
+            self.talk(1)
+
+    @property
+    def roles(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """Who votes, and who stands by."""
+        configuration = self.network["n1"].raft.configuration
+        return configuration.voters, configuration.standbys
+
+
+def test_who_is_removed_while_it_catches_up_stays_removed() -> None:
+    """n4 has not heard yet that it was a member when it is one no longer: it would join anew for ever."""
+    town = Town()
+    town.talk(1)
+    town.network.stabilize(["n1", "n2", "n3"])
+    assert town.network["n1"].raft.view.member("n4") is not None
+    town.change(Change(removed=("n4",)))
+    town.network.stabilize(["n1", "n2", "n3"])
+    town.talk(5)
+    assert town.dismissed
+    assert town.network["n1"].raft.view.member("n4") is None
+
+
+def test_who_is_replaced_while_it_catches_up_stays_replaced() -> None:
+    """n4 has not heard yet that it was a member when another one has its name: it must not take that back."""
+    town = Town(keeps_nothing=True)
+    town.talk(1)
+    town.network.stabilize(["n1", "n2", "n3"])
+    town.change(Change(joining=(Member("n4", 555),)))
+    town.network.stabilize(["n1", "n2", "n3"])
+    town.talk(5)
+    assert town.dismissed
+    assert town.network["n1"].raft.view.incarnations["n4"] == 555
+
+
+def test_a_member_that_was_named_beforehand_tells_who_it_is() -> None:
+    """Operators name n4 before it has been started. When it is there, its incarnation is written down, and that it wants no vote."""
+    town = Town(standby=True)
+    town.change(Change(joining=(Member("n4", 0, "n4:1"),)))
+    town.network.stabilize()
+    town.go_on()
+    assert town.roles == (("n1", "n2", "n3"), ("n4",))
+    assert town.network["n1"].raft.view.incarnations["n4"] == 444
+    town.change(Change(removed=("n4",)))
+    town.network.stabilize()
+    town.network.tick("n4", times=40)
+    town.talk(5)
+    assert town.dismissed
+
+
+def test_a_node_whose_place_was_taken_is_told_so() -> None:
+    """The old machine of a node that was replaced comes back: it was a member, and is none any more, whoever has its name."""
+    town = Town()
+    town.go_on()
+    assert town.roles[0] == ("n1", "n2", "n3", "n4")
+    town.change(Change(joining=(Member("n4", 555),)))
+    town.network.stabilize(["n1", "n2", "n3"])
+    town.network.tick("n4", times=40)
+    town.talk(5)
+    assert town.dismissed
+
+
+@pytest.mark.parametrize("keeps_nothing", [False, True])
+def test_who_keeps_nothing_takes_the_place_of_its_predecessor(keeps_nothing: bool) -> None:
+    """A node comes under the name of a member, with another incarnation. It waits for an operator, unless everybody knows that what the
+    member had is gone; and it is counted on only when it votes."""
+    town = Town(keeps_nothing=keeps_nothing)
+    town.change(Change(joining=(Member("n4", 333, "n4:1"),)))
+    town.network.stabilize()
+    town.talk(1)
+    assert not is_counted_on(town.network["n4"].raft)
+    town.go_on()
+    assert town.network["n1"].raft.view.incarnations["n4"] == (444 if keeps_nothing else 333)
+    assert town.roles[0] == (("n1", "n2", "n3", "n4") if keeps_nothing else ("n1", "n2", "n3"))
+    assert is_counted_on(town.network["n4"].raft) is keeps_nothing
+    assert not town.dismissed
+
+
+def test_who_was_named_beforehand_may_lose_its_data() -> None:
+    """Operators named n4 before it was there, and it came, and lost its data. The entry that named nobody in particular does not make its
+    successor one that was removed."""
+    town = Town(keeps_nothing=True)
+    town.change(Change(joining=(Member("n4", 0, "n4:1"),)))
+    town.network.stabilize(["n1", "n2", "n3"])
+    town.change(Change(joining=(Member("n4", 333),)))
+    town.network.stabilize()
+    town.go_on()
+    assert not town.dismissed
+    assert town.network["n1"].raft.view.incarnations["n4"] == 444
+
+
+def test_who_comes_back_is_not_removed_while_it_catches_up() -> None:
+    """Its log has come to the entry that named it beforehand, and not yet to the one that named its predecessor."""
+    town = Town()
+    town.change(Change(joining=(Member("n4", 0, "n4:1"),)))
+    town.network.stabilize()
+    town.change(Change(joining=(Member("n4", 333),)))
+    town.network.stabilize(["n1", "n2", "n3"])
+    town.talk(2)
+    assert not town.dismissed
+    town.network.stabilize()
+    town.talk(2)
+    assert not town.dismissed
+
+
+def test_a_cluster_that_has_lost_everything_is_none() -> None:
+    """Nodes that begin a cluster do not while somebody has one. He may lose his data too, and begin one with them."""
+    town = Town()
+    raft, admission = town.network["n4"].raft, town.admissions["n4"]
+    for committed, exists in ((5, True), (0, False)):
+        admission.hears("n1", Health((), 0, 0, None, "", committed=committed))
+        assert raft.cluster_exists is exists

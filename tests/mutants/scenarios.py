@@ -1,0 +1,327 @@
+"""The storms in which planted faults are looked for, and surroundings that only some of them need."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.codec.peer_messages import Fence
+from raftkv.codec.wal_record import RECORD_BYTES
+from raftkv.kv.batch import Group
+from raftkv.raft.types import Configuration, Member
+from raftkv.recovery import startup
+from raftkv.replica.replica import Replica
+from raftkv.router import connection
+from raftkv.router.consistency import Freshness, Level
+from raftkv.sim.checkers.divergence import Astray
+from raftkv.sim.env.disk import Survival
+from raftkv.sim.env.network import NetworkFaults
+from raftkv.sim.faults.base import Storm
+from raftkv.sim.faults.plan import Firing
+from raftkv.sim.faults.scheduler import KINDS, Faults
+from raftkv.sim.node import SimNode
+from raftkv.sim.swarm import Rates
+from raftkv.storage.wal.segment import segment_path
+from tests.sim.scenarios import COMPACTING, TUNING, storm
+
+CRASHES = storm(Rates(kill=700, power=700))
+ELECTIONS = storm(Rates(kill=800, partition=900, pause=700))
+BLACKOUTS = storm(Rates(blackout=900), nodes=1)
+QUIET = storm(Rates())
+ISOLATIONS = storm(Rates(partition=900), storm_ms=2_500)
+
+PAUSES = storm(Rates(pause=200, transfer=100), storm_ms=2_000)
+HANDOVERS = storm(Rates(transfer=120, partition=500), storm_ms=2_500)
+CRASHES_IN_OPERATIONS = storm(
+    Rates(crash_in_operation=80, lose_state=300, kill=900, compact=150), tuning=COMPACTING, storm_ms=5_000
+)
+LAST_RESORT = storm(Rates(lose_state=300, partition=400, kill=500), tuning=COMPACTING, storm_ms=1_000)
+COMPACTION = storm(Rates(kill=700, power=700), tuning=COMPACTING)
+SNAPSHOTS = storm(Rates(kill=600, lose_state=500), tuning=COMPACTING)
+
+_ROUGH = NetworkFaults(loss=0.05, duplication=0.2, reordering=0.2, delay_us=(200, 4_000), slow_delay_us=(20_000, 400_000))
+ROUGH = storm(Rates(partition=500, transfer=300, one_way=700, kill=700, pause=700), network=_ROUGH, storm_ms=4_000)
+ROUGH_OF_FIVE = storm(Rates(partition=500, transfer=300, one_way=700, pause=700, reset=500), nodes=5, network=_ROUGH, storm_ms=4_000)
+
+_SLOW_DISKS = replace(TUNING, fsync_us=(5_000, 80_000))
+_SLOW = NetworkFaults(loss=0.05, duplication=0.2, reordering=0.4, delay_us=(200, 4_000), slow_delay_us=(20_000, 600_000))
+SPLITS = storm(Rates(kill=400, one_way=500, transfer=300), nodes=5, tuning=_SLOW_DISKS, network=_SLOW, storm_ms=4_000)
+"""Elections that need several attempts, with messages that come long after they were sent."""
+
+POWER = storm(Rates(power=400, pause=1_500), storm_ms=4_000)
+DARKNESS = storm(Rates(blackout=600), storm_ms=4_000)
+SLOW_DISKS = storm(Rates(slow_disk=300))
+REOPENING = storm(Rates(full_disk=250), tuning=COMPACTING, storm_ms=4_000)
+FULL = storm(Rates(full_disk=600, lose_state=900, kill=900), tuning=COMPACTING, storm_ms=5_000)
+_SLOW_TO_ELECT = replace(TUNING, config=replace(TUNING.config, election_ticks=40, lease_ticks=39, heartbeat_ticks=4))
+_LOSSY = NetworkFaults(loss=0.3, delay_us=(200, 4_000))
+_RESTLESS = replace(QUIET.load, clients=12, pipeline=1, leave=0.3, think_us=(1_000, 15_000))
+"""Clients that do not wait for a write that gets no answer, but go and ask another node."""
+
+LEASES = replace(storm(Rates(partition=1_000), tuning=_SLOW_TO_ELECT, storm_ms=6_000), load=_RESTLESS)
+RELAXED = storm(Rates(partition=600, pause=400, slow_disk=600))
+RELAXED = replace(RELAXED, load=replace(RELAXED.load, relaxed=1.0, leave=0.1))
+"""Clients that take states that are not quite new."""
+TRANSFERS = storm(Rates(transfer=150, one_way=400), tuning=_SLOW_TO_ELECT, network=_LOSSY, storm_ms=6_000)
+HURRIED = storm(Rates(kill=800, partition=900, pause=700), tuning=replace(TUNING, router=replace(TUNING.router, timeout_ms=150)))
+_SHORT_SESSIONS = replace(TUNING, router=replace(TUNING.router, timeout_ms=150, session_renewal_ms=650))
+ABANDONING = storm(Rates(pause=300, partition=400), tuning=_SHORT_SESSIONS)
+"""Clients wait so shortly, and nodes are silent so long, that sessions have to be given up."""
+
+_CHANGES = storm(
+    Rates(join=300, remove=400, replace=400, promote=400, demote=600, reshape=900, kill=900, partition=900), storm_ms=4_000
+)
+CHANGES = replace(_CHANGES, spares=3, clock_rates=(1.0,) * 6, wall_offsets_ms=(0,) * 6)
+"""Operators change the members."""
+
+WIPES = storm(Rates(wipe=900, kill=900), tuning=COMPACTING, storm_ms=4_000)
+
+YEAR_MS = 365 * 86_400_000
+CLOCKS = replace(ELECTIONS, wall_offsets_ms=(0, YEAR_MS, -30))
+"""One wall clock is a year ahead."""
+
+JUMPS = storm(Rates(clock_jump=150, transfer=100, kill=600), storm_ms=3_000)
+"""Wall clocks step, while nodes run and while all are down."""
+
+_DIVERGENCE = storm(Rates(diverge=150, partition=700, kill=1_200, transfer=500))
+DIVERGENCE = replace(_DIVERGENCE, load=replace(_DIVERGENCE.load, readonly=0.5))
+"""Machines miscalculate, also those of leaders, and clients read what is there."""
+
+FAILING = replace(QUIET, load=replace(QUIET.load, failing=0.1))
+ELEMENTS = replace(QUIET, load=replace(QUIET.load, elements=0.9, ttl_ms=(20, 200)))
+LISTS = replace(QUIET, load=replace(QUIET.load, lists=0.5))
+SORTED_SETS = replace(QUIET, load=replace(QUIET.load, sorted_sets=0.5))
+MANY_WRITERS = replace(QUIET, load=replace(QUIET.load, clients=12, think_us=(200, 3_000)))
+LONG = replace(QUIET, storm_ms=6_000)
+IDLE = replace(LONG, load=replace(QUIET.load, clients=2, pipeline=1, think_us=(200_000, 900_000)))
+
+
+def lease_reads(patch: pytest.MonkeyPatch) -> None:
+    """The cluster forms with lease reads on, and every client asks for them."""
+
+    def bootstrap(members: tuple[Member, ...]) -> Configuration:
+        made = original(members)
+        return replace(made, lease_reads=True)
+
+    original = startup.bootstrap_configuration
+    patch.setattr(startup, "bootstrap_configuration", bootstrap)
+    patch.setattr(connection, "LINEARIZABLE", Freshness(Level.LEASE))
+
+
+def broken_clients(patch: pytest.MonkeyPatch) -> None:
+    """The connections of clients fail when something is written to them, again and again."""
+    original = SimNode._reply
+    count = 0
+
+    def reply(node: SimNode, connection_id: int, *arguments: Any) -> None:
+        nonlocal count
+        count += 1
+        if count % 50 == 0:
+            clients: Any = node._replies
+            client = clients._by_connection.get(connection_id)
+            if client is not None:
+                clients._disconnect(client)
+            raise ConnectionResetError("the client is gone")
+        original(node, connection_id, *arguments)
+
+    patch.setattr(SimNode, "_reply", reply)
+
+
+def false_fences(patch: pytest.MonkeyPatch) -> None:
+    """Nodes that have never led tell others to rebuild their state; who listens is noticed. One that has led may still be taken for the
+    leader by a node that has not heard of its end, and is rightly listened to."""
+    original = SimNode._health
+
+    def health(node: SimNode, *arguments: Any) -> Any:
+        if node.name not in node.world.watch.leaders.values():
+            for member in node.world.members:
+                if member.id != node.name:
+                    node.send(member.id, Fence(1, "I believe that I lead"))
+        return original(node, *arguments)
+
+    patch.setattr(SimNode, "_health", health)
+
+
+def _dies_with_a_rotten_tail(node: SimNode) -> None:
+    """The machine loses power, and the last group of its log rots if nothing says yet that it was durable."""
+    sealed, last = node.wal.is_sealed, node.wal.last_index
+    place = None if sealed or last <= node.wal.begin.index else node.wal._index.locate(last, last)[0]
+    node.kill(power=Survival.TORN)
+    if place is not None:
+        node.disk.flip(segment_path("wal", place.segment), place.offsets[0] + RECORD_BYTES)
+        node.doubtful = True
+
+
+def rotten_tails(patch: pytest.MonkeyPatch) -> None:
+    """When a machine loses power, the tail of its log rots."""
+
+    def power(storm: Storm, rng: Random) -> None:
+        node = storm.victim(rng)
+        if node.serves and node.world.watch.formed and storm.may_impair(node):
+            _dies_with_a_rotten_tail(node)
+
+    patch.setitem(KINDS, "power", power)
+
+
+def rotten_blackouts(patch: pytest.MonkeyPatch) -> None:
+    """All machines lose power at once, and the tail of one log rots, often the leader's: what the others have not got is not missed."""
+
+    def blackout(storm: Storm, rng: Random) -> None:
+        node = storm.victim(rng)
+        if node.serves and node.world.watch.formed and storm.may_impair(node):
+            _dies_with_a_rotten_tail(node)
+            for other in storm.nodes:
+                if other.alive:
+                    other.kill(power=Survival.LOST)
+
+    patch.setitem(KINDS, "blackout", blackout)
+
+
+def _at_the_beginning(patch: pytest.MonkeyPatch, impair: Callable[[Faults], None], after_ms: int = 500) -> None:
+    """Let something be wrong from soon after the beginning of a storm to its end, and nothing else."""
+
+    def act(faults: Faults) -> None:
+        if not faults.calm and any(node.serves and node.replica.role == "leader" for node in faults.nodes):
+            impair(faults)
+        elif not faults.calm:
+            faults.schedule.after(50_000, lambda: act(faults))
+
+    def begin(faults: Faults, firings: Sequence[Firing]) -> None:
+        faults.schedule.after(after_ms * 1_000, lambda: act(faults))
+
+    patch.setattr(Faults, "begin", begin)
+
+
+def _leader(faults: Faults) -> SimNode:
+    return next(node for node in faults.nodes if node.serves and node.replica.role == "leader")
+
+
+def _others(faults: Faults) -> list[SimNode]:
+    leader = _leader(faults)
+    return [node for node in faults.nodes if node is not leader]
+
+
+def partial_partition(patch: pytest.MonkeyPatch) -> None:
+    """The leader and one follower do not hear each other; the third node hears both."""
+
+    def impair(faults: Faults) -> None:
+        leader, other = _leader(faults).name, _others(faults)[0].name
+        faults.network.cut(leader, other)
+        faults.network.cut(other, leader)
+
+    _at_the_beginning(patch, impair)
+
+
+def deaf_leader(patch: pytest.MonkeyPatch) -> None:
+    """The leader is heard and hears nobody."""
+
+    def impair(faults: Faults) -> None:
+        leader = _leader(faults)
+        for other in _others(faults):
+            faults.network.cut(other.name, leader.name)
+
+    _at_the_beginning(patch, impair)
+
+
+def deaf_follower(patch: pytest.MonkeyPatch) -> None:
+    """One follower is heard and does not hear the leader."""
+    _at_the_beginning(patch, lambda faults: faults.network.cut(_leader(faults).name, _others(faults)[0].name))
+
+
+def lonely_follower(patch: pytest.MonkeyPatch) -> None:
+    """One follower is cut off for a second, and is back for half of one, again and again."""
+
+    rng = Random(1)
+
+    def mend(faults: Faults, links: list[tuple[str, str]]) -> None:
+        for link in links:
+            faults.network.mend(*link)
+
+    def cut(faults: Faults, links: list[tuple[str, str]]) -> None:
+        for link in links:
+            faults.network.cut(*link)
+        faults.undo(rng, (1_000, 1_000), lambda: mend(faults, links))
+        faults.undo(rng, (1_500, 1_500), lambda: cut(faults, links))
+
+    def impair(faults: Faults) -> None:
+        name = _others(faults)[0].name
+        others = [node.name for node in faults.nodes if node.name != name]
+        cut(faults, [(name, other) for other in others] + [(other, name) for other in others])
+
+    _at_the_beginning(patch, impair)
+
+
+def left_behind(patch: pytest.MonkeyPatch) -> None:
+    """A leader is cut off with writes that nobody else has, and is back after two others have led, again and again."""
+
+    def later(faults: Faults, act: Callable[[], None]) -> None:
+        faults.schedule.after(5_000, lambda: None if faults.calm else act())
+
+    def leads(node: SimNode) -> bool:
+        return node.serves and node.replica.role == "leader"
+
+    def cut(faults: Faults) -> None:
+        old = _leader(faults)
+        others = [node for node in faults.nodes if node is not old]
+        for other in others:
+            faults.network.cut(old.name, other.name)
+            faults.network.cut(other.name, old.name)
+        later(faults, lambda: hand_over(faults, old, others))
+
+    def hand_over(faults: Faults, old: SimNode, others: list[SimNode]) -> None:
+        first = next(filter(leads, others), None)
+        if first is None:
+            later(faults, lambda: hand_over(faults, old, others))
+            return
+        first.run(lambda: first.transfer(None))
+        later(faults, lambda: mend(faults, old, [node for node in others if node is not first]))
+
+    def mend(faults: Faults, old: SimNode, rest: list[SimNode]) -> None:
+        if not any(map(leads, rest)):
+            later(faults, lambda: mend(faults, old, rest))
+            return
+        for other in faults.nodes:
+            if other is not old:
+                faults.network.mend(old.name, other.name)
+                faults.network.mend(other.name, old.name)
+        faults.schedule.after(200_000, lambda: again(faults))
+
+    def again(faults: Faults) -> None:
+        if not faults.calm and any(map(leads, faults.nodes)):
+            cut(faults)
+
+    _at_the_beginning(patch, cut)
+
+
+def hung_disk(patch: pytest.MonkeyPatch) -> None:
+    """The disk of the leader does not finish what it was given."""
+    original = SimNode._fsync_us
+    patch.setattr(SimNode, "_fsync_us", lambda node: 20_000_000 if node.disk_pace else original(node))
+    _at_the_beginning(patch, lambda faults: setattr(_leader(faults), "disk_pace", "hung_disk"))
+
+
+def slow_reopening(patch: pytest.MonkeyPatch) -> None:
+    """To open a store again takes seconds, and meanwhile the node is told to rebuild its state."""
+    original = Replica._reopen
+
+    def reopen(replica: Any) -> None:
+        node = replica._shell
+        background = node.background
+        node.background = lambda work, done: node.later(2_000_000, lambda: background(work, done))
+        try:
+            original(replica)
+        finally:
+            del node.background
+        replica._fence("the test says so")
+
+    patch.setattr(Replica, "_reopen", reopen)
+    patch.setattr(Astray, "fenced", lambda astray, node: None)
+
+
+def renumbered(group: Group, session: bytes, first: int) -> Group:
+    """The commands of a group under other numbers."""
+    return Group(group.machine, session, first, 0, group.count, group.commands)

@@ -1,0 +1,123 @@
+"""Nodes that keep nothing: what three of them together keep, and what is lost when."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import raftkv
+from raftkv import Node, ReplicatedCounter, ReplicatedDict
+from raftkv_cli.commands.member import carry_out, leaders_view
+from raftkv_cli.commands.status import cluster_status
+from raftkv_cli.devcluster.processes import HOST, Ports
+
+Nodes = list[Node]
+
+
+@pytest.fixture
+def nodes(own_logging: None) -> Iterator[Nodes]:
+    """Three that run, each with all three as its initial members."""
+    ports = Ports.free(3)
+    members = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(ports.peer, 1)}
+    made = [
+        Node(None, name=name, client=f"{HOST}:{client}", peer=peer, cluster=members, election_timeout_ms=500)
+        for (name, peer), client in zip(members.items(), ports.client, strict=True)
+    ]
+    try:
+        start(made)
+        yield made
+    finally:
+        for node in made:
+            node.close()
+
+
+def start(nodes: Nodes) -> None:
+    """Start `nodes` at the same time: a new cluster needs all of them."""
+    with ThreadPoolExecutor(len(nodes)) as pool:
+        assert [*pool.map(Node.start, nodes)] == nodes
+
+
+@pytest.mark.long
+def test_they_can_be_restarted_in_turn(nodes: Nodes) -> None:
+    """Each comes back with nothing, is given all by the others, and votes again when it has started: so the next one may go, twice round,
+    and nothing that was acknowledged is lost. No operator has anything to do."""
+    expected = {}
+    for turn, node in enumerate(nodes * 2):
+        node.close()
+        written = ReplicatedDict(nodes[turn % 3 - 1], "state").within(30)
+        written[str(turn)] = expected[str(turn)] = turn
+        node.start()
+        assert ReplicatedDict(node, "state") == expected
+        status = cluster_status(node.url.removeprefix("raftkv://").partition("?")[0])
+        assert [one.membership for one in status.nodes] == ["voter"] * 3
+
+
+@pytest.mark.long
+def test_a_lost_majority_takes_the_state_with_it(nodes: Nodes) -> None:
+    """Two nodes that come back empty do not pass themselves off as the majority that they were, and begin no cluster of their own while the
+    third is there. Its program still reads what it has. When all have ended, they form a new cluster, which takes that back."""
+    survivor = ReplicatedDict(nodes[2], "state")
+    ReplicatedDict(nodes[0], "state")["colour"] = "blue"
+    assert survivor.get("colour", consistent=True) == "blue"
+    for node in nodes[:2]:
+        node.close()
+    for node in nodes[:2]:
+        node._timeout_s = 2.0
+    with ThreadPoolExecutor(2) as pool:
+        for starting in [pool.submit(node.start) for node in nodes[:2]]:
+            with pytest.raises(raftkv.Unavailable, match="majority"):
+                starting.result()
+    kept = survivor.copy()
+    assert kept == {"colour": "blue"}
+    nodes[2].close()
+    for node in nodes:
+        node._timeout_s = 60.0
+    start(nodes)
+    assert len(survivor) == 0
+    survivor.load(kept)
+    assert ReplicatedDict(nodes[0], "state").copy(consistent=True) == kept
+
+
+@pytest.mark.long
+def test_the_first_nodes_of_a_cluster_that_has_grown_find_it_again(own_logging: None) -> None:
+    """Two began it, three have joined, and the two come back with nothing at the same time: by their settings they could elect one of
+    themselves. They find the others first, and begin no other cluster."""
+    ports = Ports.free(5)
+    peers = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(ports.peer, 1)}
+    first = {name: peers[name] for name in ("n1", "n2")}
+    begun = [Node(None, name=name, client=None, peer=peer, cluster=first) for name, peer in first.items()]
+    joined = [Node(None, name=name, client=None, peer=peers[name], join=peers["n1"]) for name in ("n3", "n4", "n5")]
+    try:
+        start(begun)
+        for node in joined:
+            node.start()
+        ReplicatedDict(joined[0], "state")["colour"] = "blue"
+        for _ in range(2):
+            for node in begun:
+                node.close()
+            start(begun)
+            assert [ReplicatedDict(node, "state").copy(consistent=True) for node in begun] == [{"colour": "blue"}] * 2
+    finally:
+        for node in (*begun, *joined):
+            node.close()
+
+
+def test_who_was_removed_meanwhile_is_told_so(nodes: Nodes) -> None:
+    """It has forgotten the cluster, and the others tell it that it belongs to that no more; it does not wait for them."""
+    gone, others = nodes[2], nodes[:2]
+    gone.close()
+    address = others[0].url.removeprefix("raftkv://").partition("?")[0]
+    carry_out(leaders_view(address), [("remove", "n3")], quiet=True)
+    with pytest.raises(raftkv.Unavailable, match="removed from its cluster"):
+        gone.start()
+
+
+def test_a_node_of_its_own_begins_with_nothing(own_logging: None) -> None:
+    """A cluster of one that keeps nothing is a new one each time."""
+    ports = Ports.free(1)
+    node = Node(None, client=f"{HOST}:{ports.client[0]}", peer=f"{HOST}:{ports.peer[0]}", election_timeout_ms=200)
+    for _ in range(2):
+        with node:
+            assert ReplicatedCounter(node, "starts").add() == 1

@@ -1,0 +1,69 @@
+"""A node to which nothing happens looks at its disk and its health seldom."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from raftkv.codec.peer_messages import Health
+from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
+from raftkv.raft.messages import Append
+from raftkv.raft.types import Entry, EntryKind
+from raftkv.replica.interfaces import ReplicaSettings
+from raftkv.replica.replica import LULL_MS
+from tests.replica.single_replica import Lone
+
+SETTINGS = ReplicaSettings()
+HEARTBEATS = LULL_MS // (SETTINGS.heartbeat_ticks * SETTINGS.tick_ms)
+"""So many has a lull."""
+
+
+def _entry(index: int) -> Entry:
+    return Entry(index, 1, EntryKind.BATCH, encode_batch(Batch(FORMAT_VERSION, 1, 1_000, [])))
+
+
+def _looks(node: Lone) -> bool:
+    """The leader's heartbeat comes, and the time of one passes; whether the node told its health."""
+    node.sent.clear()
+    node.commit()
+    node.replica.pump(0)
+    node.tick(SETTINGS.heartbeat_ticks)
+    return any(isinstance(value, Health) for _, value in node.sent)
+
+
+def _in_a_lull() -> Lone:
+    """A follower that has just looked."""
+    node = Lone([_entry(1)])
+    assert _looks(node)
+    return node
+
+
+def test_a_node_looks_now_and_then() -> None:
+    """Others hear of its clock, and a disk that fills is noticed."""
+    node = _in_a_lull()
+    assert [_looks(node) for _ in range(2 * HEARTBEATS)] == 2 * [*[False] * (HEARTBEATS - 1), True]
+
+
+@pytest.mark.parametrize(
+    "happen",
+    [
+        lambda node: node.replica.receive("n2", Append("n2", "n1", 1, 2, 1, 1, (_entry(2),), 1)),
+        lambda node: node.replica.receive("n3", Health((), 0, 0, None, "", refusing_writes="its disk is full")),
+    ],
+    ids=["a write", "a peer without space"],
+)
+def test_what_happens_ends_a_lull(happen: Callable[[Lone], None]) -> None:
+    """For one look."""
+    node = _in_a_lull()
+    happen(node)
+    assert [_looks(node), _looks(node)] == [True, False]
+
+
+def test_a_node_without_space_has_no_lull() -> None:
+    """And tells at once when it has some again."""
+    node = _in_a_lull()
+    node.replica.log_full(True)
+    assert [_looks(node), _looks(node)] == [True, True]
+    node.replica.log_full(False)
+    assert [_looks(node), _looks(node)] == [True, False]

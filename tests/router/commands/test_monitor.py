@@ -1,0 +1,71 @@
+"""MONITOR shows what clients ask for, in Redis's words."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftkv.kv.replies import OK, Simple, Verbatim
+from raftkv.router import NodeFacts
+from tests.router.harness import Stand
+
+
+@pytest.fixture
+def stand() -> Stand:
+    """A leader with two clients, the first of which watches."""
+    made = Stand()
+    made.lead()
+    made.facts = NodeFacts(wall_us=1_700_000_000_000_012)
+    made.router.open(2, "10.0.0.1:5")
+    assert made.do("MONITOR") == [OK]
+    return made
+
+
+def test_requests_are_shown_as_they_arrive(stand: Stand) -> None:
+    """Each with its time, its client and its arguments, whatever is in them; not what is for administrators, and what is no command."""
+    stand.ask([b"set", b'a "b\\\n\x00\xff', b"x" * 2000], "config get x", "client list", "nonsense", "Client GetName", connection=2)
+    stand.flush()
+    told = "1700000000.000012 [0 10.0.0.1:5] "
+    name = r'"a \"b\\\n\x00\xff"'
+    assert stand.answers()[1:] == [Simple(f'{told}"set" {name} "{"x" * 1024}"'), Simple(f'{told}"Client" "GetName"')]
+    assert stand.unasked[1] == 2
+    assert stand.do("CLIENT SETNAME watcher", "CLIENT LIST")[0] == OK
+    listed = stand.answers()[-1]
+    assert isinstance(listed, Verbatim)
+    assert b"name=watcher age=0 idle=0 flags=O " in listed.text
+
+
+def test_no_password_is_shown(stand: Stand) -> None:
+    """However it is sent."""
+    stand.ask("AUTH hunter2", "auth default hunter2", connection=2)
+    stand.ask("HELLO 3 SETNAME x Auth default hunter2 setname y", "HELLO 3 AUTH hunter2", connection=2)
+    stand.flush()
+    shown = [reply.text.partition("] ")[2] for reply in stand.answers()[1:] if isinstance(reply, Simple)]
+    hidden = '"(redacted)"'
+    assert shown == [
+        f'"AUTH" {hidden}',
+        f'"auth" {hidden} {hidden}',
+        f'"HELLO" "3" "SETNAME" "x" "Auth" {hidden} {hidden} "setname" "y"',
+        f'"HELLO" "3" "AUTH" {hidden}',
+    ]
+
+
+def test_a_line_is_bounded(stand: Stand) -> None:
+    """A request may have a million arguments."""
+    stand.ask([b"MSET", *[b"\xff" * 2000] * 8000], connection=2)
+    stand.flush()
+    line = stand.answers()[-1]
+    assert isinstance(line, Simple)
+    assert line.text.endswith(r'\xff" "... (7938 more arguments)"')
+    assert len(line.text) < 300_000
+
+
+def test_nobody_is_shown_anything_after_reset_or_when_he_is_gone(stand: Stand) -> None:
+    """RESET ends it."""
+    assert stand.do("RESET")[-1:] == [Simple("RESET")]
+    before = len(stand.answers())
+    stand.do("PING", connection=2)
+    assert len(stand.answers()) == before
+    stand.do("MONITOR")
+    stand.router.closed(1)
+    assert stand.do("PING", connection=2) == [Simple("PONG")]
+    assert not stand.router._monitors.watching

@@ -1,0 +1,210 @@
+"""More is written than the cluster can take, and it stays so: who would wait long is refused at once, and the others wait little."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+
+from raftkv.codec.resp import SKIPPED
+from raftkv.kv.commands.strings import Get
+from raftkv.kv.replies import OK, Failure, Reply
+from raftkv.router.overload.admission_queue import TOO_LATE
+from tests.router.harness import Stand
+
+LONG = "x" * 10_000
+STEP_MS = 20
+
+
+class Crowd:
+    """A leader that does one long write in each step, and clients who come with one each."""
+
+    def __init__(self, **settings: int) -> None:
+        self.stand = Stand(bulk_window=10_000, **settings)
+        self.stand.lead()
+        self._numbers = itertools.count(2)
+        self._waiting: dict[int, int] = {}
+        self.told: list[tuple[int, Reply, int]] = []
+        """Who was told what, and after how many milliseconds."""
+
+    def come(self, *requests: str | list[bytes]) -> int:
+        """One more client; his number."""
+        number = next(self._numbers)
+        self.stand.router.open(number, "")
+        self.stand.do(*requests or [f"SET key{number} {LONG}"], connection=number)
+        self._waiting[number] = self.stand.now_ms
+        return number
+
+    def go_on(self, ms: int, arrivals: int, *, commits: bool = True) -> None:
+        """For so long there are so many `arrivals` in each step; `told` has what came of that time alone."""
+        self.told.clear()
+        for _ in range(ms // STEP_MS):
+            for _ in range(arrivals):
+                self.come()
+            for number in [number for number in self._waiting if self.stand.answers(number)]:
+                self.told.append((number, self.stand.answers(number)[-1], self.stand.now_ms - self._waiting.pop(number)))
+            self.stand.pass_time(STEP_MS)
+            if commits:
+                self.stand.commit()
+
+    def waited_ms(self, reply: Reply) -> list[int]:
+        """How long all had waited who were told `reply`."""
+        return [ms for _, told, ms in self.told if told == reply]
+
+
+def overloaded(**settings: int) -> Crowd:
+    """Three times as many have been coming as can be served, for so long that those of the first seconds are gone."""
+    crowd = Crowd(**settings)
+    crowd.go_on(7_000, 3)
+    return crowd
+
+
+@pytest.mark.parametrize("settings", [{}, {"huge_bytes": len(LONG)}], ids=["bulk", "huge"])
+def test_who_would_wait_long_is_refused_at_once(settings: dict[str, int]) -> None:
+    """As many are served as can be, each behind no more than a crowd; what is refused has not happened."""
+    crowd = overloaded(**settings)
+    crowd.go_on(2_000, 3)
+    assert len(crowd.waited_ms(OK)) == 2_000 // STEP_MS
+    assert max(crowd.waited_ms(OK)) <= (crowd.stand.settings.crowd + 2) * STEP_MS
+    assert set(crowd.waited_ms(TOO_LATE)) == {0}
+    crowd.go_on(2_000, 3)
+    told = list(crowd.told)
+    crowd.go_on(2_000, 0)
+    for number, reply, _ in told:
+        assert (crowd.stand.replica.machine.read(Get(b"key%d" % number)) is not None) == (reply == OK)
+
+
+def test_a_slight_overload_is_let_wait_longer() -> None:
+    """But for no more than about a fifth of the time of a request."""
+    crowd = overloaded()
+    waited = []
+    for _ in range(50):
+        crowd.come()
+        crowd.go_on(10 * STEP_MS, 1)
+        waited += crowd.waited_ms(OK)
+    assert 700 < max(waited) <= 1_100
+
+
+@pytest.mark.parametrize("reconnect", [False, True])
+def test_who_could_all_wait_are_not_refused_for_asking_again(reconnect: bool) -> None:
+    """Thirty clients who ask again as soon as they are told anything, on the same connection or a new one, stay when an overload ends."""
+    crowd = overloaded()
+    stand, told = crowd.stand, []
+    numbers = [crowd.come() for _ in range(30)]
+    for _ in range(3_000 // STEP_MS):
+        for place, number in enumerate(numbers):
+            if not stand.answers(number):
+                continue
+            told.append((stand.now_ms, stand.replies.pop(number)))
+            if reconnect:
+                stand.router.closed(number)
+                numbers[place] = crowd.come()
+            else:
+                stand.do(f"SET again {LONG}", connection=number)
+        stand.pass_time(STEP_MS)
+        stand.commit()
+    assert told[0][1] == [TOO_LATE]
+    assert {replies[0] for ms, replies in told if ms > stand.now_ms - 1_500} == {OK}
+
+
+@pytest.mark.parametrize("settings", [{}, {"huge_bytes": len(LONG)}], ids=["bulk", "huge"])
+def test_a_write_that_would_be_refused_need_not_be_parsed(settings: dict[str, int]) -> None:
+    """That is told of long writes only, and only while there is an overload."""
+    crowd = overloaded(**settings)
+    stand = crowd.stand
+    while not stand.answers(crowd.come()):
+        pass
+    asked = [(b"SET", len(LONG)), (b"mset", len(LONG)), (b"SET", 100), (b"MGET", len(LONG)), (b"PUBLISH", len(LONG)), (b"X", len(LONG))]
+    assert [stand.router.refuses(1, name, size, stand.now_ms) for name, size in asked] == [True, True, False, False, False, False]
+    crowd.go_on(1_000, 0)
+    assert not stand.router.refuses(1, b"SET", len(LONG), stand.now_ms)
+
+
+def test_what_was_skipped_is_refused_in_its_place() -> None:
+    """Inside a transaction that is the end of all of it. A client cannot send what stands for it."""
+    crowd = Crowd()
+    number = crowd.come("SET before 1", SKIPPED, list(SKIPPED), "MULTI", "SET inside 1", SKIPPED, "EXEC", "GET inside")
+    crowd.go_on(100, 0)
+    crowd.stand.confirm()
+    before, skipped, sent, _, _, inside, executed, read = crowd.stand.answers(number)
+    assert (before, skipped, inside, read) == (OK, TOO_LATE, TOO_LATE, None)
+    assert [reply.code for reply in (sent, executed) if isinstance(reply, Failure)] == ["ERR", "EXECABORT"]
+
+
+def test_a_burst_waits() -> None:
+    """Also after an overload, of which nothing is remembered when the queue is empty and nobody has been refused for a while."""
+    crowd = overloaded()
+    crowd.go_on(1_200, 0)
+    for _ in range(150):
+        crowd.come()
+    crowd.go_on(3_200, 0)
+    assert [reply for _, reply, _ in crowd.told] == [OK] * 150
+
+
+def test_a_burst_waits_behind_a_few_who_always_do() -> None:
+    """That their queue is never empty does no harm."""
+    crowd = Crowd()
+    for _ in range(3):
+        crowd.come()
+    crowd.go_on(3_000, 1)
+    for _ in range(150):
+        crowd.come()
+    crowd.go_on(3_200, 0)
+    assert {reply for _, reply, _ in crowd.told} == {OK}
+
+
+def test_a_few_clients_are_not_refused_for_what_they_keep_waiting() -> None:
+    """They send no more than they are answered."""
+    crowd = Crowd(crowd=200)
+    for _ in range(150):
+        crowd.come()
+    crowd.go_on(4_000, 1)
+    assert {reply for _, reply, _ in crowd.told} == {OK}
+
+
+@pytest.mark.parametrize("phase_ms", range(0, 1_000, 200))
+@pytest.mark.parametrize("stall_ms", [700, 900])
+def test_one_stall_is_not_taken_for_what_the_cluster_can_do(stall_ms: int, phase_ms: int) -> None:
+    """Many clients who each wait for half a second are not refused after it."""
+    crowd = Crowd()
+    for _ in range(25):
+        crowd.come()
+    crowd.go_on(3_000 + phase_ms, 1)
+    crowd.go_on(stall_ms, 0, commits=False)
+    crowd.go_on(3_000, 1)
+    assert {reply for _, reply, _ in crowd.told} == {OK}
+
+
+def test_who_asks_for_much_less_than_the_crowd_is_served() -> None:
+    """A short write, and bulk that the fair queue takes soon."""
+    crowd = overloaded(bulk_weight=1_000)
+    while not crowd.stand.answers(crowd.come()):
+        pass
+    numbers = [crowd.come("SET short 1"), crowd.come(f"SET light {'x' * 1_000}")]
+    crowd.go_on(300, 3)
+    assert [crowd.stand.answers(number) for number in numbers] == [[OK], [OK]]
+
+
+def test_a_transaction_is_refused_as_a_whole() -> None:
+    """And its client goes on as ever."""
+    crowd = overloaded()
+    while not crowd.stand.answers(crowd.come()):
+        pass
+    number = crowd.come("MULTI", f"SET inside {LONG}", "EXEC", "SET behind 1")
+    crowd.go_on(2_000, 0)
+    *_, refusal, behind = crowd.stand.answers(number)
+    assert isinstance(refusal, Failure)
+    assert (refusal.code, behind) == ("OVERLOADED", OK)
+    assert crowd.stand.replica.machine.read(Get(b"inside")) is None
+
+
+@pytest.mark.parametrize("election", [False, True])
+def test_a_cluster_that_stands_still_is_not_overloaded(election: bool) -> None:
+    """Who comes then may wait for it."""
+    crowd = overloaded()
+    if election:
+        crowd.stand.follow(None, 2)
+    else:
+        crowd.go_on(1_000, 0, commits=False)
+    crowd.go_on(200, 3, commits=False)
+    assert 0 not in crowd.waited_ms(TOO_LATE)

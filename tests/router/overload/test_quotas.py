@@ -1,0 +1,139 @@
+"""What is bounded for all clients of a node cannot be taken by one of them, or by a few."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Reply
+from raftkv.router.commands import pubsub
+from raftkv.router.commands.pubsub import MATCHING_STEPS, MAX_PATTERN_BYTES, MOST_PATTERN_BYTES
+from raftkv.router.commands.transactions import QUEUED
+from raftkv.router.overload.quotas import is_fair
+from tests.router.harness import Stand
+
+
+def clients(**settings: int) -> Stand:
+    """A leader with ten clients."""
+    stand = Stand(**settings)
+    for number in range(2, 11):
+        stand.router.open(number, "")
+    stand.lead()
+    return stand
+
+
+def refused(replies: list[Reply]) -> bool:
+    """Whether the last of `replies` says that somebody wants too much."""
+    last = replies[-1]
+    return isinstance(last, Failure) and last.code == "OVERLOADED"
+
+
+def test_everybody_has_a_small_part() -> None:
+    """However much the others hold; and nobody more than he leaves."""
+    assert is_fair(1, 20_000, 10_000)
+    assert not is_fair(2, 20_000, 10_000)
+    assert is_fair(50, 0, 100)
+    assert not is_fair(51, 0, 100)
+    assert not is_fair(41, 20, 100)
+
+
+def test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one():
+    """Each of twelve connections queues as much as it may and goes idle. Another one still queues 1% of the budget."""
+    stand = Stand(max_commands=4000)
+    stand.lead()
+    held = 0
+    for number in range(2, 14):
+        stand.router.open(number, "")
+        most = max(count for count in range(4000) if is_fair(count, held, 4000))
+        assert stand.do("MULTI", *["INCR a"] * most, connection=number)[-1] == QUEUED
+        held += most
+    assert stand.do("MULTI", *["INCR b"] * 40)[-1] == QUEUED
+
+
+def test_a_long_transaction_leaves_room_for_others() -> None:
+    """Who queues commands without end is refused when half of the room is his, and nothing of his transaction is done."""
+    stand = clients(max_commands=100)
+    stand.do("MULTI")
+    for _ in range(50):
+        assert stand.do("INCR a") == [QUEUED]
+    assert stand.do("MULTI", *["INCR b"] * 20, connection=2)[-1] == QUEUED
+    assert refused(stand.do("INCR a"))
+    assert isinstance(stand.do("EXEC")[0], Failure)
+
+
+def test_a_transaction_of_long_commands_leaves_room_for_others() -> None:
+    """Bytes count as commands do, also those that are about to be queued."""
+    stand = clients(max_bytes=100_000)
+    assert refused(stand.do("MULTI", "SET a " + "x" * 60_000))
+    assert stand.do("MULTI", "SET a " + "x" * 40_000, connection=2) == [OK, QUEUED]
+    assert refused(stand.do("WATCH " + "x" * 40_000, connection=3))
+
+
+def test_who_waits_for_many_keys_leaves_room_for_requests() -> None:
+    """A few clients who wait in many lines do not keep others from writing, or from waiting for a key or two."""
+    stand = clients(max_bytes=200_000)
+    many = " ".join(f"k{number}" for number in range(60))
+    for number in range(1, 9):
+        stand.do(f"BLPOP {many} 0", connection=number)
+        stand.commit()
+    assert stand.answers(1) == []
+    assert refused(stand.answers(8))
+    assert stand.do("SET a " + "x" * 90_000, connection=9) == []
+    stand.commit()
+    assert stand.answers(9) == [OK]
+    stand.do("BLPOP q 0", connection=10)
+    stand.commit()
+    assert stand.answers(10) == []
+    for number in range(1, 11):
+        stand.router.closed(number)
+    assert stand.router._line.held_bytes == 0
+
+
+def test_long_patterns_leave_room_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Who subscribes to long patterns without end is refused when as much is left to others, though it is little memory."""
+    monkeypatch.setattr(pubsub, "MOST_PATTERN_BYTES", 32 * MAX_PATTERN_BYTES)
+    stand = clients()
+    patterns = [b"%02d" % number + b"x" * (MAX_PATTERN_BYTES - 2) for number in range(32)]
+    for number in range(16):
+        assert isinstance(stand.do([b"PSUBSCRIBE", patterns[number]])[0], Pushes)
+    assert isinstance(stand.do([b"PSUBSCRIBE", *patterns[16:20]], connection=2)[0], Pushes)
+    assert refused(stand.do([b"PSUBSCRIBE", patterns[20]]))
+
+
+def test_all_patterns_can_be_compared_with_a_channel_of_a_usual_name() -> None:
+    """Subscribing never keeps others from publishing there."""
+    assert MOST_PATTERN_BYTES * (255 + 1) <= MATCHING_STEPS
+
+
+def test_many_subscriptions_leave_room_for_others() -> None:
+    """Nobody has more than half of what subscriptions may take."""
+    stand = clients(max_subscription_bytes=10_000)
+    names = " ".join(f"c{number}" for number in range(9))
+    assert isinstance(stand.do(f"SUBSCRIBE {names}")[0], Pushes)
+    assert refused(stand.do("SUBSCRIBE c10"))
+    assert isinstance(stand.do(f"SUBSCRIBE {names[:11]}", connection=2)[0], Pushes)
+
+
+@pytest.mark.parametrize("wait", ["BLPOP q 0", "WAIT 9 0"])
+def test_what_waits_behind_a_wait_leaves_room_for_others(wait: str) -> None:
+    """However many clients send what cannot be taken up, because something before it may wait for ever, others write. Who had sent much is
+    told in its place that it did not happen."""
+    stand = clients(max_bytes=10_000_000)
+    for number in range(1, 9):
+        stand.do(wait, connection=number)
+        stand.commit()
+        stand.do(f"SET a{number} " + ("little" if number == 1 else "x" * 1_200_000), "MULTI", "SET b 1", "EXEC", connection=number)
+    assert stand.do("SET b " + "x" * 3_000_000, connection=9) == []
+    stand.commit()
+    assert stand.answers(9) == [OK]
+    stand.do("SET a9 1", connection=8)  # there is room for it again
+    for number in range(1, 9):
+        assert stand.do(f"CLIENT UNBLOCK {number}", connection=9) == [1]
+    stand.commit()
+    assert stand.answers(1)[1:3] == [OK, OK]
+    waited, *behind, last = stand.answers(8)
+    assert waited in (None, 0, NO_ARRAY)
+    assert [getattr(reply, "code", reply) for reply in behind] == ["OVERLOADED", OK, "OVERLOADED", "EXECABORT"]
+    assert last == OK
+    for number in range(1, 11):
+        stand.router.closed(number)
+    assert (stand.router._room.commands, stand.router._room.bytes) == (0, 0)

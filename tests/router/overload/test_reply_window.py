@@ -1,0 +1,75 @@
+"""Pipelined pops are issued only as fast as the client reads their replies."""
+
+import pytest
+
+from raftkv.router.overload.reply_window import INITIAL_WRITES, MAX_WRITES, returns_values
+from tests.router.harness import Stand
+
+JOB = "j" * 1000
+SESSION = "0" * 32
+
+
+def queue_of(count, **settings):
+    stand = Stand(**settings)
+    stand.lead()
+    stand.do(f"RAFTKV.SESSION {SESSION}", "RPUSH q" + f" {JOB}" * count)
+    settle(stand)
+    stand.replies.clear()
+    return stand
+
+
+def settle(stand):
+    stand.appended()
+    stand.commit()
+
+
+PIPELINES = {
+    "plain": lambda number: ["LPOP q"],
+    "mixed": lambda number: ["SET k v", "lpop q", "SET k w"],
+    "transactions": lambda number: ["MULTI", "LPOP q", "EXEC"],
+    "session": lambda number: [f"RAFTKV.ONCE {SESSION} {number + 1} {number} LPOP q"],
+}
+
+
+@pytest.mark.parametrize("kind", PIPELINES)
+def test_pops_stop_while_the_client_does_not_read(kind):
+    """A client that stops reading has at most a window popped for it. The rest stays queued and follows in order when it reads."""
+    stand = queue_of(100, reply_window_bytes=10_500)
+    stand.do(*[line for number in range(100) for line in PIPELINES[kind](number)])
+    settle(stand)
+    stand.router.full(1)
+    for _ in range(30):
+        settle(stand)
+    assert 0 < repr(stand.answers()).count(JOB) <= INITIAL_WRITES + 10
+    assert stand.router.must_deliver(1)
+    stand.router.drained(1)
+    for _ in range(30):
+        settle(stand)
+    assert repr(stand.answers()).count(JOB) == 100
+
+
+def test_the_window_grows_for_small_values():
+    """Small pops reach the largest window within three rounds, and no more than that."""
+    stand = queue_of(1000)
+    stand.do(*["LPOP q"] * 1000)
+    seen = []
+    for _ in range(4):
+        stand.appended()
+        stand.commit(1)
+        seen.append(len(stand.answers()) - sum(seen))
+    assert seen == [INITIAL_WRITES, 32, MAX_WRITES, MAX_WRITES]
+
+
+def test_other_writes_are_not_limited():
+    """Writes with short replies go into the log together."""
+    stand = queue_of(1)
+    stand.do(*["SET k v EX 10", "INCR n"] * 200)
+    settle(stand)
+    assert len(stand.answers()) == 400
+    assert not stand.router.must_deliver(1)
+
+
+@pytest.mark.parametrize(("line", "expected"), [("SET k v get", True), ("SET k get", False), ("RAFTKV.ONCE", False), ("GetDel k", True)])
+def test_value_returning_writes_are_recognized(line, expected):
+    """The name and the options decide, in any letter case; keys and values do not."""
+    assert returns_values(line.encode().split()) is expected

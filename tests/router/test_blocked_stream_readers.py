@@ -1,0 +1,86 @@
+"""Readers of streams who wait, and whom the state of their node will do for: their attempts are no matter of the log."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftkv.errors import Unavailable
+from raftkv.kv.replies import Failure, Named
+from raftkv.router import reads
+from tests.router.test_blocked_clients import Node, added
+
+
+@pytest.fixture
+def node() -> Node:
+    """A leader with five clients."""
+    return Node()
+
+
+@pytest.mark.parametrize("level", ["local", "session 0"])
+def test_a_reader_whom_the_state_of_his_node_will_do_for_costs_no_log(node: Node, level: str) -> None:
+    """All of his attempts are reads of that state, between two entries; he misses nothing either."""
+    node.run("XADD s 5-0 f old")
+    node.run(f"RAFTKV.READ {level}")
+    for _ in range(2):
+        entries = len(node.replica.log)
+        node.run("XREAD BLOCK 0 STREAMS s $")
+        node.other("XADD s 6-0 f v", "DEL s", "XADD s 7-0 f w")
+        node.settle()
+        assert node.answers()[-1] == added(b"s", (b"7-0", [b"f", b"w"]))
+        assert len(node.replica.log) == entries + 1
+        node.other("DEL s")
+        node.settle()
+    assert node.router.idle
+
+
+@pytest.mark.parametrize("level", ["local", "linearizable"])
+def test_who_has_waited_is_told_a_thousand_at_most(node: Node, level: str) -> None:
+    """He reads on behind them; who finds entries at once is told all."""
+    node.run(f"RAFTKV.READ {level}", "XREAD BLOCK 0 STREAMS s $")
+    node.other(*[f"XADD s {number}-0 f v" for number in range(1, 1003)])
+    node.settle()
+    for after, count in ((b"$", 1000), (b"0", 1002)):
+        told = node.answers()[-1]
+        assert isinstance(told, Named)
+        [(_, entries)] = told.pairs
+        assert isinstance(entries, list)
+        assert len(entries) == count, after
+        node.run("XREAD BLOCK 0 STREAMS s 0")
+
+
+@pytest.mark.parametrize("level", ["local", "session 0"])
+def test_a_reader_sees_what_he_has_written_before(node: Node, level: str) -> None:
+    """Also in one pipeline: what is on its way is no part of his node's state yet."""
+    node.run("XADD s 5-0 f old", f"RAFTKV.READ {level}")
+    assert node.run("DEL s", "XADD s 6-0 f v", "XREAD BLOCK 0 STREAMS s 0")[2:] == [added(b"s", (b"6-0", [b"f", b"v"]))]
+
+
+def test_readers_of_streams_share_the_time_of_a_turn(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Whom this turn of the loop has no time for, be it that he asks for much or that many wait, is answered through the log."""
+    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 200_000)
+    node.run("XADD s 5-0 f old")
+    for number in range(1, 6):
+        node.run("READONLY", connection=number)
+    entries = len(node.replica.log)
+    node.do(*["XREAD BLOCK 0 STREAMS s 0"] * 20)
+    assert len(node.answers()) == 2 + 4
+    node.settle()
+    assert node.answers()[2:] == [added(b"s", (b"5-0", [b"f", b"old"]))] * 20
+    assert entries < len(node.replica.log) < entries + 10
+    monkeypatch.setattr(reads, "BYTES_PER_TURN", 100_000)
+    for number in range(2, 6):
+        node.run("XREAD BLOCK 0 STREAMS s $", connection=number)
+    node.other("XADD s 6-0 f v")
+    assert node.attempts() == 2
+    node.settle()
+    assert [node.answers(number)[1:] for number in range(2, 6)] == [[added(b"s", (b"6-0", [b"f", b"v"]))]] * 4
+
+
+def test_a_reader_is_told_nothing_of_a_state_that_is_rebuilt(node: Node) -> None:
+    """Also when an entry wakes him before it is noticed that he cannot wait there."""
+    node.run("READONLY", "XREAD BLOCK 0 STREAMS s 0")
+    node.replica.ready_to_serve = False
+    node.replica.refusal = Unavailable("the leader is rebuilding its state")
+    node.other("XADD s 5-0 f v")
+    node.pass_time(1)
+    assert [type(answer) for answer in node.answers()[1:]] == [Failure]

@@ -1,0 +1,248 @@
+"""Requests that come alone go a short way (`router/fast_path.py`), which nobody can tell from the long one."""
+
+from __future__ import annotations
+
+import gc
+import random
+from collections.abc import Callable
+
+import pytest
+
+from raftkv.errors import Unavailable
+from raftkv.kv.command import MAX_KEY_BYTES
+from raftkv.kv.replies import OK, Failure
+from raftkv.router.connection import Connection
+from raftkv.router.fast_path import LoneRequests
+from raftkv.router.issuer import OVERLOADED
+from tests.router.harness import Stand
+
+SEEDS = 300
+
+SESSION = "ab" * 16
+
+USUAL = (
+    *("SET a 1", "SET a text", "GET a", "INCR a", "INCR b", "get b", "MGET a b", "LPUSH l x", "LRANGE l 0 -1", "DEL a l", "SPOP s"),
+    *("SET a " + "z" * 9000, "CLIENT LIST"),
+)
+
+OTHERS = (
+    *("APPEND a more", "SETRANGE a 3 x", "GET", "SET a", "NOSUCH a", "HGET a f", "GET a b", "KEYS *", "SADD s m", "PEXPIRE a 50"),
+    *("GET " + "k" * 70_000, "PING", "MULTI", "EXEC", "DISCARD", "WATCH a", "UNWATCH", "QUIT", "RESET"),
+    *("SUBSCRIBE news", "UNSUBSCRIBE", "PUBLISH news hello", "MONITOR", "HELLO 3", "HELLO 2", "BLPOP l 0.5", "BLPOP l 0"),
+    *("CLIENT REPLY SKIP", "CLIENT REPLY OFF", "CLIENT REPLY ON", "CLIENT LIST", "CLIENT UNBLOCK 1", "CLIENT KILL ID 2"),
+    *("READONLY", "READWRITE", "RAFTKV.READ bounded 100", "RAFTKV.READ session 3", "WAIT 1 10", "WAIT 2 0"),
+    *("RAFTKV.ACK leader", "RAFTKV.ACK quorum", "RAFTKV.ACK all 100", "RAFTKV.INDEX", "INFO commandstats", "INFO stats"),
+    *(f"RAFTKV.SESSION {SESSION}", f"RAFTKV.ONCE {SESSION} 1 0 INCR a", f"RAFTKV.ONCE {SESSION} 2 1 BLPOP l 0.2"),
+)
+
+
+class Run:
+    """A random run of three clients at a node that leads, follows and loses its leader, with a slow disk, replies that cannot be handed
+    over, and snapshots."""
+
+    def __init__(self, seed: int) -> None:
+        self.rng = rng = random.Random(seed)
+        self.stand = Stand(max_commands=rng.choice((8, 4000)), max_bytes=rng.choice((4000, 1 << 20)), max_entry_bytes=8000, timeout_ms=800)
+        self.stand.lead()
+        self.clients = (1, 2, 3)
+        for client in self.clients[1:]:
+            self.stand.router.open(client, f"127.0.0.1:{50_000 + client}")
+        self.others = rng.sample(OTHERS, rng.randrange(2, 7))
+        self.term = 1
+
+    def ask(self) -> None:
+        """Mostly one request at a time."""
+        pool = self.others if self.rng.random() < 0.2 else USUAL
+        self.stand.ask(*self.rng.choices(pool, k=self.rng.choice((1, 1, 1, 1, 1, 3))), connection=self.rng.choice(self.clients))
+
+    def change_role(self) -> None:
+        """Another term."""
+        self.term += 1
+        if self.rng.random() < 0.5:
+            self.stand.lead(self.term)
+        else:
+            self.stand.follow(self.rng.choice((None, "n2")), self.term)
+
+    def reconnect(self) -> None:
+        """A client goes, and another comes."""
+        client = self.rng.choice(self.clients)
+        self.stand.router.closed(client)
+        self.stand.router.open(client, f"127.0.0.1:{50_000 + client}")
+
+    def skip_entries(self) -> None:
+        """A snapshot brings what is in the log."""
+        replica = self.stand.replica
+        for payload in replica.log[replica.applied_index :]:
+            replica.machine.apply(replica.applied_index + 1, replica.term, payload)
+        self.stand.router.snapshot_installed(self.stand.now_ms)
+
+    def trouble(self) -> None:
+        """Something that happens now and then."""
+        rng, stand = self.rng, self.stand
+        match rng.randrange(9):
+            case 0:
+                self.change_role()
+            case 1:
+                self.reconnect()
+            case 2:
+                self.skip_entries()
+            case 3:
+                stand.replica.ready_to_serve = rng.random() < 0.7
+            case 4:
+                stand.replica.slow_disk = rng.random() < 0.5
+            case 5:
+                stand.broken = {rng.choice(self.clients)} if rng.random() < 0.4 else set()
+            case 6:
+                stand.router.ended(rng.choice(self.clients))
+            case 7:
+                stand.replica.refusal = Unavailable("no space") if rng.random() < 0.5 else None
+            case 8:
+                stand.replica.elsewhere = {"n2": rng.randrange(stand.replica.applied_index + 2)}
+
+    def go(self) -> list[object]:
+        """What was delivered in each step, and what the router holds and has counted behind it."""
+        rng, stand = self.rng, self.stand
+        steps: tuple[Callable[[], object], ...] = (
+            *(stand.flush, stand.commit, stand.confirm) * 3,
+            *(stand.appended, lambda: stand.commit(1), lambda: stand.pass_time(rng.choice((1, 100, 900)))),
+            lambda: stand.router.full(rng.choice(self.clients)),
+            *(lambda: stand.router.drained(rng.choice(self.clients)),) * 2,
+        )
+        seen: list[object] = []
+        for _ in range(rng.randrange(20, 150)):
+            rng.choices((self.ask, rng.choice(steps), self.trouble), (55, 40, 3))[0]()
+            delivered = {client: len(replies) for client, replies in stand.replies.items()}
+            seen.append((delivered, stand.router.counts()))
+        stopping = (stand.router.drain, self.ask, self.ask, stand.commit, stand.confirm, stand.router.drain, stand.flush)
+        seen += [step() for step in stopping]
+        return [*seen, stand.router.counts(), stand.replies, stand.unasked, stand.replica.log]
+
+
+@pytest.mark.long
+def test_both_ways_look_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Clients are answered the same, in the same order and at the same time, and the same is counted, held and written to the log, if every
+    request goes the long way."""
+    monkeypatch.setattr("raftkv.router.pipeline._SLOW_PER_TURN", 1 << 30)  # only what goes the long way waits for a turn without so many
+    short = [Run(seed).go() for seed in range(SEEDS)]
+    monkeypatch.setattr(LoneRequests, "take", lambda self, asked, now_ms: asked)
+    for seed, found in enumerate(short):
+        assert Run(seed).go() == found, f"seed {seed}"
+
+
+TOGETHER = (
+    *("SET {0} 1", "GET {0}", "INCR {0}", "get {0}", "MGET {0} {0}:l", "LPUSH {0}:l x", "DEL {0}", "SET {0} " + "z" * 9000),
+    *("GET", "NOSUCH", "PING", "MULTI", "EXEC", "WATCH {0}", "HELLO 3", "HELLO 2", "CLIENT REPLY SKIP", "READONLY", "READWRITE"),
+    *("RAFTKV.ACK leader", "QUIT"),
+)
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_what_comes_together_is_as_what_comes_alone(seed: int) -> None:
+    """Clients who ask in the same iteration of the loop are answered as if each had been the only one, whoever of them asks for what."""
+    clients = range(2, 10)
+    rng = random.Random(seed)
+    rounds = [[(client, rng.choice(TOGETHER).format(f"key:{client}").encode().split()) for client in clients] for _ in range(20)]
+
+    def answers(*, together: bool) -> list[object]:
+        stand = Stand(max_entry_bytes=8000)
+        stand.lead()
+        for client in clients:
+            stand.router.open(client, f"127.0.0.1:{50_000 + client}")
+        for asked in rounds:
+            for some in [asked] if together else [[one] for one in asked]:
+                stand.router.submit_each(some, stand.now_ms)
+            for _ in range(3):
+                stand.flush()
+                stand.commit()
+                stand.confirm()
+        assert stand.router.counts().held == 0
+        return [stand.replies, stand.router.counts()]
+
+    assert answers(together=True) == answers(together=False)
+
+
+@pytest.mark.parametrize("bound", [{"max_commands": 3}, {"max_bytes": 3_700, "max_entry_bytes": 3_000}], ids=["commands", "bytes"])
+def test_what_comes_together_shares_the_room(bound: dict[str, int]) -> None:
+    """Those for whom none is left are refused."""
+    stand = Stand(**bound)
+    stand.lead()
+    clients = range(2, 8)
+    for client in clients:
+        stand.router.open(client, "")
+    stand.router.submit_each([(client, [b"SET", b"a", bytes(1_000)]) for client in clients], stand.now_ms)
+    stand.flush()
+    stand.commit()
+    assert [stand.replies[client] for client in clients] == [[OK]] * 3 + [[OVERLOADED]] * 3
+
+
+def test_a_key_that_is_too_long_is_refused_however_long_a_short_request_may_be() -> None:
+    """The short way does not look at keys."""
+    stand = Stand(bulk_weight=1 << 20)
+    stand.lead()
+    stand.do(f"SET {'k' * (MAX_KEY_BYTES + 1)} 1")
+    assert [type(reply) for reply in stand.replies[1]] == [Failure]
+
+
+def test_a_request_that_comes_meanwhile_waits_its_turn() -> None:
+    """A read behind a lone write is answered after it, and sees it."""
+    stand = Stand()
+    stand.lead()
+    stand.ask("SET a 1")
+    stand.flush()
+    stand.ask("GET a")
+    stand.flush()
+    assert not stand.replies
+    stand.commit()
+    stand.confirm()
+    assert stand.replies[1] == [OK, b"1"]
+
+
+def test_the_short_way_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A client who asks for one thing after the other needs no place in an order, whatever he has asked for before."""
+    stand = Stand()
+    stand.lead()
+    stand.do("RAFTKV.ACK leader", "RAFTKV.ACK quorum")
+    monkeypatch.setattr(Connection, "hold", lambda self, sizes: pytest.fail("went the long way"))
+    for line in ("SET a 1", "INCR a", "LPUSH l x"):
+        stand.ask(line)
+        stand.flush()
+        stand.commit()
+    assert len(stand.replies[1]) == 5
+
+
+def test_a_reply_that_was_made_leaves_before_what_the_turn_brings_later() -> None:
+    """Who is disconnected in the turn in which he is answered, by a request that had to wait for other replies to leave, gets his first."""
+    stand = Stand()
+    stand.lead()
+    stand.router.open(2, "127.0.0.1:50002")
+    stand.ask("SET a 1")
+    stand.flush()
+    stand.ask("PING", "HELLO 3", "CLIENT KILL ID 1", connection=2)
+    stand.commit()
+    assert stand.replies[2][-1] == 1
+    assert stand.replies[1] == [OK]
+
+
+def test_what_was_pushed_before_leaves_before() -> None:
+    """A reply that is made at once does not overtake what the client is told of others."""
+    stand = Stand()
+    stand.lead()
+    stand.router.open(2, "127.0.0.1:50002")
+    stand.do("READONLY", "MONITOR")
+    stand.ask("GET other", connection=2)
+    stand.ask("GET a")
+    stand.flush()
+    *_, shown, answered = stand.replies[1]
+    assert "other" in str(shown)
+    assert answered is None
+
+
+def test_a_router_that_is_dropped_while_a_client_waits_leaves_nothing_behind() -> None:
+    """A process may run many nodes one after the other, and need not have answered all their clients."""
+    stand = Stand()
+    stand.lead()
+    stand.router.open(2, "of the router that is dropped")
+    stand.ask("SET a 1", connection=2)
+    del stand
+    gc.collect()
+    assert not [each for each in gc.get_objects() if type(each) is Connection and each.address == "of the router that is dropped"]

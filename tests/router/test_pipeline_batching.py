@@ -1,0 +1,123 @@
+"""What of a pipeline is taken up together."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftkv.kv.command import Command, Kind
+from raftkv.kv.commands.strings import Get
+from raftkv.kv.commands.table import SPECS, parse_request
+from raftkv.kv.cost_limits import LONG_BYTES, MAX_ANSWERED_BYTES
+from raftkv.kv.replies import OK, Simple
+from raftkv.router.overload.reply_window import ReplyWindow
+from raftkv.router.pipeline_batching import MOST_BETWEEN, QUICK, REWRITTEN_BYTES, run_of
+from tests.router.harness import Stand
+
+SESSION = "5e" * 16
+
+
+def length(*texts: str) -> int:
+    """How many of the requests the first one's run has, when the value of `long` is long."""
+    requests = [text.encode().split() for text in texts]
+    return len(run_of(requests, 0, parse_request(requests[0]), lambda: 0, size_of, ReplyWindow(1 << 20))[0])
+
+
+def size_of(read: Command) -> int:
+    """What a read of `long` answers is long, and of `longest` so long that two edits of it are a run."""
+    sizes: dict[Command, int] = {Get(b"long"): LONG_BYTES + 1, Get(b"longest"): REWRITTEN_BYTES // 2}
+    return sizes.get(read, 1)
+
+
+@pytest.mark.parametrize(
+    ("requests", "taken"),
+    [
+        (("set a 1", "get a", "set a 2"), 3),
+        (("set a 1", "GET a", "hget h f", "set a 2", "get a"), 4),
+        (("set a 1", "get a"), 1),
+        (("set a 1", "get a", "keys *", "set a 2"), 1),
+        (("set a 1", "get a", "hgetall h", "set a 2"), 1),
+        (("set a 1", "get a", "nonsense", "set a 2"), 1),
+        (("set a 1", "get a", "blpop l 0", "set a 2"), 1),
+        (("set a 1", "get a", "ping", "set a 2"), 1),
+        ((f"raftkv.once {SESSION} 1 0 set a 1", f"raftkv.once {SESSION} 2 0 set a 2", f"raftkv.once {SESSION} 3 0 blpop l 0"), 2),
+        (("get a", "set a 1", "get a"), 1),
+        (("set a 1", "get a", "set a 2", "get long", "set a 3"), 3),
+        (("set a 1", "strlen long", "set a 2"), 3),
+        (("get a", "get long", "get a"), 3),
+        ((*["setbit a 1 1"] * 40, "set a 1"), 41),
+        (("set a 1", *["setbit longest 1 1"] * 4), 3),
+        (("append longest x", "set a 1", "setrange longest 1 x", "set a 1"), 3),
+        (("set a 1", *["get a"] * MOST_BETWEEN, "set a 2"), MOST_BETWEEN + 2),
+        (("set a 1", *["get a"] * (MOST_BETWEEN + 1), "set a 2"), 1),
+    ],
+)
+def test_a_run_of_writes_has_the_quick_reads_between_them(requests: tuple[str, ...], taken: int) -> None:
+    """Not those behind the last one, not many in a row, and none that may take long."""
+    assert length(*requests) == taken
+
+
+def test_quick_reads_are_reads_that_visit_nothing() -> None:
+    """Each is in the table, is a read, and is not for another thread."""
+    for name in QUICK:
+        spec = SPECS[name.decode()]
+        assert spec.kind is Kind.READ
+        assert "fast" in spec.flags
+        assert not parse_request([name, *[b"1"] * (abs(spec.arity) - 1)]).slow
+
+
+def test_reads_and_writes_that_alternate_take_one_entry() -> None:
+    """Each read is told what is there at its place, between the writes before it and those after."""
+    stand = Stand()
+    stand.lead()
+    assert stand.do("SET a 1", "GET a", "SET a 2", "GET a", "INCR a", "GET a", "PING") == []
+    (batch,) = stand.batches()
+    assert [group.count for group in batch.groups] == [5]
+    stand.commit()
+    assert stand.answers() == [OK, b"1", OK, b"2", 3]
+    stand.confirm()
+    assert stand.answers()[5:] == [b"3", Simple("PONG")]
+
+
+def test_a_read_between_writes_that_is_sent_again_is_told_the_same() -> None:
+    """A group that was applied before the answer was lost is answered from what is kept, reads too."""
+    stand = Stand()
+    stand.follow()
+    stand.do("SET a 1", "GET a", "SET a 2")
+    [group] = stand.forwarded()
+    stand.commit_groups(group, group)
+    assert stand.answers() == [OK, b"1", OK]
+    [again] = [each for each in stand.replica.machine.stored_replies(group.session, 1, 3) or [] if each == b"1"]
+    assert again == b"1"
+
+
+def test_long_values_between_writes_are_never_too_much() -> None:
+    """They are read as others are, so that the bound on what an entry answers refuses none."""
+    stand = Stand()
+    stand.lead()
+    size = MAX_ANSWERED_BYTES // 8
+    stand.do([b"SET", b"long", bytes(size)])
+    stand.commit()
+    stand.do(*["SET a 1", "GET long"] * 10, "SET a 2")
+    for _ in range(12):
+        stand.commit()
+        stand.confirm()
+    assert stand.answers() == [OK, *[OK, bytes(size)] * 10, OK]
+
+
+def test_few_edits_of_long_strings_are_under_way_at_a_time() -> None:
+    """However they came, so that the writes of others are applied in between."""
+    stand = Stand()
+    stand.router.open(2, "")
+    stand.lead()
+    stand.do([b"SET", b"long", bytes(REWRITTEN_BYTES // 4)])
+    stand.commit()
+    stand.replies.clear()
+    edits = ["SETBIT long 1 1"] * 5
+    for _ in range(3):
+        stand.ask(*edits)
+    stand.do("SET a 1", connection=2)
+    stand.commit()
+    assert (len(stand.answers()), stand.answers(2)) == (4, [OK])
+    for _ in range(3):
+        stand.commit()
+    assert stand.answers() == [0, *[1] * 14]

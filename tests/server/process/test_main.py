@@ -1,0 +1,71 @@
+"""A process that runs a node: when it ends."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from raftkv_cli.devcluster.connection import Connection, Unreachable
+from raftkv_cli.devcluster.processes import HOST, Ports
+from raftkv_cli.polling import wait_until
+
+DEADLINE_SECONDS = 30
+
+_HANGS = """
+import sys, threading
+from pathlib import Path
+from raftkv.server import node, process
+from raftkv.server.settings import Address, NodeSettings
+
+class Hanging(node.Node):
+    def stop(self):
+        self.background(threading.Event().wait, print)
+        super().stop()
+
+node.LEAVE_SECONDS = 0.1
+process.Node = Hanging
+client, peer = (Address("{host}", port) for port in ({client}, {peer}))
+settings = NodeSettings(
+    name="n1", data_dir=Path("data"), client=client, peer=peer, cluster={{"n1": peer}}, stop_at_end_of_input=True
+)
+sys.exit(process.run(settings))
+"""
+
+
+def test_a_disk_that_hangs_does_not_keep_the_process(tmp_path: Path) -> None:
+    """The process of a node that was told to stop ends, and says why not everything in its directory has."""
+    ports = Ports.free(1)
+    program = _HANGS.format(host=HOST, client=ports.client[0], peer=ports.peer[0])
+    command = [sys.executable, "-c", program]
+    ended = subprocess.run(
+        command, cwd=tmp_path, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False
+    )
+    assert ended.returncode == 0
+    assert "disk_hangs" in ended.stderr
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="there are no such shells")
+def test_a_node_runs_where_its_standard_files_are_closed(tmp_path: Path) -> None:
+    """`raftkv node … <&- >&- 2>&- &` is how many start what is to outlive their session."""
+    ports = Ports.free(1)
+    client, peer = f"{HOST}:{ports.client[0]}", f"{HOST}:{ports.peer[0]}"
+    node = ["node", "--name", "n1", "--data-dir", "data", "--client", client, "--peer", peer, "--cluster", f"n1={peer}"]
+    command = ["sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh", sys.executable, "-m", "raftkv_cli", *node]
+    process = subprocess.Popen(command, cwd=tmp_path)
+
+    def answers() -> bool:
+        assert process.poll() is None, "the node has ended"
+        try:
+            with Connection(client) as connection:
+                return connection.call("PING") == b"PONG"
+        except Unreachable:
+            return False
+
+    try:
+        wait_until("the node to answer", answers, DEADLINE_SECONDS)
+    finally:
+        process.terminate()
+        assert process.wait(DEADLINE_SECONDS) == 0

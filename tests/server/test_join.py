@@ -1,0 +1,53 @@
+"""Which cluster a node joins: the one that it was told of, not whichever answers at a wrong address."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from structlog import get_logger
+from structlog.testing import capture_logs
+
+from raftkv.codec.handshake import NONCE_BYTES, PROTOCOL_VERSION, Hello
+from raftkv.errors import InvalidSettings
+from raftkv.server.join import new_identity, warn_of_other_cluster
+from raftkv.server.settings import Address, NodeSettings
+from raftkv.storage.identity import Identity
+from tests.server import peer_doubles
+from tests.server.conftest import Run
+
+CLUSTER = b"c" * 16
+PRODUCTION = Hello(PROTOCOL_VERSION, CLUSTER, "n1", 1, 1, 0, "h:1", "h:2", b"n" * NONCE_BYTES, cluster_name="production")
+
+
+def joining(cluster_name: str) -> NodeSettings:
+    """The settings of a node that was told to join, and `cluster_name`."""
+    client, peer = Address("127.0.0.1", 7001), Address("127.0.0.1", 7101)
+    return NodeSettings(name="n4", data_dir=Path("data"), client=client, peer=peer, join=Address("h", 2), cluster_name=cluster_name)
+
+
+@pytest.mark.parametrize("told", ["production", "raftkv"])
+def test_a_node_joins_the_cluster_that_it_was_told_of(told: str) -> None:
+    """Or any, if nobody has told it a name: then it has the one that every cluster has of which nobody says another."""
+    assert new_identity(joining(told), PRODUCTION).cluster_name == "production"
+
+
+def test_a_node_does_not_join_a_cluster_of_another_name() -> None:
+    """With a vote there it could stop a cluster that it has nothing to do with."""
+    with pytest.raises(InvalidSettings, match="n1 is a node of the cluster production; --cluster-name says staging"):
+        new_identity(joining("staging"), PRODUCTION)
+
+
+@pytest.mark.parametrize(("own", "said"), [(CLUSTER, []), (b"d" * 16, ["other_cluster"])])
+def test_a_node_says_that_its_data_keep_it_from_joining(run: Run, own: bytes, said: list[str]) -> None:
+    """One that was started as a cluster of its own before it was told to join another one goes on as that."""
+
+    async def main() -> None:
+        there = peer_doubles.Node(peer_doubles.facts("n1", cluster_id=CLUSTER), b"")
+        contact = await there.listen()
+        with capture_logs() as logs:
+            await warn_of_other_cluster(joining("raftkv"), contact, Identity(own, "raftkv", "n4", 1, 0, ()), get_logger())
+        await peer_doubles.close(there)
+        assert [entry["event"] for entry in logs] == said
+
+    run(main())

@@ -1,0 +1,120 @@
+"""Machines that miscalculate: the node is found by its digest, serves nothing, and is rebuilt; and the judge knows who may be fenced."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.codec.peer_messages import SnapshotOffer
+from raftkv.raft.messages import InstallSnapshot
+from raftkv.raft.types import SnapshotMeta
+from raftkv.sim.checkers.divergence import STRAY_ROW, Astray
+from raftkv.sim.checkers.liveness import compare_states
+from raftkv.sim.cluster import Cluster, Run, simulate
+from raftkv.sim.coverage.probes import Probes
+from raftkv.sim.env.clock import Schedule
+from raftkv.sim.node import SimNode
+from raftkv.sim.swarm import Rates, Swarm
+from raftkv.sim.trace import Violation
+from tests.sim.scenarios import storm
+
+OFTEN = storm(Rates(diverge=150))
+SHORT = storm(Rates(), storm_ms=300)
+
+
+def _cluster(seed: int, swarm: Swarm) -> Cluster:
+    cluster = Cluster(seed, Run(swarm=swarm, whole_trace=True))
+    result = simulate(cluster)
+    assert not isinstance(result, Violation), str(result)
+    return cluster
+
+
+def _who(cluster: Cluster, what: str) -> list[str]:
+    """The nodes of which the trace says that, in order."""
+    return [line.split()[2] for line in cluster.trace.lines() if what in line]
+
+
+@pytest.mark.long
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("seed", range(1, 4))
+def test_a_node_that_miscalculates_is_found_and_rebuilt(seed: int) -> None:
+    """Where nothing else happens, each miscalculation is said by a leader, has its node fenced, whether or not that leads, and ends with a
+    snapshot."""
+    cluster = _cluster(seed, OFTEN)
+    strayed = _who(cluster, "FAULT diverge")
+    assert len(strayed) > 3
+    assert set(_who(cluster, " fenced  ")) == set(strayed)
+    for what in ("replicas_differ", "fenced", "snapshot_installed"):
+        assert cluster.trace.counts[what] >= len(strayed)
+    assert cluster.watch.probes.hits[50] == cluster.trace.counts["replicas_differ"]
+
+
+@pytest.mark.long
+def test_leaders_miscalculate_too() -> None:
+    """Some of those that are found lead, and find it out themselves."""
+    lines = _cluster(1, OFTEN).trace.lines()
+    assert any(" fenced  " in line and " leads term" not in line for line in lines)
+
+
+def test_a_wrong_state_goes_nowhere() -> None:
+    """A node whose state is astray loses everything rather than hand it to another. One whose state is not sends it."""
+    cluster = _cluster(1, SHORT)
+    wrong, right, other = cluster.nodes
+    wrong.replica.machine._position = replace(wrong.replica.machine.position, digest=b"wrong")
+    cluster.watch.astray.computed(wrong.name, b"right", b"wrong", True)
+    for node, sent in ((wrong, False), (right, True)):
+        message = InstallSnapshot(node.name, other.name, 1, 1, SnapshotMeta())
+        assert node.send(other.name, SnapshotOffer("snapshot", message, ())) is sent
+    cluster.schedule.run_until(cluster.schedule.now_us + 1_000)
+    assert [node.wiped for node in cluster.nodes] == [True, False, False]
+    assert not wrong.alive
+
+
+def test_a_row_that_is_left_over_is_noticed() -> None:
+    """Equal digests do not hide rows that differ."""
+    cluster = _cluster(1, SHORT)
+    compare_states(cluster.nodes, cluster.watch.model)
+    cluster.nodes[1].replica.machine._store.write({STRAY_ROW: b"wrong"})
+    with pytest.raises(Violation, match="the rows are not"):
+        compare_states(cluster.nodes, cluster.watch.model)
+
+
+def _astray() -> Astray:
+    return Astray(Probes(Schedule(), {}))
+
+
+def test_what_is_computed_from_a_wrong_state_is_wrong() -> None:
+    """An entry on top of a state that is astray ends in another one; the same entry elsewhere does not."""
+    astray = _astray()
+    astray.computed("n1", b"0", b"1", False)
+    astray.computed("n2", b"0", b"wrong 1", True)
+    astray.computed("n2", b"wrong 1", b"wrong 2", False)
+    astray.computed("n1", b"1", b"2", False)
+    assert [astray.holds(digest) for digest in (b"0", b"1", b"2", b"wrong 1", b"wrong 2")] == [False, False, False, True, True]
+
+
+def test_only_who_has_miscalculated_may_be_fenced_or_be_wrong() -> None:
+    """Without a miscalculation no replicas may be said to differ; with one it is that node's, and no other may be told or be found so."""
+    astray = _astray()
+    with pytest.raises(Violation, match="no machine has miscalculated"):
+        astray.replicas_differ("n1")
+    astray.computed("n2", b"0", b"wrong", True)
+    astray.replicas_differ("n1")
+    astray.fenced("n2")
+    astray.check_own("n2")
+    with pytest.raises(Violation, match="fencing"):
+        astray.fenced("n3")
+    with pytest.raises(Violation, match="taken over"):
+        astray.check_own("n3")
+
+
+def test_a_node_dies_with_what_it_was_to_get_wrong() -> None:
+    """A miscalculation that has not happened when a node dies does not happen in its next life."""
+    cluster = _cluster(1, SHORT)
+    node: SimNode = cluster.nodes[0]
+    node.slip = lambda index: None
+    assert node.impaired
+    node.kill()
+    node.start()
+    assert node.slip is None
+    assert not node.impaired

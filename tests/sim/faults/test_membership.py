@@ -1,0 +1,72 @@
+"""Operators change the members of a simulated cluster: how far they may go, and that they do."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.raft.changes import Change, begin, end
+from raftkv.raft.types import Configuration, Member
+from raftkv.sim.checkers.quorum import decides
+from raftkv.sim.cluster import Cluster, Outcome, Run, simulate
+from raftkv.sim.node import SimNode
+from tests.mutants.scenarios import CHANGES
+
+KINDS = {"join", "remove", "replace", "promote", "demote", "reshape"}
+
+
+def test_both_halves_decide_and_nobody_stands_for_who_was_replaced() -> None:
+    """While voters change, a majority of the old ones and one of the new ones are needed."""
+    members = tuple(Member(f"n{number}", number, f"n{number}:1") for number in range(1, 6))
+    old = Configuration(members, ("n1", "n2", "n3"), learners=("n4", "n5"))
+    joint = begin(old, Change(voters=(Member("n4"), Member("n5")), removed=("n1", "n2")))
+    assert not decides({"n3", "n4", "n5"}, joint)
+    assert decides({"n2", "n3", "n4"}, joint)
+    assert decides({"n4", "n5"}, end(joint))
+    replaced = begin(old, Change(joining=(Member("n3", 33),)))
+    assert not decides({"n1", "n3"}, replaced)
+    assert decides({"n1", "n2"}, replaced)
+
+
+@pytest.mark.long
+def test_the_members_change_and_the_cluster_recovers() -> None:
+    """A few storms bring every kind of change, removed nodes end, and in the end everybody who runs is a member with the same state."""
+    faults: Counter[str] = Counter()
+    for seed in range(35, 39):
+        cluster = Cluster(seed, Run(swarm=CHANGES))
+        outcome = simulate(cluster)
+        assert isinstance(outcome, Outcome), outcome
+        assert {node.name for node in cluster.nodes} == {member.id for member in cluster.watch.members}
+        faults.update(outcome.faults)
+        faults["retired"] += outcome.counts.get("retired", 0)
+    assert set(faults) >= KINDS | {"retired"}
+
+
+def test_a_storm_may_not_take_what_a_configuration_needs() -> None:
+    """Of three voters one may lose its data, and then no other; one that joins without data of its own takes nothing away."""
+    cluster = Cluster(1, Run(swarm=replace(CHANGES, storm_ms=1, rates=replace(CHANGES.rates, **dict.fromkeys(KINDS, 0)))))
+    assert isinstance(simulate(cluster), Outcome)
+    members = cluster.faults.members
+    assert members is not None
+    assert all(members.may_lose(name) for name in ("n1", "n2", "n3"))
+    cluster.nodes[0].kill()
+    cluster.nodes[0].replace_disk()
+    assert members.may_lose("n1")
+    assert not members.may_lose("n2")
+    assert not members.is_sound(begin(cluster.watch.decided[1], Change(removed=("n2",))))
+    assert members.is_sound(begin(cluster.watch.decided[1], Change(removed=("n1",))))
+
+
+@pytest.mark.long
+def test_nodes_that_keep_nothing_replace_themselves_safely(monkeypatch: pytest.MonkeyPatch) -> None:
+    """In storms that wipe nodes, each takes its own place again as soon as the leader lets it, and every promise is kept."""
+    place, rates = SimNode._place, replace(CHANGES.rates, **dict.fromkeys(KINDS, 0), wipe=900)
+    monkeypatch.setattr(SimNode, "_place", lambda node, identity: replace(place(node, identity), keeps_nothing=True))
+    wiped = 0
+    for seed in range(1, 4):
+        outcome = simulate(Cluster(seed, Run(swarm=replace(CHANGES, rates=rates))))
+        assert isinstance(outcome, Outcome), outcome
+        wiped += outcome.faults["wipe"]
+    assert wiped > 0

@@ -1,0 +1,47 @@
+"""Simulated clusters that mix releases are upgraded, rolled back and upgraded again under faults."""
+
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.sim.checkers.versions import VersionChecker
+from raftkv.sim.cluster import Cluster, Outcome, Run, simulate
+from raftkv.sim.swarm import Rates
+from tests.sim.scenarios import storm
+
+UPGRADES = replace(storm(Rates(upgrade=200, roll_back=200, kill=600, transfer=150), storm_ms=1_500), outdated=(0, 1, 2))
+"""A rolling upgrade of all nodes, with frequent changes of the leader."""
+
+_JOINS = storm(Rates(join=150, upgrade=900, transfer=300), storm_ms=700)
+OLD_JOINERS = replace(_JOINS, spares=2, outdated=(3, 4), clock_rates=(1.0,) * 5, wall_offsets_ms=(0,) * 5)
+"""Nodes of the old release try to join a cluster at version 2."""
+
+
+def run(seed, swarm):
+    cluster = Cluster(seed, Run(swarm=swarm))
+    outcome = simulate(cluster)
+    assert isinstance(outcome, Outcome), outcome
+    assert {node.replica.machine.machine_version for node in cluster.nodes} == {2}
+    return outcome
+
+
+def test_a_cluster_is_upgraded_one_node_at_a_time():
+    """No invariant is broken, and every node ends at version 2."""
+    faults = sum((Counter(run(seed, UPGRADES).faults) for seed in (1, 2, 3)), Counter())
+    assert faults["upgrade"]
+    assert faults["roll_back"]
+
+
+def test_old_nodes_join_only_after_their_upgrade():
+    """Until then they are told why not."""
+    assert run(1, OLD_JOINERS).counts["not_admitted"]
+
+
+@pytest.mark.parametrize("nodes", [1, 3, 5])
+def test_a_new_cluster_writes_version_2_from_its_first_batch(nodes, monkeypatch):
+    """Clients are asking before there is a leader."""
+    versions = set()
+    monkeypatch.setattr(VersionChecker, "check_batch", lambda checker, index, version: versions.add(version))
+    run(1, storm(Rates(), nodes=nodes, storm_ms=100))
+    assert versions == {2}

@@ -1,0 +1,117 @@
+"""The client library in simulated clusters whose nodes die: what it tells is true, and a broken library or a broken session is noticed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.client import protocol as core_module
+from raftkv.client.options import Seen, View, reads_request
+from raftkv.client.retry import Call
+from raftkv.errors import RaftkvError
+from raftkv.sim.cluster import Cluster, Run, run_seed, simulate
+from raftkv.sim.swarm import Rates
+from raftkv.sim.trace import Violation
+from raftkv.sim.workloads import client_library as library_module
+from tests.sim.scenarios import LIBRARIES, first_violation
+
+SEEDS = 30
+
+CROWDED = replace(LIBRARIES, rates=Rates(kill=300, partition=500, reset=200), load=replace(LIBRARIES.load, libraries=8, clients=0))
+"""Many libraries and little else, among more kills: what a fault takes comes about in few of these storms."""
+
+
+@pytest.mark.sample(4)
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(1, 16))
+def test_a_library_tells_the_truth_in_a_storm(seed: int) -> None:
+    """Its counters end at what it was told, whatever died, and so does the number that all libraries count in transactions."""
+    cluster = Cluster(seed, Run(swarm=LIBRARIES))
+    result = simulate(cluster)
+    assert not isinstance(result, Violation), str(result)
+    assert sum(library.answered for library in cluster.workload.libraries) > 0
+    assert sum(library.counted for library in cluster.workload.libraries) > 0
+
+
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("seed", range(1, 6))
+def test_a_queue_is_worked_off_in_a_storm(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    """No element is told twice or lost, where libraries do nothing but push and pop."""
+    queue_only(monkeypatch)
+    cluster = Cluster(seed, Run(swarm=CROWDED))
+    result = simulate(cluster)
+    assert not isinstance(result, Violation), str(result)
+    assert sum(len(library.popped) for library in cluster.workload.libraries) > 0
+
+
+def queue_only(patch: pytest.MonkeyPatch) -> None:
+    """Let libraries do nothing else."""
+    patch.setattr(library_module, "QUEUED", 1.0)
+    patch.setattr(library_module, "TRANSACTIONS", 0.0)
+
+
+@pytest.mark.long
+def test_the_storms_catch_a_pop_under_a_new_number(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What was taken under the first is lost."""
+    queue_only(monkeypatch)
+    retry_under_a_new_number(monkeypatch)
+    violation = first_violation(CROWDED, SEEDS)
+    assert violation is not None
+    assert violation.rule in ("blocking pops", "definite refusal", "exactly once")
+
+
+def test_the_storms_catch_a_session_that_reads_what_there_is(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node that is behind has less than the program has written."""
+    request = reads_request
+
+    def faulty(view: View, seen: Seen) -> tuple[bytes, ...]:
+        return (b"RAFTKV.READ", b"local") if view.reads == "session" else request(view, seen)
+
+    monkeypatch.setattr(core_module, "reads_request", faulty)
+    violation = first_violation(CROWDED, SEEDS)
+    assert violation is not None
+    assert violation.rule == "counters"
+
+
+@pytest.mark.long
+def test_one_seed_is_one_run_of_a_library() -> None:
+    """What the library does is a function of the seed."""
+    first, again = (run_seed(3, Run(swarm=LIBRARIES)) for _ in range(2))
+    assert first == again
+
+
+def retry_under_a_new_number(patch: pytest.MonkeyPatch) -> None:
+    """What is asked again has another number."""
+    request = Call.next_request
+
+    def faulty(self: Call, wait_s: float = 0.0) -> tuple[bytes, int]:
+        for item in self._items:
+            if item.open:
+                item.number = None
+        return request(self, wait_s)
+
+    patch.setattr(Call, "next_request", faulty)
+
+
+def forget_what_may_still_happen(patch: pytest.MonkeyPatch) -> None:
+    """A number whose command may still happen is given to another."""
+
+    def faulty(self: Call) -> None:
+        numbers = [item.number for item in self._items if item.number is not None and isinstance(item.outcome, RaftkvError)]
+        if numbers and self._session is not None:
+            self._session.give_back(min(numbers))
+
+    patch.setattr(Call, "settle", faulty)
+
+
+@pytest.mark.parametrize("plant", [retry_under_a_new_number, forget_what_may_still_happen], ids=lambda plant: plant.__name__)
+def test_the_storms_catch_a_broken_library(monkeypatch: pytest.MonkeyPatch, plant: Callable[[pytest.MonkeyPatch], None]) -> None:
+    """A library with this fault tells something that is not so."""
+    plant(monkeypatch)
+    violation = first_violation(CROWDED, SEEDS)
+    assert violation is not None
+    assert violation.rule in {
+        "blocking pops", "counters", "definite refusal", "exactly once", "known errors", "no failure", "transactions"
+    }  # fmt: skip

@@ -1,0 +1,47 @@
+"""The directories of nodes that keep nothing."""
+
+from __future__ import annotations
+
+import stat
+import sys
+from pathlib import Path
+
+import pytest
+
+from raftkv.storage import ephemeral_disk
+from raftkv.storage.ephemeral_disk import VanishingDisk
+
+
+@pytest.fixture
+def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Where they are made."""
+    monkeypatch.setattr(ephemeral_disk, "IN_MEMORY", tmp_path)
+    monkeypatch.setattr(ephemeral_disk, "LEAST_BYTES", 0)
+    return tmp_path
+
+
+def test_nothing_is_left_of_it(place: Path) -> None:
+    """It is there for its user alone, and gone when it is told to vanish."""
+    disk = VanishingDisk()
+    disk.create("file").close()
+    assert [*place.iterdir()] == [disk.root]
+    if sys.platform != "win32":
+        assert stat.S_IMODE(disk.root.stat().st_mode) == 0o700
+    disk.vanish()
+    assert not [*place.iterdir()]
+
+
+def test_what_a_killed_process_has_left_is_removed_by_the_next(place: Path) -> None:
+    """That nobody holds it any more tells it from the directory of a node that lives, and the name from what others have there."""
+    living, dead = VanishingDisk(), VanishingDisk()
+    (place / "of others").mkdir()
+    dead._held.release()
+    made = VanishingDisk()
+    assert {*place.iterdir()} == {living.root, made.root, place / "of others"}
+
+
+def test_a_place_without_room_is_not_taken(place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A container may have a few megabytes of such memory: the node would be full at once."""
+    monkeypatch.setattr(ephemeral_disk, "LEAST_BYTES", 1 << 60)
+    monkeypatch.setattr(ephemeral_disk, "temporary_place", lambda: place / "temporary")
+    assert VanishingDisk().root.parent == place / "temporary"
