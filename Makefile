@@ -117,6 +117,7 @@ test-lowest:
 # test_typing.py checks the types that users of the clients see.
 lint: install
 	$(BIN)/ruff check .
+	$(BIN)/ruff format --check .
 	$(BIN)/mypy -p raftkv -p raftkv_cli -p raftkv_bench
 	$(BIN)/mypy --follow-imports=silent examples tests/client/test_typing.py
 

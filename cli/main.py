@@ -92,7 +92,9 @@ class Commands(click.Group):
         try:
             return super().invoke(ctx)
         except click.NoSuchOption as error:
-            takes_more = error.ctx is not None and any(isinstance(one, click.Argument) for one in error.ctx.command.params)
+            takes_more = error.ctx is not None and any(
+                isinstance(one, click.Argument) for one in error.ctx.command.params
+            )
             if takes_more and not error.option_name.startswith("--"):  # a negative number, for example
                 text = f"{error.format_message().rstrip('.')}. If it is an argument, write -- before it."
                 raise click.UsageError(text, error.ctx) from error
@@ -109,7 +111,11 @@ class Commands(click.Group):
             raise click.ClickException(str(error)) from error
 
 
-@click.group(cls=Commands, commands=Loaded(COMMANDS), context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120})
+@click.group(
+    cls=Commands,
+    commands=Loaded(COMMANDS),
+    context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120},
+)
 @click.version_option(raftkv.__version__, prog_name="raftkv")
 def main() -> None:
     """A replicated, durable key-value store: any Redis client in, no acknowledged write lost.

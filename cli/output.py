@@ -27,7 +27,9 @@ def tell(output: bytes, *, to_the_end: bool = True) -> None:
         sys.stdout.buffer.write(output)
         sys.stdout.flush()
     except OSError as error:
-        with open(os.devnull, "wb") as nowhere:  # what is left to write would fail again at the end, and change the exit code
+        with open(
+            os.devnull, "wb"
+        ) as nowhere:  # what is left to write would fail again at the end, and change the exit code
             os.dup2(nowhere.fileno(), sys.stdout.fileno())
         if isinstance(error, BrokenPipeError) and not to_the_end:
             sys.exit(Untold.exit_code)
@@ -44,7 +46,10 @@ def print_json(value: object) -> None:
 
 def print_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> None:
     """Print `rows` under `columns`, never cut to the width of a terminal; None is shown as a dash."""
-    lines = [[column.upper() for column in columns], *(["-" if cell is None else str(cell) for cell in row] for row in rows)]
+    lines = [
+        [column.upper() for column in columns],
+        *(["-" if cell is None else str(cell) for cell in row] for row in rows),
+    ]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for line in lines:
         click.echo("  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip())

@@ -38,7 +38,9 @@ MOVED: Final = {
 class AliasImporter:
     """A finder and loader for `sys.meta_path` that serves the paths in `MOVED`."""
 
-    def find_spec(self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None) -> ModuleSpec | None:
+    def find_spec(
+        self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
         """A spec for an old path; None for every other module."""
         return ModuleSpec(name, self) if name in MOVED else None  # type: ignore[arg-type]  # importlib.abc is slow to import
 

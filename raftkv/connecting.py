@@ -10,7 +10,11 @@ if TYPE_CHECKING:
 
 @overload
 def connect(
-    url: str, *, timeout: float | None = None, max_connections: int | None = None, decode_responses: Literal[False] = False
+    url: str,
+    *,
+    timeout: float | None = None,
+    max_connections: int | None = None,
+    decode_responses: Literal[False] = False,
 ) -> Client[bytes]: ...
 
 
@@ -33,7 +37,11 @@ def connect(
 
 @overload
 def connect_async(
-    url: str, *, timeout: float | None = None, max_connections: int | None = None, decode_responses: Literal[False] = False
+    url: str,
+    *,
+    timeout: float | None = None,
+    max_connections: int | None = None,
+    decode_responses: Literal[False] = False,
 ) -> AsyncClient[bytes]: ...
 
 

@@ -16,14 +16,20 @@ from tests.kv.redis_server import RedisServer
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Declare `--rewrite`."""
-    parser.addoption("--rewrite", action="store_true", help="write the output of today into the golden traces instead of comparing")
+    parser.addoption(
+        "--rewrite", action="store_true", help="write the output of today into the golden traces instead of comparing"
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Declare the markers that sort tests into `make test`, `make test-slow` and `make torture`."""
-    config.addinivalue_line("markers", "long: takes more than about two seconds; runs in `make test-slow`, not in `make test`")
+    config.addinivalue_line(
+        "markers", "long: takes more than about two seconds; runs in `make test-slow`, not in `make test`"
+    )
     config.addinivalue_line("markers", "exhaustive: runs in `make torture` only")
-    config.addinivalue_line("markers", "sample(count): only `count` evenly spaced cases run as usual; the others are exhaustive")
+    config.addinivalue_line(
+        "markers", "sample(count): only `count` evenly spaced cases run as usual; the others are exhaustive"
+    )
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects by marker

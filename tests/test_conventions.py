@@ -206,7 +206,8 @@ def test_nothing_imports_the_command_line_or_the_benchmarks() -> None:
             for top, permitted in own.items()
             for source in sources(top)
             for node, module, _ in imports(source)
-            if module.split(".")[0] in outside - permitted - ({"raftkv_cli"} if source.path in STARTS_THE_COMMAND_LINE else set())
+            if module.split(".")[0]
+            in outside - permitted - ({"raftkv_cli"} if source.path in STARTS_THE_COMMAND_LINE else set())
         ]
     )
 
@@ -221,7 +222,9 @@ def test_pure_parts_import_nothing_that_acts() -> None:
             top = module.split(".")[0]
             named = top in PURE_NAMES and (name is None or name in PURE_NAMES[top])
             if not named and top not in {"raftkv", *PURE_STANDARD, *PURE[source.part]}:
-                findings.append(source.at(node, f"{source.part} is pure and may not import {module} ({name or module})"))
+                findings.append(
+                    source.at(node, f"{source.part} is pure and may not import {module} ({name or module})")
+                )
         for used in source.nodes:
             module, _, name = dotted(used).partition(".") if isinstance(used, ast.Attribute) else ("", "", "")
             if module in PURE_NAMES and name not in PURE_NAMES[module]:
@@ -290,7 +293,9 @@ def test_every_package_is_typed_and_installed() -> None:
     """Each directory of modules has an __init__.py and a py.typed, and setup.cfg installs it."""
     config = configparser.ConfigParser()
     config.read(ROOT / "setup.cfg", encoding="utf-8")
-    directories = dict(line.replace(" ", "").split("=") for line in config["options"]["package_dir"].split("\n") if line)
+    directories = dict(
+        line.replace(" ", "").split("=") for line in config["options"]["package_dir"].split("\n") if line
+    )
     installed = config["options"]["packages"].split()
     findings = []
     for package, top in directories.items():
@@ -335,7 +340,11 @@ def test_annotations_are_never_evaluated() -> None:
     for source in sources("raftkv", "cli", "benchmarks", "examples"):
         if source.path.endswith("__init__.py"):
             continue
-        code = [node for node in source.tree.body if not (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))]
+        code = [
+            node
+            for node in source.tree.body
+            if not (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
+        ]
         if code and not any(module == "__future__" and name == "annotations" for _, module, name in imports(source)):
             findings.append(f"{source.path}: from __future__ import annotations is missing")
     check(findings)
@@ -376,7 +385,11 @@ def test_no_error_is_swallowed() -> None:
                 silent = all(isinstance(one, ast.Pass | ast.Continue) for one in node.body)
                 if node.type is None or (broad and silent):
                     findings.append(source.at(node, "catches everything" + (" in silence" if silent else "")))
-            elif isinstance(node, ast.Call) and dotted(node.func).endswith("suppress") and BROAD & set(map(dotted, node.args)):
+            elif (
+                isinstance(node, ast.Call)
+                and dotted(node.func).endswith("suppress")
+                and BROAD & set(map(dotted, node.args))
+            ):
                 findings.append(source.at(node, "suppresses every error"))
     check(findings)
 
@@ -388,7 +401,11 @@ def test_nothing_is_pickled() -> None:
     for source in everything():
         if source.path in PICKLES_ALLOWED:
             continue
-        findings += [source.at(node, f"imports {module}") for node, module, _ in imports(source) if module.split(".")[0] in banned]
+        findings += [
+            source.at(node, f"imports {module}")
+            for node, module, _ in imports(source)
+            if module.split(".")[0] in banned
+        ]
         findings += [
             source.at(node, f"calls {node.func.id}")
             for node in source.nodes
@@ -423,16 +440,30 @@ def test_tests_do_not_sleep() -> None:
 
 def test_importing_the_package_loads_no_server() -> None:
     """`import raftkv` is cheap: it loads no part of the server, no database and no network library."""
-    heavy = ("asyncio", "click", "hiredis", "prometheus_client", "pysyncobj", "raftkv.server", "rocksdict", "structlog", "uvloop")
+    heavy = (
+        "asyncio",
+        "click",
+        "hiredis",
+        "prometheus_client",
+        "pysyncobj",
+        "raftkv.server",
+        "rocksdict",
+        "structlog",
+        "uvloop",
+    )
     code = f"import sys, raftkv; sys.stdout.write(' '.join(m for m in {heavy!r} if m in sys.modules))"
-    loaded = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=60, check=True)
+    loaded = subprocess.run(
+        [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=60, check=True
+    )
     assert loaded.stdout == ""
 
 
 def test_a_node_without_an_admin_port_loads_no_library_for_metrics() -> None:
     """It takes several megabytes in each node, and in each program that embeds one."""
     code = "import sys, raftkv.server.server, raftkv.server.repair; sys.stdout.write(str('prometheus_client' in sys.modules))"
-    loaded = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=60, check=True)
+    loaded = subprocess.run(
+        [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=60, check=True
+    )
     assert loaded.stdout == "False"
 
 
@@ -470,7 +501,9 @@ def events_documented(text: str) -> set[str]:
 def check_events(logged: set[str], documented: set[str]) -> list[str]:
     """What is missing on either side."""
     findings = [f"docs/operations.md does not say what the event {name} means" for name in sorted(logged - documented)]
-    return findings + [f"docs/operations.md explains {name}, which nothing logs" for name in sorted(documented - logged)]
+    return findings + [
+        f"docs/operations.md explains {name}, which nothing logs" for name in sorted(documented - logged)
+    ]
 
 
 def test_operators_find_every_event_explained() -> None:
@@ -487,13 +520,13 @@ def test_operators_find_every_event_explained() -> None:
 
 def test_an_event_without_a_row_is_noticed_however_it_is_logged() -> None:
     """By a literal, by either of two, or through a function that is told the name; a name that is computed is a finding."""
-    text = '''
+    text = """
 def note(event): self._events.info(event)
 self.events.warning("one" if low else "two", reason=1)
 events.error("three")
 node.note("four")
 self._events.info(f"five_{n}")
-'''
+"""
     names, unnamed = events_logged(Source("raftkv/x.py", text, ast.parse(text)))
     assert names == {"one", "two", "three", "four"}
     assert len(unnamed) == 1

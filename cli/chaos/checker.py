@@ -68,7 +68,9 @@ def _too_little(evidence: Evidence) -> list[str]:
     if rate >= evidence.min_rate and evidence.acknowledged:
         return []
     unique = len(evidence.acknowledged)
-    return [f"too little was done to judge: {rate:.1f} operations/s of {evidence.min_rate:g} required, {unique} writes of unique keys"]
+    return [
+        f"too little was done to judge: {rate:.1f} operations/s of {evidence.min_rate:g} required, {unique} writes of unique keys"
+    ]
 
 
 def _lost(evidence: Evidence) -> list[str]:
@@ -149,11 +151,15 @@ def misjudged_rot(name: str, log: Path, rotted: Sequence[Rotted]) -> list[str]:
     begins = [0, *(each.said_bytes for each in rotted)]
     ends = [*begins[1:], None]
     for begin, end, each in zip(begins, ends, [None, *rotted], strict=True):
-        said = [event.what for _, event in read_log(log, begin, end) if event is not None and event.event == "rot_found"]
+        said = [
+            event.what for _, event in read_log(log, begin, end) if event is not None and event.event == "rot_found"
+        ]
         if each is not None:
             place = f"{each.flip.file} at offset {each.flip.offset}: "
             if not any(what.startswith(place) for what in said):
-                findings.append(f"the log of {name} rotted in {place}entry {each.flip.index}, and the node did not notice")
+                findings.append(
+                    f"the log of {name} rotted in {place}entry {each.flip.index}, and the node did not notice"
+                )
             said = [what for what in said if not what.startswith(place)]
         findings += [f"{name} found rot that is not the last that there was: {what}" for what in said]
     return findings

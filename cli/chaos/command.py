@@ -31,9 +31,13 @@ class CheckedHistory(Struct, frozen=True):
 
 @click.group(invoke_without_command=True)
 @click.option("--runs", type=click.IntRange(min=1), default=1, show_default=True, help="How many, one after the other.")
-@click.option("--seconds", type=click.FloatRange(min=1), default=20.0, show_default=True, help="How long a run is tortured.")
+@click.option(
+    "--seconds", type=click.FloatRange(min=1), default=20.0, show_default=True, help="How long a run is tortured."
+)
 @click.option("--nodes", type=click.IntRange(3, MAX_INITIAL_MEMBERS), default=3, show_default=True)
-@click.option("--clients", type=click.IntRange(1, 64), default=8, show_default=True, help="How many record what they see.")
+@click.option(
+    "--clients", type=click.IntRange(1, 64), default=8, show_default=True, help="How many record what they see."
+)
 @click.option(
     "--min-rate",
     type=click.FloatRange(min=0, min_open=True),
@@ -41,7 +45,9 @@ class CheckedHistory(Struct, frozen=True):
     show_default=True,
     help="Answered operations per second, on average; a run with fewer has failed.",
 )
-@click.option("--seed", type=click.IntRange(min=0), help="Of the first run; the next ones have the next. Drawn if not given.")
+@click.option(
+    "--seed", type=click.IntRange(min=0), help="Of the first run; the next ones have the next. Drawn if not given."
+)
 @click.option(
     "--dir",
     "parent",
@@ -111,7 +117,11 @@ def check(file: Path, as_json: bool) -> None:
         print_json(CheckedHistory(not findings, len(history), findings, stuck))
     else:
         verdict = "FAILED" if findings else "linearizable"
-        click.echo("\n".join([f"{len(history):,} operations: {verdict}", *_indented("finding", findings), *_indented("stuck", stuck)]))
+        click.echo(
+            "\n".join(
+                [f"{len(history):,} operations: {verdict}", *_indented("finding", findings), *_indented("stuck", stuck)]
+            )
+        )
     sys.exit(1 if findings else 0)
 
 
@@ -122,7 +132,9 @@ def _directory(parent: Path | None, seed: int) -> Path:
     try:
         directory.mkdir(parents=True)
     except OSError as error:
-        raise InvalidSettings(f"{directory} cannot be made: {error.strerror}; --dir or --seed says another one") from error
+        raise InvalidSettings(
+            f"{directory} cannot be made: {error.strerror}; --dir or --seed says another one"
+        ) from error
     return directory
 
 
@@ -145,7 +157,9 @@ def _text(report: Report, number: int, runs: int) -> str:
         *_indented("stuck", report.stuck),
     ]
     if report.directory is not None:
-        lines.append(f"  kept: {report.directory} (the nodes' logs and data; raftkv chaos check {report.directory}/{HISTORY_FILE})")
+        lines.append(
+            f"  kept: {report.directory} (the nodes' logs and data; raftkv chaos check {report.directory}/{HISTORY_FILE})"
+        )
     return "\n".join(lines)
 
 

@@ -35,7 +35,9 @@ class SmallDisk:
         self._mounted = self.problem is None
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         if self._mounted:
             subprocess.run(["umount", str(self.directory)], check=True, capture_output=True)
 

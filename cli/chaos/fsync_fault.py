@@ -75,7 +75,11 @@ def why_not() -> str | None:
         process = subprocess.Popen([sys.executable, "-S", "-c", _PROBE], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         fault = FailingFsync(process.pid, Path(directory) / "strace")
         try:
-            return None if _is_told(process, fault) else "strace may not stop another process here (ptrace is not permitted)"
+            return (
+                None
+                if _is_told(process, fault)
+                else "strace may not stop another process here (ptrace is not permitted)"
+            )
         finally:
             process.kill()
             process.communicate()

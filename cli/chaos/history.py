@@ -131,7 +131,12 @@ class RecordingClient:
     """
 
     def __init__(
-        self, name: str, addresses: Sequence[str], keys: Keys, number: int = 0, clock: Callable[[], float] = time.monotonic
+        self,
+        name: str,
+        addresses: Sequence[str],
+        keys: Keys,
+        number: int = 0,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self.name = name
         self.calls: list[Call] = []
@@ -184,7 +189,9 @@ class RecordingClient:
         name = operation[0]
         if not isinstance(answer, ErrorReply):
             self.counts[name] += 1
-            self.calls.append(Call(begin, end, operation, True if name == "SET" and answer == b"OK" else answer, self.name))
+            self.calls.append(
+                Call(begin, end, operation, True if name == "SET" and answer == b"OK" else answer, self.name)
+            )
         elif answer.code in SURELY_NOT:
             self.counts["refused"] += 1
             self.close()
@@ -228,7 +235,9 @@ class RecordingClients:
             thread.start()
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self._end.set()
         for thread in self._threads:
             thread.join(END_SECONDS)

@@ -135,7 +135,9 @@ class Nemesis:
             Kind.BRIDGE: self._bridge,
             Kind.DELAY: lambda rng: self._impair(Impairment(delay_s=rng.uniform(0.01, 0.4)), self._some_pairs(rng)),
             Kind.STALL: lambda rng: self._impair(Impairment(stall=True), self._one_link(rng)),
-            Kind.THROTTLE: lambda rng: self._impair(Impairment(bytes_per_second=rng.randint(2_000, 100_000)), self._some_pairs(rng)),
+            Kind.THROTTLE: lambda rng: self._impair(
+                Impairment(bytes_per_second=rng.randint(2_000, 100_000)), self._some_pairs(rng)
+            ),
             Kind.RESETS: self._resets,
             Kind.TRANSFER: self._transfer,
             Kind.LOSE_STATE: self._lose_state,
@@ -263,7 +265,10 @@ class Nemesis:
         to = rng.choice([[], *([name] for name in self._members.names if name != leader)])
         try:
             ask(self._members.nodes.spec(leader).client, "RAFTKV.TRANSFER", *to, timeout_s=1.0)
-        except (ErrorReply, Unreachable):  # no longer the leader, or nobody is there to take over: the cluster may refuse
+        except (
+            ErrorReply,
+            Unreachable,
+        ):  # no longer the leader, or nobody is there to take over: the cluster may refuse
             return None
         return lambda: True
 
@@ -342,7 +347,11 @@ class Nemesis:
             return None
         names = [name for name in may_lose if members.may_rot(name)]
         if not names:
-            what = "no node that might had a closed segment with entries that count" if may_lose else "too many nodes lacked something"
+            what = (
+                "no node that might had a closed segment with entries that count"
+                if may_lose
+                else "too many nodes lacked something"
+            )
             self._why_not = what
             return None
         name = rng.choice(names)

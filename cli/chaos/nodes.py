@@ -49,7 +49,9 @@ class Members:
     def look(self) -> None:
         """Note the processes that have ended by themselves."""
         for name, process in self.nodes.running.items():
-            if process.exit_code is not None and not (name in self.down or name in self._stopping or name in self._failing):
+            if process.exit_code is not None and not (
+                name in self.down or name in self._stopping or name in self._failing
+            ):
                 self.deaths.append(f"{name} (pid {process.pid}) ended by itself with exit code {process.exit_code}")
                 self.down.add(name)
 
@@ -153,10 +155,14 @@ class Members:
         if code is None and time.monotonic() < deadline:
             return False
         if code is None:
-            self.deaths.append(f"{name} (pid {process.pid}) went on for {STOP_SECONDS:g} s after an fsync had failed: see {fault.record}")
+            self.deaths.append(
+                f"{name} (pid {process.pid}) went on for {STOP_SECONDS:g} s after an fsync had failed: see {fault.record}"
+            )
             process.kill()
         elif code != 1 or not fault.failed:
-            self.deaths.append(f"{name} (pid {process.pid}), whose fsyncs were to fail, ended with exit code {code}: see {fault.record}")
+            self.deaths.append(
+                f"{name} (pid {process.pid}), whose fsyncs were to fail, ended with exit code {code}: see {fault.record}"
+            )
         self.down.add(name)
         self._let_go(name)
         return True

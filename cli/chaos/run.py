@@ -155,9 +155,15 @@ class Run:
             nemesis.run(draw(settings.seed, kinds) if self._actions is None else self._actions, settings.seconds)
             self._answered, self._tortured_s = clients.succeeded, time.monotonic() - began
             nemesis.heal()
-            self.nodes_findings += [f"the link from {one} to {other} was not healed" for one, other in self._links.impaired]
+            self.nodes_findings += [
+                f"the link from {one} to {other} was not healed" for one, other in self._links.impaired
+            ]
             before = clients.succeeded
-            wait_until("operations after everything was healed", lambda: clients.succeeded > before + settings.clients, SETTLE_SECONDS)
+            wait_until(
+                "operations after everything was healed",
+                lambda: clients.succeeded > before + settings.clients,
+                SETTLE_SECONDS,
+            )
 
     def _settle(self, members: Members) -> None:
         """Every node answers, all hold the same, and everything that was recorded is read once more through every node."""
@@ -224,7 +230,8 @@ class Run:
             actions=_by_name(nemesis.counts if nemesis else {}),
             recoveries=dict(sorted(self._recoveries.items())),
             in_vain=_by_name(nemesis.in_vain if nemesis else {}),
-            skipped=self._skipped + [f"{reason} ({count})" for reason, count in (nemesis.skipped if nemesis else {}).items()],
+            skipped=self._skipped
+            + [f"{reason} ({count})" for reason, count in (nemesis.skipped if nemesis else {}).items()],
             operations=dict(sorted((clients.counts if clients else Counter()).items())),
             operations_per_second=round(self._answered / seconds, 1),
             unique_writes=len(acknowledged),

@@ -49,10 +49,15 @@ def status(server: str, as_json: bool) -> None:
         return
     click.echo(f"the autopilot is {'paused' if report.paused else 'on'}; {report.leader} leads")
     if report.steps:
-        print_table(("next", "node", "in", "why"), [(step.action, step.node, _time(step.in_ms), step.reason) for step in report.steps])
+        print_table(
+            ("next", "node", "in", "why"),
+            [(step.action, step.node, _time(step.in_ms), step.reason) for step in report.steps],
+        )
     if report.last is not None:
         ago = _time(round(time.time() * 1000) - report.last.wall_ms)
-        click.echo(f"last, {ago} ago, by {report.last_by}: {report.last.action} {report.last.node}; {report.last.reason}")
+        click.echo(
+            f"last, {ago} ago, by {report.last_by}: {report.last.action} {report.last.node}; {report.last.reason}"
+        )
 
 
 @autopilot.command()

@@ -26,7 +26,16 @@ from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import Setting, SettingsCommand, found_in, settings_of
 from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
 from raftkv_cli.devcluster.processes import STOP_SECONDS, NodeProcess, Nodes, Ports, plan
-from raftkv_cli.devcluster.registry import STATE_FILE, RunningNode, check_free, check_goes_on, held, is_to_restart, read_state, write_state
+from raftkv_cli.devcluster.registry import (
+    STATE_FILE,
+    RunningNode,
+    check_free,
+    check_goes_on,
+    held,
+    is_to_restart,
+    read_state,
+    write_state,
+)
 from raftkv_cli.devcluster.restart import Restart
 from raftkv_cli.output import json_option, print_json, print_table
 
@@ -97,7 +106,9 @@ def start(ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, **g
     """
     found_in(ctx).raise_problems()
     ports = Ports.from_base(base_port, nodes)
-    specs = plan(data_dir.absolute(), ports, tuple(_for_each_node(ctx)))  # the command that starts one again works anywhere
+    specs = plan(
+        data_dir.absolute(), ports, tuple(_for_each_node(ctx))
+    )  # the command that starts one again works anywhere
     check_goes_on(data_dir, specs)
     check_free(data_dir, specs)
     if taken := ports.taken():
@@ -153,7 +164,9 @@ def restart(data_dir: Path, rolling: bool) -> None:
         else:
             nodes.at_once()
     except KeyboardInterrupt as error:
-        raise Uncertain("you interrupted this command; a node that was asked to restart does so all the same") from error
+        raise Uncertain(
+            "you interrupted this command; a node that was asked to restart does so all the same"
+        ) from error
 
 
 Event = tuple[str, bytes | None]
@@ -277,7 +290,9 @@ def _row(node: RunningNode) -> NodeRow:
     alive, pid = _answers(node.client), node.pid
     if alive:
         with suppress(Unreachable, ErrorReply):
-            pid = next((seen.pid for seen in cluster_status(node.client).nodes if seen.name == node.name and seen.pid), pid)
+            pid = next(
+                (seen.pid for seen in cluster_status(node.client).nodes if seen.name == node.name and seen.pid), pid
+            )
     return NodeRow(node.name, pid, alive, node.client, node.peer, node.admin)
 
 

@@ -47,7 +47,9 @@ def check(ctx: click.Context, /, **given: object) -> None:
     data directory can be one. Touches nothing, so whether the ports are free is not known. The exit code is 1 if there is a problem.
     """
     for variable, meant in unknown_variables(ctx):
-        click.echo(f"warning: the environment variable {variable} is not a setting" + (f"; is {meant} meant?" if meant else ""))
+        click.echo(
+            f"warning: the environment variable {variable} is not a setting" + (f"; is {meant} meant?" if meant else "")
+        )
     try:
         settings = settings_from(ctx)
         if settings.data_dir is not None:

@@ -149,7 +149,9 @@ def _kill_the_leader(story: Story, writers: Writers, leader: str) -> None:
     story.nodes.running[leader].kill()
     successor = _wait_for_leader(story, but_not=leader)
     count = writers.count()
-    wait_until("writes to be acknowledged by the new leader", lambda: writers.count() > count + 10 * WRITERS, STEP_SECONDS)
+    wait_until(
+        "writes to be acknowledged by the new leader", lambda: writers.count() > count + 10 * WRITERS, STEP_SECONDS
+    )
     gap = f"longest time without an acknowledged write {writers.longest_gap_ms(killed):.0f} ms"
     story.found("leader killed", f"{successor} leads instead of {leader}; {gap}", True)
 
@@ -162,7 +164,11 @@ def _restart_the_dead(story: Story, writers: Writers, name: str) -> None:
     seconds = time.monotonic() - before
     with writers.paused():
         index, digest = _wait_for_equal_digests(story)
-    story.found("dead node restarted", f"{name} caught up in {seconds:.1f} s; all three hold digest {digest[:16]} at {index}", True)
+    story.found(
+        "dead node restarted",
+        f"{name} caught up in {seconds:.1f} s; all three hold digest {digest[:16]} at {index}",
+        True,
+    )
 
 
 def _lose_a_state_store(story: Story, writers: Writers) -> None:
@@ -240,7 +246,9 @@ def _check_every_write(story: Story, writers: Writers) -> None:
         with Connection(spec.client, timeout_s=STEP_SECONDS) as connection:
             answers = connection.pipeline([("GET", key) for key, _ in part])
         missing += sum(answer is None for answer in answers)
-        wrong += sum(answer is not None and answer != value.encode() for answer, (_, value) in zip(answers, part, strict=True))
+        wrong += sum(
+            answer is not None and answer != value.encode() for answer, (_, value) in zip(answers, part, strict=True)
+        )
     retries = sum(writer.retries for writer in writers.writers)
     result = f"{len(expected):,} checked ({retries} needed another try): {missing} lost, {wrong} wrong"
     story.found("acknowledged writes", result, bool(expected) and not missing and not wrong)

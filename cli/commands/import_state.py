@@ -22,7 +22,10 @@ def import_() -> None:
 
 @import_.command()
 @click.option(
-    "--factory", required=True, metavar="MODULE:CALLABLE", help="What returns the object, as the program makes it, without arguments."
+    "--factory",
+    required=True,
+    metavar="MODULE:CALLABLE",
+    help="What returns the object, as the program makes it, without arguments.",
 )
 @click.option("--journal", type=FILE, help="The journalFile of the node that was furthest along.")
 @click.option("--dump", type=FILE, help="Its fullDumpFile.")
@@ -39,7 +42,9 @@ def pysyncobj(factory: str, journal: Path | None, dump: Path | None, timeout: fl
 
     made = _factory(factory)()
     if not isinstance(made, SyncObj):
-        raise InvalidSettings(f"{factory} made an object of {type(made)}; it is to be one of raftkv.objects.syncobj.SyncObj")
+        raise InvalidSettings(
+            f"{factory} made an object of {type(made)}; it is to be one of raftkv.objects.syncobj.SyncObj"
+        )
     try:
         calls = made.takeOver(journal, dump, timeout)
     except (SyncObjException, OSError) as error:

@@ -84,7 +84,15 @@ def get(key: bytes, server: str, timeout: float | None) -> None:
 @server_option
 @timeout_option
 def set_value(
-    key: bytes, value: bytes, ex: int | None, px: int | None, keepttl: bool, nx: bool, xx: bool, server: str, timeout: float | None
+    key: bytes,
+    value: bytes,
+    ex: int | None,
+    px: int | None,
+    keepttl: bool,
+    nx: bool,
+    xx: bool,
+    server: str,
+    timeout: float | None,
 ) -> None:
     """Store VALUE in KEY.
 
@@ -98,7 +106,9 @@ def set_value(
     if value == STANDARD_INPUT:
         value = sys.stdin.buffer.read(MAX_VALUE_BYTES + 1)
         if len(value) > MAX_VALUE_BYTES:
-            raise click.UsageError(f"standard input has more than {MAX_VALUE_BYTES} bytes, which is more than a value may have")
+            raise click.UsageError(
+                f"standard input has more than {MAX_VALUE_BYTES} bytes, which is more than a value may have"
+            )
     with client_of(server, timeout) as client:
         stored = client.set(key, value, ex=ex, px=px, keep_ttl=keepttl, nx=nx, xx=xx)
     if not stored:
@@ -140,8 +150,18 @@ def incr(key: bytes, by: int, server: str, timeout: float | None) -> None:
 
 @click.command()
 @click.option("--match", type=BYTES, metavar="PATTERN", help="Only keys that fit, for example 'user:*'.")
-@click.option("--type", "kind", type=click.Choice(["string", "hash", "list", "set", "zset", "stream"]), help="Only keys with such values.")
-@click.option("--count", type=click.IntRange(1), metavar="N", help="About how many keys a node looks at for each page.  [default: 10]")
+@click.option(
+    "--type",
+    "kind",
+    type=click.Choice(["string", "hash", "list", "set", "zset", "stream"]),
+    help="Only keys with such values.",
+)
+@click.option(
+    "--count",
+    type=click.IntRange(1),
+    metavar="N",
+    help="About how many keys a node looks at for each page.  [default: 10]",
+)
 @server_option
 @timeout_option
 def scan(match: bytes | None, kind: str | None, count: int | None, server: str, timeout: float | None) -> None:
@@ -195,4 +215,6 @@ def _keys_in_input() -> Iterator[bytes]:
             if text:
                 yield key_of(text)
         except BadQuotes as error:
-            raise BadLine(f"line {number} of standard input is no key: {error}; it and those after it were not deleted") from error
+            raise BadLine(
+                f"line {number} of standard input is no key: {error}; it and those after it were not deleted"
+            ) from error

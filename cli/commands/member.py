@@ -46,7 +46,9 @@ def member() -> None:
 @json_option
 def list_members(server: str, as_json: bool) -> None:
     """List the members. LAG is how many committed entries a node has not applied; it is not known of one that cannot be reached."""
-    rows = [MemberRow(node.name, node.membership, node.client, node.peer, node.lag) for node in cluster_status(server).nodes]
+    rows = [
+        MemberRow(node.name, node.membership, node.client, node.peer, node.lag) for node in cluster_status(server).nodes
+    ]
     if as_json:
         print_json(rows)
     else:
@@ -122,9 +124,13 @@ def leases(switch: str, server: str, yes: bool) -> None:
 
 
 @member.command()
-@click.option("--add", multiple=True, metavar="NAME=HOST:PORT", help="Add a node; it votes as soon as it has caught up.")
+@click.option(
+    "--add", multiple=True, metavar="NAME=HOST:PORT", help="Add a node; it votes as soon as it has caught up."
+)
 @click.option("--remove", multiple=True, metavar="NAME", help="Remove a node.")
-@click.option("--replace", multiple=True, metavar="NAME", help="Replace a node by the one that has come under its name.")
+@click.option(
+    "--replace", multiple=True, metavar="NAME", help="Replace a node by the one that has come under its name."
+)
 @click.option("--promote", multiple=True, metavar="NAME", help="Let a standby vote.")
 @click.option("--demote", multiple=True, metavar="NAME", help="Make a node a standby.")
 @changes
@@ -160,7 +166,13 @@ def _new_member(text: str) -> str:
 
 def _print(planned: Plan) -> None:
     rows = [
-        (phase.phase, " ".join(phase.voters), " ".join(phase.others) or None, phase.may_fail, max(phase.may_still_fail, 0))
+        (
+            phase.phase,
+            " ".join(phase.voters),
+            " ".join(phase.others) or None,
+            phase.may_fail,
+            max(phase.may_still_fail, 0),
+        )
         for phase in planned.phases
     ]
     print_table(("", "voters", "without a vote", "may fail", "of those up now"), rows)
@@ -210,7 +222,9 @@ def carry_out(before: ClusterStatus, steps: Steps, *, quiet: bool = False) -> No
     except Unreachable as error:
         raise Uncertain(f"the leader did not answer: {error}") from error
     except KeyboardInterrupt as error:
-        raise Uncertain("you interrupted this command, and the cluster goes on with the change if it has begun") from error
+        raise Uncertain(
+            "you interrupted this command, and the cluster goes on with the change if it has begun"
+        ) from error
     if not quiet:
         click.echo(f"done; {_sentence(after)}")
 
@@ -236,9 +250,13 @@ def _await(before: ClusterStatus, begun: int, steps: Steps) -> ClusterStatus:
                     raise Unavailable("another node leads now, which had not heard of the change: it did not happen")
                 if all(_is_so(status, verb, what) for verb, what in steps):
                     return status
-                raise Uncertain("the members are not as asked for: another change has come after this one, or in its place")
+                raise Uncertain(
+                    "the members are not as asked for: another change has come after this one, or in its place"
+                )
         time.sleep(PAUSE_S)
-    raise Uncertain(f"the change began with entry {begun}, and is not done after {PATIENCE_S:g} s; the cluster goes on with it")
+    raise Uncertain(
+        f"the change began with entry {begun}, and is not done after {PATIENCE_S:g} s; the cluster goes on with it"
+    )
 
 
 def _is_so(status: ClusterStatus, verb: str, what: str) -> bool:
@@ -258,11 +276,10 @@ def _is_so(status: ClusterStatus, verb: str, what: str) -> bool:
 def _sentence(status: ClusterStatus) -> str:
     """Who votes, and who does not."""
     names: dict[str, Sequence[str]] = {
-        role: [node.name for node in status.nodes if node.membership == role] for role in ("voter", "learner", "standby")
+        role: [node.name for node in status.nodes if node.membership == role]
+        for role in ("voter", "learner", "standby")
     }
     text = f"voters: {', '.join(names['voter'])}"
     if names["learner"]:
         text += f"; catching up, and voting then: {', '.join(names['learner'])}"
     return text + (f"; standbys: {', '.join(names['standby'])}" if names["standby"] else "")
-
-

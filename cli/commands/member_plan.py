@@ -81,7 +81,9 @@ def make_plan(status: ClusterStatus, steps: Sequence[tuple[str, str]]) -> Plan:
         name = argument.partition("=")[0]
         known = any(member.id == name for member in now.members)
         if (verb == "add") is known:
-            raise InvalidRequest(f"{name} is {'a member already' if known else 'no member'}: it cannot be {verb.removesuffix('e')}ed")
+            raise InvalidRequest(
+                f"{name} is {'a member already' if known else 'no member'}: it cannot be {verb.removesuffix('e')}ed"
+            )
     during = begin(now, change_of(steps, now.standbys))
     after = end(during) if during.outgoing else during
     alive = {node.name for node in status.nodes if node.role not in ("unreachable", "not_admitted")}
@@ -110,7 +112,9 @@ def _phase(name: str, configuration: Configuration, alive: set[str]) -> Phase:
     )
 
 
-def _warnings(status: ClusterStatus, now: Configuration, phases: Sequence[Phase], steps: Sequence[tuple[str, str]]) -> list[str]:
+def _warnings(
+    status: ClusterStatus, now: Configuration, phases: Sequence[Phase], steps: Sequence[tuple[str, str]]
+) -> list[str]:
     """What could go wrong, and what is not worth its price."""
     warnings = []
     last = phases[-1]
@@ -125,10 +129,14 @@ def _warnings(status: ClusterStatus, now: Configuration, phases: Sequence[Phase]
     if last.may_fail < phases[0].may_fail:
         warnings.append(f"afterwards {last.may_fail} voters may fail, and {phases[0].may_fail} now")
     if len(last.voters) % 2 == 0:
-        warnings.append(f"{len(last.voters)} voters survive no more failures than {len(last.voters) - 1}, and each write needs one more")
+        warnings.append(
+            f"{len(last.voters)} voters survive no more failures than {len(last.voters) - 1}, and each write needs one more"
+        )
     for verb, name in steps:
         if verb == "promote" and name in nodes and (nodes[name].lag or 0) > LONGEST_LAG:
             warnings.append(f"{name} is {nodes[name].lag} entries behind: it has to catch up first")
         if verb in ("remove", "demote") and name == status.leader:
-            warnings.append(f"{name} leads: it hands over when the change is done, which clients notice as a short delay")
+            warnings.append(
+                f"{name} leads: it hands over when the change is done, which clients notice as a short delay"
+            )
     return warnings

@@ -17,7 +17,16 @@ import click
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, UserField, flag, user_fields
 from raftkv_cli.config.file import config_option
-from raftkv_cli.config.options import AddressType, MembersType, NameType, Setting, SettingsCommand, called, found_in, unknown_variables
+from raftkv_cli.config.options import (
+    AddressType,
+    MembersType,
+    NameType,
+    Setting,
+    SettingsCommand,
+    called,
+    found_in,
+    unknown_variables,
+)
 
 MAX_SECRET_BYTES = 4096
 _OWNERS: Final = (NodeSettings, Limits, Tuning)
@@ -125,7 +134,9 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
 @click.command(cls=SettingsCommand)
 @config_option
 @node_options(placing=True)
-@click.option("--stop-at-end-of-input", is_flag=True, hidden=True)  # for a process that starts nodes: see raftkv.server.process.stdin_watch
+@click.option(
+    "--stop-at-end-of-input", is_flag=True, hidden=True
+)  # for a process that starts nodes: see raftkv.server.process.stdin_watch
 @click.pass_context
 def node(ctx: click.Context, /, stop_at_end_of_input: bool, **given: object) -> None:
     """Run one node until SIGTERM or Ctrl-C.

@@ -41,7 +41,10 @@ As long as a majority of {voters} can be started, do that instead: then nothing 
 
 @click.command()
 @click.option(
-    "--data-dir", required=True, type=click.Path(exists=True, file_okay=False, path_type=Path), help="The data directory of the node."
+    "--data-dir",
+    required=True,
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="The data directory of the node.",
 )
 @click.option("--show", is_flag=True, help="Only show what this node holds. So does --json without --cluster-name.")
 @click.option("--cluster-name", help="The cluster's name, instead of being asked for it.")
@@ -59,19 +62,29 @@ def recover(data_dir: Path, show: bool, cluster_name: str | None, as_json: bool)
             if as_json:
                 print_json(found)
             return
-        typed = cluster_name if cluster_name is not None else click.prompt("Type the name of the cluster to go on", type=str)
+        typed = (
+            cluster_name
+            if cluster_name is not None
+            else click.prompt("Type the name of the cluster to go on", type=str)
+        )
         if typed != found.cluster:
             raise InvalidSettings(f"the cluster is called {found.cluster}, not {typed}; nothing was changed")
         begun = begin_epoch(disk, wal, identity, stored)
     if as_json:
         print_json(structs.replace(found, epoch=begun.epoch, voters=(found.name,)))
     else:
-        click.echo(f"done: {found.name} is the only voter of epoch {begun.epoch}. Start it, and let the others join it.")
+        click.echo(
+            f"done: {found.name} is the only voter of epoch {begun.epoch}. Start it, and let the others join it."
+        )
 
 
 def _described(found: Survivor) -> str:
     text = _TEXT.format(
-        name=found.name, cluster=found.cluster, voters=", ".join(found.voters), last=found.last, committed=found.committed
+        name=found.name,
+        cluster=found.cluster,
+        voters=", ".join(found.voters),
+        last=found.last,
+        committed=found.committed,
     )
     if found.suspect is None:
         return text
@@ -99,7 +112,9 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
     identity = load_identity(disk)
     if identity is None:
         raise InvalidRequest(f"{data_dir} is not the data directory of a node")
-    state_of = partial(open_state, disk, lambda: StateDirectory(disk, RocksEngine(data_dir), snapshot_meta_of), KvMachine, events)
+    state_of = partial(
+        open_state, disk, lambda: StateDirectory(disk, RocksEngine(data_dir), snapshot_meta_of), KvMachine, events
+    )
     try:
         wal = open_log(disk, WAL_SETTINGS, events)
     except Rotten:

@@ -103,7 +103,9 @@ def inspect_log(directory: Path) -> LogReport:
             last, committed = before.last, max(committed, before.commit)
         if problem is not None:
             break
-    return LogReport(str(directory), manifest.group, _id(manifest.begin), last, committed, manifest.suspect, segments, problem)
+    return LogReport(
+        str(directory), manifest.group, _id(manifest.begin), last, committed, manifest.suspect, segments, problem
+    )
 
 
 def _id(meta: SnapshotMeta) -> EntryId:
@@ -163,7 +165,9 @@ def _print_report(report: LogReport) -> None:
         f"(term {report.last.term}), knows of commits up to {report.committed}"
     )
     if report.suspect is not None:
-        click.echo(f"suspect: acknowledged entries up to {report.suspect} may be missing; it does not vote until they are back")
+        click.echo(
+            f"suspect: acknowledged entries up to {report.suspect} may be missing; it does not vote until they are back"
+        )
     print_table(SegmentReport.__struct_fields__, [msgspec.structs.astuple(segment) for segment in report.segments])
     if report.problem is None:
         click.echo("no problem found")

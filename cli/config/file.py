@@ -108,7 +108,9 @@ def parse_toml(data: bytes, path: Path) -> dict[str, object]:
         raise InvalidSettings(f"{path}, line {line}, is not UTF-8; save the file as UTF-8") from error
     except tomllib.TOMLDecodeError as error:
         where = str(error).replace("at end of document", f"at its end, line {len(data.splitlines())}")
-        raise InvalidSettings(f"{path} is not TOML: {where}; a line is KEY = VALUE, and a string is in quotes") from error
+        raise InvalidSettings(
+            f"{path} is not TOML: {where}; a line is KEY = VALUE, and a string is in quotes"
+        ) from error
     except ValueError as error:
         raise InvalidSettings(f"{path} has a number that is too long") from error
     except RecursionError as error:
@@ -126,7 +128,9 @@ def checked(document: Mapping[str, object], known: Mapping[str, Setting], ctx: c
         reading.set_parameter_source(str(known[key].name), ParameterSource.DEFAULT_MAP)
         try:
             values[key] = _value(known[key], value, found, reading)
-            problems += _swallowed(key, value, addresses, found)  # which pass for members, that the cluster would wait for
+            problems += _swallowed(
+                key, value, addresses, found
+            )  # which pass for members, that the cluster would wait for
         except (click.BadParameter, InvalidSettings) as error:
             found.unusable.add(key)
             problems += [described(error, known[key], reading), *_swallowed(key, value, known, found)]
@@ -153,11 +157,15 @@ def _flat(
                 else:
                     problems.append(_unknown(name, key, known, found, len(problems)))
         elif key in tables:
-            problems.append(f"{key} in {found.file} is {kind_of(value)}; it is a table, which begins with the line [{key}]")
+            problems.append(
+                f"{key} in {found.file} is {kind_of(value)}; it is a table, which begins with the line [{key}]"
+            )
         else:
             problems.append(_unknown(key, "", known, found, len(problems)))
             if isinstance(value, Mapping) and (stray := [name for name in value if name in known]):
-                problems.append(f"{', '.join(stray)} in {found.file}: write this above the first table, not in [{shortened(key)}]")
+                problems.append(
+                    f"{', '.join(stray)} in {found.file}: write this above the first table, not in [{shortened(key)}]"
+                )
     return flat
 
 
@@ -185,7 +193,9 @@ def _value(setting: Setting, value: object, found: Found, reading: click.Context
     if type(value) is not wanted:
         raise InvalidSettings(f"{setting.key} in {found.file} is {kind_of(value)}; it has to be {words}")
     if type(value) is int and abs(value) >= 1 << 64:  # which may be too long to be shown
-        raise InvalidSettings(f"{setting.key} in {found.file} is a number of {value.bit_length()} bits; no setting is so large")
+        raise InvalidSettings(
+            f"{setting.key} in {found.file} is a number of {value.bit_length()} bits; no setting is so large"
+        )
     if isinstance(value, str) and "\0" in value:
         raise InvalidSettings(f"{setting.key} in {found.file} has a zero byte; no setting may have one")
     if isinstance(setting.type, click.Path) and found.file is not None:
@@ -196,7 +206,11 @@ def _value(setting: Setting, value: object, found: Found, reading: click.Context
 def _swallowed(key: str, value: object, known: Mapping[str, Setting], found: Found) -> list[str]:
     """Settings that stand below the table of a setting, and so were taken for a part of it."""
     inside = [name for name in value if name in known] if isinstance(value, Mapping) else []
-    return [f"{', '.join(inside)} in {found.file}: in [{key}] this is a member; write settings above the first table"] if inside else []
+    return (
+        [f"{', '.join(inside)} in {found.file}: in [{key}] this is a member; write settings above the first table"]
+        if inside
+        else []
+    )
 
 
 def wanted_type(setting: Setting) -> tuple[type, str]:
@@ -212,5 +226,12 @@ def wanted_type(setting: Setting) -> tuple[type, str]:
 
 def kind_of(value: object) -> str:
     """What a value of TOML is, in words."""
-    words = {str: "a string", int: "a whole number", float: "a fraction", bool: "true or false", list: "a list", dict: "a table"}
+    words = {
+        str: "a string",
+        int: "a whole number",
+        float: "a fraction",
+        bool: "true or false",
+        list: "a list",
+        dict: "a table",
+    }
     return words.get(type(value), "a date or time")

@@ -29,7 +29,9 @@ PREFIX = "RAFTKV_"
 MAX_PROBLEMS = 50
 _FOUND = "raftkv.settings"
 _COMPARED_LETTERS = 64
-_OF_A_SERVICE = re.compile(r"(.+_)?(SERVICE_(HOST|PORT(_.+)?)|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)|(.+_)?ENV_.+")
+_OF_A_SERVICE = re.compile(
+    r"(.+_)?(SERVICE_(HOST|PORT(_.+)?)|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)|(.+_)?ENV_.+"
+)
 """What container systems tell about a service that is called raftkv, or raftkv-something."""
 
 
@@ -98,14 +100,18 @@ class Setting(click.Option):
         self.variable = PREFIX + self.key.replace(".", "_").upper()
         self.envvar = self.variable
 
-    def handle_parse_result(self, ctx: click.Context, opts: Mapping[str, Any], args: list[str]) -> tuple[Any, list[str]]:
+    def handle_parse_result(
+        self, ctx: click.Context, opts: Mapping[str, Any], args: list[str]
+    ) -> tuple[Any, list[str]]:
         """The value from wherever it comes; a problem with it goes to `Found`."""
         found = found_in(ctx)
         try:
             return super().handle_parse_result(ctx, opts, args)
         except click.MissingParameter:
             if found.file_is_read and self.key not in found.unusable:
-                found.missing.append(f"{self.opts[0]} is missing; give it, or {self.variable}, or {self.key} in a file (--config)")
+                found.missing.append(
+                    f"{self.opts[0]} is missing; give it, or {self.variable}, or {self.key} in a file (--config)"
+                )
             if not found.collects:
                 found.raise_problems()
         except (click.BadParameter, InvalidSettings) as error:
@@ -231,7 +237,9 @@ class MembersType(click.ParamType[dict[str, Address]]):
         addresses: dict[str, str] = {}
         for name, address in value.items():
             if not isinstance(address, str | Address):
-                raise InvalidSettings(f'{what} has no address for {shortened(name)}; write {shortened(name)} = "HOST:PORT"')
+                raise InvalidSettings(
+                    f'{what} has no address for {shortened(name)}; write {shortened(name)} = "HOST:PORT"'
+                )
             addresses[name] = str(address)
         return initial_members(addresses, what=what)
 

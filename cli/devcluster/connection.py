@@ -57,7 +57,9 @@ class Connection:
     def __enter__(self) -> Connection:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self.close()
 
     def close(self) -> None:
@@ -85,7 +87,12 @@ class Connection:
         try:
             self._socket.sendall(b"".join(map(_encode, commands)))
             return [self._receive() for _ in commands]
-        except (OSError, hiredis.ProtocolError, TypeError, MemoryError) as error:  # the last two: maps of no value, impossible lengths
+        except (
+            OSError,
+            hiredis.ProtocolError,
+            TypeError,
+            MemoryError,
+        ) as error:  # the last two: maps of no value, impossible lengths
             self.close()
             raise Unreachable(f"{self.address}: {error or type(error).__name__}") from error
 

@@ -56,7 +56,9 @@ def read_state(data_dir: Path) -> list[RunningNode]:
     try:
         return msgspec.json.decode(path.read_bytes(), type=list[RunningNode])
     except FileNotFoundError as error:
-        raise InvalidSettings(f"{path} does not exist: no cluster was started there; --data-dir says where to look") from error
+        raise InvalidSettings(
+            f"{path} does not exist: no cluster was started there; --data-dir says where to look"
+        ) from error
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidSettings(f"{path} cannot be read as the list of a cluster's nodes: {error}") from error
 
@@ -68,7 +70,9 @@ def check_goes_on(data_dir: Path, specs: list[NodeSpec]) -> None:
         InvalidSettings: the message says with which settings that cluster goes on, or that there is a node and no cluster.
     """
     if (data_dir / LOCK_PATH).exists():
-        raise InvalidSettings(f"{data_dir} is the data directory of a node, which `raftkv node` runs: name another one for a cluster")
+        raise InvalidSettings(
+            f"{data_dir} is the data directory of a node, which `raftkv node` runs: name another one for a cluster"
+        )
     try:
         before = read_state(data_dir)
     except InvalidSettings:  # no cluster was started there, as far as anybody knows
@@ -98,7 +102,9 @@ def check_free(data_dir: Path, specs: list[NodeSpec]) -> None:
     if len(running) == len(specs):
         raise InvalidSettings(_runs_already(data_dir))
     if running:
-        raise InvalidSettings(f"{', '.join(running)} still runs: if it was started by hand, stop it, and it is started with the others")
+        raise InvalidSettings(
+            f"{', '.join(running)} still runs: if it was started by hand, stop it, and it is started with the others"
+        )
 
 
 @contextmanager

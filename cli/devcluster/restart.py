@@ -135,8 +135,12 @@ class Restart:
             seen = leaders_view(self._servers)
         except (Unavailable, Unreachable, ErrorReply):
             return None
-        well = {node.name for node in seen.nodes if node.role in ("leader", "follower") and (node.lag or 0) <= LONGEST_LAG}
-        voters = {node.name for node in seen.nodes if node.membership == "voter"}  # those that run elsewhere are counted on, too
+        well = {
+            node.name for node in seen.nodes if node.role in ("leader", "follower") and (node.lag or 0) <= LONGEST_LAG
+        }
+        voters = {
+            node.name for node in seen.nodes if node.membership == "voter"
+        }  # those that run elsewhere are counted on, too
         return seen if well >= self._members(seen) | voters else None
 
     def _wait(self, what: str, probe: Callable[[], Found | None]) -> Found:

@@ -5,7 +5,15 @@ from __future__ import annotations
 from typing import Final
 
 _SPACE: Final = b" \t\n\v\f\r"
-_ESCAPED: Final = {b"\n": b"\\n", b"\r": b"\\r", b"\t": b"\\t", b"\a": b"\\a", b"\b": b"\\b", b"\\": b"\\\\", b'"': b'\\"'}
+_ESCAPED: Final = {
+    b"\n": b"\\n",
+    b"\r": b"\\r",
+    b"\t": b"\\t",
+    b"\a": b"\\a",
+    b"\b": b"\\b",
+    b"\\": b"\\\\",
+    b'"': b'\\"',
+}
 _MEANT: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"a": b"\a", b"b": b"\b"}
 _HEXADECIMAL: Final = b"0123456789abcdefABCDEF"
 
@@ -66,7 +74,12 @@ def _until_quote(line: bytes, at: int, quote: bytes) -> tuple[bytes, int]:
         if byte != b"\\" or not after or (quote == b"'" and after != b"'"):
             parts.append(byte)
             at += 1
-        elif quote == b'"' and after == b"x" and len(code := line[at + 2 : at + 4]) == 2 and all(one in _HEXADECIMAL for one in code):
+        elif (
+            quote == b'"'
+            and after == b"x"
+            and len(code := line[at + 2 : at + 4]) == 2
+            and all(one in _HEXADECIMAL for one in code)
+        ):
             parts.append(bytes.fromhex(code.decode()))
             at += 4
         else:

@@ -77,7 +77,9 @@ def plain(answer: Answer) -> bytes:
         case bytes():
             return bytes(answer)
         case Map():
-            return b"\n".join(plain(key) + b" " + plain(value) for key, value in zip(answer[::2], answer[1::2], strict=True))
+            return b"\n".join(
+                plain(key) + b" " + plain(value) for key, value in zip(answer[::2], answer[1::2], strict=True)
+            )
         case list():
             return b"\n".join(map(plain, answer))
         case _:

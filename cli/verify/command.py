@@ -37,15 +37,31 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
 
 
 @click.group(invoke_without_command=True)
-@click.option("--seeds", type=click.IntRange(1), metavar="N", help=f"How many seeds to run.  [default: 20, or {SUITE_SEEDS} with --suite]")
+@click.option(
+    "--seeds",
+    type=click.IntRange(1),
+    metavar="N",
+    help=f"How many seeds to run.  [default: 20, or {SUITE_SEEDS} with --suite]",
+)
 @click.option("--first", type=click.IntRange(0), default=1, show_default=True, metavar="S", help="The first of them.")
 @click.option("--seed", type=click.IntRange(0), metavar="S", help="Run this one only.")
-@click.option("--jobs", type=click.IntRange(1), default=1, show_default=True, metavar="N", help="Processes that run seeds.")
-@click.option("--trace", is_flag=True, help="Print every event of the run of --seed, or of the schedule that was found to fail.")
-@click.option("--keep", type=_Numbers(), metavar="NUMBERS", help="Of the faults of the storms only those with these numbers, or none.")
+@click.option(
+    "--jobs", type=click.IntRange(1), default=1, show_default=True, metavar="N", help="Processes that run seeds."
+)
+@click.option(
+    "--trace", is_flag=True, help="Print every event of the run of --seed, or of the schedule that was found to fail."
+)
+@click.option(
+    "--keep",
+    type=_Numbers(),
+    metavar="NUMBERS",
+    help="Of the faults of the storms only those with these numbers, or none.",
+)
 @click.option("--storm-ms", type=click.IntRange(0), metavar="MS", help="End the storms after this simulated time.")
 @click.option("--go-on", is_flag=True, help="Go on after a seed that fails.")
-@click.option("--suite", is_flag=True, help="Fail also when some kind of fault, or some failure point, came too seldom.")
+@click.option(
+    "--suite", is_flag=True, help="Fail also when some kind of fault, or some failure point, came too seldom."
+)
 @json_option
 @click.pass_context
 def verify(

@@ -28,7 +28,9 @@ class _Lengths(click.ParamType[tuple[int, ...]]):
 @click.command()
 @click.option("--lengths", type=_Lengths(), default="4,4,4", show_default=True, help="Entries in the log of each node.")
 @click.option("--headers", is_flag=True, help="Let the headers of records rot, instead of payloads.")
-@click.option("--unsealed", is_flag=True, help="Let the logs end without a seal, so that a rotten last entry may have been torn.")
+@click.option(
+    "--unsealed", is_flag=True, help="Let the logs end without a seal, so that a rotten last entry may have been torn."
+)
 @click.option("--sample", type=click.IntRange(min=1), metavar="N", help="Run N cases, drawn by chance, instead of all.")
 @json_option
 def rot(lengths: tuple[int, ...], headers: bool, unsealed: bool, sample: int | None, as_json: bool) -> None:

@@ -11,14 +11,34 @@ from raftkv_cli.output import json_option, print_json, print_table
 
 
 @click.command()
-@click.option("--states", type=click.IntRange(min=1), default=30_000, show_default=True, help="Distinct states from each start.")
+@click.option(
+    "--states", type=click.IntRange(min=1), default=30_000, show_default=True, help="Distinct states from each start."
+)
 @click.option("--from", "start", type=click.Choice(list(STARTS)), help="Begin there only; without it everywhere.")
-@click.option("--timeouts", type=click.IntRange(0, 15), default=Bounds().timeouts, show_default=True, help="Election timeouts.")
-@click.option("--proposals", type=click.IntRange(0, 15), default=Bounds().proposals, show_default=True, help="Entries proposed.")
-@click.option("--entries", type=click.IntRange(min=1), default=Bounds().entries, show_default=True, help="The longest log.")
+@click.option(
+    "--timeouts", type=click.IntRange(0, 15), default=Bounds().timeouts, show_default=True, help="Election timeouts."
+)
+@click.option(
+    "--proposals", type=click.IntRange(0, 15), default=Bounds().proposals, show_default=True, help="Entries proposed."
+)
+@click.option(
+    "--entries", type=click.IntRange(min=1), default=Bounds().entries, show_default=True, help="The longest log."
+)
 @click.option("--crashes", type=click.IntRange(0, 15), default=Bounds().crashes, show_default=True, help="Crashes.")
-@click.option("--heartbeats", type=click.IntRange(0, 15), default=Bounds().heartbeats, show_default=True, help="Heartbeats of leaders.")
-@click.option("--slow-writes", type=click.IntRange(0, 15), default=Bounds().slow_writes, show_default=True, help="Writes that take time.")
+@click.option(
+    "--heartbeats",
+    type=click.IntRange(0, 15),
+    default=Bounds().heartbeats,
+    show_default=True,
+    help="Heartbeats of leaders.",
+)
+@click.option(
+    "--slow-writes",
+    type=click.IntRange(0, 15),
+    default=Bounds().slow_writes,
+    show_default=True,
+    help="Writes that take time.",
+)
 @json_option
 def explore(
     states: int,
@@ -61,7 +81,18 @@ def explore(
 
 
 def _print(outcomes: dict[str, Exploration]) -> None:
-    columns = ("from", "states", "edges", "depth", "all of it", "core ran", "committed", "seconds", "states/s", "violation")
+    columns = (
+        "from",
+        "states",
+        "edges",
+        "depth",
+        "all of it",
+        "core ran",
+        "committed",
+        "seconds",
+        "states/s",
+        "violation",
+    )
     rows = [
         (
             name,

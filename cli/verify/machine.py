@@ -13,8 +13,17 @@ from raftkv_cli.verify.machine_replicas import REPLICAS, load, replicas
 
 @click.command()
 @click.argument("place", metavar="MODULE:CLASS")
-@click.option("--seed", type=click.IntRange(0), default=1, show_default=True, metavar="S", help="Another seed has other sequences.")
-@click.option("--sequences", type=click.IntRange(1), default=200, show_default=True, metavar="N", help="How many to try.")
+@click.option(
+    "--seed",
+    type=click.IntRange(0),
+    default=1,
+    show_default=True,
+    metavar="S",
+    help="Another seed has other sequences.",
+)
+@click.option(
+    "--sequences", type=click.IntRange(1), default=200, show_default=True, metavar="N", help="How many to try."
+)
 @json_option
 def machine(place: str, seed: int, sequences: int, as_json: bool) -> None:
     """Run replicas of a subclass of raftkv.Machine, and look whether they stay the same.
@@ -33,7 +42,9 @@ def machine(place: str, seed: int, sequences: int, as_json: bool) -> None:
     with replicas(place, seed) as processes:
         outcome = search(kind, processes, seed, sequences)
     if outcome.found is None and not outcome.calls:
-        raise InvalidSettings(f"{place} has no command and no query, so nothing was called: mark its methods with raftkv.command")
+        raise InvalidSettings(
+            f"{place} has no command and no query, so nothing was called: mark its methods with raftkv.command"
+        )
     if as_json:
         print_json(outcome)
     elif outcome.found is None:

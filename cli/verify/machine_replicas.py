@@ -209,4 +209,6 @@ def _seen_of(state: MachineState, outcome: object) -> Seen:
         told = shown.encode(errors="replace")
     else:
         told, shown = b"", "did nothing"
-    return Seen(told, shown[:_SHOWN], spelled(state.machine), repr(state.machine)[:_SHOWN], isinstance(outcome, Returned))
+    return Seen(
+        told, shown[:_SHOWN], spelled(state.machine), repr(state.machine)[:_SHOWN], isinstance(outcome, Returned)
+    )

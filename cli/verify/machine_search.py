@@ -100,7 +100,9 @@ def search(kind: type[Machine], replicas: Replicas, seed: int, count: int) -> Se
 
     with TemporaryDirectory() as directory:
         set_hypothesis_home_dir(directory)
-        with suppress(_Differs, _Lost, HypothesisException):  # the latter: what depends on chance does not always come again
+        with suppress(
+            _Differs, _Lost, HypothesisException
+        ):  # the latter: what depends on chance does not always come again
             attempt()
     set_hypothesis_home_dir(None)
     difference = None
@@ -113,7 +115,9 @@ def search(kind: type[Machine], replicas: Replicas, seed: int, count: int) -> Se
 def _methods(kind: type[Machine]) -> dict[tuple[str, int], Method]:
     """All that can be called, by name and version, which is 0 for queries."""
     definition = definition_of(kind)
-    commands = {(name, version): method for name, known in definition.commands.items() for version, method in known.items()}
+    commands = {
+        (name, version): method for name, known in definition.commands.items() for version, method in known.items()
+    }
     return commands | {(name, 0): method for name, method in definition.queries.items()}
 
 
@@ -147,9 +151,15 @@ def judge(steps: Sequence[Step], seen: Sequence[Sequence[Seen]]) -> tuple[str, i
                 return f"the replicas differ: {what} {' and '.join(values.values())}", number
         if before and before[0].state != rows[0].state:
             if isinstance(step, Restore):
-                return f"a checkpoint has changed the state from {before[0].state_shown} to {rows[0].state_shown}", number
+                return (
+                    f"a checkpoint has changed the state from {before[0].state_shown} to {rows[0].state_shown}",
+                    number,
+                )
             if isinstance(step, Call) and (step.version == 0 or not rows[0].returned):
-                return f"{'a query' if step.version == 0 else 'an exception'} has changed the state to {rows[0].state_shown}", number
+                return (
+                    f"{'a query' if step.version == 0 else 'an exception'} has changed the state to {rows[0].state_shown}",
+                    number,
+                )
         before = rows
     return None
 

@@ -77,7 +77,9 @@ class Values:
                 unique = isinstance(kind, types.SetType | types.FrozenSetType)
                 least = kind.min_length or 0
                 most = least + 2 if kind.max_length is None and self._inside else kind.max_length
-                return st.lists(self.of(kind.item_type), min_size=least, max_size=most, unique=unique).map(tuple)  # which can be a key
+                return st.lists(self.of(kind.item_type), min_size=least, max_size=most, unique=unique).map(
+                    tuple
+                )  # which can be a key
             case types.TypedDictType():
                 return st.fixed_dictionaries({field.name: self.of(field.type) for field in kind.fields})
             case types.StructType() | types.DataclassType() | types.NamedTupleType():
@@ -124,4 +126,3 @@ def _texts(kind: types.StrType) -> Strategy:
     if kind.min_length is None and kind.max_length is None:
         return _NAMES | st.text(_LETTERS, max_size=5)
     return st.text(_LETTERS, min_size=kind.min_length or 0, max_size=kind.max_length)
-

@@ -293,7 +293,9 @@ class _Pool:
                 async with asyncio.timeout(timeout_s):
                     await self._free.acquire()
             except TimeoutError as error:
-                raise Busy(f"all {self._most} connections were in use for {timeout_s:g} s; the call did not happen") from error
+                raise Busy(
+                    f"all {self._most} connections were in use for {timeout_s:g} s; the call did not happen"
+                ) from error
         if self._closed:
             if counts:
                 self._free.release()
@@ -311,7 +313,9 @@ class _Pool:
         loop = asyncio.get_running_loop()
         if self._loop is not None and self._loop is not loop:
             if not self._loop.is_closed():
-                raise InvalidRequest("this client is in use in another event loop, and belongs to it; make one for each loop")
+                raise InvalidRequest(
+                    "this client is in use in another event loop, and belongs to it; make one for each loop"
+                )
             self.begin()
         self._loop = loop
 
@@ -361,7 +365,9 @@ class _Pool:
             Unavailable: The connection belongs to another event loop or process.
         """
         if line.epoch != self._epoch:
-            raise Unavailable("this transaction or subscription began in another event loop or process; nothing of it happens here")
+            raise Unavailable(
+                "this transaction or subscription began in another event loop or process; nothing of it happens here"
+            )
         effect: Effect | None = None
         outcome: Outcome = None
         try:
@@ -431,7 +437,12 @@ class AsyncClient(Awaited[Text], Commands, Views):
     ) -> None: ...
 
     def __init__(
-        self, url: str, *, timeout: float | None = None, max_connections: int | None = None, decode_responses: bool = False
+        self,
+        url: str,
+        *,
+        timeout: float | None = None,
+        max_connections: int | None = None,
+        decode_responses: bool = False,
     ) -> None:
         settings = parse_url(url, timeout_s=timeout, max_connections=max_connections)
         core = Core(settings, monotonic, random.Random(), os.urandom)
@@ -443,7 +454,9 @@ class AsyncClient(Awaited[Text], Commands, Views):
     async def __aenter__(self) -> AsyncClient[Text]:
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self.close()
 
     def close(self, ended: str | None = None, *, failed: bool = False) -> None:
@@ -508,7 +521,9 @@ class AsyncClient(Awaited[Text], Commands, Views):
                 if 2 * monotonic() - began_s >= end_s:  # another attempt would time out midway and be uncertain
                     raise
 
-    async def scan_iter(self, *, match: Key | None = None, count: int | None = None, type: str | None = None) -> AsyncIterator[Text]:
+    async def scan_iter(
+        self, *, match: Key | None = None, count: int | None = None, type: str | None = None
+    ) -> AsyncIterator[Text]:
         """Iterate over keys with SCAN. See `raftkv.client.Client.scan_iter`."""
         cursor = 0
         while True:
@@ -518,7 +533,9 @@ class AsyncClient(Awaited[Text], Commands, Views):
             if cursor == 0:
                 return
 
-    def subscribe(self, *channels: Key, patterns: Key | Sequence[Key] = (), timeout: float | None = None) -> AsyncSubscription[Text]:
+    def subscribe(
+        self, *channels: Key, patterns: Key | Sequence[Key] = (), timeout: float | None = None
+    ) -> AsyncSubscription[Text]:
         """Return a subscription for use in an ``async with`` block. See `raftkv.client.Client.subscribe`."""
         return AsyncSubscription(self, channels, patterns, self._seconds(timeout))
 
@@ -532,7 +549,9 @@ class AsyncClient(Awaited[Text], Commands, Views):
         began_s = monotonic()
         line = await pool.take(timeout_s, commands, view)
         try:
-            return await pool.drive(line, pool.core.perform(line.lane, commands, timeout_s - (monotonic() - began_s), view))
+            return await pool.drive(
+                line, pool.core.perform(line.lane, commands, timeout_s - (monotonic() - began_s), view)
+            )
         finally:
             pool.give_back(line)
 
@@ -548,7 +567,9 @@ class AsyncPipeline(CommandQueue):
     async def __aenter__(self) -> AsyncPipeline:
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self.take()
 
     async def execute(self, *, raise_on_error: bool = True) -> list[Any]:
@@ -564,7 +585,9 @@ class AsyncPipeline(CommandQueue):
 class AsyncTransaction(CommandQueue, Generic[Text]):
     """`raftkv.client.Transaction` for an ``async with`` block. Only the methods of ``now`` are awaited."""
 
-    def __init__(self, client: AsyncClient[Text], watch: tuple[Key, ...], timeout: float | None, end_s: float = math.inf) -> None:
+    def __init__(
+        self, client: AsyncClient[Text], watch: tuple[Key, ...], timeout: float | None, end_s: float = math.inf
+    ) -> None:
         super().__init__()
         self._client: AsyncClient[Text] = client
         self._watch = tuple(map(encode, watch))
@@ -587,7 +610,9 @@ class AsyncTransaction(CommandQueue, Generic[Text]):
             raise
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         if self._place is None:
             return
         line, attempt = self._place
@@ -635,17 +660,23 @@ class AsyncTransaction(CommandQueue, Generic[Text]):
 class AsyncSubscription(Generic[Text]):
     """`raftkv.client.Subscription` for one asyncio task. It subscribes on entering its ``async with`` block."""
 
-    def __init__(self, client: AsyncClient[Text], channels: Sequence[Key], patterns: Key | Sequence[Key], timeout_s: float) -> None:
+    def __init__(
+        self, client: AsyncClient[Text], channels: Sequence[Key], patterns: Key | Sequence[Key], timeout_s: float
+    ) -> None:
         self._pool = client._pool
         self._decode = client._decode
         self._line = line = self._pool.extra()
-        self._listener = Listener(self._pool.core, line.lane, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s)
+        self._listener = Listener(
+            self._pool.core, line.lane, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s
+        )
 
     async def __aenter__(self) -> AsyncSubscription[Text]:
         await self._pool.drive(self._line, self._listener.begin())
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self.close()
 
     async def __aiter__(self) -> AsyncIterator[Message[Text] | Missed]:

@@ -63,11 +63,21 @@ class Client(Blocking[Text], Commands, Views):
 
     @overload
     def __init__(
-        self: Client[str], url: str, *, timeout: float | None = None, max_connections: int | None = None, decode_responses: Literal[True]
+        self: Client[str],
+        url: str,
+        *,
+        timeout: float | None = None,
+        max_connections: int | None = None,
+        decode_responses: Literal[True],
     ) -> None: ...
 
     def __init__(
-        self, url: str, *, timeout: float | None = None, max_connections: int | None = None, decode_responses: bool = False
+        self,
+        url: str,
+        *,
+        timeout: float | None = None,
+        max_connections: int | None = None,
+        decode_responses: bool = False,
     ) -> None:
         settings = parse_url(url, timeout_s=timeout, max_connections=max_connections)
         core = Core(settings, time.monotonic, random.Random(), os.urandom)
@@ -79,7 +89,9 @@ class Client(Blocking[Text], Commands, Views):
     def __enter__(self) -> Client[Text]:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self.close()
 
     def close(self, ended: str | None = None, *, failed: bool = False) -> None:
@@ -152,7 +164,9 @@ class Client(Blocking[Text], Commands, Views):
         """
         return Transaction(self, watch, timeout)
 
-    def transact(self, work: Callable[[Transaction[Text]], _Result], *watch: Key, timeout: float | None = None) -> _Result:
+    def transact(
+        self, work: Callable[[Transaction[Text]], _Result], *watch: Key, timeout: float | None = None
+    ) -> _Result:
         """Run `work` in a transaction, and rerun it whenever a watched key changes before the commit.
 
         Args:
@@ -176,7 +190,9 @@ class Client(Blocking[Text], Commands, Views):
                 if 2 * time.monotonic() - began_s >= end_s:  # another attempt would time out midway and be uncertain
                     raise
 
-    def scan_iter(self, *, match: Key | None = None, count: int | None = None, type: str | None = None) -> Iterator[Text]:
+    def scan_iter(
+        self, *, match: Key | None = None, count: int | None = None, type: str | None = None
+    ) -> Iterator[Text]:
         """Iterate over keys with SCAN. A key that exists throughout the iteration is always returned.
 
         Each page is a separate call with its own timeout.
@@ -193,7 +209,9 @@ class Client(Blocking[Text], Commands, Views):
             if cursor == 0:
                 return
 
-    def subscribe(self, *channels: Key, patterns: Key | Sequence[Key] = (), timeout: float | None = None) -> Subscription[Text]:
+    def subscribe(
+        self, *channels: Key, patterns: Key | Sequence[Key] = (), timeout: float | None = None
+    ) -> Subscription[Text]:
         """Subscribe to channels on a dedicated connection, which does not count towards the pool size::
 
             with client.subscribe("news", patterns=["user:*"]) as subscription:
@@ -220,7 +238,9 @@ class Client(Blocking[Text], Commands, Views):
         began_s = time.monotonic()
         line = pool.take(timeout_s, commands, view)
         try:
-            return pool.drive(line, pool.core.perform(line.lane, commands, timeout_s - (time.monotonic() - began_s), view))
+            return pool.drive(
+                line, pool.core.perform(line.lane, commands, timeout_s - (time.monotonic() - began_s), view)
+            )
         finally:
             pool.give_back(line)
 
@@ -243,7 +263,9 @@ class Pipeline(CommandQueue):
     def __enter__(self) -> Pipeline:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self.take()
 
     def execute(self, *, raise_on_error: bool = True) -> list[Any]:
@@ -284,7 +306,9 @@ class Transaction(CommandQueue, Generic[Text]):
     Create transactions with `Client.transaction`. `end_s` is an overall deadline on the monotonic clock.
     """
 
-    def __init__(self, client: Client[Text], watch: tuple[Key, ...], timeout: float | None, end_s: float = math.inf) -> None:
+    def __init__(
+        self, client: Client[Text], watch: tuple[Key, ...], timeout: float | None, end_s: float = math.inf
+    ) -> None:
         super().__init__()
         self._client: Client[Text] = client
         self._watch = tuple(map(encode, watch))
@@ -306,7 +330,9 @@ class Transaction(CommandQueue, Generic[Text]):
             raise
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         if self._place is None:
             return
         line, attempt = self._place
@@ -349,17 +375,23 @@ class Subscription(Generic[Text]):
     reconnection, during which messages may have been lost.
     """
 
-    def __init__(self, client: Client[Text], channels: Sequence[Key], patterns: Key | Sequence[Key], timeout_s: float) -> None:
+    def __init__(
+        self, client: Client[Text], channels: Sequence[Key], patterns: Key | Sequence[Key], timeout_s: float
+    ) -> None:
         self._pool = client._pool
         self._decode = client._decode
         self._line = line = self._pool.extra()
-        self._listener = Listener(self._pool.core, line.lane, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s)
+        self._listener = Listener(
+            self._pool.core, line.lane, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s
+        )
         self._pool.drive(line, self._listener.begin())
 
     def __enter__(self) -> Subscription[Text]:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self.close()
 
     def __iter__(self) -> Iterator[Message[Text] | Missed]:
@@ -386,7 +418,10 @@ class Subscription(Generic[Text]):
             Unavailable: The subscription or its client is closed, or reconnecting timed out. In the latter case,
                 calling `get` again makes another attempt.
         """
-        return cast("Message[Text] | Missed | None", heard(self._pool.drive(self._line, self._listener.next(timeout)), self._decode))
+        return cast(
+            "Message[Text] | Missed | None",
+            heard(self._pool.drive(self._line, self._listener.next(timeout)), self._decode),
+        )
 
     def close(self) -> None:
         """End the subscription. Calling this from another thread ends a running iteration."""

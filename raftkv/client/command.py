@@ -100,7 +100,11 @@ class Command(Generic[AsBytes, AsText]):
         if not self.waits_s or seconds >= self.waits_s:
             return self.args
         left_s = max(seconds, SHORTEST_WAIT_S)
-        return (*self.args[: self.wait_at], _spell_ms(left_s) if self.wait_in_ms else b"%.3f" % left_s, *self.args[self.wait_at + 1 :])
+        return (
+            *self.args[: self.wait_at],
+            _spell_ms(left_s) if self.wait_in_ms else b"%.3f" % left_s,
+            *self.args[self.wait_at + 1 :],
+        )
 
 
 AnyCommand = Command[Any, Any]
@@ -146,17 +150,23 @@ def _spell_ms(seconds: float) -> bytes:
     return b"%d" % max(int(seconds * 1000), 1)
 
 
-def waiting_read(shape: Callable[[Answer], AsBytes], waits_s: float, name: Value, option: Value, *args: Value) -> Command[AsBytes, AsText]:
+def waiting_read(
+    shape: Callable[[Answer], AsBytes], waits_s: float, name: Value, option: Value, *args: Value
+) -> Command[AsBytes, AsText]:
     """Build a read that blocks for up to `waits_s` seconds, sent in milliseconds after `option`.
 
     Raises:
         InvalidRequest: `waits_s` is not between 1 ms and one day.
     """
     _check_wait(waits_s)
-    return Command((encode(name), encode(option), _spell_ms(waits_s), *map(encode, args)), Kind.READ, shape, waits_s, 2, True)
+    return Command(
+        (encode(name), encode(option), _spell_ms(waits_s), *map(encode, args)), Kind.READ, shape, waits_s, 2, True
+    )
 
 
-def waiting_write(shape: Callable[[Answer], AsBytes], waits_s: float, name: Value, option: Value, *args: Value) -> Command[AsBytes, AsText]:
+def waiting_write(
+    shape: Callable[[Answer], AsBytes], waits_s: float, name: Value, option: Value, *args: Value
+) -> Command[AsBytes, AsText]:
     """Like `waiting_read`, but for a write."""
     return replace(waiting_read(shape, waits_s, name, option, *args), kind=Kind.BLOCKING)
 

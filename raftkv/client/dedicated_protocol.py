@@ -87,7 +87,9 @@ class Conversation:
         deadline_s = self._core.clock() + timeout_s
         problem = yield from self._reach(deadline_s)
         if problem is not None:
-            return Unavailable(f"{problem}; no node was reached within {timeout_s:g} s, and {command.name} did not happen")
+            return Unavailable(
+                f"{problem}; no node was reached within {timeout_s:g} s, and {command.name} did not happen"
+            )
         known = self.known.get(command.name, Known(Kind.OTHER, False))
         if known.blocking or known.kind not in (Kind.READ, Kind.WRITE):
             return (yield from self._say_once(command, deadline_s, known.blocking))
@@ -127,7 +129,11 @@ class Conversation:
                 what = "the transaction" if self.in_transaction else command.name
                 self.forget()
                 return Uncertain(f"the connection broke ({reason}); {what} may have happened")
-        lost = "nothing of the transaction that was begun on it happened" if self.in_transaction else "nothing is watched any more"
+        lost = (
+            "nothing of the transaction that was begun on it happened"
+            if self.in_transaction
+            else "nothing is watched any more"
+        )
         self.forget()
         return Unavailable(f"the connection is gone ({reason}), and {lost}; begin again")
 
@@ -179,8 +185,7 @@ class Conversation:
     # Replies.
 
     def _noted(self, command: AnyCommand, answer: Answer) -> Answer | RaftkvError:
-        """Update the connection state from `answer` and return the outcome. A login also applies to later connections.
-        """
+        """Update the connection state from `answer` and return the outcome. A login also applies to later connections."""
         match command.name:
             case "EXEC" | "DISCARD" | "RESET":
                 self.forget()
@@ -232,7 +237,9 @@ def subscribed(answer: Answer) -> bool:
 def _not_here(command: AnyCommand) -> RaftkvError | None:
     """Return an error if `command` would break the rule of one reply per command, or else None."""
     if command.name in _UNSUBSCRIBE:
-        return InvalidRequest("there is no subscription here: SUBSCRIBE shows messages until it is interrupted, and that ends it")
+        return InvalidRequest(
+            "there is no subscription here: SUBSCRIBE shows messages until it is interrupted, and that ends it"
+        )
     if command.name in _STREAMS or [part.upper() for part in command.args[:2]] == [b"CLIENT", b"REPLY"]:
         what = command.name if command.name in _STREAMS else "CLIENT REPLY"
         return InvalidRequest(f"{what} is not for people: commands would have no answers, or more than one")

@@ -34,8 +34,12 @@ def any_command(args: tuple[Value, ...]) -> Command[Answer, Answer]:
     if not args:
         raise InvalidRequest("execute needs the name of a command")
     command: Command[Answer, Answer] = Command(tuple(map(encode, args)), Kind.UNKNOWN, as_is)
-    if command.name in _STATEFUL or (command.name == "CLIENT" and b"".join(command.args[1:2]).upper() in _STATEFUL_OPTIONS):
-        raise InvalidRequest(f"{command.name} changes the state of a connection, and connections are shared; use the methods of the client")
+    if command.name in _STATEFUL or (
+        command.name == "CLIENT" and b"".join(command.args[1:2]).upper() in _STATEFUL_OPTIONS
+    ):
+        raise InvalidRequest(
+            f"{command.name} changes the state of a connection, and connections are shared; use the methods of the client"
+        )
     return _waiting(command)
 
 
@@ -81,7 +85,9 @@ def _as_text(outcome: object) -> object:
     try:
         return outcome if isinstance(outcome, RaftkvError) else decoded(outcome)
     except UnicodeDecodeError as error:
-        return Undecodable(f"the answer is no text: {error.reason}: {error.object[:80]!r}; the error has all of it as .stored", outcome)
+        return Undecodable(
+            f"the answer is no text: {error.reason}: {error.object[:80]!r}; the error has all of it as .stored", outcome
+        )
 
 
 def raise_error(commands: Sequence[AnyCommand], outcomes: Sequence[object]) -> None:

@@ -395,7 +395,9 @@ class Pool:
             Unavailable: The connection belongs to the parent of this forked process.
         """
         if line.epoch != self._epoch:
-            raise Unavailable("this process was forked in the middle of a transaction or subscription; nothing of it happens here")
+            raise Unavailable(
+                "this process was forked in the middle of a transaction or subscription; nothing of it happens here"
+            )
         outcome: Outcome = None
         try:
             while True:

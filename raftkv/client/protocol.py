@@ -221,7 +221,9 @@ class Core:
                 reason = yield from self.learn_kinds(lane, commands, deadline_s)
             if reason is None:
                 commands = [self.with_kind(command) for command in commands]
-                call = Call(commands, None if self.sessions is False else lane.session, view, self._policy(commands, view))
+                call = Call(
+                    commands, None if self.sessions is False else lane.session, view, self._policy(commands, view)
+                )
                 reason = yield from self._finish(lane, call, deadline_s, timeout_s)
             finished = True
         except ReplyError as error:
@@ -238,7 +240,9 @@ class Core:
                     call.settle()
         if call is not None and call.refusal is not None and not call.floats:
             reason = str(call.refusal)  # a node's refusal is more informative than a later timeout
-        late = self.ended or (f"{reason}; there was no outcome within {timeout_s:.3g} s" if timeout_s > 0 else "no time was left")
+        late = self.ended or (
+            f"{reason}; there was no outcome within {timeout_s:.3g} s" if timeout_s > 0 else "no time was left"
+        )
         if call is None:
             return [Unavailable(late)] * len(commands)
         if not call.over:
@@ -289,7 +293,11 @@ class Core:
         if problem is not None:
             return problem
         if self.sessions is False and call.view != PLAIN:
-            call.refuse(InvalidRequest("these nodes are none of raftkv: they cannot promise what reading, writing or spreading ask for"))
+            call.refuse(
+                InvalidRequest(
+                    "these nodes are none of raftkv: they cannot promise what reading, writing or spreading ask for"
+                )
+            )
             return None
         left_s = end_s - self.clock()
         if left_s <= 0:  # send nothing, so that the failure stays definite
@@ -347,8 +355,7 @@ class Core:
         return Broken(outcome.reason, answers) if isinstance(outcome, Broken) else answers
 
     def _recognise(self, lane: Lane, left_s: float) -> _Step:
-        """Detect whether the server is raftkv. Any other server would run the commands without the view's guarantees.
-        """
+        """Detect whether the server is raftkv. Any other server would run the commands without the view's guarantees."""
         answer, problem = yield from self.ask(lane, encode_request((b"RAFTKV.READ",)), left_s)
         if problem is None and isinstance(answer, ReplyError) and answer.code != "ERR":
             yield from self.leave(lane)
@@ -373,7 +380,11 @@ class Core:
 
     def with_kind(self, command: AnyCommand) -> AnyCommand:
         """Return `command` with its kind resolved. It stays UNKNOWN if the server does not know the command."""
-        return command if command.kind is not Kind.UNKNOWN else replace(command, kind=self._kinds.get(command.name, Kind.UNKNOWN))
+        return (
+            command
+            if command.kind is not Kind.UNKNOWN
+            else replace(command, kind=self._kinds.get(command.name, Kind.UNKNOWN))
+        )
 
     def _learn_kinds(self, lane: Lane, commands: Sequence[AnyCommand], left_s: float) -> _Step:
         """Send COMMAND INFO for the names whose kind is not cached."""
@@ -389,7 +400,9 @@ class Core:
         answer, problem = yield from self.ask(lane, request, self.left_s(end_s))
         if problem is None and isinstance(answer, list):
             self._kinds.update({name: kind_of(row) for name, row in zip(names, answer, strict=False)})
-        return problem or (None if all(name in self._kinds for name in names) else f"a node answered {str(answer)[:200]}")
+        return problem or (
+            None if all(name in self._kinds for name in names) else f"a node answered {str(answer)[:200]}"
+        )
 
     # Connections.
 

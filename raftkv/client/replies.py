@@ -248,7 +248,10 @@ def as_told(answer: Answer) -> dict[str, bytes | int | None]:
     """Convert an XINFO map of strings and integers. Its keys always become `str`."""
     if not isinstance(answer, dict):
         raise _unexpected(answer)
-    return {as_string(name).decode(): value if isinstance(value, int | None) else as_string(value) for name, value in answer.items()}
+    return {
+        as_string(name).decode(): value if isinstance(value, int | None) else as_string(value)
+        for name, value in answer.items()
+    }
 
 
 def as_stream_told(answer: Answer) -> dict[str, bytes | int | tuple[bytes, dict[bytes, bytes]] | None]:
@@ -256,7 +259,14 @@ def as_stream_told(answer: Answer) -> dict[str, bytes | int | tuple[bytes, dict[
     if not isinstance(answer, dict):
         raise _unexpected(answer)
     plain = as_told({name: value for name, value in answer.items() if not isinstance(value, list)})
-    return {**plain, **{as_string(name).decode(): as_entries([value])[0] for name, value in answer.items() if isinstance(value, list)}}
+    return {
+        **plain,
+        **{
+            as_string(name).decode(): as_entries([value])[0]
+            for name, value in answer.items()
+            if isinstance(value, list)
+        },
+    }
 
 
 def as_all_told(answer: Answer) -> list[dict[str, bytes | int | None]]:

@@ -117,7 +117,10 @@ class Call:
     @property
     def repeatable(self) -> bool:
         """Whether the current batch can be resent if no reply arrives, and has a known maximum wait."""
-        return all(self._may_repeat(item) and (item.command.kind is not Kind.BLOCKING or item.command.waits_s) for item in self._sent)
+        return all(
+            self._may_repeat(item) and (item.command.kind is not Kind.BLOCKING or item.command.waits_s)
+            for item in self._sent
+        )
 
     @property
     def reads(self) -> bool:
@@ -186,7 +189,12 @@ class Call:
         acknowledge are excluded: UNDERREPLICATED would not say whether the write or the placeholder was applied.
         """
         command = item.command
-        return item.floating and command.kind is Kind.WRITE and self.view.writes != "all" and sum(map(len, command.args)) > MOST_BYTES
+        return (
+            item.floating
+            and command.kind is Kind.WRITE
+            and self.view.writes != "all"
+            and sum(map(len, command.args)) > MOST_BYTES
+        )
 
     def _is_early(self, command: AnyCommand) -> bool:
         """Return whether `command` is sent without a session, to be acknowledged by the leader's disk alone.
@@ -268,7 +276,9 @@ class Call:
 
     def _lowest(self) -> _Item | None:
         """Return the first command that has a sequence number but no outcome."""
-        return next((item for item in islice(self._items, self._first, None) if item.open and item.number is not None), None)
+        return next(
+            (item for item in islice(self._items, self._first, None) if item.open and item.number is not None), None
+        )
 
     def _lose_session(self) -> None:
         """Replace a dead session. Writes that may have been applied become `Uncertain`, and the rest are renumbered."""
@@ -278,7 +288,9 @@ class Call:
             if item.open and item.number is not None:
                 item.number = None
                 if item.floating:
-                    item.outcome = Uncertain(f"the session was lost while the outcome of {item.command.name} was not known")
+                    item.outcome = Uncertain(
+                        f"the session was lost while the outcome of {item.command.name} was not known"
+                    )
         self._session.renew()
 
     # Finishing.
@@ -291,7 +303,9 @@ class Call:
 
     def give_up(self, reason: str) -> None:
         """Fail all remaining commands after a timeout, with `Uncertain` for those that may have been applied."""
-        late: type[RaftkvError] = Busy if self.refusal is not None and self.refusal.code == "OVERLOADED" else Unavailable
+        late: type[RaftkvError] = (
+            Busy if self.refusal is not None and self.refusal.code == "OVERLOADED" else Unavailable
+        )
         for item in self._items:
             if item.open and item.floating:
                 item.outcome = Uncertain(f"{reason}; {item.command.name} may have happened, or may yet")

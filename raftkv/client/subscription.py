@@ -64,7 +64,9 @@ class Listener:
         InvalidRequest: There are neither channels nor patterns.
     """
 
-    def __init__(self, core: Core, lane: Lane, channels: Sequence[bytes], patterns: Sequence[bytes], timeout_s: float) -> None:
+    def __init__(
+        self, core: Core, lane: Lane, channels: Sequence[bytes], patterns: Sequence[bytes], timeout_s: float
+    ) -> None:
         if not channels and not patterns:
             raise InvalidRequest("subscribe was given no channel and no pattern")
         self._core = core
@@ -217,6 +219,10 @@ def heard(event: Event | None, decode: bool) -> object:
     if not decode or not isinstance(event, Message):
         return event
     try:
-        return Message(event.channel.decode(), event.data.decode(), None if event.pattern is None else event.pattern.decode())
+        return Message(
+            event.channel.decode(), event.data.decode(), None if event.pattern is None else event.pattern.decode()
+        )
     except UnicodeDecodeError as error:
-        raise Undecodable(f"a message on {event.channel!r} is no text: {error.reason}; the error has it as .stored", event) from error
+        raise Undecodable(
+            f"a message on {event.channel!r} is no text: {error.reason}; the error has it as .stored", event
+        ) from error

@@ -106,7 +106,9 @@ class Routes:
         self.members = tuple(dict.fromkeys(members))
         self.addresses = tuple(dict.fromkeys((*self.members, *former[:MOST_KEPT], *self._first)))
         self._turn = self.addresses.index(turn) if turn in self.addresses else 0
-        self._standings = {address: standing for address, standing in self._standings.items() if address in self.addresses}
+        self._standings = {
+            address: standing for address, standing in self._standings.items() if address in self.addresses
+        }
 
     def leads_to(self, address: Address, numbers: Address) -> None:
         """Record that `address` resolved to `numbers`, the IP address that member lists may use for it."""
@@ -139,13 +141,16 @@ class Routes:
             return self._leader
 
         def rank(address: Address) -> tuple[bool, float]:
-            return (True, self._standings[address].rests_until_s) if self._rests(address, now_s) else (False, address not in self.members)
+            return (
+                (True, self._standings[address].rests_until_s)
+                if self._rests(address, now_s)
+                else (False, address not in self.members)
+            )
 
         return min(self.addresses[self._turn :] + self.addresses[: self._turn], key=rank)
 
     def spread(self, policy: Policy, now_s: float, rng: random.Random) -> Address:
-        """Return the node for a load-balanced read. After a backoff, a node gets one probe and rejoins if it replies.
-        """
+        """Return the node for a load-balanced read. After a backoff, a node gets one probe and rejoins if it replies."""
         awake = [address for address in self.members if not self._rests(address, now_s)]
         if not awake:
             return min(self.addresses, key=lambda address: self._standing(address).rests_until_s)
@@ -177,7 +182,9 @@ class Routes:
             before_s = standing.latency_at(now_s)
             standing.latency_s = took_s if not before_s else before_s + NEWEST_SHARE * (took_s - before_s)
             standing.asked_s = now_s
-            others = [found.latency_s for other, found in self._standings.items() if other != address and found.latency_s]
+            others = [
+                found.latency_s for other, found in self._standings.items() if other != address and found.latency_s
+            ]
             if others and standing.latency_s > max(SLOW_S, SLOW_TIMES * min(others)):
                 standing.fail(now_s)
                 return

@@ -53,7 +53,13 @@ class Attempt:
     """
 
     def __init__(
-        self, core: Core, lane: Lane, keys: Sequence[bytes], timeout_s: float, view: View = PLAIN, end_s: float = math.inf
+        self,
+        core: Core,
+        lane: Lane,
+        keys: Sequence[bytes],
+        timeout_s: float,
+        view: View = PLAIN,
+        end_s: float = math.inf,
     ) -> None:
         self._core = core
         self._lane = lane
@@ -80,7 +86,11 @@ class Attempt:
                 self._revisions = outcome
                 return []
             if not _is_unknown(outcome):
-                return outcome if isinstance(outcome, RaftkvError) else ProtocolError("the node did not answer a number for each key")
+                return (
+                    outcome
+                    if isinstance(outcome, RaftkvError)
+                    else ProtocolError("the node did not answer a number for each key")
+                )
             if self._core.sessions is None:
                 self._core.sessions = False
         self._bound = True
@@ -108,7 +118,9 @@ class Attempt:
         problem = yield from self._core.connect(self._lane, left_s)
         if problem is not None:
             return problem
-        answer, problem = yield from self._core.ask(self._lane, encode_request((b"WATCH", *self._keys)), self._core.left_s(end_s))
+        answer, problem = yield from self._core.ask(
+            self._lane, encode_request((b"WATCH", *self._keys)), self._core.left_s(end_s)
+        )
         if isinstance(answer, ReplyError) and answer.code not in REFUSALS:
             self._result = answer
             return None
@@ -185,7 +197,9 @@ class Attempt:
         after = iter((yield from self._perform_behind(others, deadline_s)) if others else [])
         return [next(inside if _is_part(command) else after) for command in commands]
 
-    def _perform_behind(self, commands: Sequence[AnyCommand], deadline_s: float) -> Generator[Effect, Outcome, Outcomes]:
+    def _perform_behind(
+        self, commands: Sequence[AnyCommand], deadline_s: float
+    ) -> Generator[Effect, Outcome, Outcomes]:
         """Run the node commands after the commit. An authentication failure now fails only these commands."""
         try:
             return (yield from self._core.perform(self._lane, commands, deadline_s - self._core.clock()))
@@ -200,7 +214,9 @@ class Attempt:
             parts += [b"%d" % len(command.args), *command.args]
         return tuple(parts)
 
-    def _commit_on_connection(self, commands: Sequence[AnyCommand], left_s: float) -> Generator[Effect, Outcome, str | None]:
+    def _commit_on_connection(
+        self, commands: Sequence[AnyCommand], left_s: float
+    ) -> Generator[Effect, Outcome, str | None]:
         """Commit with MULTI and EXEC. Store the result and return None, or return the reason to retry."""
         core, lane = self._core, self._lane
         end_s = core.clock() + left_s
@@ -213,7 +229,9 @@ class Attempt:
         if lane.address is None:
             self._result = Unavailable(_GONE)
             return None
-        data = b"".join(encode_request(args) for args in ((b"MULTI",), *(command.args for command in commands), (b"EXEC",)))
+        data = b"".join(
+            encode_request(args) for args in ((b"MULTI",), *(command.args for command in commands), (b"EXEC",))
+        )
         outcome = yield Exchange(data, len(commands) + 2, left_s)
         if not isinstance(outcome, list):
             yield from core.leave(lane)

@@ -62,7 +62,9 @@ class Settings(Struct, frozen=True, kw_only=True):
 def check_timeout(timeout_s: float) -> float:
     """Return `timeout_s`. Raise `InvalidSettings` unless it is positive and at most one day."""
     if not 0 < timeout_s <= LONGEST_TIMEOUT_S:
-        raise InvalidSettings(f"timeout is {timeout_s}; it must be more than 0 and at most {LONGEST_TIMEOUT_S:g} seconds")
+        raise InvalidSettings(
+            f"timeout is {timeout_s}; it must be more than 0 and at most {LONGEST_TIMEOUT_S:g} seconds"
+        )
     return timeout_s
 
 
@@ -84,20 +86,28 @@ def parse_url(url: str, *, timeout_s: float | None = None, max_connections: int 
     except ValueError as error:
         # The original message quotes the URL, including any password.
         reason = "it has a character that would stand for another" if "@" in str(error) else error
-        raise InvalidSettings(f"the URL that ends in {url.rpartition('@')[2][:80]!r} cannot be read: {reason}") from None
+        raise InvalidSettings(
+            f"the URL that ends in {url.rpartition('@')[2][:80]!r} cannot be read: {reason}"
+        ) from None
     if parts.scheme not in _SCHEMES:
         begins = f"begins with {parts.scheme!r}" if parts.scheme else "has no scheme"
         raise InvalidSettings(f"the URL {begins}; it must begin with raftkv:// or redis://")
     if "@" in parts.path + parts.query + parts.fragment:  # the text before it may be part of a password
-        raise InvalidSettings("the URL has an @ behind /, ? or #; write these in a user or password as %2F, %3F and %23")
+        raise InvalidSettings(
+            "the URL has an @ behind /, ? or #; write these in a user or password as %2F, %3F and %23"
+        )
     if not parts.netloc or parts.fragment:
-        raise InvalidSettings(f"the URL {'names no node' if not parts.netloc else 'has a part behind #'}; write raftkv://host:port")
+        raise InvalidSettings(
+            f"the URL {'names no node' if not parts.netloc else 'has a part behind #'}; write raftkv://host:port"
+        )
     if parts.path not in ("", "/", "/0"):
         raise InvalidSettings(f"the URL asks for database {parts.path[1:]!r}; there is only number 0")
     credentials, _, places = parts.netloc.rpartition("@")
     places = places.replace("%5B", "[").replace("%5D", "]")
     if "@" in credentials and "," in credentials:
-        raise InvalidSettings("the URL has credentials in two places; they come once, before the first node (write @ in them as %40)")
+        raise InvalidSettings(
+            "the URL has credentials in two places; they come once, before the first node (write @ in them as %40)"
+        )
     user, _, password = credentials.partition(":")
     options = dict(parse_qsl(parts.query, keep_blank_values=True))
     told_timeout_s = _number("timeout", options.pop("timeout", None), DEFAULT_TIMEOUT_S)
@@ -107,7 +117,9 @@ def parse_url(url: str, *, timeout_s: float | None = None, max_connections: int 
     if discover not in ("yes", "no"):
         raise InvalidSettings(f"discover in the URL is {discover!r}; it must be yes or no")
     if options:
-        raise InvalidSettings(f"the URL has the option {min(options)!r}; there are timeout, max_connections, spread and discover")
+        raise InvalidSettings(
+            f"the URL has the option {min(options)!r}; there are timeout, max_connections, spread and discover"
+        )
     return Settings(
         addresses=tuple(_address(place) for place in places.split(",") if place),
         timeout_s=told_timeout_s if timeout_s is None else timeout_s,
@@ -141,10 +153,14 @@ def _address(place: str) -> Address:
     host = _ESCAPED_ZONE.sub("%", host[1:-1]) if bracketed else host
     if not host:
         raise InvalidSettings(f"the URL names the node {place!r}, which has no host")
-    if not (_is_ipv6(host) if bracketed else all(character not in "[]:" and not character.isspace() for character in host)):
+    if not (
+        _is_ipv6(host) if bracketed else all(character not in "[]:" and not character.isspace() for character in host)
+    ):
         raise InvalidSettings(f"the URL names the node {place!r}; write host:port, and an IPv6 address in brackets")
     if not bracketed and not is_name(host):
-        raise InvalidSettings(f"the URL names the node {place!r}, whose host can be no name: a part of it is empty or too long")
+        raise InvalidSettings(
+            f"the URL names the node {place!r}, whose host can be no name: a part of it is empty or too long"
+        )
     return Address(host, int(port))
 
 

@@ -85,7 +85,11 @@ class FrameSender:
     """
 
     def __init__(
-        self, group: int = 0, max_control_bytes: int = 4 << 20, max_bulk_bytes: int = 64 << 20, part_bytes: int = MAX_PART_BYTES
+        self,
+        group: int = 0,
+        max_control_bytes: int = 4 << 20,
+        max_bulk_bytes: int = 64 << 20,
+        part_bytes: int = MAX_PART_BYTES,
     ) -> None:
         self._part_bytes = part_bytes
         self._group = group
@@ -125,8 +129,7 @@ class FrameSender:
         return True
 
     def take(self, max_bytes: int) -> bytes:
-        """Dequeue whole frames until they total at least `max_bytes`. A shorter result means that the queues are empty.
-        """
+        """Dequeue whole frames until they total at least `max_bytes`. A shorter result means that the queues are empty."""
         control, bulk = self._queues
         frames: list[bytes] = []
         while max_bytes > 0 and (waiting := control or bulk):
@@ -207,7 +210,9 @@ def _bad_header(version: int, flags: int, stream: int, length: int) -> ProtocolE
     if version >> 4 != MAGIC_AND_VERSION >> 4:
         return ProtocolError("the bytes are not raftkv's peer protocol; is a client talking to the peer port?")
     if version != MAGIC_AND_VERSION:
-        return ProtocolError(f"a frame has layout version {version & 15}; this node knows version {MAGIC_AND_VERSION & 15}")
+        return ProtocolError(
+            f"a frame has layout version {version & 15}; this node knows version {MAGIC_AND_VERSION & 15}"
+        )
     if length > MAX_PART_BYTES:
         return ProtocolError(f"a frame claims {length} bytes; at most {MAX_PART_BYTES} are allowed")
     return ProtocolError(f"a frame has stream {stream} and flags {flags}, which this node does not know")

@@ -79,7 +79,11 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
 
     def is_other_epoch(self, other: Hello) -> bool:
         """Whether the two are of different epochs of one cluster."""
-        return self.first_cluster_id == other.first_cluster_id and self.cluster_id != other.cluster_id and self.epoch != other.epoch
+        return (
+            self.first_cluster_id == other.first_cluster_id
+            and self.cluster_id != other.cluster_id
+            and self.epoch != other.epoch
+        )
 
     @property
     def inquires(self) -> bool:
@@ -181,7 +185,12 @@ class Handshake:
         return self._on_proof(step.mac)
 
     def _on_hello(self, hello: Hello, encoded: bytes) -> bytes:
-        if self._on_foreign is not None and self._dialed is None and hello.to == self.own.node != hello.node and self._is_foreign(hello):
+        if (
+            self._on_foreign is not None
+            and self._dialed is None
+            and hello.to == self.own.node != hello.node
+            and self._is_foreign(hello)
+        ):
             self._foreign = hello
         elif (reason := self._objection(hello)) is not None:
             return self.refuse(reason)

@@ -73,7 +73,12 @@ class RequestLimits(Struct, frozen=True, kw_only=True):
     authenticated: bool = True
 
     def __post_init__(self) -> None:
-        least = {"max_arguments": _FEW, "max_bulk_bytes": _SHORT, "max_request_bytes": 48 * 1024, "max_line_bytes": 1024}
+        least = {
+            "max_arguments": _FEW,
+            "max_bulk_bytes": _SHORT,
+            "max_request_bytes": 48 * 1024,
+            "max_line_bytes": 1024,
+        }
         for name, minimum in least.items():
             value = getattr(self, name)
             if value < minimum:
@@ -81,7 +86,11 @@ class RequestLimits(Struct, frozen=True, kw_only=True):
 
 
 BEFORE_AUTHENTICATION = RequestLimits(
-    max_arguments=10, max_bulk_bytes=16 * 1024, max_request_bytes=64 * 1024, max_line_bytes=4 * 1024, authenticated=False
+    max_arguments=10,
+    max_bulk_bytes=16 * 1024,
+    max_request_bytes=64 * 1024,
+    max_line_bytes=4 * 1024,
+    authenticated=False,
 )
 """The limits for an unauthenticated client. The argument count and bulk length are those of Redis."""
 
@@ -111,7 +120,9 @@ class RequestParser:
         skipping: the current request is being discarded.
     """
 
-    def __init__(self, limits: RequestLimits, unwanted: Callable[[bytes, int], bool] = lambda name, size: False) -> None:
+    def __init__(
+        self, limits: RequestLimits, unwanted: Callable[[bytes, int], bool] = lambda name, size: False
+    ) -> None:
         self.limits = limits
         self._unwanted = unwanted
         self.problem: Failure | None = None
@@ -236,7 +247,11 @@ class RequestParser:
                         self._empty += 1
                 position = line_end + 1
                 continue
-            position = self._parse_many(data, position) if self._missing > _FEW else self._parse_arguments(data, position, _FEW)
+            position = (
+                self._parse_many(data, position)
+                if self._missing > _FEW
+                else self._parse_arguments(data, position, _FEW)
+            )
             if self._missing:
                 return self._pass_over(data, position)
             requests.append(SKIPPED if self.skips else self._arguments)
@@ -277,7 +292,12 @@ class RequestParser:
         """
         stride = _BLOCK
         while self._missing:
-            if self.skips and self._missing >= _BLOCK and self._length < 0 and (passed := _tiny_block().match(data, position)):
+            if (
+                self.skips
+                and self._missing >= _BLOCK
+                and self._length < 0
+                and (passed := _tiny_block().match(data, position))
+            ):
                 self._missing -= _BLOCK
                 position = passed.end()
                 continue
@@ -416,7 +436,11 @@ def _short_arguments(data: bytes, position: int, count: int) -> tuple[list[bytes
     window = data[position : position + _WINDOW_OF_ONE * count]
     *pieces, rest = window.split(b"\r\n", 2 * count)
     arguments = pieces[1::2]
-    if len(arguments) < count or max(map(len, arguments)) >= _SHORT or [_BULK_LINES[len(one)] for one in arguments] != pieces[::2]:
+    if (
+        len(arguments) < count
+        or max(map(len, arguments)) >= _SHORT
+        or [_BULK_LINES[len(one)] for one in arguments] != pieces[::2]
+    ):
         return [], 0
     return arguments, len(window) - len(rest)
 
@@ -429,7 +453,9 @@ def _tiny_block() -> re.Pattern[bytes]:
     """
 
     def after(digits: bytes) -> bytes:
-        longer = [b"%d" % digit for digit in range(10) if digits != b"0" and int(digits + b"%d" % digit) < _WINDOW_OF_ONE]
+        longer = [
+            b"%d" % digit for digit in range(10) if digits != b"0" and int(digits + b"%d" % digit) < _WINDOW_OF_ONE
+        ]
         ways = [rb"\r\n.{%b}" % digits] if digits else []
         return b"(?:%b)" % b"|".join(ways + [digit + after(digits + digit) for digit in longer])
 

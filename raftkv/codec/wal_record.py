@@ -212,7 +212,9 @@ def decode_segment_header(data: bytes) -> SegmentHeader | None:
     (crc,) = _CRC.unpack_from(data, _SEGMENT.size)
     if magic != SEGMENT_MAGIC or crc32c(data[: _SEGMENT.size]) != crc or max(first_number, index, term) > _MAX_COUNTER:
         return None
-    return SegmentHeader(group, id_, capacity, first_number, checksum, EntryId(index, term), bool(flags & _COPY), version)
+    return SegmentHeader(
+        group, id_, capacity, first_number, checksum, EntryId(index, term), bool(flags & _COPY), version
+    )
 
 
 def entry_record(entry: Entry) -> Record:
@@ -377,7 +379,11 @@ def survey_group(segment: int, offset: int, head: GroupHead, data: bytes) -> lis
     places: list[tuple[int, RecordHeader | None]] = [*found, (end, None)]
     for number, (count, begin, (position, after)) in enumerate(zip(gaps, ends, places, strict=True)):
         first = (after.index if after is not None else head.last.index + 1) - count
-        if count * RECORD_BYTES > position - begin or (position > begin and after is not None and not count) or first < 1:
+        if (
+            count * RECORD_BYTES > position - begin
+            or (position > begin and after is not None and not count)
+            or first < 1
+        ):
             return None
         terms = (found[number - 1][1].term if number else None, after.term if after is not None else head.last.term)
         for place in range(count):
@@ -395,7 +401,9 @@ def survey_group(segment: int, offset: int, head: GroupHead, data: bytes) -> lis
 def largest_index(segment: int, offset: int, data: bytes) -> int:
     """Return the largest entry index in `data`, or 0. `data` starts at a batch whose header is lost."""
     written = data.rstrip(b"\0") + bytes(RECORD_BYTES)  # scanning the segment's zeroed remainder would take seconds
-    return max([header.index for _, header in _sound_headers(segment, offset, len(data), written, len(data))], default=0)
+    return max(
+        [header.index for _, header in _sound_headers(segment, offset, len(data), written, len(data))], default=0
+    )
 
 
 def _sound_headers(segment: int, offset: int, count: int, data: bytes, end: int) -> list[tuple[int, RecordHeader]]:

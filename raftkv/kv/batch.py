@@ -99,4 +99,6 @@ def decode_offsets(row: bytes | None) -> WallOffsets:
     try:
         return NO_OFFSETS if row is None else _offsets_decoder.decode(row)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise StateDamaged("the clock offsets in the state are corrupt; restart the node, and another node sends it the state") from error
+        raise StateDamaged(
+            "the clock offsets in the state are corrupt; restart the node, and another node sends it the state"
+        ) from error

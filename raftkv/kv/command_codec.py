@@ -64,4 +64,6 @@ def stop_at_unknown(data: bytes, classes: Iterable[type[Command]], version: int)
         RecursionError: as `unknown_tag`.
     """
     if version > FIRST_VERSION and (tag := unknown_tag(data, classes)) is not None:
-        raise UnknownFormat(f"upgrade raftkv: an entry of machine version {version} holds command {tag}, which this release does not know")
+        raise UnknownFormat(
+            f"upgrade raftkv: an entry of machine version {version} holds command {tag}, which this release does not know"
+        )

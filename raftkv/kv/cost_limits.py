@@ -197,4 +197,6 @@ class Budget:
             Limit.WRITTEN: f"rewrite more than {self._max_held_bytes} bytes of long values or take more than {steps}",
             Limit.ANSWERED: f"return more than {self._max_answered_bytes} bytes of long values",
         }[limit]
-        fail(f"the command would {excess}, the limit for one command or transaction; it had no effect, split it into smaller ones")
+        fail(
+            f"the command would {excess}, the limit for one command or transaction; it had no effect, split it into smaller ones"
+        )

@@ -34,7 +34,9 @@ DEFERRED: Final = Failure("DEFERRED", "not applied")
 
 def is_unconditional(command: Command) -> bool:
     """Whether `command` replies OK whatever the state is."""
-    return isinstance(command, Set | SetFor | SetMany) or (isinstance(command, SetWith) and not (command.condition or command.answer_old))
+    return isinstance(command, Set | SetFor | SetMany) or (
+        isinstance(command, SetWith) and not (command.condition or command.answer_old)
+    )
 
 
 def count_applied(replies: list[Reply]) -> int:

@@ -120,7 +120,9 @@ def verdict(reports: Mapping[str, Sequence[Pair]], members: Sequence[str]) -> Ve
         return None
     wrong: set[str] = set()
     for index in parted:
-        digest, votes = max(Counter(at[index][node] for node in members if node in at[index]).items(), key=_votes, default=(b"", 0))
+        digest, votes = max(
+            Counter(at[index][node] for node in members if node in at[index]).items(), key=_votes, default=(b"", 0)
+        )
         if 2 * votes > len(members):
             wrong.update(node for node, other in at[index].items() if other != digest)
     return Verdict(parted[0], tuple(sorted(wrong)))

@@ -61,7 +61,14 @@ SORTED_SET = 5
 STREAM = 6
 """The types of values."""
 
-TYPE_NAMES: dict[int, str] = {STRING: "string", HASH: "hash", LIST: "list", SET: "set", SORTED_SET: "zset", STREAM: "stream"}
+TYPE_NAMES: dict[int, str] = {
+    STRING: "string",
+    HASH: "hash",
+    LIST: "list",
+    SET: "set",
+    SORTED_SET: "zset",
+    STREAM: "stream",
+}
 """What TYPE and SCAN call a type."""
 
 HEADER = struct.Struct(">BBQQ")
@@ -146,7 +153,9 @@ def cut_off(row: bytes) -> NoReturn:
     Raises:
         StateDamaged: always.
     """
-    raise StateDamaged(f"a row of the state has {len(row)} bytes, which is too few; restart the node, and another one that has it sends it")
+    raise StateDamaged(
+        f"a row of the state has {len(row)} bytes, which is too few; restart the node, and another one that has it sends it"
+    )
 
 
 def expiry_key(due_ms: int, key: bytes) -> bytes:

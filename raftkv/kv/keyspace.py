@@ -561,7 +561,9 @@ class Changes(Keyspace):
         Raises:
             CommandError: while it goes through them: the command, or those of this entry together, would visit too many.
         """
-        self.budget.step(0)  # an element is read before its length is known, so not even one is when too many steps were taken
+        self.budget.step(
+            0
+        )  # an element is read before its length is known, so not even one is when too many steps were taken
         return self._counted(self.walk(start, end, backwards=backwards))
 
     def expect(self, count: int) -> None:
@@ -577,7 +579,9 @@ class Changes(Keyspace):
         """An entry has time for as many names as it holds."""
 
     def _refuse(self) -> NoReturn:
-        fail(f"the command would visit more than {ELEMENTS_PER_COMMAND} elements, the limit for one write; split it into smaller commands")
+        fail(
+            f"the command would visit more than {ELEMENTS_PER_COMMAND} elements, the limit for one write; split it into smaller commands"
+        )
 
     def _step(self, steps: int) -> None:
         self.budget.step(steps)
@@ -604,9 +608,13 @@ class Changes(Keyspace):
         prefix = start[:PREFIX_BYTES]
         if not self._put_names.has(prefix):
             return stored
-        return self._merged(stored, self._put_names.between(self.rows, prefix, start, end, backwards=backwards), backwards)
+        return self._merged(
+            stored, self._put_names.between(self.rows, prefix, start, end, backwards=backwards), backwards
+        )
 
-    def _merged(self, stored: Iterator[tuple[bytes, bytes]], put: Iterator[bytes], backwards: bool) -> Iterator[tuple[bytes, bytes]]:
+    def _merged(
+        self, stored: Iterator[tuple[bytes, bytes]], put: Iterator[bytes], backwards: bool
+    ) -> Iterator[tuple[bytes, bytes]]:
         next_put = next(put, None)
         passed = 0
         for name, value in stored:
@@ -729,5 +737,7 @@ class Changes(Keyspace):
     @property
     def ranges(self) -> tuple[tuple[bytes, bytes], ...]:
         """The ranges of rows that go away before `rows` are written."""
-        cleared = ((VALUES, VALUES_END), (ELEMENTS, ELEMENTS_END), (EXPIRIES, FIELD_EXPIRIES_END)) if self.cleared else ()
+        cleared = (
+            ((VALUES, VALUES_END), (ELEMENTS, ELEMENTS_END), (EXPIRIES, FIELD_EXPIRIES_END)) if self.cleared else ()
+        )
         return (*cleared, *self._dropped)

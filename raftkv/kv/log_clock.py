@@ -97,7 +97,11 @@ class LogClock:
     def report(self, mono_ms: int) -> ClockReport | None:
         """What this node sends to the others; None before it has read its own clocks."""
         wall_base_ms = self.walls.own_base_ms
-        return None if wall_base_ms is None else ClockReport(mono_ms, wall_base_ms, self._term, self._base_ms, self._first_hand)
+        return (
+            None
+            if wall_base_ms is None
+            else ClockReport(mono_ms, wall_base_ms, self._term, self._base_ms, self._first_hand)
+        )
 
     @property
     def drift_ms(self) -> int:

@@ -104,11 +104,15 @@ class Sessions:
             groups.setdefault(name[1 : 1 + SESSION_BYTES], []).append((first, _decode_count(row), len(row)))
         for name, row in rows.scan(where.sessions, where.sessions_end):
             if len(row) not in (_ROW.size, _DEFERRED_ROW.size) or len(name) != 1 + SESSION_BYTES:
-                raise StateDamaged(f"the state has a damaged session {name.hex()}; restart the node, and another one that has it sends it")
+                raise StateDamaged(
+                    f"the state has a damaged session {name.hex()}; restart the node, and another one that has it sends it"
+                )
             last, floor, used_ms = _ROW.unpack_from(row)
             deferred = int.from_bytes(row[_ROW.size :])
             kept = tuple(groups.get(name[1:], ()))
-            found.append((used_ms, name[1:], Session(last, floor, used_ms, kept, sum(size for _, _, size in kept), deferred)))
+            found.append(
+                (used_ms, name[1:], Session(last, floor, used_ms, kept, sum(size for _, _, size in kept), deferred))
+            )
         found.sort(key=lambda item: item[:2])
         self.table: OrderedDict[bytes, Session] = OrderedDict((name, session) for _, name, session in found)
         self.size = sum(session.size for session in self.table.values())
@@ -187,13 +191,18 @@ class SessionChanges(Struct, dict=True):
             row = self.rows[replies_key(group.session, first, where)] = _encode(replies, limits, self._forgotten)
             kept.append((first, len(replies), len(row)))
             size += len(row)
-        while kept and (kept[0][0] + kept[0][1] - 1 <= floor or len(kept) > limits.groups or size > limits.session_bytes):
+        while kept and (
+            kept[0][0] + kept[0][1] - 1 <= floor or len(kept) > limits.groups or size > limits.session_bytes
+        ):
             start, _, less = kept.pop(0)
             size -= less
             self.rows[replies_key(group.session, start, where)] = None
         self._more_bytes += size - before.size
         last_deferred = last if deferred else before.deferred
-        self._keep(group.session, Session(last, floor, self._clock_ms, tuple(kept), size, last_deferred if last_deferred > floor else 0))
+        self._keep(
+            group.session,
+            Session(last, floor, self._clock_ms, tuple(kept), size, last_deferred if last_deferred > floor else 0),
+        )
         if self._sessions.size + self._more_bytes > limits.table_bytes:
             self._drop_replies(limits.table_bytes >> 1)
 
@@ -270,7 +279,9 @@ class SessionChanges(Struct, dict=True):
         """There will be one more session: if these are too many, forget another one."""
         if len(self._sessions.table) + self._more >= self._sessions.limits.sessions:
             idle = (name for name in self._idle if name not in self._changed)
-            self._forget(next(idle, None) or min(name for name, session in self._changed.items() if session is not None))
+            self._forget(
+                next(idle, None) or min(name for name, session in self._changed.items() if session is not None)
+            )
         self._more += 1
 
     @cached_property
@@ -316,6 +327,8 @@ def _decode(row: bytes) -> list[Reply]:
     try:
         replies = decode_replies(row[4:])
     except ProtocolError as error:
-        raise StateDamaged(f"the state holds damaged replies ({error}); restart the node, and another one that has it sends it") from error
+        raise StateDamaged(
+            f"the state holds damaged replies ({error}); restart the node, and another one that has it sends it"
+        ) from error
     count = _decode_count(row)
     return replies * count if len(replies) == 1 else replies

@@ -27,7 +27,16 @@ from msgspec import Struct
 from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, UnknownFormat
 from raftkv.kv import digest as digests
 from raftkv.kv import v1_rules
-from raftkv.kv.batch import FORMAT_VERSION, NO_OFFSETS, Batch, Group, WallOffsets, decode_batch, decode_offsets, encode_offsets
+from raftkv.kv.batch import (
+    FORMAT_VERSION,
+    NO_OFFSETS,
+    Batch,
+    Group,
+    WallOffsets,
+    decode_batch,
+    decode_offsets,
+    encode_offsets,
+)
 from raftkv.kv.commands.sessions import OfSession, Once
 from raftkv.kv.commands.strings import Get, Set, set_all
 from raftkv.kv.commands.table import Command, Kind, Read, Write, decode_applied
@@ -133,11 +142,24 @@ def read_position(rows: Rows) -> Position:
     if row is None:
         return Position(0, 0, 0, 0, FIRST_VERSION, digests.EMPTY, None)
     if row[:2] != STATE_FORMAT.to_bytes(2, "big"):
-        raise UnknownFormat(f"upgrade raftkv: the state is in format {int.from_bytes(row[:2], 'big')}, this raftkv knows {STATE_FORMAT}")
+        raise UnknownFormat(
+            f"upgrade raftkv: the state is in format {int.from_bytes(row[:2], 'big')}, this raftkv knows {STATE_FORMAT}"
+        )
     if len(row) != _STATE.size:
-        raise StateDamaged("the state does not say where it stands; restart the node, and another one that has it sends it")
+        raise StateDamaged(
+            "the state does not say where it stands; restart the node, and another one that has it sends it"
+        )
     _, index, term, clock_ms, sessions_ms, version, digest = _STATE.unpack(row)
-    return Position(index, term, clock_ms, sessions_ms, version, digest, rows.get(CONFIGURATION_ROW), decode_offsets(rows.get(OFFSETS_ROW)))
+    return Position(
+        index,
+        term,
+        clock_ms,
+        sessions_ms,
+        version,
+        digest,
+        rows.get(CONFIGURATION_ROW),
+        decode_offsets(rows.get(OFFSETS_ROW)),
+    )
 
 
 class KvMachine:
@@ -274,7 +296,9 @@ class KvMachine:
     def stored_replies(self, session: bytes, first: int, count: int) -> list[Reply] | None:
         """The replies that are kept of commands `first` … `first + count - 1` of `session`; None when one of them is not."""
         known = self._sessions.table.get(session)
-        kept = 0 if known is None else sum(max(min(a + n, first + count) - max(a, first), 0) for a, n, _ in known.groups)
+        kept = (
+            0 if known is None else sum(max(min(a + n, first + count) - max(a, first), 0) for a, n, _ in known.groups)
+        )
         if kept != count:
             return None
         return SessionChanges(self._sessions, self._store, self._position.sessions_ms).kept(session, first, count)
@@ -355,7 +379,9 @@ class KvMachine:
             yield Turn.COMPUTES
         cleared = changes.ranges
         position = self._position_after(index, term, clock_ms, sessions_ms, version, changes.rows, cleared)
-        write = self._store.prepare(changes.rows, cleared) if many else partial(self._store.write, changes.rows, cleared)
+        write = (
+            self._store.prepare(changes.rows, cleared) if many else partial(self._store.write, changes.rows, cleared)
+        )
         yield Turn.WRITES
         self._commit(position, write)
         for each in tables:
@@ -374,7 +400,9 @@ class KvMachine:
         """
         self._check_index(index)
         writes: Writes = {} if configuration is None else {CONFIGURATION_ROW: configuration}
-        position = self._position_after(index, term, self.clock_ms, self._position.sessions_ms, self.machine_version, writes, ())
+        position = self._position_after(
+            index, term, self.clock_ms, self._position.sessions_ms, self.machine_version, writes, ()
+        )
         self._commit(position, partial(self._store.write, writes))
 
     def _decode(self, index: int, payload: bytes) -> Batch:
@@ -384,7 +412,9 @@ class KvMachine:
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise InvariantBroken(f"entry {index} is committed and is not a batch: {error}") from error
         if batch.format != FORMAT_VERSION:
-            raise UnknownFormat(f"upgrade raftkv: entry {index} has format {batch.format}, this raftkv knows {FORMAT_VERSION}")
+            raise UnknownFormat(
+                f"upgrade raftkv: entry {index} has format {batch.format}, this raftkv knows {FORMAT_VERSION}"
+            )
         _check_version(batch.machine_version, self.supported_version, "entry", index)
         return batch
 
@@ -397,7 +427,9 @@ class KvMachine:
     ) -> Position:
         """Where the state will stand when it has been written; `writes` say so from now on."""
         before = self._position
-        digest = digests.advance(before.digest, _ABOUT.pack(index, term, clock_ms, sessions_ms, version), cleared, writes)
+        digest = digests.advance(
+            before.digest, _ABOUT.pack(index, term, clock_ms, sessions_ms, version), cleared, writes
+        )
         configuration = writes.get(CONFIGURATION_ROW, before.configuration)
         writes[STATE_ROW] = _STATE.pack(STATE_FORMAT, index, term, clock_ms, sessions_ms, version, digest)
         offsets = decode_offsets(writes[OFFSETS_ROW]) if OFFSETS_ROW in writes else before.offsets
@@ -421,7 +453,9 @@ class KvMachine:
             return
         if changes.cleared:
             self._first_due_ms = None
-        if changes.first_due_ms is not None and (self._first_due_ms is None or changes.first_due_ms < self._first_due_ms):
+        if changes.first_due_ms is not None and (
+            self._first_due_ms is None or changes.first_due_ms < self._first_due_ms
+        ):
             self._first_due_ms = changes.first_due_ms
 
 
@@ -495,7 +529,9 @@ def _read(command: Command, keys: Keyspace, faults: deque[Exception]) -> Reply:
 
 def _check_version(version: int, supported: int, what: str, index: int) -> None:
     if version > supported:
-        raise UnknownFormat(f"upgrade raftkv: {what} {index} follows version {version} of the rules, this release knows up to {supported}")
+        raise UnknownFormat(
+            f"upgrade raftkv: {what} {index} follows version {version} of the rules, this release knows up to {supported}"
+        )
 
 
 def _apply_group(
@@ -531,7 +567,9 @@ def _apply_group(
 def _commands_of(group: Group, version: int) -> list[Read | Write] | None:
     """The commands of a group; None when they are not what its header says, which its sender is to blame for."""
     if group.machine != MACHINE and version > FIRST_VERSION:
-        raise UnknownFormat(f"upgrade raftkv: an entry holds commands for state machine {group.machine}, which this release does not know")
+        raise UnknownFormat(
+            f"upgrade raftkv: an entry holds commands for state machine {group.machine}, which this release does not know"
+        )
     if group.machine != MACHINE or len(group.session) != SESSION_BYTES or group.first < 1 or group.floor < 0:
         return None
     commands = _decode_logged(group.commands, version)
@@ -573,7 +611,9 @@ def _apply_commands(
         if isinstance(command, OfSession):
             reply = command.apply_in(clients, lambda encoded: _apply_encoded(encoded, changes))
             if type(command) is Once and command.waits and not command.leaves_free(reply):
-                changes.pushed[command.session] = None  # its client may wait at another node for what this one has taken for him
+                changes.pushed[command.session] = (
+                    None  # its client may wait at another node for what this one has taken for him
+                )
             replies.append(v1_rules.frozen_session_reply(reply) if changes.version == FIRST_VERSION else reply)
         else:
             replies.append(_execute(command, changes))
@@ -607,4 +647,6 @@ def _any_slow(commands: bytes, version: int) -> bool:
 def _apply_encoded(command: bytes, changes: Changes) -> Reply:
     """Apply the one write that a client numbered in its session."""
     commands = _decode_logged(command, changes.version)
-    return _execute(commands[0] if commands and len(commands) == 1 and commands[0].kind is Kind.WRITE else None, changes)
+    return _execute(
+        commands[0] if commands and len(commands) == 1 and commands[0].kind is Kind.WRITE else None, changes
+    )

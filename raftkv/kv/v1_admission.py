@@ -25,7 +25,11 @@ def may_stall_version_1(command: Command) -> bool:
     if isinstance(command, ReadGroup | AwaitGroup):
         share = command.share
         return (len(share.group) + len(share.consumer)) * (len(share.keys) - 1) > _MAX_REPEATED_BYTES
-    return isinstance(command, RunScript) and command.loops and any(len(each) > _MAX_PATTERN_BYTES for each in command.arguments)
+    return (
+        isinstance(command, RunScript)
+        and command.loops
+        and any(len(each) > _MAX_PATTERN_BYTES for each in command.arguments)
+    )
 
 
 def _has_costly_patterns(order: Order) -> bool:

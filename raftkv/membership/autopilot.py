@@ -172,7 +172,10 @@ class Pilot:
         for node, well_ms in self._well_ms.items():
             other = members[node]
             if other.priority > own.priority:
-                due_ms, reason = well_ms + wait_ms, f"it has the priority {other.priority}, and {self._node} {own.priority}"
+                due_ms, reason = (
+                    well_ms + wait_ms,
+                    f"it has the priority {other.priority}, and {self._node} {own.priority}",
+                )
             elif self._slow_ms is not None:
                 due_ms = max(well_ms, self._slow_ms) + wait_ms
                 reason = f"a write takes the disk of {self._node} {own.fsync_us / 1000:.0f} ms, and its disk {other.fsync_us / 1000:.0f} ms"
@@ -193,7 +196,11 @@ class Autopilot:
     """
 
     def __init__(
-        self, replica: Replica, settings: AutopilotSettings, health: Callable[[NodeId], Health | None], wall_ms: Callable[[], int]
+        self,
+        replica: Replica,
+        settings: AutopilotSettings,
+        health: Callable[[NodeId], Health | None],
+        wall_ms: Callable[[], int],
     ) -> None:
         self._replica = replica
         self._pilot = Pilot(replica.node, settings)

@@ -231,7 +231,9 @@ class Admission:
         raft = self._replica.raft
         if raft.role is not Role.LEADER:
             leader = raft.view.member(raft.leader) if raft.leader is not None else None
-            return Standing(Verdict.ASK_LEADER, "", leader.id if leader else None, leader.peer_address if leader else "")
+            return Standing(
+                Verdict.ASK_LEADER, "", leader.id if leader else None, leader.peer_address if leader else ""
+            )
         known = raft.view.member(node)
         is_other = known is not None and known.incarnation not in (0, announce.incarnation)
         named = raft.membership.last_naming(node, announce.incarnation, raft.committed) > 0

@@ -46,7 +46,11 @@ class Versions:
     """
 
     def __init__(
-        self, raft: Raft, machine: Callable[[], KvMachine], settings: ReplicaSettings, events: structlog.typing.FilteringBoundLogger
+        self,
+        raft: Raft,
+        machine: Callable[[], KvMachine],
+        settings: ReplicaSettings,
+        events: structlog.typing.FilteringBoundLogger,
     ) -> None:
         self._events = events
         self._raft = raft
@@ -136,7 +140,12 @@ class Versions:
 
     def _agreed(self) -> int:
         """The newest version that every member is known to allow; 0 while a report is missing."""
-        return min([self.allowed, *(0 if report is None else report.allowed_version for report in self._member_reports().values())])
+        return min(
+            [
+                self.allowed,
+                *(0 if report is None else report.allowed_version for report in self._member_reports().values()),
+            ]
+        )
 
     def objection(self, node: NodeId, supported: int) -> str | None:
         """Why `node`, which supports versions up to `supported`, cannot take part in the cluster; None if it can."""

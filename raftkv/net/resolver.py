@@ -113,7 +113,9 @@ class Resolver:
     def _run(self, host: str, lookup: Lookup) -> None:
         outcome: list[str] | Exception
         try:
-            outcome = list(dict.fromkeys(in_numbers(found[4]) for found in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)))
+            outcome = list(
+                dict.fromkeys(in_numbers(found[4]) for found in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
+            )
         except Exception as error:  # raised in the callers
             outcome = error
         with self._lock:

@@ -217,7 +217,11 @@ class Turns:
         """A node whose log is rotten asks for entries."""
         raft, leads = self._replica.raft, self._replica.vouches
         term, follows = raft.term, not leads and raft.leader is not None and raft.fenced is None
-        can_serve_state = self._replica.ready_to_serve and raft.node in raft.view.voting and raft.view.knows(raft.node, raft.incarnation)
+        can_serve_state = (
+            self._replica.ready_to_serve
+            and raft.node in raft.view.voting
+            and raft.view.knows(raft.node, raft.incarnation)
+        )
         applied = raft.snapshot_meta(raft.applied_index) if can_serve_state else None
 
         def answered(result: EntriesFound | BaseException) -> None:
@@ -225,4 +229,6 @@ class Turns:
                 raise result
             self._shell.send(sender, result)
 
-        self._shell.background(lambda: answer(self._log, want, leads=leads, term=term, follows=follows, applied=applied), answered)
+        self._shell.background(
+            lambda: answer(self._log, want, leads=leads, term=term, follows=follows, applied=applied), answered
+        )

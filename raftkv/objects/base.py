@@ -227,7 +227,9 @@ class ForThreads(Replicated):
         return transaction.results
 
     async def _transact(self, attempt: Attempt[_Result]) -> _Result:
-        return self._plain().transact(lambda transaction: at_once(attempt(AskedAtOnce(transaction.now), transaction)), self._name)
+        return self._plain().transact(
+            lambda transaction: at_once(attempt(AskedAtOnce(transaction.now), transaction)), self._name
+        )
 
     def _plain(self) -> Client[bytes]:
         return cast("Client[bytes]", cast(AskedAtOnce, self._client()).client)

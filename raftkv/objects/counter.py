@@ -27,7 +27,9 @@ class CounterOperations(Replicated):
         try:
             return int(stored)
         except ValueError as error:
-            raise InvalidRequest(f"{self._name} holds {stored[:60]!r}, which is no number: something else has written it") from error
+            raise InvalidRequest(
+                f"{self._name} holds {stored[:60]!r}, which is no number: something else has written it"
+            ) from error
 
     @operation
     async def set(self, value: int) -> None:

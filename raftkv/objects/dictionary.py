@@ -91,7 +91,9 @@ class DictOperations(Replicated, Generic[Value]):
         if ttl is None:
             await self._store(field, stored)
         else:
-            await self._write(CommandQueue().hset(self._name, field, stored).hpexpire(self._name, _milliseconds(ttl), field))
+            await self._write(
+                CommandQueue().hset(self._name, field, stored).hpexpire(self._name, _milliseconds(ttl), field)
+            )
 
     async def _store(self, field: bytes, stored: bytes) -> None:
         await self._do(Command((b"HSET", encode(self._name), field, stored), Kind.WRITE, as_integer))
@@ -106,7 +108,9 @@ class DictOperations(Replicated, Generic[Value]):
             InvalidRequest: `ttl` is out of range. Nothing happened.
         """
         queue, field = CommandQueue(), _field(key)
-        queue = queue.hpersist(self._name, field) if ttl is None else queue.hpexpire(self._name, _milliseconds(ttl), field)
+        queue = (
+            queue.hpersist(self._name, field) if ttl is None else queue.hpexpire(self._name, _milliseconds(ttl), field)
+        )
         return await self._write(queue) != [[_NO_FIELD]]
 
     @operation
@@ -171,7 +175,9 @@ class DictOperations(Replicated, Generic[Value]):
 
     async def _set_default(self, key: str, default: Any) -> Any:
         stored = self._json.encode(default)
-        _, stored = await self._write(CommandQueue().hsetnx(self._name, _field(key), stored).hget(self._name, _field(key)))
+        _, stored = await self._write(
+            CommandQueue().hsetnx(self._name, _field(key), stored).hget(self._name, _field(key))
+        )
         return self._json.decode(stored)
 
     async def _update(self, items: Items[Value], more: Mapping[str, Value]) -> None:
@@ -364,7 +370,9 @@ class Batch(Changes[Value]):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         if error is None:
             self.write()
 
@@ -387,7 +395,9 @@ def there(key: str, value: Any) -> Any:
 def _field(key: object) -> bytes:
     """Encode `key` as a hash field. Raise `InvalidRequest` unless it is a string that UTF-8 can encode."""
     if not isinstance(key, str):
-        raise InvalidRequest(f"a key is of the type {type(key).__name__}; it must be str, for 1 and '1' would be the same")
+        raise InvalidRequest(
+            f"a key is of the type {type(key).__name__}; it must be str, for 1 and '1' would be the same"
+        )
     try:
         return key.encode()
     except UnicodeEncodeError as error:

@@ -101,9 +101,13 @@ class Node:
     ) -> None:
         limits, tuning = _numbers(Limits, numbers), _numbers(Tuning, numbers)
         if numbers:
-            raise InvalidSettings(f"there is no setting {min(numbers)} that is a number; docs/operations.md has them all")
+            raise InvalidSettings(
+                f"there is no setting {min(numbers)} that is a number; docs/operations.md has them all"
+            )
         if not isinstance(secret, bytes | None):
-            raise InvalidSettings(f"secret is of the type {type(secret).__name__}; it must be bytes: a text has them by encode()")
+            raise InvalidSettings(
+                f"secret is of the type {type(secret).__name__}; it must be bytes: a text has them by encode()"
+            )
         if cluster is None and join is None:
             cluster = {name: advertise_peer or peer}
         try:
@@ -243,7 +247,9 @@ class Node:
     def __enter__(self) -> Self:
         return self.start()
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self.close()
 
     async def __aenter__(self) -> Self:
@@ -253,7 +259,9 @@ class Node:
             await asyncio.to_thread(self.close)
             raise
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         await asyncio.to_thread(self.close)
 
 
@@ -450,7 +458,11 @@ class _Run:
 
 def _in_python(error: InvalidSettings) -> InvalidSettings:
     """`error`, which may tell what to say on a command line, with the names that arguments have here."""
-    text = re.sub(r"--secret-file FILE|--([a-z-]+)( HOST:PORT)?", lambda found: (found[1] or "secret").replace("-", "_"), str(error))
+    text = re.sub(
+        r"--secret-file FILE|--([a-z-]+)( HOST:PORT)?",
+        lambda found: (found[1] or "secret").replace("-", "_"),
+        str(error),
+    )
     return type(error)(text)
 
 
@@ -468,7 +480,11 @@ def _numbers(owner: type, given: dict[str, int]) -> dict[str, Any]:
     for field in user_fields(owner):
         if field.name in given:
             value, least, most = given.pop(field.name), field.about.least, field.about.most
-            if not isinstance(value, int) or (least is not None and value < least) or (most is not None and value > most):
+            if (
+                not isinstance(value, int)
+                or (least is not None and value < least)
+                or (most is not None and value > most)
+            ):
                 raise InvalidSettings(f"{field.name} is {value!r}; it is a whole number from {least} to {most}")
             taken[field.name] = value
     return taken
@@ -493,7 +509,9 @@ def _leave_to_parent() -> None:
         for run in _running:
             run.leave_to_parent(nowhere)
     # When the interpreter has ended, RocksDB's library would wait for its threads too. What was registered last is called first.
-    with suppress(AttributeError):  # where the C library has no `on_exit`, the process ends in a crash, after all that it had to do
+    with suppress(
+        AttributeError
+    ):  # where the C library has no `on_exit`, the process ends in a crash, after all that it had to do
         c_library = ctypes.CDLL(None)
         c_library.on_exit(c_library._exit, None)
 

@@ -82,7 +82,9 @@ class ListOperations(ValueOperations[Value]):
     @operation
     async def keep_last(self, count: int) -> None:
         """Delete all but the last `count` values."""
-        await self._write(CommandQueue().ltrim(self._name, -count, -1) if count > 0 else CommandQueue().delete(self._name))
+        await self._write(
+            CommandQueue().ltrim(self._name, -count, -1) if count > 0 else CommandQueue().delete(self._name)
+        )
 
     async def _get(self, index: int) -> Value:
         stored = await self._client().lindex(self._name, operator.index(index))
@@ -97,7 +99,9 @@ class ListOperations(ValueOperations[Value]):
         elif part.stop == 0:  # LRANGE's end is inclusive, so 0 would become -1, the last element
             stored = []
         else:
-            stored = await self._client().lrange(self._name, part.start or 0, -1 if part.stop is None else part.stop - 1)
+            stored = await self._client().lrange(
+                self._name, part.start or 0, -1 if part.stop is None else part.stop - 1
+            )
         return [self._json.decode(one) for one in stored]
 
     async def _set(self, index: int, value: Value) -> None:

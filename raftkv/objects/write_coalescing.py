@@ -49,7 +49,9 @@ class _Call(NamedTuple):
 class Gathering:
     """Coalesces the writes that the tasks of one event loop make to the hash `key`."""
 
-    def __init__(self, client: AsyncClient[bytes], key: bytes, loop: asyncio.AbstractEventLoop, left: set[asyncio.Task[None]]) -> None:
+    def __init__(
+        self, client: AsyncClient[bytes], key: bytes, loop: asyncio.AbstractEventLoop, left: set[asyncio.Task[None]]
+    ) -> None:
         self.client = client
         self.loop = loop
         self._key = key

@@ -91,7 +91,16 @@ class PreCandidate(_Campaign):
         raft.pre_vote_round += 1
         for voter in sorted(raft.view.voting):
             raft.send(
-                PreVote(raft.node, voter, raft.term, raft.incarnation, raft.term + 1, log.last, log.last_term, raft.pre_vote_round)
+                PreVote(
+                    raft.node,
+                    voter,
+                    raft.term,
+                    raft.incarnation,
+                    raft.term + 1,
+                    log.last,
+                    log.last_term,
+                    raft.pre_vote_round,
+                )
             )
 
     def tick(self) -> None:
@@ -137,12 +146,13 @@ class Candidate(_Campaign):
                 raft.send_after_persist(VoteResponse(raft.node, raft.node, raft.term, raft.incarnation, True))
             else:
                 raft.send_after_persist(
-                    Vote(raft.node, voter, raft.term, raft.incarnation, raft.log.last, raft.log.last_term, self._transfer)
+                    Vote(
+                        raft.node, voter, raft.term, raft.incarnation, raft.log.last, raft.log.last_term, self._transfer
+                    )
                 )
 
     def tick(self) -> None:
-        """Advance the election timer. A sole voter has none: it waits only for its disk, and a retry would add a write.
-        """
+        """Advance the election timer. A sole voter has none: it waits only for its disk, and a retry would add a write."""
         if self._raft.view.voting != {self._raft.node}:
             super().tick()
 

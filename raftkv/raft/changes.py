@@ -42,7 +42,9 @@ class Change(Struct, frozen=True, kw_only=True):
     def described(self) -> dict[str, object]:
         """Return the change as fields for a log event."""
         roles = {"voters": self.voters, "joining": self.joining, "standbys": self.standbys}
-        facts: dict[str, object] = {role: [member.id for member in members] for role, members in roles.items() if members}
+        facts: dict[str, object] = {
+            role: [member.id for member in members] for role, members in roles.items() if members
+        }
         if self.removed:
             facts["removed"] = list(self.removed)
         switches = {"lease_reads": self.lease_reads, "autopilot_paused": self.autopilot_paused}
@@ -87,7 +89,9 @@ def begin(configuration: Configuration, change: Change) -> Configuration:
             standbys=tuple(sorted(((set(configuration.standbys) | standbys) - joining) & learners)),
             replaced=tuple(sorted(replaced)),
             lease_reads=configuration.lease_reads if change.lease_reads is None else change.lease_reads,
-            autopilot_paused=configuration.autopilot_paused if change.autopilot_paused is None else change.autopilot_paused,
+            autopilot_paused=configuration.autopilot_paused
+            if change.autopilot_paused is None
+            else change.autopilot_paused,
         )
     )
 
@@ -117,7 +121,9 @@ def _check_names(configuration: Configuration, change: Change, named: tuple[Memb
     unknown = set(change.removed).difference(member.id for member in configuration.members)
     if unknown:
         members = ", ".join(member.id for member in configuration.members)
-        raise InvalidRequest(f"{', '.join(sorted(unknown))}: cannot be removed, for it is no member; the members are {members}")
+        raise InvalidRequest(
+            f"{', '.join(sorted(unknown))}: cannot be removed, for it is no member; the members are {members}"
+        )
 
 
 def _names(members: tuple[Member, ...]) -> set[NodeId]:

@@ -51,4 +51,6 @@ class Config(Struct, frozen=True, kw_only=True):
                 f"heartbeat_ticks is {self.heartbeat_ticks}; it must be at most a third of election_ticks ({self.election_ticks})"
             )
         if self.lease_ticks >= self.election_ticks:
-            raise InvalidSettings(f"lease_ticks is {self.lease_ticks}; it must be below election_ticks ({self.election_ticks})")
+            raise InvalidSettings(
+                f"lease_ticks is {self.lease_ticks}; it must be below election_ticks ({self.election_ticks})"
+            )

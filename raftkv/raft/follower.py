@@ -147,7 +147,9 @@ class Follower:
         self._take(entries)
         raft.commit_to(min(message.commit, verified))
         counts = raft.suspect is None and raft.restored is None  # `raft.counts`, inlined for the hot path
-        raft.send_after_persist(AppendResponse(raft.node, message.sender, raft.term, raft.incarnation, verified, counts))
+        raft.send_after_persist(
+            AppendResponse(raft.node, message.sender, raft.term, raft.incarnation, verified, counts)
+        )
         if raft.suspect is not None:
             raft.clear_suspicion()
 
@@ -170,13 +172,19 @@ class Follower:
             return
 
     def _reject(self, message: Append) -> None:
-        self._refuse(message.sender, message.prev_index, self._raft.log.newest_not_above(message.prev_index, message.prev_term))
+        self._refuse(
+            message.sender, message.prev_index, self._raft.log.newest_not_above(message.prev_index, message.prev_term)
+        )
 
     def _refuse(self, leader: NodeId, index: Index, hint: Index) -> None:
         """Report to the leader that this log does not match at `index`, but may match at `hint`."""
         raft, log = self._raft, self._raft.log
         hint_term = log.term_at(hint) or 0
-        raft.send(AppendRejected(raft.node, leader, raft.term, raft.incarnation, index, hint, hint_term, log.last, raft.counts))
+        raft.send(
+            AppendRejected(
+                raft.node, leader, raft.term, raft.incarnation, index, hint, hint_term, log.last, raft.counts
+            )
+        )
 
     def _heartbeat(self, message: Heartbeat) -> None:
         raft = self._raft
@@ -200,7 +208,11 @@ class Follower:
                 raft.clear_suspicion()
         if message.round == 0:
             return
-        raft.send(HeartbeatResponse(raft.node, message.sender, raft.term, raft.incarnation, message.round, counts or raft.counts))
+        raft.send(
+            HeartbeatResponse(
+                raft.node, message.sender, raft.term, raft.incarnation, message.round, counts or raft.counts
+            )
+        )
         raft.ask_for_snapshot(message.sender)
 
     def _install(self, message: InstallSnapshot) -> None:
@@ -219,7 +231,9 @@ class Follower:
             else:
                 raft.take_snapshot(meta)
         raft.send_after_persist(
-            AppendResponse(raft.node, message.sender, raft.term, raft.incarnation, max(meta.index, log.committed), raft.counts)
+            AppendResponse(
+                raft.node, message.sender, raft.term, raft.incarnation, max(meta.index, log.committed), raft.counts
+            )
         )
 
     def flush(self) -> None:
@@ -235,8 +249,7 @@ class Follower:
 
 
 def _lost_commit(raft: Raft, index: Index) -> InvariantBroken:
-    """Return the error for a leader whose log conflicts with the committed entry `index`. The log is still unchanged.
-    """
+    """Return the error for a leader whose log conflicts with the committed entry `index`. The log is still unchanged."""
     return InvariantBroken(
         f"an append conflicts with the committed entry {index}: the leader {raft.leader} lacks writes that {raft.node} has. A node has "
         f"probably voted from an old copy of its data directory. {raft.node} stops and keeps its data; save its directory, and see "

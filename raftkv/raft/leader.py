@@ -96,7 +96,14 @@ class Leader:
         members = [node for node in raft.view.nodes if node != raft.node]
         self.peers = {node: self.peers.get(node) or Progress(self._first) for node in members}
         # Acknowledgements from a removed or replaced node must not count for a later node with the same name.
-        met = {raft.node, *(peer for peer, known in self.peers.items() if known.incarnation and raft.view.knows(peer, known.incarnation))}
+        met = {
+            raft.node,
+            *(
+                peer
+                for peer, known in self.peers.items()
+                if known.incarnation and raft.view.knows(peer, known.incarnation)
+            ),
+        }
         self._match = {node: match for node, match in self._match.items() if node in met}
         self._rounds = {node: round_ for node, round_ in self._rounds.items() if node in met}
         for peer, known in self.peers.items():
@@ -154,7 +161,9 @@ class Leader:
         if raft.fenced is not None:
             raise Busy(f"the leader has no state and hands over as soon as it can: {raft.fenced}")
         if self._uncommitted_bytes and self._uncommitted_bytes + len(payload) > raft.config.max_uncommitted_bytes:
-            raise Busy(f"{self._uncommitted_bytes} bytes wait to be committed; the bound is {raft.config.max_uncommitted_bytes}")
+            raise Busy(
+                f"{self._uncommitted_bytes} bytes wait to be committed; the bound is {raft.config.max_uncommitted_bytes}"
+            )
         entry = raft.append(EntryKind.BATCH, payload)
         self._uncommitted.append((entry.index, len(payload)))
         self._uncommitted_bytes += len(payload)
@@ -205,7 +214,9 @@ class Leader:
         for voter in sorted({*voters} - {*raft.configuration.voters} | {*voters} & {*view.configuration.replaced}):
             if not self._keeps_up(voter) or not view.knows(voter, self.peers[voter].incarnation):
                 raise Busy(f"{voter} has not caught up; let it join, and it votes as soon as it has")
-        alive = {peer for peer, known in self.peers.items() if known.recently_active or peer in self._heard} - self._lost
+        alive = {
+            peer for peer, known in self.peers.items() if known.recently_active or peer in self._heard
+        } - self._lost
         alive = {peer for peer in alive if view.knows(peer, self.peers[peer].incarnation)} | {raft.node}
         if view.agreed(dict.fromkeys(alive, 1)) < 1:
             missing = ", ".join(sorted(view.voting - alive)) or ", ".join(view.configuration.replaced)
@@ -262,7 +273,15 @@ class Leader:
         elif self._is_dismissed:  # thesis, section 4.2.2
             able = [peer for peer in raft.configuration.voters if peer in self.peers and self.peers[peer].counts]
             if able:
-                self.transfer(max(able, key=lambda peer: (self.peers[peer].recently_active or peer in self._heard, self.peers[peer].match)))
+                self.transfer(
+                    max(
+                        able,
+                        key=lambda peer: (
+                            self.peers[peer].recently_active or peer in self._heard,
+                            self.peers[peer].match,
+                        ),
+                    )
+                )
 
     @property
     def _is_dismissed(self) -> bool:
@@ -304,7 +323,9 @@ class Leader:
         again.
         """
         raft = self._raft
-        counts = raft.membership.view.knows(message.sender, message.incarnation) and getattr(message, "counts", progress.counts)
+        counts = raft.membership.view.knows(message.sender, message.incarnation) and getattr(
+            message, "counts", progress.counts
+        )
         progress.recently_active = True
         if self._lost:
             self._lost.discard(message.sender)
@@ -417,7 +438,9 @@ class Leader:
     def _begin_round(self) -> None:
         """Broadcast heartbeats, which reset the followers' election timers and confirm leadership."""
         raft = self._raft
-        number = self._reads.begin(raft.ticks, raft.log.committed, self._committed_own_term, raft.configuration.lease_reads)
+        number = self._reads.begin(
+            raft.ticks, raft.log.committed, self._committed_own_term, raft.configuration.lease_reads
+        )
         for peer, progress in self.peers.items():
             # Send no commit index outside REPLICATE: after a reconnect the peer may be a different node with the same
             # name, whose log has not been matched yet.
@@ -448,7 +471,9 @@ class Leader:
         if to not in raft.view.voting or to not in self.peers:
             raise InvalidRequest(f"{to} is not a voter; the voters are {', '.join(sorted(raft.view.voting))}")
         if not self.peers[to].counts:
-            raise InvalidRequest(f"{to} does not count: it has lost what it promised, or has not caught up since it may have")
+            raise InvalidRequest(
+                f"{to} does not count: it has lost what it promised, or has not caught up since it may have"
+            )
         if self._transfer is not None:
             raise InvalidRequest(f"leadership is being handed to {self._transfer} already")
         self._transfer = to
@@ -483,8 +508,7 @@ class Leader:
             raft.send(TimeoutNow(raft.node, self._transfer, raft.term, raft.incarnation))
 
     def snapshot_finished(self, peer: NodeId, ok: bool) -> None:
-        """Resume probing `peer` after a snapshot transfer. The log may have been compacted, but not past that snapshot.
-        """
+        """Resume probing `peer` after a snapshot transfer. The log may have been compacted, but not past that snapshot."""
         progress = self.peers.get(peer)
         if progress is not None and progress.state is SNAPSHOT:
             progress.snapshot_finished(self._raft.log.begin.index if ok else 0)
@@ -559,7 +583,9 @@ class Leader:
         prev_index = progress.next - 1
         prev_term = log.term_at(prev_index)
         if prev_term is None:
-            raise InvariantBroken(f"the term of entry {prev_index} is not known; the log is {log.begin.index} to {log.last}")
+            raise InvariantBroken(
+                f"the term of entry {prev_index} is not known; the log is {log.begin.index} to {log.last}"
+            )
         raft.send(Append(raft.node, peer, raft.term, raft.incarnation, prev_index, prev_term, entries, log.committed))
         progress.sent(prev_index + len(entries), sum([len(entry.payload) for entry in entries]), log.committed)
 
@@ -588,11 +614,16 @@ class Leader:
         config = self._raft.config
         if self._raft.log.term_at(entries[-1].index) != entries[-1].term or progress.next <= self._raft.log.begin.index:
             return
-        if progress.may_send(config.max_inflight_messages, config.max_inflight_bytes) and not progress.probes_without_entries:
+        if (
+            progress.may_send(config.max_inflight_messages, config.max_inflight_bytes)
+            and not progress.probes_without_entries
+        ):
             self._append(peer, progress, entries)
 
     def check_invariants(self) -> None:
         """Verify that every peer's `match` is below its `next` and within the log."""
         for peer, progress in self.peers.items():
             if not progress.match < progress.next or progress.match > self._raft.log.last:
-                raise InvariantBroken(f"{peer}: match {progress.match}, next {progress.next}, last {self._raft.log.last}")
+                raise InvariantBroken(
+                    f"{peer}: match {progress.match}, next {progress.next}, last {self._raft.log.last}"
+                )

@@ -127,7 +127,9 @@ class Log:
     def append(self, entry: Entry) -> None:
         """Append one entry."""
         if entry.index != self.last + 1 or entry.term < self.last_term:
-            raise InvariantBroken(f"entry {entry.index} of term {entry.term} cannot follow {self.last} of term {self.last_term}")
+            raise InvariantBroken(
+                f"entry {entry.index} of term {entry.term} cannot follow {self.last} of term {self.last_term}"
+            )
         if entry.term != self.last_term or not self._runs:
             self._runs.append(EntryId(entry.index, entry.term))
             self._run_starts.append(entry.index)
@@ -188,7 +190,9 @@ class Log:
     def compact(self, begin: SnapshotMeta) -> None:
         """Discard the entries up to `begin.index`, which must have been applied."""
         if not self.begin.index <= begin.index <= self.applied:
-            raise InvariantBroken(f"the log would begin at {begin.index}: it begins at {self.begin.index}, {self.applied} is applied")
+            raise InvariantBroken(
+                f"the log would begin at {begin.index}: it begins at {self.begin.index}, {self.applied} is applied"
+            )
         at = bisect_right(self._run_starts, begin.index + 1) - 1
         if begin.index == self.last:
             self._runs.clear()

@@ -57,7 +57,9 @@ class View:
         replaced = configuration.replaced
         self._outgoing = tuple(_NOBODY if voter in replaced else voter for voter in configuration.outgoing)
         self.voting: frozenset[NodeId] = frozenset((*configuration.voters, *self._outgoing)) - {_NOBODY}
-        self.incarnations: dict[NodeId, Incarnation] = {member.id: member.incarnation for member in configuration.members}
+        self.incarnations: dict[NodeId, Incarnation] = {
+            member.id: member.incarnation for member in configuration.members
+        }
         self.formed = all(self.incarnations.get(voter) for voter in self.voting)
 
     def member(self, node: NodeId) -> Member | None:
@@ -126,7 +128,8 @@ class Membership:
         naming = (
             start
             for start, configuration in self._history
-            if start <= last and Member(node, incarnation) in (Member(member.id, member.incarnation) for member in configuration.members)
+            if start <= last
+            and Member(node, incarnation) in (Member(member.id, member.incarnation) for member in configuration.members)
         )
         return max(naming, default=0)
 

@@ -355,8 +355,7 @@ class Raft:
             self._role.snapshot_finished(peer, ok)
 
     def fetched(self, peer: NodeId, entries: Sequence[Entry]) -> None:
-        """Deliver the result of a `Fetch` for `peer`. `entries` is empty if the requested entries have been compacted.
-        """
+        """Deliver the result of a `Fetch` for `peer`. `entries` is empty if the requested entries have been compacted."""
         self._fetching.discard(peer)
         if peer == self.node:
             if entries and entries[0].index == self._paged + 1 and self.fenced is None:
@@ -387,7 +386,9 @@ class Raft:
             InvariantBroken: `index` has not been emitted for applying, or is below the applied index.
         """
         if not self.log.applied <= index <= self._paged:
-            raise InvariantBroken(f"{index} is said to be applied after {self.log.applied}; entries up to {self._paged} were handed out")
+            raise InvariantBroken(
+                f"{index} is said to be applied after {self.log.applied}; entries up to {self._paged} were handed out"
+            )
         self.log.applied = index
 
     def compacted(self, index: Index) -> SnapshotMeta:
@@ -547,7 +548,12 @@ class Raft:
         The mark stays while a snapshot is being persisted: the disk still holds the old log, which a crash would bring
         back.
         """
-        if self.suspect is None or self.snapshot is not None or self._snapshot_in or not isinstance(self._role, Follower):
+        if (
+            self.suspect is None
+            or self.snapshot is not None
+            or self._snapshot_in
+            or not isinstance(self._role, Follower)
+        ):
             return
         shared = self.log.persisted
         if self.term == self._suspect_term:
@@ -568,8 +574,7 @@ class Raft:
     # Term checks and voting.
 
     def _pass_term_gate(self, message: Message) -> bool:
-        """Apply the term rules to a message of another term (paper, section 5.1). Return whether to process it further.
-        """
+        """Apply the term rules to a message of another term (paper, section 5.1). Return whether to process it further."""
         if message.term < self.term:
             if isinstance(message, PreVoteResponse) and isinstance(self._role, PreCandidate):
                 # a voter that missed elections replies with its own term; `campaign_term` identifies the election
@@ -606,8 +611,7 @@ class Raft:
 
     @property
     def lease_ticks(self) -> int:
-        """The length of the lease from the start of a round. It is shorter than the promise of every node that replied.
-        """
+        """The length of the lease from the start of a round. It is shorter than the promise of every node that replied."""
         replicated = self.configuration.promise_ticks
         return min(self.config.lease_ticks, replicated * 4 // 5) if replicated else self.config.lease_ticks
 
@@ -654,7 +658,11 @@ class Raft:
     def _answer_pre_vote(self, message: PreVote) -> None:
         if message.campaign_term == POLL_TERM:
             report = LogReport(self.log.last_term, self.log.last, tuple(sorted(self.view.voting)))
-            self.send(PreVoteResponse(self.node, message.sender, self.term, self.incarnation, POLL_TERM, False, message.round, report))
+            self.send(
+                PreVoteResponse(
+                    self.node, message.sender, self.term, self.incarnation, POLL_TERM, False, message.round, report
+                )
+            )
             return
         if self.restored is not None:
             self.restored.observe(message)
@@ -669,7 +677,9 @@ class Raft:
         if not self.log.is_up_to_date(message.last_index, message.last_term):
             self.last_refusal = self.ticks
         self.send(
-            PreVoteResponse(self.node, message.sender, self.term, self.incarnation, message.campaign_term, granted, message.round)
+            PreVoteResponse(
+                self.node, message.sender, self.term, self.incarnation, message.campaign_term, granted, message.round
+            )
         )
 
     def _answer_vote(self, message: Vote) -> None:

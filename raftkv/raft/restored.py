@@ -49,7 +49,9 @@ class Restored:
         raft = self._raft
         if self._ticks % raft.config.heartbeat_ticks == 0:
             for voter in sorted(self._voters()):
-                raft.send(PreVote(raft.node, voter, raft.term, raft.incarnation, POLL_TERM, raft.log.last, raft.log.last_term))
+                raft.send(
+                    PreVote(raft.node, voter, raft.term, raft.incarnation, POLL_TERM, raft.log.last, raft.log.last_term)
+                )
         self._ticks += 1
 
     def observe(self, message: PreVote | PreVoteResponse) -> None:

@@ -55,11 +55,17 @@ def survivor(identity: Identity, stored: Stored) -> Survivor:
         InvalidRequest: this node cannot do it; the message says why.
     """
     if stored.fenced is not None:
-        raise InvalidRequest(f"{identity.node} has no usable state ({stored.fenced}), only a part of the log: recover from another node")
+        raise InvalidRequest(
+            f"{identity.node} has no usable state ({stored.fenced}), only a part of the log: recover from another node"
+        )
     if stored.last.index == 0:
-        raise InvalidRequest(f"{identity.node} holds nothing: recover from another node, or begin with an empty directory")
+        raise InvalidRequest(
+            f"{identity.node} holds nothing: recover from another node, or begin with an empty directory"
+        )
     voters = configuration_of(stored).voters
-    return Survivor(identity.node, identity.cluster_name, identity.epoch, stored.last, stored.committed, voters, stored.suspect)
+    return Survivor(
+        identity.node, identity.cluster_name, identity.epoch, stored.last, stored.committed, voters, stored.suspect
+    )
 
 
 def recover(disk: Disk, wal: Wal, identity: Identity, stored: Stored) -> Identity:

@@ -101,7 +101,13 @@ class Ending(enum.Enum):
 
 
 def answer(
-    log: ReadableLog, want: EntriesWant, *, leads: bool, term: Term, follows: bool = False, applied: SnapshotMeta | None = None
+    log: ReadableLog,
+    want: EntriesWant,
+    *,
+    leads: bool,
+    term: Term,
+    follows: bool = False,
+    applied: SnapshotMeta | None = None,
 ) -> EntriesFound:
     """What a node whose durable log is `log`, and which `leads` or `follows` a leader in `term`, answers to `want`. `applied` is the
     position of its state, if it is a voter and that state is usable.
@@ -133,7 +139,9 @@ def answer(
             entries.append(found[0])
     if lack is Lack.FORGOTTEN and follows:
         lack = Lack.SETTLED
-    return EntriesFound(want.id, tuple(entries), lack, leads, term, applied if lack in (Lack.FORGOTTEN, Lack.SETTLED) else None)
+    return EntriesFound(
+        want.id, tuple(entries), lack, leads, term, applied if lack in (Lack.FORGOTTEN, Lack.SETTLED) else None
+    )
 
 
 def compact_to(log: LogInRepair, applied: SnapshotMeta) -> None:
@@ -223,7 +231,9 @@ class Repair:
         self._report_ms = 0
         self._events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=node)
         first = self._missing[0]
-        self._events.error("log_rotten", entries=len(self._missing), file=first.file, offset=first.offset, first=_name(first))
+        self._events.error(
+            "log_rotten", entries=len(self._missing), file=first.file, offset=first.offset, first=_name(first)
+        )
 
     @property
     def missing(self) -> int:
@@ -381,7 +391,9 @@ class Repair:
             for rotten in ready:
                 self._found.pop(rotten, None)
             if useless:
-                self._events.error("log_repair_failed", entries=len(useless), reason="what arrived is not what was written")
+                self._events.error(
+                    "log_repair_failed", entries=len(useless), reason="what arrived is not what was written"
+                )
                 self._missing = sorted({*self._missing, *useless}, key=lambda rotten: (rotten.file, rotten.offset))
                 for member in self._members.values():
                     member.lacks.clear()

@@ -52,7 +52,13 @@ class OldCopyGuard:
     """
 
     def __init__(
-        self, raft: Raft, disk: Disk, shell: Shell, wall_ms: Callable[[], int], rng: random.Random, events: FilteringBoundLogger
+        self,
+        raft: Raft,
+        disk: Disk,
+        shell: Shell,
+        wall_ms: Callable[[], int],
+        rng: random.Random,
+        events: FilteringBoundLogger,
     ) -> None:
         self._raft = raft
         self._disk = disk
@@ -95,7 +101,9 @@ class OldCopyGuard:
             self._events.warning("old_copy_trusted", reason=self._mark.reason)
             self._end_mark()
         elif trust_copy is not None:
-            self._events.warning("trust_copy_ignored", reason=f"there is no alarm with the code {trust_copy}; remove the setting")
+            self._events.warning(
+                "trust_copy_ignored", reason=f"there is no alarm with the code {trust_copy}; remove the setting"
+            )
         if self._mark is not None:
             self._raise_alarm(self._mark)
         history = self._history()
@@ -150,7 +158,9 @@ class OldCopyGuard:
             if memory is not None and memory.incarnation == progress.incarnation and index > memory.index:
                 self._peers[node] = replace(memory, index=index)
         self._save_later()
-        return HistoryReport(raft.incarnation, self._saved.starts, self._index, tuple(self._peers.values()), self.waiting)
+        return HistoryReport(
+            raft.incarnation, self._saved.starts, self._index, tuple(self._peers.values()), self.waiting
+        )
 
     def heard(self, node: NodeId, report: HistoryReport | None) -> None:
         """Take the report in the `Health` of `node`. A release of format version 1 sends none."""
@@ -185,7 +195,9 @@ class OldCopyGuard:
             self._starts = tuple(sorted((*self._starts, memory.start)))[-MAX_STARTS:]
             evidence = f"{node} remembers a start of this node that the directory does not"
         elif self._mark is None and self._lacks(memory.index):
-            evidence = f"{node} remembers that its log reached entry {memory.index}, and it ends at {self._raft.last_index}"
+            evidence = (
+                f"{node} remembers that its log reached entry {memory.index}, and it ends at {self._raft.last_index}"
+            )
         else:
             return
         if self._mark is None:
@@ -243,7 +255,9 @@ class OldCopyGuard:
         history = self._history()
         if not self._saving and history != self._saved:
             self._saving = True
-            self._shell.background(lambda: store_history(self._disk, history), lambda result: self._written(history, result))
+            self._shell.background(
+                lambda: store_history(self._disk, history), lambda result: self._written(history, result)
+            )
 
     def _written(self, history: History, error: BaseException | None) -> None:
         self._saving = False

@@ -62,7 +62,9 @@ class Agreement(enum.Enum):
     STATE_LOST = "state_lost"
 
 
-def reconcile(begin: Index, last: Index, applied: Index, applied_term: Term, log_term: Term | None, *, fenced: bool) -> Agreement:
+def reconcile(
+    begin: Index, last: Index, applied: Index, applied_term: Term, log_term: Term | None, *, fenced: bool
+) -> Agreement:
     """The row of the table in the module's description.
 
     Args:
@@ -115,7 +117,9 @@ def check_place(data_dir: Path | None, names: Iterable[str]) -> None:
     """
     found = [name for name in names if not name.startswith(".") and name != "lost+found"]
     if found and not {LOCK_PATH, LOG_DIRECTORY, HARD_STATE_PATH, *IDENTITY_PATHS}.intersection(found):
-        raise InvalidSettings(f"{data_dir} holds other files than a node's, such as {min(found)}: name an empty directory")
+        raise InvalidSettings(
+            f"{data_dir} holds other files than a node's, such as {min(found)}: name an empty directory"
+        )
     for name in (LOG_DIRECTORY, STATE_PATH):
         if data_dir is not None and (data_dir / name).is_symlink():
             raise InvalidSettings(
@@ -253,7 +257,9 @@ def forget_rot(log: RottenLog, machine: KvMachine, fenced: str | None) -> None:
     if known is None and log.begin.index <= applied <= log.last_index:
         return  # the entry there may be the state's, and then what follows it counts
     position = machine.position
-    configuration = log.begin.configuration if position.configuration is None else decode_configuration(position.configuration)
+    configuration = (
+        log.begin.configuration if position.configuration is None else decode_configuration(position.configuration)
+    )
     meta = SnapshotMeta(applied, applied_term, configuration)
     match reconcile(log.begin.index, log.last_index, applied, applied_term, known, fenced=fenced is not None):
         case Agreement.BEGIN_ANEW:
@@ -264,7 +270,11 @@ def forget_rot(log: RottenLog, machine: KvMachine, fenced: str | None) -> None:
 
 def other_members(log: RottenLog, identity: Identity) -> dict[NodeId, str]:
     """The peer addresses of the members that can be asked for entries of a rotten log, as far as what is intact of it tells."""
-    return {member.id: member.peer_address for member in _configuration_of(log, identity).members if member.id != identity.node}
+    return {
+        member.id: member.peer_address
+        for member in _configuration_of(log, identity).members
+        if member.id != identity.node
+    }
 
 
 def is_only_copy_of_rotten(log: RottenLog, identity: Identity) -> bool:
@@ -299,7 +309,9 @@ def stored_state(identity: Identity, wal: Wal, machine: KvMachine, fenced: str |
     agreement = reconcile(begin.index, log.last.index, applied, applied_term, known, fenced=fenced is not None)
     if agreement is Agreement.BEGIN_ANEW:
         position = machine.position
-        configuration = begin.configuration if position.configuration is None else decode_configuration(position.configuration)
+        configuration = (
+            begin.configuration if position.configuration is None else decode_configuration(position.configuration)
+        )
         wal.write([LogWrite(0, None, SnapshotMeta(applied, applied_term, configuration), (), applied)])
         log = wal.recovered_now()
         begin = log.snapshot
@@ -323,4 +335,3 @@ def _stored(identity: Identity, log: RecoveredLog, begin: SnapshotMeta, applied:
         suspect=log.suspect,
         fenced=fenced,
     )
-

@@ -31,7 +31,9 @@ class DriftLog:
         if abs(skew_ms - self._skew_ms) > WARN_MS:
             self._skew_ms = skew_ms
             if abs(skew_ms) > WARN_MS:
-                reason = "this node's wall clock differs from that of the voters' majority; check its time synchronization"
+                reason = (
+                    "this node's wall clock differs from that of the voters' majority; check its time synchronization"
+                )
                 self._events.warning("clock_skew", seconds=skew_ms / 1000, reason=reason)
             else:
                 self._events.info("clock_skew_ended")

@@ -59,7 +59,9 @@ class Compaction:
         self._ticks = ticks
         entries = self._replica.applied_index - self._replica.raft.log.begin.index
         size = self._log.size_bytes
-        cut = (size > self._settings.compact_bytes or entries > self._settings.compact_entries) and self._catching_up.lets_cut(size)
+        cut = (
+            size > self._settings.compact_bytes or entries > self._settings.compact_entries
+        ) and self._catching_up.lets_cut(size)
         flush = abs(size - self._flushed_size) > self._settings.compact_bytes // 4
         if (cut or flush) and ticks >= self._not_before:
             self._flush(size, cut)

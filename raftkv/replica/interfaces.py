@@ -76,7 +76,9 @@ class Listener(Protocol):
     def role_changed(self, change: RoleChange, now_ms: int) -> None:
         """The node's role, term or leader has changed."""
 
-    def applied(self, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] | None = ()) -> None:
+    def applied(
+        self, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] | None = ()
+    ) -> None:
         """The entry at `index` has been applied and answered `groups`; what somebody waits for may have happened to the keys
         `pushed`, or to any (None)."""
 

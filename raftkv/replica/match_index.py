@@ -37,7 +37,9 @@ class Copies:
         """Forget those who are no members any more, or have been replaced by others of their names, and tell who that was."""
         before, self._incarnations = self._incarnations, self._raft.view.incarnations
         now = self._incarnations
-        gone = [node for node in self._applied | self._told if node not in now or before.get(node, 0) not in (0, now[node])]
+        gone = [
+            node for node in self._applied | self._told if node not in now or before.get(node, 0) not in (0, now[node])
+        ]
         for node in gone:
             self._applied.pop(node, None)
             self._told.pop(node, None)
@@ -45,7 +47,9 @@ class Copies:
 
     def all(self) -> dict[NodeId, Index]:
         """The newest entry that each has, together with all before it."""
-        known = self._applied | {node: index for node, index in self._told.items() if index > self._applied.get(node, 0)}
+        known = self._applied | {
+            node: index for node, index in self._told.items() if index > self._applied.get(node, 0)
+        }
         known |= _acknowledged(self._raft)
         return {peer: index for peer, index in sorted(known.items()) if peer != self._raft.node}
 
@@ -86,7 +90,9 @@ class CopyNews:
         heartbeat_ticks: the time between heartbeats.
     """
 
-    def __init__(self, raft: Raft, copies: Copies, send: Callable[[NodeId, object], bool], heartbeat_ticks: int) -> None:
+    def __init__(
+        self, raft: Raft, copies: Copies, send: Callable[[NodeId, object], bool], heartbeat_ticks: int
+    ) -> None:
         self._raft = raft
         self._copies = copies
         self._send = send
@@ -120,6 +126,8 @@ class CopyNews:
             have = sum([index >= question.index for index in copies.values()])
             if have > question.told:
                 question.told = have
-                self._send(node, CopiesFound(tuple([(peer, min(index, raft.committed)) for peer, index in copies.items()])))
+                self._send(
+                    node, CopiesFound(tuple([(peer, min(index, raft.committed)) for peer, index in copies.items()]))
+                )
             if have == len(copies) or raft.ticks >= question.until:
                 del self.wanted[node]

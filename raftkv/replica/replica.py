@@ -26,7 +26,15 @@ from collections.abc import Callable, Sequence
 
 import structlog
 
-from raftkv.codec.peer_messages import EntriesFound, Fence, Health, SnapshotChunk, SnapshotDone, SnapshotOffer, SnapshotWant
+from raftkv.codec.peer_messages import (
+    EntriesFound,
+    Fence,
+    Health,
+    SnapshotChunk,
+    SnapshotDone,
+    SnapshotOffer,
+    SnapshotWant,
+)
 from raftkv.errors import Busy, DiskFull, InvalidRequest, InvariantBroken, Unavailable
 from raftkv.kv.command import Command
 from raftkv.kv.digest import Pair
@@ -115,7 +123,9 @@ class Replica:
         self._unpersisted: deque[Ready] = deque()
         self._to_apply: deque[Entry] = deque()
         self._apply_room = 0  # what is left of APPLY_BYTES in this turn
-        self._told_index = raft.applied_index  # what the listener has heard of: applied, or skipped by a jump of the state
+        self._told_index = (
+            raft.applied_index
+        )  # what the listener has heard of: applied, or skipped by a jump of the state
         self._installing: Ready | None = None
         self._installed = False
         self.applies_last = False
@@ -124,7 +134,9 @@ class Replica:
         self._reopening = False
         self._closed = False  # the store of `machine`, to be opened again, which may fail as long as there is no space
         self._install_waits: Callable[[], None] | None = None
-        self._state_from: Index = 0  # where the snapshot stood that brought the state: nothing is told of it before that
+        self._state_from: Index = (
+            0  # where the snapshot stood that brought the state: nothing is told of it before that
+        )
         self._was_suspect = raft.suspect is not None
         self._alarm: tuple[Index, tuple[NodeId, ...]] | None = None
         self._ticks = 0
@@ -137,11 +149,15 @@ class Replica:
         self._fence_mark = FenceMark(state, shell, self.events)
         self.known_copies = Copies(raft)
         self.versions = Versions(raft, lambda: self.machine, settings, self.events)
-        self._sender = SnapshotSender(state, shell.background, shell.send, self._snapshot_sent, settings.snapshot_bytes_per_second)
+        self._sender = SnapshotSender(
+            state, shell.background, shell.send, self._snapshot_sent, settings.snapshot_bytes_per_second
+        )
         self._space = DiskSpace(state, shell, settings.reserve_bytes, self.events)
         self._catching_up = CatchingUp(raft, self._sender, self._space)
         self._compaction = Compaction(self, log, state, shell, settings, self._catching_up, self._space)
-        self._receiver = SnapshotReceiver(state, shell.background, shell.send, self._snapshot_received, self._space.make_room)
+        self._receiver = SnapshotReceiver(
+            state, shell.background, shell.send, self._snapshot_received, self._space.make_room
+        )
 
     def attach(self, listener: Listener) -> None:
         """Name the listener. Called once, before the first `pump`."""
@@ -492,7 +508,9 @@ class Replica:
         what waits is part of it."""
         if not self._to_apply or self._applier.computing or self._space.store_failed or self.raft.snapshot is not None:
             return
-        if self.machine.applied_index > self._told_index:  # the store has kept a write that it had refused for want of space
+        if (
+            self.machine.applied_index > self._told_index
+        ):  # the store has kept a write that it had refused for want of space
             self._told_index = self.machine.applied_index
             forget_applied(self._to_apply, self._told_index)
             self._tell.snapshot_installed(now_ms)
@@ -525,7 +543,11 @@ class Replica:
 
     def _watch_space(self) -> None:
         self._space.look()
-        if self._space.store_failed and not self._space.low and not (self._reopening or self._applier.computing or self._installing):
+        if (
+            self._space.store_failed
+            and not self._space.low
+            and not (self._reopening or self._applier.computing or self._installing)
+        ):
             self._reopen()
         if self._space.gives_way and (to := self.raft.give_way(self._space.able)) is not None:
             self.events.warning("leader_gives_way", to=to, reason=self._space.out_of_space)
@@ -540,7 +562,9 @@ class Replica:
             while machine.applied_index < target:
                 entries = self._log.read(machine.applied_index + 1, target, REPLAY_BYTES)
                 if not entries:
-                    raise InvariantBroken(f"the log no longer holds entry {machine.applied_index + 1}, which the store lost")
+                    raise InvariantBroken(
+                        f"the log no longer holds entry {machine.applied_index + 1}, which the store lost"
+                    )
                 for entry in entries:
                     apply_entry(machine, entry, self.events)
             return machine
@@ -626,9 +650,13 @@ class Replica:
         if ready is None or ready.snapshot is None:
             raise InvariantBroken("nothing is being installed")
         self.events.info("snapshot_installed", index=ready.snapshot.index, term=ready.snapshot.term)
-        if ready.snapshot.index > self._told_index:  # else nothing was skipped: the state went back, and comes forward again
+        if (
+            ready.snapshot.index > self._told_index
+        ):  # else nothing was skipped: the state went back, and comes forward again
             self._told_index = ready.snapshot.index
-            self._tell.snapshot_installed(now_ms)  # before later entries are: by those it would take earlier answers for lost
+            self._tell.snapshot_installed(
+                now_ms
+            )  # before later entries are: by those it would take earlier answers for lost
         self._execute(ready, now_ms)
 
     def compact(self) -> None:
@@ -640,7 +668,9 @@ class Replica:
     def _own_health(self) -> Health:
         # A state that is being replaced tells no digests, also when the core has taken the snapshot: they would have it fenced again.
         serves = self.ready_to_serve and self._staged is None
-        return self.versions.add_report(self._health(tuple(self.machine.digest_ring.report(DIGESTS_TOLD)) if serves else ()))
+        return self.versions.add_report(
+            self._health(tuple(self.machine.digest_ring.report(DIGESTS_TOLD)) if serves else ())
+        )
 
     def exchange_health(self) -> None:
         """Send this node's health to the other members."""
@@ -659,7 +689,9 @@ class Replica:
             return
         if self._alarm != (judged.index, judged.wrong):
             self._alarm = (judged.index, judged.wrong)
-            self.events.error("replicas_differ", index=judged.index, wrong=judged.wrong or "no majority: nobody is rebuilt")
+            self.events.error(
+                "replicas_differ", index=judged.index, wrong=judged.wrong or "no majority: nobody is rebuilt"
+            )
         for node in judged.wrong:
             if node == self.node:
                 self._fence(f"the state here differs from the majority's at index {judged.index}")

@@ -139,7 +139,9 @@ class SnapshotSender:
         """`peer` has everything, or has given up."""
         transfer = self._outgoing.get(peer)
         if transfer is not None and transfer.checkpoint is not None and transfer.checkpoint.name == done.id:
-            self._events.info("snapshot_sent", to=peer, ok=done.ok, reason=done.reason, index=transfer.checkpoint.meta.index)
+            self._events.info(
+                "snapshot_sent", to=peer, ok=done.ok, reason=done.reason, index=transfer.checkpoint.meta.index
+            )
             # A peer that is busy or has no space says so again and again: a new checkpoint each time would help nobody.
             self._doubted |= done.differs and transfer.checkpoint is self._checkpoint
             self._failures[peer] = 0 if done.ok else self._failures[peer] + 1
@@ -167,7 +169,9 @@ class SnapshotSender:
 
     def tick(self, elapsed_ms: int) -> None:
         """Time has passed: the budget fills up, silent transfers end, and so do rests and the wait for those that broke off."""
-        self._rests_ms = {peer: left_ms - elapsed_ms for peer, left_ms in self._rests_ms.items() if left_ms > elapsed_ms}
+        self._rests_ms = {
+            peer: left_ms - elapsed_ms for peer, left_ms in self._rests_ms.items() if left_ms > elapsed_ms
+        }
         if self._keep_ms > 0 and not self._outgoing:
             self._keep_ms -= elapsed_ms
             self._release()
@@ -212,7 +216,12 @@ class SnapshotSender:
         asked = transfer.message
         message = InstallSnapshot(asked.sender, asked.to, asked.term, asked.incarnation, checkpoint.meta)
         if self._send(asked.to, SnapshotOffer(checkpoint.name, message, tuple(checkpoint.files))):
-            self._events.info("snapshot_offered", to=asked.to, index=checkpoint.meta.index, bytes=sum(f.size for f in checkpoint.files))
+            self._events.info(
+                "snapshot_offered",
+                to=asked.to,
+                index=checkpoint.meta.index,
+                bytes=sum(f.size for f in checkpoint.files),
+            )
         else:  # it may have asked before the connection to it broke: what it asks when it is back must not find a transfer under way
             self._end(asked.to, False)
 
@@ -227,7 +236,9 @@ class SnapshotSender:
             self._budget -= want.size
             self._background(_chunk_reader(checkpoint, want), self._chunk_sender(peer, checkpoint, want))
 
-    def _chunk_sender(self, peer: NodeId, checkpoint: StateCheckpoint, want: SnapshotWant) -> Callable[[bytes | BaseException], None]:
+    def _chunk_sender(
+        self, peer: NodeId, checkpoint: StateCheckpoint, want: SnapshotWant
+    ) -> Callable[[bytes | BaseException], None]:
         def send(data: bytes | BaseException) -> None:
             transfer = self._outgoing.get(peer)
             if transfer is None or transfer.checkpoint is not checkpoint:
@@ -255,7 +266,11 @@ class SnapshotSender:
 
     def _discard_replaced(self, old: StateCheckpoint | None) -> None:
         """Remove a checkpoint that another has taken the place of, unless it is still being sent."""
-        if old is not None and old is not self._checkpoint and not any(one.checkpoint is old for one in self._outgoing.values()):
+        if (
+            old is not None
+            and old is not self._checkpoint
+            and not any(one.checkpoint is old for one in self._outgoing.values())
+        ):
             self._background(old.discard, raise_error)
 
     def _discard(self) -> None:
@@ -281,7 +296,9 @@ class _Incoming:
         self.sender = sender
         self.offer = offer
         self.staging: Staging | None = None
-        self.missing: deque[tuple[int, int, int]] = deque()  # stretches (file, offset, size), of any size: not one for each chunk
+        self.missing: deque[tuple[int, int, int]] = (
+            deque()
+        )  # stretches (file, offset, size), of any size: not one for each chunk
         self.asked: dict[tuple[int, int], int] = {}
         self.probing = False
         self.writing = 0
@@ -351,7 +368,12 @@ class SnapshotReceiver:
                 incoming.staging = staging
                 incoming.quiet_ms = 0
                 incoming.missing = deque(staging.missing())
-                self._events.info("snapshot_receiving", sender=sender, index=meta.index, bytes=sum(size for _, _, size in incoming.missing))
+                self._events.info(
+                    "snapshot_receiving",
+                    sender=sender,
+                    index=meta.index,
+                    bytes=sum(size for _, _, size in incoming.missing),
+                )
                 self._advance(incoming)
 
         self._background(lambda: self._state.stage(offer.id, meta, offer.files, incoming.has_moved), staged)
@@ -386,7 +408,12 @@ class SnapshotReceiver:
     def stopped(self, sender: NodeId, done: SnapshotDone) -> None:
         """The sender no longer offers what was asked for."""
         incoming = self._incoming
-        if incoming is not None and incoming.sender == sender and incoming.offer.id == done.id and not incoming.finishing:
+        if (
+            incoming is not None
+            and incoming.sender == sender
+            and incoming.offer.id == done.id
+            and not incoming.finishing
+        ):
             self._incoming = None
 
     def tick(self, elapsed_ms: int) -> None:
@@ -444,4 +471,6 @@ class SnapshotReceiver:
         self._events.warning("snapshot_failed", sender=incoming.sender, reason=str(error))
         if isinstance(error, DiskFull):
             self._no_space(str(error))
-        self._send(incoming.sender, SnapshotDone(incoming.offer.id, False, str(error)[:200], isinstance(error, Corrupt)))
+        self._send(
+            incoming.sender, SnapshotDone(incoming.offer.id, False, str(error)[:200], isinstance(error, Corrupt))
+        )

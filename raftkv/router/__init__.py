@@ -21,7 +21,24 @@
 
 from __future__ import annotations
 
-from raftkv.router.interfaces import ClockPort, MachinePort, NodeFacts, PeerFacts, ReplicaPort, RouterSettings, SocketFacts
+from raftkv.router.interfaces import (
+    ClockPort,
+    MachinePort,
+    NodeFacts,
+    PeerFacts,
+    ReplicaPort,
+    RouterSettings,
+    SocketFacts,
+)
 from raftkv.router.router import Router
 
-__all__ = ["ClockPort", "MachinePort", "NodeFacts", "PeerFacts", "ReplicaPort", "Router", "RouterSettings", "SocketFacts"]
+__all__ = [
+    "ClockPort",
+    "MachinePort",
+    "NodeFacts",
+    "PeerFacts",
+    "ReplicaPort",
+    "Router",
+    "RouterSettings",
+    "SocketFacts",
+]

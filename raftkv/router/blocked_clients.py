@@ -122,7 +122,9 @@ class Waiter:
     ) -> None:
         self._line = line
         self.once = asked if isinstance(asked, Once) else None
-        self.places: tuple[Place, ...] = command.sources if _by_key(command) else tuple((key, command.group) for key in command.sources)
+        self.places: tuple[Place, ...] = (
+            command.sources if _by_key(command) else tuple((key, command.group) for key in command.sources)
+        )
         if self.once is not None:
             self.places = (*self.places, self.once.session)
         self._last = self.once is None
@@ -201,12 +203,21 @@ class Line:
         return len(self._parked)
 
     def begin(
-        self, connection: Connection, ticket: int, asked: Command, command: Blocking, size: int, held_bytes: int, now_ms: int
+        self,
+        connection: Connection,
+        ticket: int,
+        asked: Command,
+        command: Blocking,
+        size: int,
+        held_bytes: int,
+        now_ms: int,
     ) -> Waiter:
         """A client asks for an element, with `command` in `asked`: the first attempt is for the caller to make. `ticket` is the request, of
         `size` bytes, which takes `held_bytes` until it is answered."""
         deadline_ms = now_ms + command.timeout_ms if command.timeout_ms else None
-        connection.waiter = waiter = Waiter(self, connection, ticket, asked, command.begin(), size, held_bytes, deadline_ms)
+        connection.waiter = waiter = Waiter(
+            self, connection, ticket, asked, command.begin(), size, held_bytes, deadline_ms
+        )
         self.held_bytes += held_bytes
         return waiter
 

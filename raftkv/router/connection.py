@@ -218,7 +218,9 @@ class Connection:
     @property
     def may_write(self) -> bool:
         """A write waits until the reads before it are answered, so that none of them sees it, and behind costly writes until these are."""
-        return not (self.reads_out or (self.writes_out and (self.rewritten_bytes >= REWRITTEN_BYTES or self.reply_window.full)))
+        return not (
+            self.reads_out or (self.writes_out and (self.rewritten_bytes >= REWRITTEN_BYTES or self.reply_window.full))
+        )
 
     @property
     def may_read(self) -> bool:

@@ -31,7 +31,9 @@ class _Held:
 
     __slots__ = ("connection", "deadline_ms", "failure", "for_count", "index", "nodes", "over")
 
-    def __init__(self, connection: Connection, index: Index, nodes: int, deadline_ms: int, *, for_count: bool = False) -> None:
+    def __init__(
+        self, connection: Connection, index: Index, nodes: int, deadline_ms: int, *, for_count: bool = False
+    ) -> None:
         self.for_count = for_count
         self.connection = connection
         self.index = index

@@ -59,7 +59,9 @@ class LoneRequests:
         self._replica = replica
         self._settings = settings
         self._connections = connections
-        self._max_bytes = min(settings.max_entry_bytes, settings.bulk_weight - COMMAND_WEIGHT, MAX_KEY_BYTES)  # see `parse_as`
+        self._max_bytes = min(
+            settings.max_entry_bytes, settings.bulk_weight - COMMAND_WEIGHT, MAX_KEY_BYTES
+        )  # see `parse_as`
         self._room = room
         self._writes = writes
         self._reads = reads
@@ -85,12 +87,19 @@ class LoneRequests:
             connection_id, request = one
             connection = connections.get(connection_id)
             spec = PLAIN.get(request[0])
-            if connection is None or spec is None or connection.lone is not None or not (connection.plain or connection.look()):
+            if (
+                connection is None
+                or spec is None
+                or connection.lone is not None
+                or not (connection.plain or connection.look())
+            ):
                 others.append(one)
                 continue
             size = sum(map(len, request))
             held = size + ARGUMENT_BYTES * len(request)
-            crowded = room.commands >= most.max_commands or room.bytes + held > most.max_bytes  # the long way may make room
+            crowded = (
+                room.commands >= most.max_commands or room.bytes + held > most.max_bytes
+            )  # the long way may make room
             if crowded or size > self._max_bytes or (command := self._parse(spec, request, version)) is None:
                 others.append(one)
                 continue
@@ -104,7 +113,9 @@ class LoneRequests:
                 sizes.append(size)
                 runs.append(Run(connection, connection.next_ticket, 1, deadline_ms, connection.id))
             else:
-                connection.last_reads = reads = OwnReads(connection, connection.next_ticket, [command], deadline_ms, connection.freshness)
+                connection.last_reads = reads = OwnReads(
+                    connection, connection.next_ticket, [command], deadline_ms, connection.freshness
+                )
                 add_reads(reads, now_ms)
         if runs:
             self._writes.add_runs(runs, commands, sizes, sum(sizes), deadline_ms)

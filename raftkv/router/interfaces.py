@@ -185,7 +185,6 @@ class OperationsPort(Protocol):
             InvalidRequest: `to` cannot lead.
         """
 
-
     def change(self, at: Index, steps: Sequence[tuple[str, str]]) -> Index:
         """Change the membership, all `steps` at once. The leader carries the change through by itself.
 
@@ -287,7 +286,9 @@ class ReplyPort(Protocol):
     """Takes replies to a connection: in order, in RESP version `protocol`; with `close`, the connection ends after them. As many as
     `unasked` of them are pushes that answer no request."""
 
-    def __call__(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, unasked: int = 0) -> None: ...
+    def __call__(
+        self, connection_id: int, replies: list[Reply], protocol: int, close: bool, unasked: int = 0
+    ) -> None: ...
 
 
 class RouterSettings(Struct, frozen=True, kw_only=True):
@@ -352,9 +353,13 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
             if value < 1:
                 raise InvalidSettings(f"{name} is {value}; it must be at least 1")
         if self.max_retry_ms < self.retry_ms:
-            raise InvalidSettings(f"max_retry_ms is {self.max_retry_ms}; it must be at least retry_ms ({self.retry_ms})")
+            raise InvalidSettings(
+                f"max_retry_ms is {self.max_retry_ms}; it must be at least retry_ms ({self.retry_ms})"
+            )
         if self.session_renewal_ms <= self.timeout_ms:
-            raise InvalidSettings(f"session_renewal_ms is {self.session_renewal_ms}; it must be more than timeout_ms ({self.timeout_ms})")
+            raise InvalidSettings(
+                f"session_renewal_ms is {self.session_renewal_ms}; it must be more than timeout_ms ({self.timeout_ms})"
+            )
 
     @property
     def patience_ms(self) -> int:

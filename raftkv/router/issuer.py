@@ -106,7 +106,9 @@ class Room:
         """Keep little behind requests that may wait for ever."""
         share = guaranteed_share(self._settings.max_bytes)
         for connection in self._connections.values():
-            held = self._postponed.holds(connection.id)  # then that request is still the first of those that wait for their turn
+            held = self._postponed.holds(
+                connection.id
+            )  # then that request is still the first of those that wait for their turn
             if connection.chunks and (held or connection.waiter is not None) and connection.waiting_bytes > share:
                 self.take(0, -_let_go(connection, int(held)))
 
@@ -191,7 +193,9 @@ class Issuing:
         connection.reply_window.add()
         self.write(connection, [command], [size], deadline_ms)
 
-    def block(self, connection: Connection, asked: Command, command: Blocking, size: int, deadline_ms: int, now_ms: int) -> None:
+    def block(
+        self, connection: Connection, asked: Command, command: Blocking, size: int, deadline_ms: int, now_ms: int
+    ) -> None:
         """A blocking pop, `command` in `asked`: nothing behind it is taken up before it is answered."""
         limit = self._settings.max_entry_bytes
         if size > limit:
@@ -201,7 +205,9 @@ class Issuing:
         if not self._room.has(0, waiting):
             connection.reply(OVERLOADED)
             return
-        if not is_fair(size + waiting, self._line.held_bytes, self._settings.max_bytes // 2):  # the other half is for requests that end
+        if not is_fair(
+            size + waiting, self._line.held_bytes, self._settings.max_bytes // 2
+        ):  # the other half is for requests that end
             connection.reply(_GREEDY)
             return
         connection.grow_next(waiting)
@@ -220,13 +226,22 @@ class Issuing:
             if reply is not NOT_HERE:
                 waiter.writes_answered(waiter.ticket, [reply], 0)
                 return
-        self._writes.add(waiter.connection.id, Run(waiter, waiter.ticket, 1, deadline_ms), [waiter.attempt()], [waiter.size])
+        self._writes.add(
+            waiter.connection.id, Run(waiter, waiter.ticket, 1, deadline_ms), [waiter.attempt()], [waiter.size]
+        )
 
     def read(self, connection: Connection, commands: list[Command], deadline_ms: int) -> None:
         """Consecutive reads."""
         ticket = connection.expect_reads(len(commands))
         before = connection.last_reads
-        reads = OwnReads(connection, ticket, commands, deadline_ms, connection.freshness, None if before is None or before.over else before)
+        reads = OwnReads(
+            connection,
+            ticket,
+            commands,
+            deadline_ms,
+            connection.freshness,
+            None if before is None or before.over else before,
+        )
         connection.last_reads = reads
         self._reads.add(reads, deadline_ms - self._settings.timeout_ms)
 

@@ -29,7 +29,9 @@ from raftkv.router.version_gate import WAIT, VersionGate, refused_in_session
 
 _CONNECTION, _WRITE = Kind.CONNECTION, Kind.WRITE  # members of an enum cost more to look up than names
 
-REQUEST_FAILED = Failure("ERR", "internal error while handling the request; the node has logged it and closes the connection")
+REQUEST_FAILED = Failure(
+    "ERR", "internal error while handling the request; the node has logged it and closes the connection"
+)
 
 _QUICK = frozenset(spec.name for spec in SPECS.values() if spec.kind is _CONNECTION and "fast" in spec.flags)
 _SLOW_PER_TURN = 10
@@ -78,7 +80,9 @@ class Order:
         self._report = report
         self._gate = gate
         local = desk.names | PUBLISHING
-        self.transactions = Transactions(settings, local, self._attend_now, issuing.write_queued, issuing.read, draw, report)
+        self.transactions = Transactions(
+            settings, local, self._attend_now, issuing.write_queued, issuing.read, draw, report
+        )
         self.slow_commands = 0
         """How many have been executed in this turn; the router begins the next."""
         self.next_turn: dict[Connection, bool] = {}
@@ -111,11 +115,17 @@ class Order:
                 if failure is WAIT:
                     break
             if transaction.items is not None:
-                if not self.transactions.take_inside(connection, requests[position], sizes[position], deadline_ms, failure):
+                if not self.transactions.take_inside(
+                    connection, requests[position], sizes[position], deadline_ms, failure
+                ):
                     break
                 position += 1
                 continue
-            if connection.subscribed and connection.protocol == 2 and self._refuse_subscriber(connection, requests[position], refusal):
+            if (
+                connection.subscribed
+                and connection.protocol == 2
+                and self._refuse_subscriber(connection, requests[position], refusal)
+            ):
                 position += 1
                 continue
             try:
@@ -162,13 +172,19 @@ class Order:
             connection.reply(failure)
         return failure is not None
 
-    def _run_of(self, connection: Connection, requests: list[list[bytes]], position: int, command: Command, version: int) -> list[Command]:
+    def _run_of(
+        self, connection: Connection, requests: list[list[bytes]], position: int, command: Command, version: int
+    ) -> list[Command]:
         rewritten_bytes = connection.rewritten_bytes if connection.writes_out else 0
         window = connection.reply_window
-        run, connection.rewritten_bytes = run_of(requests, position, command, self._draw, self._size_of, window, rewritten_bytes, version)
+        run, connection.rewritten_bytes = run_of(
+            requests, position, command, self._draw, self._size_of, window, rewritten_bytes, version
+        )
         return run
 
-    def _attend(self, connection: Connection, command: Command, deadline_ms: int, now_ms: int, refusal: Failure | None) -> bool:
+    def _attend(
+        self, connection: Connection, command: Command, deadline_ms: int, now_ms: int, refusal: Failure | None
+    ) -> bool:
         """Execute a command that concerns the connection or the node, once everything before it has been answered. What changes how replies
         are written also waits until those before it have left; WAIT until what it waits for is there."""
         if not isinstance(command, ConnectionCommand):
@@ -182,7 +198,9 @@ class Order:
             return False
         try:
             if not self._postponed.may_answer(connection, command, now_ms):
-                connection.gave_up = False  # it waits because it was asked to: what is behind it has its time after that
+                connection.gave_up = (
+                    False  # it waits because it was asked to: what is behind it has its time after that
+                )
                 if connection.ended:
                     self.end_waiting(connection)
                 return False

@@ -39,7 +39,10 @@ EDITS: Final = frozenset((b"append", b"bitfield", b"setbit", b"setrange"))
 PLAIN: Final[dict[bytes, Spec]] = {
     spelling: spec
     for name, spec in SPECS.items()
-    if spec.kind is not Kind.CONNECTION and not spec.subcommands and "blocking" not in spec.flags and name.encode() not in EDITS
+    if spec.kind is not Kind.CONNECTION
+    and not spec.subcommands
+    and "blocking" not in spec.flags
+    and name.encode() not in EDITS
     for spelling in (name.encode(), name.upper().encode())
 }
 """Reads and writes whose cost is that of one command, as most clients spell them."""
@@ -81,7 +84,9 @@ def run_of(
     commands = [command]
     if counted := returns_values(requests[position]):
         window.add()
-    if position + 1 == len(requests) and requests[position][0].lower() not in EDITS:  # most clients ask for one thing at a time
+    if (
+        position + 1 == len(requests) and requests[position][0].lower() not in EDITS
+    ):  # most clients ask for one thing at a time
         return commands, rewritten_bytes
     kind = command.kind
     end = 1
@@ -92,7 +97,9 @@ def run_of(
     for request in requests[position + 1 :]:
         if edits.total_bytes >= REWRITTEN_BYTES or window.full:
             break
-        alike = spec if request[0] == name and len(request) == count else None  # most are, and so have passed the table already
+        alike = (
+            spec if request[0] == name and len(request) == count else None
+        )  # most are, and so have passed the table already
         try:
             command = parse_request(request, draw) if alike is None else parse_as(alike, request, draw)
             if version < MACHINE_VERSION and needed_version(command) > version:

@@ -192,7 +192,9 @@ class Reads:
     def add(self, reads: OwnReads, now_ms: int) -> None:
         """Reads of a client of this node have come in."""
         if reads.freshness is LINEARIZABLE and not (reads.connection.logged or self._missed):
-            self._collected.append(reads)  # a read point is as new as all that the client was told is on a majority's disks
+            self._collected.append(
+                reads
+            )  # a read point is as new as all that the client was told is on a majority's disks
         elif reads.least > self._replica.applied_index and self._may_come(reads):
             self._early.append(reads)
         elif self._may_read_here(reads.freshness, now_ms):
@@ -217,7 +219,11 @@ class Reads:
         """What the state answers to `command` as it is; `NOT_HERE` if it will not do for `connection`, the answer takes long, or this turn
         of the loop has no time left for it."""
         replica = self._replica
-        if not replica.ready_to_serve or self._left_bytes <= 0 or self._spent_bytes.get(connection, 0) > BYTES_PER_CLIENT:
+        if (
+            not replica.ready_to_serve
+            or self._left_bytes <= 0
+            or self._spent_bytes.get(connection, 0) > BYTES_PER_CLIENT
+        ):
             return NOT_HERE
         newest = max(connection.freshness.index, connection.newest)
         if newest > replica.applied_index or not self._may_read_here(connection.freshness, now_ms):
@@ -267,7 +273,9 @@ class Reads:
         """Ask this node, which leads. `expiry_point` and `clock_ms` are of now: see `_Round`."""
         round_ = self._round(now_ms)
         try:
-            self._replica.read_index(round_.number, lease=round_.lease and all(want.lease for want in self._others.values()))
+            self._replica.read_index(
+                round_.number, lease=round_.lease and all(want.lease for want in self._others.values())
+            )
         except NotLeader:
             return
         round_.expiry_point, round_.clock_ms = expiry_point, clock_ms
@@ -452,7 +460,11 @@ class Reads:
             return
         machine = self._replica.machine
         before = machine.read_bytes
-        replies = [] if reads.commands[0].slow else self._read(reads.commands, reads.clock_ms, before + BYTES_PER_CLIENT - spent_bytes)
+        replies = (
+            []
+            if reads.commands[0].slow
+            else self._read(reads.commands, reads.clock_ms, before + BYTES_PER_CLIENT - spent_bytes)
+        )
         read_bytes = machine.read_bytes - before
         self._left_bytes -= read_bytes
         self._spent_bytes[connection] = connection.read_bytes = spent_bytes + read_bytes
@@ -494,7 +506,9 @@ class Reads:
 
     def _behind_failure(self, point: Index) -> Failure:
         applied = self._replica.applied_index
-        return Failure("CLUSTERDOWN", f"this node is behind: it has applied entry {applied} and needs {point}; ask another node")
+        return Failure(
+            "CLUSTERDOWN", f"this node is behind: it has applied entry {applied} and needs {point}; ask another node"
+        )
 
     def tick(self, now_ms: int, late: Failure) -> None:
         """Fail what has waited too long, with `late` or because the state is behind, and ask again what met silence."""

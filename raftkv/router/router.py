@@ -25,7 +25,14 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
 
-from raftkv.codec.peer_messages import ForwardWrites, Publish, ReadPointFound, ReadPointWant, ReadsRefused, WritesRefused
+from raftkv.codec.peer_messages import (
+    ForwardWrites,
+    Publish,
+    ReadPointFound,
+    ReadPointWant,
+    ReadsRefused,
+    WritesRefused,
+)
 from raftkv.kv.batch import Group
 from raftkv.kv.command import Kind
 from raftkv.kv.replies import Failure, Reply
@@ -142,7 +149,15 @@ class Router:
         self._statistics = CommandStatistics()
         self._monitors = Monitors(facts)
         self._lone = LoneRequests(
-            replica, settings, self._connections, self._room, self._writes, self._reads, self._statistics, self._draw, self._hand_over
+            replica,
+            settings,
+            self._connections,
+            self._room,
+            self._writes,
+            self._reads,
+            self._statistics,
+            self._draw,
+            self._hand_over,
         )
         desk = Desk(
             Surroundings(
@@ -162,9 +177,13 @@ class Router:
         )
         self._version_gate = gate = VersionGate(replica, settings.timeout_ms)
         size_of = self._reads.size_of
-        self._order = Order(settings, self._issuing, desk, self._channels, self._postponed, self._draw, size_of, self._report, gate)
+        self._order = Order(
+            settings, self._issuing, desk, self._channels, self._postponed, self._draw, size_of, self._report, gate
+        )
         self.busy = self._writes.busy
-        self._late_read = Failure("CLUSTERDOWN", f"the read was not answered within {settings.timeout_ms / 1000:g} s; a read has no effect")
+        self._late_read = Failure(
+            "CLUSTERDOWN", f"the read was not answered within {settings.timeout_ms / 1000:g} s; a read has no effect"
+        )
         self.refused_frames = 0
         """Frames of other nodes that made no sense."""
         self.last_reply_error: Exception | None = None
@@ -184,7 +203,9 @@ class Router:
         """A client has connected."""
         transaction = self._order.transactions.open()
         window = ReplyWindow(self._settings.reply_window_bytes)
-        self._connections[connection_id] = Connection(connection_id, address, self._changed, self._lone.answered, transaction, window)
+        self._connections[connection_id] = Connection(
+            connection_id, address, self._changed, self._lone.answered, transaction, window
+        )
 
     def closed(self, connection_id: int) -> None:
         """A client is gone. Its writes that never left are dropped; the others run on."""
@@ -317,7 +338,9 @@ class Router:
                 chunk.deadline_ms = now_ms + self._settings.timeout_ms
             late = self._dispatch.unsent(self._leader, leading=self._leading) if chunk.deadline_ms <= now_ms else None
             refusal = self._refusal or chunk.refusal or late
-            position = self._order.take(connection, chunk.requests, chunk.sizes, chunk.position, chunk.deadline_ms, now_ms, refusal)
+            position = self._order.take(
+                connection, chunk.requests, chunk.sizes, chunk.position, chunk.deadline_ms, now_ms, refusal
+            )
             if position < len(chunk.requests):
                 chunk.position = position
                 return
@@ -358,7 +381,9 @@ class Router:
             if self._lone.answered:
                 self._lone.deliver(now_ms)
             later: list[Connection] = []
-            for connection in changed:  # it grows here too: a transaction's reply is made as it leaves, and may end another's waiting
+            for connection in (
+                changed
+            ):  # it grows here too: a transaction's reply is made as it leaves, and may end another's waiting
                 connection.touched()
                 if connection.closed:
                     connection.settle()
@@ -503,7 +528,9 @@ class Router:
             self._last_leader = change.leader
             self._leaderless_since_ms = None
 
-    def applied(self, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] | None = ()) -> None:
+    def applied(
+        self, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] | None = ()
+    ) -> None:
         """The entry at `index` has been applied, and answered `groups`; elements have been added to the keys `pushed`, or streams
         are gone from there; None: all keys were deleted."""
         for replies in groups:
@@ -512,7 +539,9 @@ class Router:
             elif self._leading:
                 self._proposals.applied(replies)
         if self._bulk.timed is not None:
-            self._bulk.applied([(one.session, one.first) for one in groups if one.session != self._writes.session], now_ms)
+            self._bulk.applied(
+                [(one.session, one.first) for one in groups if one.session != self._writes.session], now_ms
+            )
         if self._version_gate.waiting:
             self._version_gate.wake()
         if pushed != ():
@@ -543,7 +572,11 @@ class Router:
     @property
     def awaits_copies(self) -> Index:
         """The newest entry that other nodes are to have before a client is answered; 0 if nobody waits for that."""
-        return max(self._postponed.awaited, self._everywhere.awaited) if self._postponed.held or self._everywhere.kept else 0
+        return (
+            max(self._postponed.awaited, self._everywhere.awaited)
+            if self._postponed.held or self._everywhere.kept
+            else 0
+        )
 
     def appended(self, now_ms: int) -> None:
         """Everything proposed here is durable here: the next `flush` proposes what was collected meanwhile."""

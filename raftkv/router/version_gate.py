@@ -61,7 +61,10 @@ class VersionGate:
             self._deadline_ms = now_ms + self._timeout_ms
         self._last_asked_ms = now_ms
         if now_ms >= self._deadline_ms:
-            return Failure("CLUSTERDOWN", f"{needs}, which this node did not reach within {self._timeout_ms / 1000:g} s; it did not happen")
+            return Failure(
+                "CLUSTERDOWN",
+                f"{needs}, which this node did not reach within {self._timeout_ms / 1000:g} s; it did not happen",
+            )
         self.waiting[connection] = None
         return WAIT
 

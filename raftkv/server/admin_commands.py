@@ -51,7 +51,9 @@ class Operations:
         if raft.role is not Role.LEADER:
             raise NotLeader(raft.leader)
         if at != raft.membership.index:
-            raise Busy(f"the membership has changed since entry {at}: it is now that of entry {raft.membership.index}; look again")
+            raise Busy(
+                f"the membership has changed since entry {at}: it is now that of entry {raft.membership.index}; look again"
+            )
         voters, joining, removed = [], [], []
         standbys: list[Member] = []
         leases: bool | None = None

@@ -9,7 +9,14 @@ import asyncio
 from collections import deque
 from typing import TYPE_CHECKING, cast
 
-from raftkv.codec.resp import BEFORE_AUTHENTICATION, RequestLimits, RequestParser, encode_replies, encode_reply, whole_requests
+from raftkv.codec.resp import (
+    BEFORE_AUTHENTICATION,
+    RequestLimits,
+    RequestParser,
+    encode_replies,
+    encode_reply,
+    whole_requests,
+)
 from raftkv.codec.resp_chunked import NESTED, Pieces
 from raftkv.kv.replies import Reply
 from raftkv.router.interfaces import SocketFacts
@@ -76,14 +83,20 @@ class Client(asyncio.Protocol):
         self._passes_over = False  # whether what was read last is of a request that is refused
         self.output: list[bytes] = []
         self.output_bytes = 0
-        self.encoding: deque[tuple[Pieces, int]] = deque()  # replies that are not all in `output` yet, and how many requests they answer
+        self.encoding: deque[tuple[Pieces, int]] = (
+            deque()
+        )  # replies that are not all in `output` yet, and how many requests they answer
         self.arriving_bytes = 0
         self.authenticated = not server.requires_authentication
         self.opened = 0.0
         self.heard_ms = 0
-        self.transport: asyncio.Transport = cast(asyncio.Transport, None)  # set by connection_made, before any other call
+        self.transport: asyncio.Transport = cast(
+            asyncio.Transport, None
+        )  # set by connection_made, before any other call
         self._server = server
-        self._parser = RequestParser(server.request_limits if self.authenticated else BEFORE_AUTHENTICATION, self._is_refused)
+        self._parser = RequestParser(
+            server.request_limits if self.authenticated else BEFORE_AUTHENTICATION, self._is_refused
+        )
         self._most = server.max_in_flight if self.authenticated else 1  # requests in flight
         self._chunks: deque[list[int]] = deque()  # [requests not answered, bytes] of each submission
         self._reading = True
@@ -445,12 +458,16 @@ class Client(asyncio.Protocol):
             self.abort("client_did_not_authenticate")
             return
         self._regulate()  # others may have made room
-        if not (self._reading or self._ending) and has_hung_up(self.transport):  # who waits for an element would wait for ever
+        if not (self._reading or self._ending) and has_hung_up(
+            self.transport
+        ):  # who waits for an element would wait for ever
             self._server.client_ended(self)
         unsent = self.transport.get_write_buffer_size()
         taken = self._written_bytes - unsent
         if not unsent or taken != self._taken[0]:
             self._taken = (taken, now)
-        elif now - self._taken[1] > (LINGER_SECONDS if self._closing else STALLED_SECONDS) and not self._server.sink.must_deliver(self.id):
+        elif now - self._taken[1] > (
+            LINGER_SECONDS if self._closing else STALLED_SECONDS
+        ) and not self._server.sink.must_deliver(self.id):
             self._server.slow_clients += 1
             self.abort("client_stalled")

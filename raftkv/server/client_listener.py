@@ -39,7 +39,9 @@ from raftkv.server.settings import Address, Limits
 from raftkv.server.sockets import accept_all, as_text, descriptors, keep_alive, own_addresses, ports_of
 
 MAX_CLIENTS_REACHED = Failure("ERR", "max number of clients reached")
-TOO_MUCH_ARRIVING = Failure("OVERLOADED", "the node holds as many bytes of incomplete requests as it may; try again later")
+TOO_MUCH_ARRIVING = Failure(
+    "OVERLOADED", "the node holds as many bytes of incomplete requests as it may; try again later"
+)
 
 REQUESTS_AT_ONCE = 1024
 """Requests taken from one client before others have their turn; where many stand in line, as few as `REQUESTS_IN_LINE`."""
@@ -176,7 +178,9 @@ class ClientServer:
         if self.sink is None:
             raise RuntimeError("ClientServer.sink must be set before listen()")
         loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(lambda: Client(self), await own_addresses(address.host), address.port, backlog=BACKLOG)
+        self._server = await loop.create_server(
+            lambda: Client(self), await own_addresses(address.host), address.port, backlog=BACKLOG
+        )
         self._ports = ports_of(self._server)
         self.open()
         bound = self._server.sockets[0].getsockname()

@@ -25,7 +25,14 @@ from msgspec.structs import replace
 from raftkv.codec.handshake import Hello
 from raftkv.errors import InvalidSettings, StorageError
 from raftkv.raft.types import Configuration, NodeId
-from raftkv.server.peer_transport import CONNECT_SECONDS, HANDSHAKE_SECONDS, LAST_RETRY_SECONDS, Facts, Incoming, PeerNetwork
+from raftkv.server.peer_transport import (
+    CONNECT_SECONDS,
+    HANDSHAKE_SECONDS,
+    LAST_RETRY_SECONDS,
+    Facts,
+    Incoming,
+    PeerNetwork,
+)
 from raftkv.server.settings import NodeSettings
 from raftkv.server.sockets import listen_at
 from raftkv.storage.disk import Disk
@@ -59,7 +66,9 @@ class _Listener(PeerNetwork):
             client_address=str(settings.client_address),
             peer_address=str(settings.peer_address),
         )
-        super().__init__(facts, settings.secret or b"", lambda node, value: None, lambda node, hello: None, lambda node: None)
+        super().__init__(
+            facts, settings.secret or b"", lambda node, value: None, lambda node, hello: None, lambda node: None
+        )
         self.on_foreign = self._dialed
         self.caller: Hello | None = None
         self.handshakes: set[Incoming] = set()

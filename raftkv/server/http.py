@@ -88,7 +88,9 @@ class AdminServer:
         from raftkv.server.metrics import CONTENT_TYPE  # now: later it would hold up the clients
 
         self._content_type = CONTENT_TYPE
-        self._server = await asyncio.start_server(self._connected, await own_addresses(address.host), address.port, limit=MAX_REQUEST_BYTES)
+        self._server = await asyncio.start_server(
+            self._connected, await own_addresses(address.host), address.port, limit=MAX_REQUEST_BYTES
+        )
         bound = self._server.sockets[0].getsockname()
         return Address(bound[0], bound[1])
 
@@ -145,7 +147,9 @@ class AdminServer:
             return _refusal(405, "only GET and HEAD are answered")
         try:
             page = self._page(parts[1].partition(b"?")[0])
-        except Exception as error:  # a page that fails must not stop the node, and is not lost: it is logged and answered
+        except (
+            Exception
+        ) as error:  # a page that fails must not stop the node, and is not lost: it is logged and answered
             self._events.error("admin_page_failed", page=parts[1].decode("latin-1"), reason=repr(error))
             page = _refusal(500, "the page could not be made; the node's log says why")
         return structs.replace(page, head_only=parts[0] == b"HEAD")

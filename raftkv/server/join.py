@@ -61,7 +61,11 @@ async def warn_of_other_cluster(
             there = await inquire(settings, contact)
         if there.first_cluster_id != own.first_cluster_id:
             way_out = f"to join that of {there.node}, empty {settings.data_dir}"
-            events.warning("other_cluster", address=str(contact), reason=f"this node has the data of a cluster of its own; {way_out}")
+            events.warning(
+                "other_cluster",
+                address=str(contact),
+                reason=f"this node has the data of a cluster of its own; {way_out}",
+            )
 
 
 async def inquire(settings: NodeSettings, contact: Address) -> Hello:
@@ -111,7 +115,10 @@ def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
         InvalidSettings: they do not say, or name another cluster than that of `contact`.
     """
     if contact is not None:
-        if settings.cluster_name not in (NodeSettings.cluster_name, contact.cluster_name):  # the first is what it is if nobody says one
+        if settings.cluster_name not in (
+            NodeSettings.cluster_name,
+            contact.cluster_name,
+        ):  # the first is what it is if nobody says one
             raise InvalidSettings(
                 f"{contact.node} is a node of the cluster {contact.cluster_name}; --cluster-name says {settings.cluster_name}"
             )

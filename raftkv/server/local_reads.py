@@ -29,7 +29,18 @@ _ATTEMPTS: Final = 3
 _MOST_KEPT: Final = 4096
 _KEPT_BYTES: Final = 1024
 _OF_MORE: Final = frozenset(
-    {b"HPTTL", b"HRANDFIELD", b"HTTL", b"PTTL", b"RANDOMKEY", b"SRANDMEMBER", b"TTL", b"XINFO", b"XPENDING", b"ZRANDMEMBER"}
+    {
+        b"HPTTL",
+        b"HRANDFIELD",
+        b"HTTL",
+        b"PTTL",
+        b"RANDOMKEY",
+        b"SRANDMEMBER",
+        b"TTL",
+        b"XINFO",
+        b"XPENDING",
+        b"ZRANDMEMBER",
+    }
 )
 """What depends on more than the state: on the time, or on chance."""
 

@@ -99,7 +99,9 @@ class _Connection(asyncio.Protocol):
 
     def __init__(self, network: PeerNetwork) -> None:
         self.network = network
-        self.transport: asyncio.Transport = cast(asyncio.Transport, None)  # set by connection_made, before any other call
+        self.transport: asyncio.Transport = cast(
+            asyncio.Transport, None
+        )  # set by connection_made, before any other call
         self.hello: Hello | None = None
         """The other side, when the connection is open."""
         self.reason = "the connection broke"
@@ -240,7 +242,9 @@ class _Outgoing(_Connection):
         try:
             return self.sender.queue(KIND_VALUE, stream_of(value), encode_value(value))
         except ValueError as error:
-            self.network.events.error("peer_value_too_large", peer=self._link.node, kind=type(value).__name__, reason=str(error))
+            self.network.events.error(
+                "peer_value_too_large", peer=self._link.node, kind=type(value).__name__, reason=str(error)
+            )
             return False
 
     def flush(self) -> None:
@@ -308,7 +312,9 @@ class _Link:
     `incarnation` is the one that is a member here, 0 while that is not known. A `guest` is none.
     """
 
-    def __init__(self, network: PeerNetwork, node: NodeId, address: Address, incarnation: Incarnation, guest: bool) -> None:
+    def __init__(
+        self, network: PeerNetwork, node: NodeId, address: Address, incarnation: Incarnation, guest: bool
+    ) -> None:
         self.node = node
         self.address = address
         self.incarnation = incarnation
@@ -335,7 +341,9 @@ class _Link:
             return f"the node {self.node} that is a member is connected; this one has another data directory"
         if hello.boot < present.boot:
             return f"a process of node {self.node} that was started later is connected"
-        lives = self.connected and self.incoming is not None and time.monotonic() - self.incoming.heard_s < SILENCE_SECONDS
+        lives = (
+            self.connected and self.incoming is not None and time.monotonic() - self.incoming.heard_s < SILENCE_SECONDS
+        )
         if hello.boot > present.boot and lives and hello.peer_address != present.peer_address == str(self.address):
             return f"node {self.node} is connected from {present.peer_address}: no copy of its data may take part from {hello.peer_address}"
         return None
@@ -381,7 +389,9 @@ class _Link:
         elif not self.connected:
             self.connected = True
             hello = self.hello
-            self._network.events.info("peer_connected", peer=self.node, address=str(self.address), incarnation=hello.incarnation)
+            self._network.events.info(
+                "peer_connected", peer=self.node, address=str(self.address), incarnation=hello.incarnation
+            )
             self._network.on_connected(self.node, hello)
 
     def _down(self, reason: str) -> None:
@@ -529,11 +539,15 @@ class PeerNetwork:
             OSError: the address cannot be used.
         """
         loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(lambda: self._greet(Incoming(self)), await own_addresses(address.host), address.port)
+        self._server = await loop.create_server(
+            lambda: self._greet(Incoming(self)), await own_addresses(address.host), address.port
+        )
         bound = self._server.sockets[0].getsockname()
         return Address(bound[0], bound[1])
 
-    def set_peers(self, peers: Mapping[NodeId, Address], incarnations: Mapping[NodeId, Incarnation] = NOBODY_KNOWN) -> None:
+    def set_peers(
+        self, peers: Mapping[NodeId, Address], incarnations: Mapping[NodeId, Incarnation] = NOBODY_KNOWN
+    ) -> None:
         """These nodes are the members, at these addresses, with these `incarnations` as far as they are known: keep connections to them.
         Who is a member no longer is a guest: it may lead until the others have acknowledged that. The own name is ignored."""
         for node, link in self._links.items():
@@ -586,7 +600,11 @@ class PeerNetwork:
     def disconnect_if_too_old(self, node: NodeId) -> None:
         """End the connections of a node that the cluster's machine version has left behind. Its next handshake tells it why."""
         link = self._links.get(node)
-        if link is not None and link.hello is not None and (reason := self.version_objection(node, link.hello.machine_version)):
+        if (
+            link is not None
+            and link.hello is not None
+            and (reason := self.version_objection(node, link.hello.machine_version))
+        ):
             for connection in (link.outgoing, link.incoming):
                 if connection is not None:
                     connection.end(reason)
@@ -609,7 +627,9 @@ class PeerNetwork:
 
     def descriptors(self) -> list[int]:
         """The file descriptors of the port and of all connections."""
-        linked = [one for link in tuple(self._links.values()) for one in (link.outgoing, link.incoming) if one is not None]
+        linked = [
+            one for link in tuple(self._links.values()) for one in (link.outgoing, link.incoming) if one is not None
+        ]
         return descriptors(self._server, [one.transport for one in (*linked, *tuple(self._strangers))])
 
     # For the connections.
@@ -673,7 +693,9 @@ class PeerNetwork:
     def met_other_epoch(self, hello: Hello) -> None:
         """A node has proved that it is of another epoch of this cluster."""
         if hello.epoch > self.facts.epoch:
-            self.on_superseded(f"the cluster was begun anew without it, in epoch {hello.epoch}, to which {hello.node} belongs")
+            self.on_superseded(
+                f"the cluster was begun anew without it, in epoch {hello.epoch}, to which {hello.node} belongs"
+            )
 
     def message_dropped(self, node: NodeId) -> None:
         """A published message was not sent to `node`, for which too much waits. One a second is logged."""
@@ -681,7 +703,9 @@ class PeerNetwork:
         now = asyncio.get_running_loop().time()
         if now - self._last_drop >= 1.0:
             self._last_drop = now
-            self.events.warning("message_dropped", peer=node, queued_bytes=self.queued_bytes(node), dropped=self.messages_dropped)
+            self.events.warning(
+                "message_dropped", peer=node, queued_bytes=self.queued_bytes(node), dropped=self.messages_dropped
+            )
 
     def stranger_came(self, connection: Incoming) -> None:
         self._strangers[connection] = None
@@ -709,4 +733,6 @@ def _raise_failure(task: asyncio.Task[None]) -> None:
     if not task.cancelled():
         error = task.exception()
         if error is not None:
-            task.get_loop().call_exception_handler({"message": f"task {task.get_name()} failed", "exception": error, "task": task})
+            task.get_loop().call_exception_handler(
+                {"message": f"task {task.get_name()} failed", "exception": error, "task": task}
+            )

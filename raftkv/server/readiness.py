@@ -25,7 +25,13 @@ class Readiness:
         patience_ms: for how long what is committed may not be applied.
     """
 
-    def __init__(self, replica: Replica, health_of: Callable[[NodeId], Health | None], now_ms: Callable[[], int], patience_ms: int) -> None:
+    def __init__(
+        self,
+        replica: Replica,
+        health_of: Callable[[NodeId], Health | None],
+        now_ms: Callable[[], int],
+        patience_ms: int,
+    ) -> None:
         self._replica = replica
         self._health_of = health_of
         self._now_ms = now_ms
@@ -66,4 +72,7 @@ def _counts(raft: Raft) -> bool:
     """Whether this very node votes or stands by, as far as its log tells. One that joins has not heard what is committed, and one that came
     back without its data is missed as much as before."""
     configuration = raft.configuration
-    return raft.view.knows(raft.node, raft.incarnation) and raft.node in (*configuration.voters, *configuration.standbys)
+    return raft.view.knows(raft.node, raft.incarnation) and raft.node in (
+        *configuration.voters,
+        *configuration.standbys,
+    )

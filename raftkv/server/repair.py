@@ -69,10 +69,16 @@ class RepairPhase:
         self._events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=settings.name)
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="raftkv-repair")
         self._network = PeerNetwork(
-            facts, settings.secret or b"", self._received, self._connected, lambda peer: self._guarded(self._repair.disconnected, peer)
+            facts,
+            settings.secret or b"",
+            self._received,
+            self._connected,
+            lambda peer: self._guarded(self._repair.disconnected, peer),
         )
         self._network.on_superseded = self._superseded
-        self._repair = Repair(settings.name, log, sorted(members), self._background, self._send, self._ended, facts.incarnation)
+        self._repair = Repair(
+            settings.name, log, sorted(members), self._background, self._send, self._ended, facts.incarnation
+        )
 
     async def run(self) -> bool:
         """Repair the log, as long as it takes; False if the node is to stop before that.
@@ -94,7 +100,9 @@ class RepairPhase:
         ticking = self._loop.create_task(self._tick())
         try:
             await listen_at("peer", settings.peer, self._network.listen)
-            self._network.set_peers({node: Address.parse(at, what=f"the address of {node}") for node, at in self._members.items()})
+            self._network.set_peers(
+                {node: Address.parse(at, what=f"the address of {node}") for node, at in self._members.items()}
+            )
             if settings.admin is not None:
                 await listen_at("admin", settings.admin, admin.listen)
             await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)

@@ -38,7 +38,9 @@ class Pace:
         guarded: calls what it is given; an error stops the node, and a node that has stopped does nothing any more.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, now_ms: Callable[[], int], guarded: Callable[..., None]) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, now_ms: Callable[[], int], guarded: Callable[..., None]
+    ) -> None:
         self._loop = loop
         self._now_ms = now_ms
         self._guarded = guarded

@@ -158,7 +158,9 @@ class Node:
                 await self._stop.wait()
                 if self._contested is not None:
                     raise self._contested
-                self._events.info("node_stopping", reason="failure" if self._failure else "removed" if self._dismissed else "asked")
+                self._events.info(
+                    "node_stopping", reason="failure" if self._failure else "removed" if self._dismissed else "asked"
+                )
                 if self._failure is None and not self._stopping:
                     await self._drain()
         finally:
@@ -248,7 +250,9 @@ class Node:
         if self._wal.hard_state == HardState() and self._wal.recovered.last.index == 0:
             self._identity = as_told_now(disk, identity, settings)
             if self._identity != identity:
-                self._events.info("members_corrected", members=[f"{one.id}={one.peer_address}" for one in self._identity.members])
+                self._events.info(
+                    "members_corrected", members=[f"{one.id}={one.peer_address}" for one in self._identity.members]
+                )
         self._founder = FounderGuard(settings, disk, self._identity, self._wal.recovered)
         self._founder.check_settings(self._events)
         return await self._founder.listen_if_contested(self._stop)
@@ -264,7 +268,10 @@ class Node:
             raise rotten
         self._own(identity)
         log = open_rotten(
-            self._disk, WAL_SETTINGS, lambda log: self._open_state(only_copy=is_only_copy_of_rotten(log, identity)), self._events
+            self._disk,
+            WAL_SETTINGS,
+            lambda log: self._open_state(only_copy=is_only_copy_of_rotten(log, identity)),
+            self._events,
         )
         if not log.needed:
             self._events.info("rot_forgotten", begin=log.begin.index)
@@ -314,11 +321,15 @@ class Node:
         only_copy = is_only_copy(self._wal.recovered, identity.node)
         state, machine = self._open_state(only_copy=only_copy)
         self._state = state
-        stored = with_room(state.give_up_damaged, lambda: stored_state(identity, self._wal, machine, state.fenced), self._events)
+        stored = with_room(
+            state.give_up_damaged, lambda: stored_state(identity, self._wal, machine, state.fenced), self._events
+        )
         if stored.fenced is not None:
             if only_copy:
                 raise Corrupt(f"{stored.fenced}, and no other voter has it: {WAY_ON}")
-            self._events.warning("state_lost", reason=stored.fenced, log_begin=stored.snapshot.index, applied=machine.applied_index)
+            self._events.warning(
+                "state_lost", reason=stored.fenced, log_begin=stored.snapshot.index, applied=machine.applied_index
+            )
         if stored.suspect is not None:
             self._events.warning("suspect", up_to=stored.suspect, last=stored.last.index)
         tuning = settings.tuning
@@ -353,9 +364,15 @@ class Node:
             heard=self._heard,
         )
         self._join(machine)
-        self._readiness = Readiness(self._replica, self._reporter.health_of, monotonic_ms, settings.limits.request_timeout_ms)
+        self._readiness = Readiness(
+            self._replica, self._reporter.health_of, monotonic_ms, settings.limits.request_timeout_ms
+        )
         self._events.info(
-            "node_opened", applied=machine.applied_index, last=stored.last.index, term=raft.term, members=list(raft.view.nodes)
+            "node_opened",
+            applied=machine.applied_index,
+            last=stored.last.index,
+            term=raft.term,
+            members=list(raft.view.nodes),
         )
 
     def _open_history(self, raft: Raft) -> OldCopyGuard:
@@ -398,7 +415,9 @@ class Node:
             self._clients.facts_of,
             self.after,
         )
-        self._router.on_subscribers_closed = lambda count, reason: self._events.warning("subscribers_closed", count=count, reason=reason)
+        self._router.on_subscribers_closed = lambda count, reason: self._events.warning(
+            "subscribers_closed", count=count, reason=reason
+        )
         self._router.watch(self._news)
         self._replica.attach(self._router)
         tuning = settings.tuning
@@ -460,7 +479,9 @@ class Node:
             await listen_at("client", settings.client, self._clients.listen)
         if settings.admin is not None:
             await listen_at("admin", settings.admin, self._admin.listen)
-        self._events.info("node_listening", client=None if settings.private else str(settings.client), peer=str(settings.peer))
+        self._events.info(
+            "node_listening", client=None if settings.private else str(settings.client), peer=str(settings.peer)
+        )
         if settings.client_port_is_reachable:
             reason = "the client port has no authentication: anyone who reaches it can read and change all data and the membership"
             self._events.warning("client_port_unprotected", address=str(settings.client_address), reason=reason)
@@ -559,7 +580,9 @@ class Node:
         if not self._founder.always_alone:
             self._network.on_foreign = None
         addresses = {member.id: self._address(member.id, member.peer_address) for member in view.configuration.members}
-        self._network.set_peers({node: address for node, address in addresses.items() if address is not None}, view.incarnations)
+        self._network.set_peers(
+            {node: address for node, address in addresses.items() if address is not None}, view.incarnations
+        )
 
     def seek(self, node: NodeId, peer_address: str) -> None:
         """Connect to a node that is no member yet, as far as is known here."""
@@ -611,7 +634,10 @@ class Node:
     def _transfer_asked(self, to: NodeId | None) -> None:
         try:
             self._replica.transfer_leadership(to)
-        except (Refused, InvalidRequest) as error:  # nobody else hears of it: another node was asked, and has passed it on
+        except (
+            Refused,
+            InvalidRequest,
+        ) as error:  # nobody else hears of it: another node was asked, and has passed it on
             self._events.warning("leadership_stays", to=to, reason=str(error))
 
     def _heard(self, node: NodeId, health: Health) -> None:
@@ -668,7 +694,9 @@ class Node:
             self._guarded(self._clients.submit_inbox)
             idle = self._router.drain()
             self.wake()
-            may_hand_over = raft.role is Role.LEADER and any(self._network.connected(node) is not None for node in raft.view.voting)
+            may_hand_over = raft.role is Role.LEADER and any(
+                self._network.connected(node) is not None for node in raft.view.voting
+            )
             if idle and not may_hand_over:
                 return
             if may_hand_over and (idle or now - begun > HAND_OVER_SECONDS) and now - asked > 1.0:
@@ -691,7 +719,9 @@ class Node:
         self._leaving.start()
         await asyncio.to_thread(self._leaving.join, LEAVE_SECONDS)
         if self.at_work:
-            self._events.error("disk_hangs", reason=f"work in the data directory has not ended within {LEAVE_SECONDS:g} s")
+            self._events.error(
+                "disk_hangs", reason=f"work in the data directory has not ended within {LEAVE_SECONDS:g} s"
+            )
 
     def _leave_directory(self) -> None:
         """End all work in the data directory, and only then let others have it: nothing may move under whoever opens it next."""
@@ -714,7 +744,9 @@ class Node:
             except StorageError as error:  # what the state has not on disk, the log has
                 self._events.warning("flush_failed", reason=str(error))
             self._state.close()
-        if hasattr(self, "_directory_lock") and not (hasattr(self, "_state") and failed):  # a state that stays open is still at work
+        if hasattr(self, "_directory_lock") and not (
+            hasattr(self, "_state") and failed
+        ):  # a state that stays open is still at work
             self._directory_lock.release()
         disk = getattr(self, "_disk", None)
         if isinstance(disk, VanishingDisk):
@@ -726,7 +758,8 @@ def _router_settings(limits: Limits) -> RouterSettings:
         timeout_ms=limits.request_timeout_ms,
         max_commands=limits.max_commands_in_flight + limits.max_connections,  # each client may always ask for one thing
         max_bytes=limits.max_bytes_in_flight,
-        reply_window_bytes=limits.max_output_bytes // 2,  # the next window is issued before the last one's replies are sent
+        reply_window_bytes=limits.max_output_bytes
+        // 2,  # the next window is issued before the last one's replies are sent
         max_entry_bytes=limits.max_entry_bytes,
         max_arguments=limits.max_request_arguments,
     )

@@ -66,7 +66,11 @@ def user_fields(owner: type) -> Iterator[UserField]:
             declared, *notes = get_args(hint)
             kinds = [one for one in get_args(declared) if one is not type(None)]
             optional = type(None) in get_args(declared)
-            yield from (UserField(name, kinds[0] if optional else declared, note) for note in notes if isinstance(note, UserSetting))
+            yield from (
+                UserField(name, kinds[0] if optional else declared, note)
+                for note in notes
+                if isinstance(note, UserSetting)
+            )
 
 
 def _check_positive(owner: object) -> None:
@@ -138,7 +142,9 @@ def parse_cluster(text: str, *, what: str = "--cluster") -> dict[str, Address]:
     for part in text.split(","):
         name, equals, address = part.strip().partition("=")
         if not equals:
-            raise InvalidSettings(f"{what} has the part {part!r}; write it as NAME=HOST:PORT, parts separated by commas")
+            raise InvalidSettings(
+                f"{what} has the part {part!r}; write it as NAME=HOST:PORT, parts separated by commas"
+            )
         if name in members:
             raise InvalidSettings(f"{what} names {name} twice; every node has one name")
         members[name] = address
@@ -192,16 +198,23 @@ class Limits:
     max_request_bytes: int = 16 << 20
     max_request_arguments: int = 65_536
     max_output_bytes: Annotated[
-        int, UserSetting("Unread replies at which a client's pops wait. A subscriber this far behind is disconnected.", 16 << 20, 1 << 40)
+        int,
+        UserSetting(
+            "Unread replies at which a client's pops wait. A subscriber this far behind is disconnected.",
+            16 << 20,
+            1 << 40,
+        ),
     ] = 64 << 20
     max_commands_per_connection: int = 10_000
     max_commands_in_flight: int = 200_000
     max_bytes_in_flight: Annotated[
-        int, UserSetting("Requests of all clients that the node holds; with more it answers OVERLOADED.", 16 << 20, 1 << 40)
+        int,
+        UserSetting("Requests of all clients that the node holds; with more it answers OVERLOADED.", 16 << 20, 1 << 40),
     ] = 256 << 20
     max_entry_bytes: int = 9 << 20
     request_timeout_ms: Annotated[
-        int, UserSetting("How long a request may wait; then its client is told what is known of its outcome.", 100, 300_000)
+        int,
+        UserSetting("How long a request may wait; then its client is told what is known of its outcome.", 100, 300_000),
     ] = 5_000
 
     def __post_init__(self) -> None:
@@ -213,10 +226,12 @@ class Tuning:
     """How quickly a silent leader is replaced, when a node compacts, and when a leader acts by itself."""
 
     election_timeout_ms: Annotated[
-        int, UserSetting("Silence of the leader after which the others elect another; the same on every node.", 200, 10_000)
+        int,
+        UserSetting("Silence of the leader after which the others elect another; the same on every node.", 200, 10_000),
     ] = 1_000
     compact_entries: Annotated[
-        int, UserSetting("The log is cut, and a checkpoint taken, when it holds more entries than this.", 1, 1_000_000_000)
+        int,
+        UserSetting("The log is cut, and a checkpoint taken, when it holds more entries than this.", 1, 1_000_000_000),
     ] = 200_000
     compact_bytes: Annotated[
         int, UserSetting("The log is cut, and a checkpoint taken, when its files hold more than this.", 1, 1 << 40)
@@ -224,16 +239,31 @@ class Tuning:
     snapshot_bytes_per_second: Annotated[
         int, UserSetting("How fast the node sends its state to another that is too far behind.", 1 << 20, 1 << 40)
     ] = 128 << 20
-    leader_priority: Annotated[int, UserSetting("A node leads rather than one with less, when both are well.", 1, 1_000)] = 10
+    leader_priority: Annotated[
+        int, UserSetting("A node leads rather than one with less, when both are well.", 1, 1_000)
+    ] = 10
     leader_moves_after_ms: Annotated[
-        int, UserSetting("For how long another node must have been the better leader before the leader hands over.", 1_000, 86_400_000)
+        int,
+        UserSetting(
+            "For how long another node must have been the better leader before the leader hands over.",
+            1_000,
+            86_400_000,
+        ),
     ] = 30_000
     remove_member_after_ms: Annotated[
-        int, UserSetting("Silence of a member after which the leader removes it from the cluster.", 5_000, 31_536_000_000)
+        int,
+        UserSetting("Silence of a member after which the leader removes it from the cluster.", 5_000, 31_536_000_000),
     ] = 86_400_000
-    min_voters: Annotated[int, UserSetting("With so many voters, or fewer, the leader removes none by itself.", 1, 1_000)] = 3
+    min_voters: Annotated[
+        int, UserSetting("With so many voters, or fewer, the leader removes none by itself.", 1, 1_000)
+    ] = 3
     max_machine_version: Annotated[
-        int, UserSetting("The cluster is not raised above this machine version, so that an upgrade can be rolled back.", 1, MACHINE_VERSION)
+        int,
+        UserSetting(
+            "The cluster is not raised above this machine version, so that an upgrade can be rolled back.",
+            1,
+            MACHINE_VERSION,
+        ),
     ] = MACHINE_VERSION
 
     def __post_init__(self) -> None:
@@ -278,7 +308,9 @@ class NodeSettings:
     data_dir: Annotated[Path | None, UserSetting("Where the node keeps its log and its state.", placing=True)]
     client: Annotated[Address, UserSetting("Listen here for clients.", placing=True)]
     peer: Annotated[Address, UserSetting("Listen here for the other nodes.", placing=True)]
-    admin: Annotated[Address | None, UserSetting("Listen here for health checks and metrics (HTTP).", placing=True)] = None
+    admin: Annotated[Address | None, UserSetting("Listen here for health checks and metrics (HTTP).", placing=True)] = (
+        None
+    )
     advertise_client: Annotated[
         Address | None, UserSetting("Where clients reach this node, if not where it listens.", placing=True)
     ] = None
@@ -289,7 +321,8 @@ class NodeSettings:
     cluster: Annotated[
         dict[str, Address] | None,
         UserSetting(
-            "The initial members and their peer addresses, the same on every node; read until the cluster has begun.", placing=True
+            "The initial members and their peer addresses, the same on every node; read until the cluster has begun.",
+            placing=True,
         ),
     ] = None
     join: Annotated[
@@ -299,20 +332,30 @@ class NodeSettings:
             placing=True,
         ),
     ] = None
-    standby: Annotated[bool, UserSetting("Join without a vote, until somebody promotes the node.", placing=True)] = False
+    standby: Annotated[bool, UserSetting("Join without a vote, until somebody promotes the node.", placing=True)] = (
+        False
+    )
     restored: Annotated[
-        bool, UserSetting("The data directory was restored from a backup or a snapshot of the machine; for one start.", placing=True)
+        bool,
+        UserSetting(
+            "The data directory was restored from a backup or a snapshot of the machine; for one start.", placing=True
+        ),
     ] = False
     trust_copy: Annotated[
-        str | None, UserSetting("Override the old-copy alarm with this code; writes that the directory lacks may be lost.", placing=True)
+        str | None,
+        UserSetting(
+            "Override the old-copy alarm with this code; writes that the directory lacks may be lost.", placing=True
+        ),
     ] = None
-    secret: Annotated[bytes | None, UserSetting("A file with the secret that protects the peer port, and no other port.")] = field(
-        default=None, repr=False
-    )
+    secret: Annotated[
+        bytes | None, UserSetting("A file with the secret that protects the peer port, and no other port.")
+    ] = field(default=None, repr=False)
     insecure: Annotated[bool, UserSetting("Listen on addresses that other machines reach, without a secret.")] = False
     stop_at_end_of_input: bool = False
     private: bool = False
-    log_format: Annotated[Literal["console", "json"], UserSetting("Log for people, or one JSON object a line.")] = "console"
+    log_format: Annotated[Literal["console", "json"], UserSetting("Log for people, or one JSON object a line.")] = (
+        "console"
+    )
     log_level: Annotated[
         Literal["debug", "info", "warning", "error"], UserSetting("Log what is at least this important.")
     ] = "info"

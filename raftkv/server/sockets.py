@@ -88,7 +88,9 @@ async def check_free(setting: str, address: Address) -> None:
     async def bind(address: Address) -> None:
         for host in await await_addresses(address.host, LOOKUP_SECONDS):
             try:
-                socket.create_server((host, address.port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
+                socket.create_server(
+                    (host, address.port), family=socket.AF_INET6 if ":" in host else socket.AF_INET
+                ).close()
             except OSError as error:
                 if error.errno == errno.EADDRINUSE:
                     raise
@@ -105,7 +107,11 @@ def descriptors(server: asyncio.Server | None, connections: Iterable[asyncio.Bas
 
 def ports_of(server: asyncio.Server) -> list[socket.socket]:
     """The ports of `server`, for `accept_all`; to be closed by the caller. None where the event loop waits in another way."""
-    ports = [] if sys.platform == "win32" else [socket.fromfd(port.fileno(), port.family, port.type) for port in server.sockets]
+    ports = (
+        []
+        if sys.platform == "win32"
+        else [socket.fromfd(port.fileno(), port.family, port.type) for port in server.sockets]
+    )
     for port in ports:
         port.setblocking(False)
     return ports

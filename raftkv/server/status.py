@@ -87,7 +87,11 @@ class ClusterStatus(Struct, frozen=True):
 def memberships(configuration: Configuration) -> dict[NodeId, str]:
     """What each member is: see `NodeStatus`."""
     roles = {member.id: "leaving" for member in configuration.members}
-    for nodes, role in ((configuration.learners, "learner"), (configuration.standbys, "standby"), (configuration.voters, "voter")):
+    for nodes, role in (
+        (configuration.learners, "learner"),
+        (configuration.standbys, "standby"),
+        (configuration.voters, "voter"),
+    ):
         roles |= dict.fromkeys(nodes, role)
     return roles
 
@@ -126,7 +130,9 @@ class Reporter:
         correction_ms = self.clock.walls.distance_ms(now_us // 1000 - monotonic_ms())
         return now_us + 1000 * correction_ms if abs(correction_ms) > TOLERANCE_MS else now_us
 
-    def attach(self, replica: Replica, autopilot: Autopilot, network: PeerNetwork, clients: ClientServer, log: LogThread) -> None:
+    def attach(
+        self, replica: Replica, autopilot: Autopilot, network: PeerNetwork, clients: ClientServer, log: LogThread
+    ) -> None:
         """Name the parts that exist only later."""
         self._replica = replica
         self._autopilot = autopilot
@@ -195,7 +201,9 @@ class Reporter:
             else:
                 health = self.health_of(member.id)
                 nodes.append(
-                    NodeStatus(member.id, "unreachable", peer=member.peer_address) if health is None else self._status_of(member.id, health)
+                    NodeStatus(member.id, "unreachable", peer=member.peer_address)
+                    if health is None
+                    else self._status_of(member.id, health)
                 )
         roles = memberships(raft.configuration)
         nodes = [structs.replace(node, role=self._role_of(node), membership=roles[node.name]) for node in nodes]
@@ -203,12 +211,16 @@ class Reporter:
         autopilot = AutopilotStatus(raft.configuration.autopilot_paused, self._autopilot.steps, self._autopilot.last)
         restored = {node: waiting for node in raft.view.nodes if (waiting := _waiting(self.health_of(node)))}
         name, version = self._identity.cluster_name, replica.versions.applied
-        return ClusterStatus(name, raft.leader, raft.term, nodes, raft.membership.index, changing, autopilot, version, restored)
+        return ClusterStatus(
+            name, raft.leader, raft.term, nodes, raft.membership.index, changing, autopilot, version, restored
+        )
 
     def _role_of(self, node: NodeStatus) -> str:
         """Its role, unless it has only the name of a member, and another data directory: then it counts for nothing, however well it is."""
         hello = self._network.connected(node.name)
-        incarnation = self._identity.incarnation if hello is None else hello.incarnation  # this node is not connected to itself
+        incarnation = (
+            self._identity.incarnation if hello is None else hello.incarnation
+        )  # this node is not connected to itself
         counts = node.role == "unreachable" or self._replica.raft.view.knows(node.name, incarnation)
         return node.role if counts else "not_admitted"
 
@@ -272,7 +284,9 @@ class Reporter:
             log_bytes=self._wal.size_bytes,
             disk_full=self._replica.out_of_space is not None,
             fenced=self._replica.raft.fenced,
-            peers=tuple(self._peer_facts(peer) for peer in self._replica.raft.view.nodes if peer != self._identity.node),
+            peers=tuple(
+                self._peer_facts(peer) for peer in self._replica.raft.view.nodes if peer != self._identity.node
+            ),
         )
 
     def _peer_facts(self, peer: NodeId) -> PeerFacts:
@@ -280,7 +294,9 @@ class Reporter:
         health = self._heard.get(peer)
         address = hello.client_address if hello is not None else health.client_address if health is not None else ""
         host, _, port = address.rpartition(":")
-        peer_port = (hello.peer_address if hello is not None else health.peer_address if health is not None else "").rpartition(":")[2]
+        peer_port = (
+            hello.peer_address if hello is not None else health.peer_address if health is not None else ""
+        ).rpartition(":")[2]
         progress = self._replica.raft.progress().get(peer)
         offset = progress.match if progress is not None else health.last if health is not None else 0
         return PeerFacts(
@@ -301,8 +317,14 @@ class Reporter:
             {
                 "raftkv_term": ("The term of the node", raft.term),
                 "raftkv_machine_version": ("The machine version in force", replica.versions.applied),
-                "raftkv_supported_machine_version": ("The newest machine version that this release supports", replica.versions.supported),
-                "raftkv_max_machine_version": ("The newest machine version that this node allows", replica.versions.allowed),
+                "raftkv_supported_machine_version": (
+                    "The newest machine version that this release supports",
+                    replica.versions.supported,
+                ),
+                "raftkv_max_machine_version": (
+                    "The newest machine version that this node allows",
+                    replica.versions.allowed,
+                ),
                 "raftkv_is_leader": ("1 on the leader", raft.role is Role.LEADER),
                 "raftkv_has_leader": ("1 while the node knows a leader", raft.leader is not None),
                 "raftkv_last_index": ("The newest entry of the log", raft.last_index),
@@ -312,25 +334,61 @@ class Reporter:
                 "raftkv_fenced": ("1 while the state is being rebuilt", raft.fenced is not None),
                 "raftkv_suspect": ("1 while acknowledged entries may be missing", raft.suspect is not None),
                 "raftkv_restored": ("1 while the data directory may be an old copy", raft.restored is not None),
-                "raftkv_disk_full": ("1 while writes are refused for want of disk space", replica.out_of_space is not None),
-                "raftkv_clock_skew_seconds": ("This node's wall clock minus that of the voters' majority", self.clock.skew_ms / 1000),
-                "raftkv_clock_drift_seconds": ("The wall clock of the voters' majority minus the log's clock", self.clock.drift_ms / 1000),
+                "raftkv_disk_full": (
+                    "1 while writes are refused for want of disk space",
+                    replica.out_of_space is not None,
+                ),
+                "raftkv_clock_skew_seconds": (
+                    "This node's wall clock minus that of the voters' majority",
+                    self.clock.skew_ms / 1000,
+                ),
+                "raftkv_clock_drift_seconds": (
+                    "The wall clock of the voters' majority minus the log's clock",
+                    self.clock.drift_ms / 1000,
+                ),
                 "raftkv_log_bytes": ("Bytes of log on disk", self._wal.size_bytes),
                 "raftkv_log_backlog_bytes": ("Bytes that wait to be written to the log", self._log.backlog_bytes),
-                "raftkv_log_last_fsync_seconds": ("How long the last write of the log took", self._log.last_fsync_seconds),
-                "raftkv_log_fsync_age_seconds": ("How long the running write of the log has taken so far", self._log.fsync_age_seconds),
+                "raftkv_log_last_fsync_seconds": (
+                    "How long the last write of the log took",
+                    self._log.last_fsync_seconds,
+                ),
+                "raftkv_log_fsync_age_seconds": (
+                    "How long the running write of the log has taken so far",
+                    self._log.fsync_age_seconds,
+                ),
                 "raftkv_clients": ("Connected clients", self._clients.connected),
-                "raftkv_client_connections": ("Clients that have connected since the start", self._clients.connections_received),
-                "raftkv_client_connections_rejected": ("Clients rejected since the start", self._clients.connections_rejected),
-                "raftkv_client_protocol_errors": ("Clients that stopped speaking RESP, since the start", self._clients.protocol_errors),
+                "raftkv_client_connections": (
+                    "Clients that have connected since the start",
+                    self._clients.connections_received,
+                ),
+                "raftkv_client_connections_rejected": (
+                    "Clients rejected since the start",
+                    self._clients.connections_rejected,
+                ),
+                "raftkv_client_protocol_errors": (
+                    "Clients that stopped speaking RESP, since the start",
+                    self._clients.protocol_errors,
+                ),
                 "raftkv_commands": ("Commands answered since the start", counts.commands_processed),
                 "raftkv_requests_held": ("Requests that wait for their answer", counts.held),
                 "raftkv_writes_in_flight": ("Writes on their way through the log", counts.in_flight),
                 "raftkv_peer_refusals": ("Connections between nodes that were refused", self._network.refusals),
-                "raftkv_messages_dropped": ("Messages of peers that came too late or made no sense", sum(raft.dropped.values())),
-                "raftkv_pubsub_messages_dropped": ("Published messages not sent to a member, once for each", counts.messages_dropped),
-                "raftkv_pubsub_messages_missed": ("Messages published at other nodes that did not arrive", counts.messages_missed),
-                "raftkv_pubsub_subscribers_closed": ("Subscribers closed because they may have missed messages", counts.subscribers_closed),
+                "raftkv_messages_dropped": (
+                    "Messages of peers that came too late or made no sense",
+                    sum(raft.dropped.values()),
+                ),
+                "raftkv_pubsub_messages_dropped": (
+                    "Published messages not sent to a member, once for each",
+                    counts.messages_dropped,
+                ),
+                "raftkv_pubsub_messages_missed": (
+                    "Messages published at other nodes that did not arrive",
+                    counts.messages_missed,
+                ),
+                "raftkv_pubsub_subscribers_closed": (
+                    "Subscribers closed because they may have missed messages",
+                    counts.subscribers_closed,
+                ),
                 "raftkv_resident_bytes": ("Resident memory of the process", _resident_bytes()),
             }
         )

@@ -109,8 +109,12 @@ class Cluster:
         )
         self.workload = Workload(self.swarm.load, self.schedule, self.trace, self.watch, Dice(rng.getrandbits(64)))
         self.subscribers = Subscribers(self.schedule, stream(seed, "subscribers"), self.workload)
-        self.machines = [run.node_class(name, self.world, self.subscribers, Dice(rng.getrandbits(64))) for name in names]
-        for node, rate, offset_ms in zip(self.machines, self.swarm.clock_rates, self.swarm.wall_offsets_ms, strict=True):
+        self.machines = [
+            run.node_class(name, self.world, self.subscribers, Dice(rng.getrandbits(64))) for name in names
+        ]
+        for node, rate, offset_ms in zip(
+            self.machines, self.swarm.clock_rates, self.swarm.wall_offsets_ms, strict=True
+        ):
             node.clock_rate, node.wall_offset_ms = rate, offset_ms
         for node in self.machines[self.swarm.nodes :]:
             node.spare = True
@@ -204,7 +208,9 @@ class Cluster:
     def _outcome(self) -> Outcome:
         model, outcomes, fired = self.watch.model, self.workload.outcomes, self.network.fired
         faults = dict(self.trace.faults) | {kind: fired[kind] for kind in MESSAGE_FAULTS if fired[kind]}
-        counts = self.trace.counts + type(fired)({kind: count for kind, count in fired.items() if kind not in MESSAGE_FAULTS})
+        counts = self.trace.counts + type(fired)(
+            {kind: count for kind, count in fired.items() if kind not in MESSAGE_FAULTS}
+        )
         return Outcome(
             seed=self.seed,
             nodes=len(self.nodes),
@@ -249,7 +255,9 @@ def run_seed(seed: int, run: Run | None = None) -> Outcome:
     cluster = Cluster(seed, run or Run())
     result = simulate(cluster)
     if isinstance(result, Violation):
-        raise Violation(result.rule, f"{result.what}\nin seed {seed}, after these events:\n{cluster.trace.text()}") from result
+        raise Violation(
+            result.rule, f"{result.what}\nin seed {seed}, after these events:\n{cluster.trace.text()}"
+        ) from result
     return result
 
 

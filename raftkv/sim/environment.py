@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from raftkv.sim.node import SimNode
 
 
-
 class Tuning(Struct, frozen=True, kw_only=True):
     """The settings of every node of a cluster, and how fast its parts are. Ranges of times are in microseconds."""
 

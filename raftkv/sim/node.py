@@ -18,7 +18,16 @@ from typing import TypeVar
 import structlog
 from msgspec.structs import replace
 
-from raftkv.codec.peer_messages import ForwardWrites, Health, SnapshotOffer, SnapshotWant, Value, decode_value, encode_value, stream_of
+from raftkv.codec.peer_messages import (
+    ForwardWrites,
+    Health,
+    SnapshotOffer,
+    SnapshotWant,
+    Value,
+    decode_value,
+    encode_value,
+    stream_of,
+)
 from raftkv.errors import Corrupt, DiskFull, InvalidRequest, Refused, Rotten, StorageError, UnknownFormat
 from raftkv.kv.digest import Pair
 from raftkv.kv.replies import Reply
@@ -205,7 +214,9 @@ class SimNode(Host):
         self._boot += 1
         self._work_due = False
         self._deferred.clear()
-        self.paused = False  # a pause ends with the life in which it began, also when a repair ends it while the node resumes
+        self.paused = (
+            False  # a pause ends with the life in which it began, also when a repair ends it while the node resumes
+        )
         world.running = self.name
         self._opening = True
         world.trace.note(self.name, "starts", self._life)
@@ -245,7 +256,9 @@ class SimNode(Host):
     def _before_operation(self, kind: str, path: str, offset: int) -> Survival | None:
         if not self.alive and not self._opening:
             return None
-        if path.startswith((HISTORY_PATH, STAMP_PREFIX)):  # too rare here to count as failure points; a storage test crashes at each
+        if path.startswith(
+            (HISTORY_PATH, STAMP_PREFIX)
+        ):  # too rare here to count as failure points; a storage test crashes at each
             return None
         if self.rots_snapshot is not None and kind == "write" and path.endswith("/PROGRESS"):
             self._rot_snapshot(path.replace("/PROGRESS", "/data/"))
@@ -259,7 +272,9 @@ class SimNode(Host):
         disk = self.disk
         self._state = None
         self.repair = None
-        self._events = structlog.get_logger("raftkv").bind(node=self.name)  # in each life: who records them is not known before
+        self._events = structlog.get_logger("raftkv").bind(
+            node=self.name
+        )  # in each life: who records them is not known before
         try:
             self.wal = open_log(disk, tuning.wal, self._events)
         except Rotten:
@@ -271,7 +286,9 @@ class SimNode(Host):
         self.incarnation = identity.incarnation
         state, machine = self._open_state(only_copy=is_only_copy(self.wal.recovered, self.name))
         world.watch.probes.opens(self.name, self.wal.recovered, machine, state.installed)
-        stored = with_room(state.give_up_damaged, lambda: stored_state(identity, self.wal, machine, state.fenced), self._events)
+        stored = with_room(
+            state.give_up_damaged, lambda: stored_state(identity, self.wal, machine, state.fenced), self._events
+        )
         self._without_state = stored.fenced is not None
         if stored.fenced is not None:
             world.trace.count(self.name, "state_lost")
@@ -280,8 +297,12 @@ class SimNode(Host):
         if stored.suspect is not None:
             world.trace.count(self.name, "suspect", stored.suspect)
             if not self.torn:
-                raise Violation("log judged", f"{self.name} doubts its log up to {stored.suspect}, and nothing was torn")
-        self._assemble(identity, stored, state, machine, {member.id: member.peer_address for member in met if identity.joins})
+                raise Violation(
+                    "log judged", f"{self.name} doubts its log up to {stored.suspect}, and nothing was torn"
+                )
+        self._assemble(
+            identity, stored, state, machine, {member.id: member.peer_address for member in met if identity.joins}
+        )
         if world.restores:
             self.old_copy = OldCopyGuard(self.replica.raft, disk, self, lambda: self.wall_ms, self._rng, self._events)
             self.old_copy.open(restored=self.declared_restored)
@@ -300,7 +321,9 @@ class SimNode(Host):
             machine=machine,
             make_machine=self.make_machine,
             shell=self,
-            settings=replace(tuning.replica, max_machine_version=tuning.replica.max_machine_version or self.max_version),
+            settings=replace(
+                tuning.replica, max_machine_version=tuning.replica.max_machine_version or self.max_version
+            ),
             health=self._health,
             heard=self._heard,
         )
@@ -340,7 +363,9 @@ class SimNode(Host):
 
         def found(reason: str) -> None:
             if not self.doubtful:
-                raise Violation("state kept", f"{self.name} finds its state damaged, and nothing has damaged it: {reason}")
+                raise Violation(
+                    "state kept", f"{self.name} finds its state damaged, and nothing has damaged it: {reason}"
+                )
 
         self._state, machine = open_state(disk, directory, self.make_machine, self._events, found, only_copy=only_copy)
         return self._state, machine
@@ -351,7 +376,12 @@ class SimNode(Host):
         if identity is None:
             raise Corrupt(f"{self.name} has a rotten log and no identity")
         settings = self.world.tuning.wal
-        log = open_rotten(self.disk, settings, lambda log: self._open_state(only_copy=is_only_copy_of_rotten(log, identity)), self._events)
+        log = open_rotten(
+            self.disk,
+            settings,
+            lambda log: self._open_state(only_copy=is_only_copy_of_rotten(log, identity)),
+            self._events,
+        )
         self._state = None
         if not log.needed:
             log.close()
@@ -388,15 +418,24 @@ class SimNode(Host):
         """That of a node that joins by way of those whom it has `met`, or of one that the cluster begins with."""
         members = tuple(Member(member.id, 0, member.peer_address) for member in self.world.members)
         own, incarnation = cluster_id(CLUSTER_NAME, members), self._rng.getrandbits(62) + 1
-        identity = Identity(own, CLUSTER_NAME, self.name, incarnation, 0, met or members, joins=bool(met), standby=self.as_standby)
+        identity = Identity(
+            own, CLUSTER_NAME, self.name, incarnation, 0, met or members, joins=bool(met), standby=self.as_standby
+        )
         return create_identity(self.disk, identity)
 
     def _place(self, identity: Identity) -> Place:
-        return Place(incarnation=identity.incarnation, peer_address=f"{self.name}:7000", joins=identity.joins, standby=identity.standby)
+        return Place(
+            incarnation=identity.incarnation,
+            peer_address=f"{self.name}:7000",
+            joins=identity.joins,
+            standby=identity.standby,
+        )
 
     def make_raft(self, stored: Stored) -> Raft:
         """The core of this life."""
-        return ProbedRaft(self.world.tuning.config, stored, random.Random(self._rng.getrandbits(64)), self.world.watch.probes)
+        return ProbedRaft(
+            self.world.tuning.config, stored, random.Random(self._rng.getrandbits(64)), self.world.watch.probes
+        )
 
     def make_machine(self, store: Store) -> KvMachine:
         """The state machine on `store`."""
@@ -478,7 +517,11 @@ class SimNode(Host):
             self.supported_version = self.max_version = MACHINE_VERSION
             self.die(Survival.CLEAN, str(error))
             return
-        expected = isinstance(error, StorageError) and not isinstance(error, Corrupt) and (self.faulty_disk or isinstance(error, DiskFull))
+        expected = (
+            isinstance(error, StorageError)
+            and not isinstance(error, Corrupt)
+            and (self.faulty_disk or isinstance(error, DiskFull))
+        )
         if not expected:
             raise Violation("no failure", f"{self.name} stopped: {type(error).__name__}: {error}") from error
         self.world.trace.count(self.name, "stopped", type(error).__name__)
@@ -699,5 +742,7 @@ class SimNode(Host):
     def _reply(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, unasked: int = 0) -> None:
         try:
             self._replies.replied(self, connection_id, replies, close)
-        except Violation as violation:  # the router gives up a connection whose replies cannot be taken, whatever the reason
+        except (
+            Violation
+        ) as violation:  # the router gives up a connection whose replies cannot be taken, whatever the reason
             self._violation = violation

@@ -81,9 +81,13 @@ class Report(Struct, frozen=True, kw_only=True):
 
     def shortfalls(self) -> list[str]:
         """What fell short of what a suite must do."""
-        faults = [f"fault {kind}: {count} of {SUITE_FAULTS}" for kind, count in self.faults.items() if count < SUITE_FAULTS]
+        faults = [
+            f"fault {kind}: {count} of {SUITE_FAULTS}" for kind, count in self.faults.items() if count < SUITE_FAULTS
+        ]
         return faults + [
-            f"failure point {name}: {count} of {SUITE_POINTS}" for name, count in self.failure_points.items() if count < SUITE_POINTS
+            f"failure point {name}: {count} of {SUITE_POINTS}"
+            for name, count in self.failure_points.items()
+            if count < SUITE_POINTS
         ]
 
 

@@ -48,10 +48,14 @@ def run_one(seed: int, cut: Cut) -> Result:
     return Broken(seed=seed, rule=result.rule, what=result.what) if isinstance(result, Violation) else result
 
 
-def run_seeds(seeds: Sequence[int], jobs: int = 1, cut: Cut | None = None, go_on: bool = False) -> Generator[Result, None, None]:
+def run_seeds(
+    seeds: Sequence[int], jobs: int = 1, cut: Cut | None = None, go_on: bool = False
+) -> Generator[Result, None, None]:
     """What comes of each of `seeds`, in their order, up to the first that fails, or of all if it is to `go_on`."""
     part = cut or Cut()
-    results: Iterator[Result] = (run_one(seed, part) for seed in seeds) if jobs == 1 else _in_processes(seeds, jobs, part)
+    results: Iterator[Result] = (
+        (run_one(seed, part) for seed in seeds) if jobs == 1 else _in_processes(seeds, jobs, part)
+    )
     for result in results:
         yield result
         if isinstance(result, Broken) and not go_on:

@@ -178,8 +178,12 @@ def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:
     diverge = random.Random(f"divergence of {seed}").choice((0, 0, 0, 200, 60))
     unreadable = random.Random(f"blocks of {seed}").choice((0.0, 0.0, 0.5, 1.0))
     restore = random.Random(f"restores of {seed}").choice((0, 0, 0, 25))
-    load = replace(drawn.load, transfers=transfers, lists=lists, sorted_sets=sorted_sets, elements=elements, libraries=libraries)
-    drawn = replace(drawn, load=load, rates=replace(drawn.rates, diverge=diverge, restore=restore), unreadable=unreadable)
+    load = replace(
+        drawn.load, transfers=transfers, lists=lists, sorted_sets=sorted_sets, elements=elements, libraries=libraries
+    )
+    drawn = replace(
+        drawn, load=load, rates=replace(drawn.rates, diverge=diverge, restore=restore), unreadable=unreadable
+    )
     drawn = replace(drawn, subscribers=random.Random(f"subscribers of {seed}").random() < SUBSCRIBED)
     if random.Random(f"bulk of {seed}").random() < CROWDED:
         router = replace(drawn.tuning.router, bulk_weight=1_024, bulk_window=2_048)

@@ -122,12 +122,16 @@ _WORDS: Final[dict[type, Callable[..., str]]] = {
     VoteResponse: lambda m: "yes" if m.granted else "no",
     Append: lambda m: f"after {m.prev_index}@{m.prev_term}: {_entries(m)}, commit {m.commit}",
     AppendResponse: lambda m: f"up to {m.match}{'' if m.counts else ', does not count'}",
-    AppendRejected: lambda m: f"not {m.rejected_index}, perhaps {m.hint_index}@{m.hint_term}, log ends at {m.last_index}",
+    AppendRejected: lambda m: (
+        f"not {m.rejected_index}, perhaps {m.hint_index}@{m.hint_term}, log ends at {m.last_index}"
+    ),
     Heartbeat: lambda m: f"round {m.round}, commit {m.commit}",
     HeartbeatResponse: lambda m: f"round {m.round}{'' if m.counts else ', does not count'}",
     InstallSnapshot: lambda m: f"at {m.snapshot.index}@{m.snapshot.term}",
     Health: lambda m: f"{m.role} of term {m.term}, applied {m.applied}{', fenced' if m.fenced else ''}",
-    ForwardWrites: lambda m: f"commands {m.group.first} to {m.group.first + m.group.count - 1} of session {m.group.session.hex()[:8]}",
+    ForwardWrites: lambda m: (
+        f"commands {m.group.first} to {m.group.first + m.group.count - 1} of session {m.group.session.hex()[:8]}"
+    ),
     WritesRefused: lambda m: f"from command {m.first} on of session {m.session.hex()[:8]}: {m.reason}",
     ReadPointWant: lambda m: f"question {m.id:x}",
     ReadPointFound: lambda m: f"to question {m.id:x}: {m.index}",

@@ -180,7 +180,9 @@ def read_file(disk: Disk, path: str, max_bytes: int) -> bytes:
     try:
         size = file.size()
         if size > max_bytes:
-            raise Corrupt(f"{path} has {size} bytes; it never has more than {max_bytes}, so this is not the file that was written")
+            raise Corrupt(
+                f"{path} has {size} bytes; it never has more than {max_bytes}, so this is not the file that was written"
+            )
         return file.read_at(0, size)
     finally:
         file.close()
@@ -243,7 +245,9 @@ def storage_error(action: str, path: str, error: OSError) -> StorageError:
     """Convert an `OSError`, raised while performing `action` on `path`, to the matching `StorageError`."""
     reason = error.strerror or str(error)
     if error.errno in _NO_SPACE:
-        return DiskFull(f"no space left to {action} {path} ({reason}): free some space on this disk, or raise the quota")
+        return DiskFull(
+            f"no space left to {action} {path} ({reason}): free some space on this disk, or raise the quota"
+        )
     unreadable = action == "read" and error.errno == errno.EIO
     return (Unreadable if unreadable else StorageError)(f"cannot {action} {path}: {reason}")
 
@@ -567,7 +571,9 @@ class OsDisk:
                 self._locks[path] = (held, shares + 1)
                 return OsLock(self, path)
             with _errors("open", path):
-                descriptor = os.open(self._resolve(path), os.O_RDWR | os.O_CREAT | getattr(os, "O_CLOEXEC", 0), _FILE_MODE)
+                descriptor = os.open(
+                    self._resolve(path), os.O_RDWR | os.O_CREAT | getattr(os, "O_CLOEXEC", 0), _FILE_MODE
+                )
             try:
                 with _needing("locks", self.root):
                     _take(descriptor)

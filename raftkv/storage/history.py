@@ -69,11 +69,15 @@ def load_history(disk: Disk) -> tuple[History, str | None]:
     if not disk.exists(HISTORY_PATH):
         return History(), None
     try:
-        history = _decoder.decode(unwrap(HISTORY_MAGIC, HISTORY_VERSION, read_file(disk, HISTORY_PATH, MAX_HISTORY_BYTES)))
+        history = _decoder.decode(
+            unwrap(HISTORY_MAGIC, HISTORY_VERSION, read_file(disk, HISTORY_PATH, MAX_HISTORY_BYTES))
+        )
     except (Damaged, Corrupt, Unreadable, ValueError, RecursionError) as error:
         return History(), f"the file {HISTORY_PATH} is corrupt ({error})"
     except UnknownVersion as error:
-        raise StorageError(f"{HISTORY_PATH}: {error}. Start the version of raftkv that wrote it, or a newer one") from error
+        raise StorageError(
+            f"{HISTORY_PATH}: {error}. Start the version of raftkv that wrote it, or a newer one"
+        ) from error
     return history, "its files were copied" if was_copied(disk, history) else None
 
 
@@ -97,7 +101,9 @@ def store_history(disk: Disk, history: History) -> None:
         DiskFull: the old history is still in effect.
         StorageError: the disk failed.
     """
-    old = [name for name in disk.list("") if name.startswith(STAMP_PREFIX) and name.removeprefix(STAMP_PREFIX).isdecimal()]
+    old = [
+        name for name in disk.list("") if name.startswith(STAMP_PREFIX) and name.removeprefix(STAMP_PREFIX).isdecimal()
+    ]
     stamp = 1 + max([history.stamp, *(int(name.removeprefix(STAMP_PREFIX)) for name in old)])
     path = f"{STAMP_PREFIX}{stamp}"
     disk.create(path).close()

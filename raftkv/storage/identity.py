@@ -120,9 +120,13 @@ def load_identity(disk: Disk) -> Identity | None:
     try:
         identity = _decoder.decode(payloads[0])
     except (ValueError, RecursionError) as error:
-        raise Corrupt(f"{IDENTITY_PATHS[0]} has a sound checksum and is not an identity: {error}. {WAY_BACK}") from error
+        raise Corrupt(
+            f"{IDENTITY_PATHS[0]} has a sound checksum and is not an identity: {error}. {WAY_BACK}"
+        ) from error
     if action is CopiesAction.REPAIR:
-        _write(disk, payloads[0], [path for path, copy in zip(IDENTITY_PATHS, found, strict=True) if copy is not Copy.GOOD])
+        _write(
+            disk, payloads[0], [path for path, copy in zip(IDENTITY_PATHS, found, strict=True) if copy is not Copy.GOOD]
+        )
     return identity
 
 
@@ -150,7 +154,9 @@ def create_identity(disk: Disk, identity: Identity) -> Identity:
     if identity_exists(disk):
         raise InvariantBroken("this directory has an identity; a node's identity never changes")
     if not (disk.exists("wal/manifest") and disk.exists("hard_state")):
-        raise InvariantBroken("the log must be created (Wal.open) before the identity: with an identity and no log a node would not start")
+        raise InvariantBroken(
+            "the log must be created (Wal.open) before the identity: with an identity and no log a node would not start"
+        )
     _write(disk, _encoder.encode(identity), IDENTITY_PATHS)
     return identity
 

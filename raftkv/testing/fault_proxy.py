@@ -204,7 +204,9 @@ class Links:
         """Where the others have to dial each node; known inside the context."""
         self.errors: list[str] = []
         """What went wrong in the proxies themselves: no fault that was asked for."""
-        self._targets = {name: (address.rpartition(":")[0], int(address.rpartition(":")[2])) for name, address in targets.items()}
+        self._targets = {
+            name: (address.rpartition(":")[0], int(address.rpartition(":")[2])) for name, address in targets.items()
+        }
         self._paths = {(one, other): _Path() for one in targets for other in targets if one != other}
         self._connections: dict[asyncio.Task[None], Pair | None] = {}
         """Who dialed and who is dialed on each connection, once it is known."""
@@ -213,12 +215,16 @@ class Links:
         self._thread = threading.Thread(target=self._loop.run_forever, name="raftkv-links", daemon=True)
 
     def __enter__(self) -> Links:
-        self._loop.set_exception_handler(lambda loop, context: self.errors.append(str(context.get("exception") or context["message"])))
+        self._loop.set_exception_handler(
+            lambda loop, context: self.errors.append(str(context.get("exception") or context["message"]))
+        )
         self._thread.start()
         self._wait_for(self._listen())
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self._wait_for(self._close())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(CALL_SECONDS)

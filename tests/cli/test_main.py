@@ -38,9 +38,13 @@ def test_the_module_is_the_command(module: str) -> None:
 
 def test_asking_for_a_key_loads_no_server_and_no_simulator() -> None:
     """What `raftkv get` loads is the client: a script that asks for a key does not wait for the rest."""
-    machine = [f"raftkv.kv.{path.stem}" for path in Path(raftkv.__file__).parent.glob("kv/*.py") if path.stem != "versions"]
+    machine = [
+        f"raftkv.kv.{path.stem}" for path in Path(raftkv.__file__).parent.glob("kv/*.py") if path.stem != "versions"
+    ]
     heavy = (*machine, "raftkv.server.server", "raftkv.sim", "rich", "rocksdict", "structlog", "uvloop")
-    code = f"import sys, raftkv_cli.main as m; m.main.commands['get']; print(*(n for n in {heavy!r} if n in sys.modules))"
+    code = (
+        f"import sys, raftkv_cli.main as m; m.main.commands['get']; print(*(n for n in {heavy!r} if n in sys.modules))"
+    )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True)
     assert done.stdout.strip() == ""
 
@@ -59,7 +63,9 @@ def test_starting_a_node_loads_no_simulator_and_no_client() -> None:
         "program.main()"
     )
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTKV_")}
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=False, env=environment)
+    done = subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=False, env=environment
+    )
     assert (done.stdout, done.stderr) == ("\n", "")
 
 
@@ -69,7 +75,11 @@ def test_a_script_for_completion_calls_the_program(shell: str) -> None:
     script = CliRunner().invoke(main, ["completion", shell])
     assert script.exit_code == 0
     assert f"_RAFTKV_COMPLETE={shell}_complete" in script.stdout
-    asked = {"_RAFTKV_COMPLETE": f"{shell}_complete", "COMP_WORDS": "raftkv sh", "COMP_CWORD": "1" if shell != "fish" else "sh"}
+    asked = {
+        "_RAFTKV_COMPLETE": f"{shell}_complete",
+        "COMP_WORDS": "raftkv sh",
+        "COMP_CWORD": "1" if shell != "fish" else "sh",
+    }
     answer = CliRunner().invoke(main, [], env=asked, prog_name="raftkv")
     assert "shell" in answer.stdout
 

@@ -29,7 +29,17 @@ class Redis:
 
     def start(self) -> None:
         """Start it; it takes connections when this returns."""
-        command = [self._program, "--port", str(self.port), "--save", "", "--appendonly", "no", "--dir", str(self._directory)]
+        command = [
+            self._program,
+            "--port",
+            str(self.port),
+            "--save",
+            "",
+            "--appendonly",
+            "no",
+            "--dir",
+            str(self._directory),
+        ]
         self._process = subprocess.Popen(command, stdout=subprocess.PIPE)
         for line in self._process.stdout or ():
             if b"ready to accept connections" in line.lower():

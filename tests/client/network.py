@@ -51,7 +51,9 @@ class Node:
 class World:
     """The nodes, their state and the clock. `trouble` from 0 to 1 says how often something goes wrong."""
 
-    def __init__(self, rng: random.Random, trouble: float = 0.0, sessions: bool = True, limits: Limits = LIMITS) -> None:
+    def __init__(
+        self, rng: random.Random, trouble: float = 0.0, sessions: bool = True, limits: Limits = LIMITS
+    ) -> None:
         self.rng = rng
         self.trouble = trouble
         self.sessions = sessions
@@ -122,7 +124,10 @@ class World:
                 return slots_of(self.members)
             case [b"COMMAND", b"INFO"]:
                 specs = [find_spec(name) for name in request[2:]]
-                return [None if spec is None else [spec.name.encode(), spec.arity, [*map(str.encode, spec.flags)]] for spec in specs]
+                return [
+                    None if spec is None else [spec.name.encode(), spec.arity, [*map(str.encode, spec.flags)]]
+                    for spec in specs
+                ]
             case _:
                 return b"PONG"
 

@@ -162,9 +162,13 @@ def test_a_node_that_hangs_keeps_no_connection() -> None:
     asyncio.run(main())
 
 
-def test_the_next_address_of_a_name_has_its_share_of_the_time(redis_server: Redis, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_next_address_of_a_name_has_its_share_of_the_time(
+    redis_server: Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The machine that has the first address is gone: nothing refuses the connection, and nothing takes it."""
-    found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (host, redis_server.port)) for host in ("10.0.0.1", "127.0.0.1")]
+    found = [
+        (socket.AF_INET, socket.SOCK_STREAM, 6, "", (host, redis_server.port)) for host in ("10.0.0.1", "127.0.0.1")
+    ]
     connecting = BaseSelectorEventLoop.sock_connect
 
     async def connect_or_hang(loop: BaseSelectorEventLoop, sock: socket.socket, address: tuple[str, int]) -> None:

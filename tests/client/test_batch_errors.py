@@ -15,7 +15,16 @@ from raftkv.client.pipeline import any_command
 from raftkv.client.protocol import Broken, Effect, Exchange, Outcome
 from raftkv.client.replies import as_done
 from raftkv.client.subscription import heard
-from raftkv.errors import Busy, RaftkvError, ReplyError, Unavailable, Uncertain, Undecodable, UnderReplicated, WatchFailed
+from raftkv.errors import (
+    Busy,
+    RaftkvError,
+    ReplyError,
+    Unavailable,
+    Uncertain,
+    Undecodable,
+    UnderReplicated,
+    WatchFailed,
+)
 from tests.client.test_protocol import GET, INCR, Stand
 from tests.client.test_transactions import attempt
 
@@ -54,7 +63,9 @@ def test_nothing_happens_behind_what_a_node_cannot_read() -> None:
         ([ReplyError("WRONGTYPE no number"), b"1", 1], ReplyError),
     ],
 )
-def test_an_error_of_a_pipeline_speaks_for_all_of_it(outcomes: list[Any], kind: type[RaftkvError], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_error_of_a_pipeline_speaks_for_all_of_it(
+    outcomes: list[Any], kind: type[RaftkvError], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Who is told that nothing happened does it all again, and counts twice if a part had happened."""
     client = connect("raftkv://127.0.0.1:1")
     monkeypatch.setattr(client, "_perform", lambda commands, timeout: outcomes)

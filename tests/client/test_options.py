@@ -159,10 +159,12 @@ class Program:
         for _ in range(calls):
             view = rng.choice(VIEWS)
             commands: list[AnyCommand] = [
-                write(as_is, "SET", "k", "v") if rng.random() < 0.4 else read(as_is, "GET", "k") for _ in
-                range(rng.randint(1, 3))
+                write(as_is, "SET", "k", "v") if rng.random() < 0.4 else read(as_is, "GET", "k")
+                for _ in range(rng.randint(1, 3))
             ]
-            if self.lane.address is not None and rng.random() < 0.5:  # as the pool does with a place that another call had
+            if (
+                self.lane.address is not None and rng.random() < 0.5
+            ):  # as the pool does with a place that another call had
                 self.lane.aim = self.core.aim(commands, view)
                 if self.lane.aim != self.lane.address:
                     self.lane.address = None
@@ -188,7 +190,10 @@ class Program:
         for outcome in outcomes:
             match outcome:
                 case [bytes(how), int(entry)]:
-                    if how.decode() not in (view.reads, view.writes) and (view.reads, how) != ("session", b"linearizable"):
+                    if how.decode() not in (view.reads, view.writes) and (view.reads, how) != (
+                        "session",
+                        b"linearizable",
+                    ):
                         wrong.append(f"{view} was answered by {how!r}")
                     if how == b"session" and entry < known:
                         wrong.append(f"a session read entry {entry} when the client knew {known}")
@@ -286,7 +291,9 @@ PLANTS: tuple[Callable[[pytest.MonkeyPatch], None], ...] = (
 
 
 @pytest.mark.parametrize("plant", PLANTS, ids=lambda plant: plant.__name__)
-def test_the_runs_catch_a_broken_rule(monkeypatch: pytest.MonkeyPatch, plant: Callable[[pytest.MonkeyPatch], None]) -> None:
+def test_the_runs_catch_a_broken_rule(
+    monkeypatch: pytest.MonkeyPatch, plant: Callable[[pytest.MonkeyPatch], None]
+) -> None:
     """A client with this fault does not pass the runs that the real one passes."""
     plant(monkeypatch)
     assert any(run(seed, 1.0) for seed in range(200))
@@ -314,7 +321,12 @@ def test_a_view_is_checked_where_it_is_made() -> None:
 def test_a_redis_promises_nothing_that_it_does_not_know(redis_server: Redis) -> None:
     """A view is refused, before anything happens; without one all is as ever."""
     with connect(redis_server.url) as client:
-        for view in (client.writing("all"), client.writing("leader"), client.reading("session"), client.spreading("random")):
+        for view in (
+            client.writing("all"),
+            client.writing("leader"),
+            client.reading("session"),
+            client.spreading("random"),
+        ):
             with pytest.raises(InvalidRequest, match="cannot promise"):
                 view.pipeline().set("k", "v").get("k").execute()
         assert client.get("k") is None

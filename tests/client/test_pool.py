@@ -25,7 +25,9 @@ from raftkv_cli.polling import wait_until
 
 def pool_of(most: int) -> Pool:
     """A pool that never connects."""
-    return Pool(Core(parse_url("raftkv://127.0.0.1:1"), time.monotonic, random.Random(1), random.Random(1).randbytes), most)
+    return Pool(
+        Core(parse_url("raftkv://127.0.0.1:1"), time.monotonic, random.Random(1), random.Random(1).randbytes), most
+    )
 
 
 def as_it_is(answer: Answer) -> Answer:
@@ -154,7 +156,9 @@ def test_a_handler_of_signals_may_use_the_client(raises: bool) -> None:
     pool = pool_of(2)
     rng = random.Random(1)
 
-    def use_until_handled(seen: int) -> None:  # for in Python 3.12 and 3.13 `try` does not cover the jump back of a `while` in it
+    def use_until_handled(
+        seen: int,
+    ) -> None:  # for in Python 3.12 and 3.13 `try` does not cover the jump back of a `while` in it
         while len(handled) == seen:
             pool.give_back(pool.take(1, READING))
 

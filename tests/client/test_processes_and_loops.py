@@ -197,7 +197,9 @@ async def _count(client: AsyncClient[bytes]) -> int:
     return await client.incr("n")
 
 
-@pytest.mark.parametrize("error", [Undecodable("no number", b'"one"'), NotLeader("n2"), NotLeader(None), ReplyError("WRONGTYPE no")])
+@pytest.mark.parametrize(
+    "error", [Undecodable("no number", b'"one"'), NotLeader("n2"), NotLeader(None), ReplyError("WRONGTYPE no")]
+)
 def test_an_error_comes_through_to_another_process(error: RaftkvError) -> None:
     """A pool of processes makes a copy of what a worker raises. Where it cannot, it breaks or waits for ever, and what the error holds of a
     value that was taken away is lost."""

@@ -71,7 +71,8 @@ class Program:
                 outcomes = [Uncertain("cancelled")] * len(commands)
             assert len(outcomes) == len(commands)
             self.told += [
-                (command.name, command.args[1].decode(), outcome) for command, outcome in zip(commands, outcomes, strict=True)
+                (command.name, command.args[1].decode(), outcome)
+                for command, outcome in zip(commands, outcomes, strict=True)
             ]
 
     def _drive(self, flow: Flow, patience: int | None) -> Generator[None, None, list[object] | None]:
@@ -117,7 +118,9 @@ class Program:
                 found.append(f"{name} {self.own} gave {value} after {highest}; {issued} may have happened")
             highest = max(highest, value)
         if not highest <= final(self.own) <= issued:
-            found.append(f"{self.own} is {final(self.own)} in the end; {highest} were told and {issued} may have happened")
+            found.append(
+                f"{self.own} is {final(self.own)} in the end; {highest} were told and {issued} may have happened"
+            )
         return found
 
 
@@ -131,7 +134,9 @@ def complaints_of_queue(programs: Sequence[Program], left: Sequence[bytes]) -> l
     if len({*popped, *left}) != len(popped) + len(left):
         found.append(f"an element of the queue was popped twice: {sorted(popped)}, and there are {left}")
     if pushed > len(popped) + len(left) + lost:
-        found.append(f"{pushed} elements were pushed, {len(popped)} popped and {len(left)} left; only {lost} may have been lost")
+        found.append(
+            f"{pushed} elements were pushed, {len(popped)} popped and {len(left)} left; only {lost} may have been lost"
+        )
     return found
 
 
@@ -156,7 +161,9 @@ def run(seed: int, trouble: float | None = None, sessions: bool = True) -> tuple
         return int(found) if isinstance(found, bytes) else 0
 
     left = world.apply([b"LRANGE", QUEUE.encode(), b"0", b"-1"])
-    found = complaints_of_queue(programs, [one for one in left if isinstance(one, bytes)] if isinstance(left, list) else [])
+    found = complaints_of_queue(
+        programs, [one for one in left if isinstance(one, bytes)] if isinstance(left, list) else []
+    )
     return found + [complaint for program in programs for complaint in program.complaints(final)], programs
 
 
@@ -200,7 +207,9 @@ def go_on_in_a_session_with_open_outcomes(patch: pytest.MonkeyPatch) -> None:
     """The number of a command that may still happen is given to another."""
 
     def faulty(self: Call) -> None:
-        numbers = [item.number for item in self._items if item.number is not None and isinstance(item.outcome, RaftkvError)]
+        numbers = [
+            item.number for item in self._items if item.number is not None and isinstance(item.outcome, RaftkvError)
+        ]
         if numbers and self._session is not None:
             self._session.give_back(min(numbers))
 

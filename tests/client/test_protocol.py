@@ -200,7 +200,11 @@ def test_a_read_that_a_node_refuses_goes_to_another() -> None:
     behind = NODES[1]
 
     def script(request: list[bytes]) -> Answer:
-        return ReplyError("CLUSTERDOWN this node is behind") if request[0] == b"GET" and stand.line.address == behind else b"1"
+        return (
+            ReplyError("CLUSTERDOWN this node is behind")
+            if request[0] == b"GET" and stand.line.address == behind
+            else b"1"
+        )
 
     def served() -> set[Address | None]:
         found = set()
@@ -315,7 +319,14 @@ def test_what_was_not_answered_is_asked_again_with_its_numbers() -> None:
 
     stand.step = breaking  # type: ignore[method-assign]
     assert stand.do(INCR, INCR, INCR, INCR) == [2, 3, 4, 5]
-    assert [name for name in stand.names() if "#" in name] == ["INCR #2", "INCR #3", "INCR #4", "INCR #5", "INCR #4", "INCR #5"]
+    assert [name for name in stand.names() if "#" in name] == [
+        "INCR #2",
+        "INCR #3",
+        "INCR #4",
+        "INCR #5",
+        "INCR #4",
+        "INCR #5",
+    ]
     assert [request[3] for request in stand.asked if request[0] == b"RAFTKV.ONCE"][-2:] == [b"3", b"3"]
 
 
@@ -448,12 +459,25 @@ def test_the_kind_of_an_unknown_command_is_asked_once() -> None:
     assert stand.do(*commands) == [3, b"3", 4]
     told = [request for request in stand.asked if request[0] == b"COMMAND"]
     assert told == [[b"COMMAND", b"INFO", b"INCR", b"GET"]]
-    assert [name for name in stand.names() if name[:4] in ("INCR", "get")] == ["INCR #1", "get", "INCR #2", "INCR #3", "get", "INCR #4"]
+    assert [name for name in stand.names() if name[:4] in ("INCR", "get")] == [
+        "INCR #1",
+        "get",
+        "INCR #2",
+        "INCR #3",
+        "get",
+        "INCR #4",
+    ]
 
 
 @pytest.mark.parametrize(
     ("name", "kind"),
-    [("xgroup", Kind.WRITE), ("xinfo", Kind.READ), ("function", Kind.OTHER), ("client", Kind.OTHER), ("xreadgroup", Kind.BLOCKING)],
+    [
+        ("xgroup", Kind.WRITE),
+        ("xinfo", Kind.READ),
+        ("function", Kind.OTHER),
+        ("client", Kind.OTHER),
+        ("xreadgroup", Kind.BLOCKING),
+    ],
 )
 def test_the_kind_of_a_container_is_that_of_what_it_has_for_keys(name: str, kind: Kind) -> None:
     """As COMMAND INFO tells it."""
@@ -617,12 +641,16 @@ def test_a_call_that_is_cancelled_while_it_opens_a_session_leaves_its_name_behin
         (INCR, "WRONGTYPE Operation against a key", ReplyError),
     ],
 )
-def test_what_is_done_on_a_connection_that_watches_tells_its_outcome(command: AnyCommand, answer: str, error: type[Exception]) -> None:
+def test_what_is_done_on_a_connection_that_watches_tells_its_outcome(
+    command: AnyCommand, answer: str, error: type[Exception]
+) -> None:
     """A node that does not know what became of a write does not say that it did not happen."""
     stand = Stand()
     stand.world.sessions = False
     attempt = Attempt(stand.core, stand.lane, (b"k",), 5.0)
-    stand.script = lambda request: b"OK" if request[0] == b"WATCH" else ReplyError("ERR unknown command 'RAFTKV.REVISIONS'")
+    stand.script = lambda request: (
+        b"OK" if request[0] == b"WATCH" else ReplyError("ERR unknown command 'RAFTKV.REVISIONS'")
+    )
     assert stand.drive(attempt.begin()) == []
     stand.script = lambda request: ReplyError(answer)
     [outcome] = stand.drive(attempt.look(command))

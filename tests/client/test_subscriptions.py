@@ -81,7 +81,9 @@ class Script:
 
 def test_messages_are_delivered_in_order_and_once() -> None:
     """Those that came with the confirmation too."""
-    script = Script([CONFIRMED, [b"message", b"c", b"1"]], [[b"message", b"c", b"2"], [b"pmessage", b"p*", b"p1", b"3"]])
+    script = Script(
+        [CONFIRMED, [b"message", b"c", b"1"]], [[b"message", b"c", b"2"], [b"pmessage", b"p*", b"p1", b"3"]]
+    )
     script.drive(script.listener.begin())
     events = [script.drive(script.listener.next(1.0)) for _ in range(4)]
     assert events == [Message(b"c", b"1"), Message(b"c", b"2"), Message(b"p1", b"3", b"p*"), None]
@@ -182,7 +184,10 @@ def test_what_an_attempt_that_failed_has_heard_is_missing_too() -> None:
 
 def test_threads_hear_what_others_publish(redis_server: Redis) -> None:
     """By names and by patterns, as bytes or as text, beside the pool; a break is told, and the subscription goes on."""
-    with connect(redis_server.url, max_connections=1, timeout=20) as client, connect(redis_server.url, decode_responses=True) as text:
+    with (
+        connect(redis_server.url, max_connections=1, timeout=20) as client,
+        connect(redis_server.url, decode_responses=True) as text,
+    ):
         with client.subscribe("news", "news", patterns=["user:*"]) as subscription, text.subscribe("news") as decoded:
             assert client.publish("news", "hello") == 2
             client.publish("user:1", b"\xff")
@@ -204,7 +209,10 @@ def test_tasks_hear_what_others_publish(redis_server: Redis) -> None:
 
     async def main() -> list[object]:
         heard: list[object] = []
-        async with connect_async(redis_server.url, decode_responses=True) as client, client.subscribe("c") as subscription:
+        async with (
+            connect_async(redis_server.url, decode_responses=True) as client,
+            client.subscribe("c") as subscription,
+        ):
             assert await subscription.get(0.05) is None
             threading.Thread(target=_publish, args=(redis_server,)).start()
             async for event in subscription:
@@ -331,7 +339,9 @@ def test_a_handler_of_signals_may_close_the_client(redis_server: Redis) -> None:
             signal.signal(signal.SIGALRM, before)
 
 
-def test_a_subscription_that_is_closed_while_it_connects_stays_without(redis_server: Redis, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_subscription_that_is_closed_while_it_connects_stays_without(
+    redis_server: Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Its connection broke, and the client is closed before there is another: that one is given up as soon as it is there."""
     connecting, closed = threading.Event(), threading.Event()
 

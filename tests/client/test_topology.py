@@ -54,7 +54,9 @@ def test_by_place() -> None:
     assert choices("near:d", 0, 0, 0) == {"a": 1000, "b": 1000, "c": 1000}
 
 
-@pytest.mark.parametrize("text", ["", "best", "random:a", "weighted", "weighted:a", "weighted:a=x", "weighted:=1", "near", "near:a,,b"])
+@pytest.mark.parametrize(
+    "text", ["", "best", "random:a", "weighted", "weighted:a", "weighted:a=x", "weighted:=1", "near", "near:a,,b"]
+)
 def test_what_is_no_policy_is_refused(text: str) -> None:
     """In a URL too, by an error that names it."""
     with pytest.raises(InvalidSettings):

@@ -137,7 +137,12 @@ def test_what_was_refused_all_the_time_did_not_happen() -> None:
 def test_what_concerns_the_node_is_done_when_the_rest_has_happened() -> None:
     """In its place among the results, and not at all if nothing happened; what nodes do not know stops all of it."""
     stand = Stand()
-    assert stand.drive(attempt(stand).commit([PING, INCR, any_command(("PUBLISH", "c", "m")), INCR])) == [b"PONG", 1, b"PONG", 2]
+    assert stand.drive(attempt(stand).commit([PING, INCR, any_command(("PUBLISH", "c", "m")), INCR])) == [
+        b"PONG",
+        1,
+        b"PONG",
+        2,
+    ]
     assert stand.names()[-3:] == ["RAFTKV.EXEC #1", "PING", "PUBLISH"]
     stand.asked.clear()
     begun = attempt(stand, b"n")
@@ -196,7 +201,9 @@ def test_errors_of_single_commands_are_among_the_results() -> None:
     """They undo nothing; an answer that does not fit its command is one too."""
     stand = Stand()
     wrong: AnyCommand = read(as_string_or_none, "STRLEN", "n")
-    outcome = stand.drive(attempt(stand).commit([write(as_done, "SET", "n", "x"), INCR, wrong, write(as_integer, "INCR", "m")]))
+    outcome = stand.drive(
+        attempt(stand).commit([write(as_done, "SET", "n", "x"), INCR, wrong, write(as_integer, "INCR", "m")])
+    )
     assert [type(each) for each in outcome] == [bool, ReplyError, ProtocolError, int]
 
 

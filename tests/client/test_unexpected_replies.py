@@ -94,7 +94,9 @@ def test_tasks_take_no_stray_answer(gossip: Gossip) -> None:
     asyncio.run(main())
 
 
-def test_a_call_that_is_interrupted_leaves_the_client_as_it_was(redis_server: Redis, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_call_that_is_interrupted_leaves_the_client_as_it_was(
+    redis_server: Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Ctrl-C between request and answer: the answer is read by nobody, and the only place of the pool is free again."""
     receive = socket.socket.recv
     interrupts = iter([False, True])

@@ -26,7 +26,9 @@ from tests.scale import scaled
 
 CONTROL, BULK = Stream.CONTROL, Stream.BULK
 
-sizes = st.sampled_from([0, 1, 100, MAX_PART_BYTES - 1, MAX_PART_BYTES, MAX_PART_BYTES + 1, 2 * MAX_PART_BYTES, 600_000])
+sizes = st.sampled_from(
+    [0, 1, 100, MAX_PART_BYTES - 1, MAX_PART_BYTES, MAX_PART_BYTES + 1, 2 * MAX_PART_BYTES, 600_000]
+)
 payloads = st.lists(st.tuples(st.integers(0, 255), st.sampled_from(list(Stream)), sizes), max_size=6)
 
 
@@ -41,7 +43,9 @@ def frame(data: bytes, stream: int = BULK, more: bool = False, kind: int = 2, gr
 
 @settings(max_examples=40, deadline=None)
 @given(payloads, st.lists(st.integers(0, 1 << 22), max_size=5), st.sampled_from([1, 70_000, 1 << 20]))
-def test_payloads_arrive_whole_and_in_order(wanted: list[tuple[int, Stream, int]], places: list[int], room: int) -> None:
+def test_payloads_arrive_whole_and_in_order(
+    wanted: list[tuple[int, Stream, int]], places: list[int], room: int
+) -> None:
     """Whatever the sizes, the pieces on the way, and how much is taken at a time: each stream delivers what was queued, in order."""
     sender = FrameSender(group=7, max_control_bytes=MAX_PAYLOAD_BYTES)
     contents = [(kind, stream, bytes([number]) * size) for number, (kind, stream, size) in enumerate(wanted)]
@@ -102,7 +106,13 @@ def test_a_sender_with_one_queue_is_caught() -> None:
 
 def test_a_bulk_payload_goes_on_after_being_overtaken() -> None:
     """Frames of the two streams may alternate; each payload is put together from its own."""
-    data = frame(b"a", more=True) + frame(b"x", CONTROL, more=True) + frame(b"b", more=True) + frame(b"y", CONTROL) + frame(b"c")
+    data = (
+        frame(b"a", more=True)
+        + frame(b"x", CONTROL, more=True)
+        + frame(b"b", more=True)
+        + frame(b"y", CONTROL)
+        + frame(b"c")
+    )
     assert [payload.data for payload in decode([data])] == [b"xy", b"abc"]
 
 

@@ -28,7 +28,17 @@ SECRET = b"a secret of the cluster"
 
 def hello(name: str, **changes: object) -> Hello:
     number = int(name[1:])
-    own = Hello(PROTOCOL_VERSION, b"c" * 16, name, 100 + number, 7, 0, f"h:{number}", f"h:10{number}", bytes([number]) * NONCE_BYTES)
+    own = Hello(
+        PROTOCOL_VERSION,
+        b"c" * 16,
+        name,
+        100 + number,
+        7,
+        0,
+        f"h:{number}",
+        f"h:10{number}",
+        bytes([number]) * NONCE_BYTES,
+    )
     return msgspec.structs.replace(own, **changes)
 
 
@@ -37,12 +47,17 @@ def admit_all(_: Hello) -> str | None:
 
 
 def dialer(
-    own: Hello | None = None, secret: bytes = SECRET, dialed: str = "n2", admit: Callable[[Hello], str | None] = admit_all
+    own: Hello | None = None,
+    secret: bytes = SECRET,
+    dialed: str = "n2",
+    admit: Callable[[Hello], str | None] = admit_all,
 ) -> Handshake:
     return Handshake(own or hello("n1"), secret, dialed, admit)
 
 
-def acceptor(own: Hello | None = None, secret: bytes = SECRET, admit: Callable[[Hello], str | None] = admit_all) -> Handshake:
+def acceptor(
+    own: Hello | None = None, secret: bytes = SECRET, admit: Callable[[Hello], str | None] = admit_all
+) -> Handshake:
     return Handshake(own or hello("n2"), secret, None, admit)
 
 
@@ -144,7 +159,9 @@ def test_a_recorded_handshake_is_of_no_use() -> None:
     assert "the proof is wrong" in str(later.refusal)
 
 
-@pytest.mark.parametrize("field", ["cluster_id", "node", "incarnation", "boot", "client_address", "peer_address", "nonce"])
+@pytest.mark.parametrize(
+    "field", ["cluster_id", "node", "incarnation", "boot", "client_address", "peer_address", "nonce"]
+)
 def test_the_proof_covers_every_fact(field: str) -> None:
     """A Hello that was changed on the way makes the proof wrong."""
     changed: dict[str, object] = {
@@ -208,7 +225,9 @@ def test_nothing_is_taken_after_the_end() -> None:
     assert "expected nothing" in str(other.refusal)
 
 
-@pytest.mark.parametrize("said", [Refuse("\x1b[2J\nforged"), hello("n1", node="\x1b[2J\n", protocol=PROTOCOL_VERSION + 1)])
+@pytest.mark.parametrize(
+    "said", [Refuse("\x1b[2J\nforged"), hello("n1", node="\x1b[2J\n", protocol=PROTOCOL_VERSION + 1)]
+)
 def test_what_a_stranger_says_controls_no_terminal(said: object) -> None:
     """It is logged before he has proved anything."""
     side = acceptor()

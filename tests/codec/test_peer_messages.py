@@ -69,7 +69,11 @@ VALUES: list[tuple[int, Stream, Value]] = [
     (2, Stream.CONTROL, PreVoteResponse(*ENVELOPE, 4, True, 7)),
     (3, Stream.CONTROL, Vote(*ENVELOPE, 10, 3)),
     (4, Stream.CONTROL, VoteResponse(*ENVELOPE, False)),
-    (5, Stream.BULK, Append(*ENVELOPE, 8, 2, (Entry(9, 3, EntryKind.BATCH, b"\0\xff" * 99), Entry(10, 3, EntryKind.NOOP, b"")), 8)),
+    (
+        5,
+        Stream.BULK,
+        Append(*ENVELOPE, 8, 2, (Entry(9, 3, EntryKind.BATCH, b"\0\xff" * 99), Entry(10, 3, EntryKind.NOOP, b"")), 8),
+    ),
     (6, Stream.CONTROL, AppendResponse(*ENVELOPE, 10)),
     (7, Stream.CONTROL, AppendRejected(*ENVELOPE, 10, 8, 2, 12)),
     (8, Stream.CONTROL, Heartbeat(*ENVELOPE, 10, 5)),

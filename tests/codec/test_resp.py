@@ -424,7 +424,11 @@ WIRE: list[tuple[Reply, bytes, bytes]] = [
     (b"a\r\nb", b"$4\r\na\r\nb\r\n", b"$4\r\na\r\nb\r\n"),
     ([], b"*0\r\n", b"*0\r\n"),
     ([1, [b"x", None]], b"*2\r\n:1\r\n*2\r\n$1\r\nx\r\n$-1\r\n", b"*2\r\n:1\r\n*2\r\n$1\r\nx\r\n_\r\n"),
-    ({b"k": [1], b"l": True}, b"*4\r\n$1\r\nk\r\n*1\r\n:1\r\n$1\r\nl\r\n:1\r\n", b"%2\r\n$1\r\nk\r\n*1\r\n:1\r\n$1\r\nl\r\n#t\r\n"),
+    (
+        {b"k": [1], b"l": True},
+        b"*4\r\n$1\r\nk\r\n*1\r\n:1\r\n$1\r\nl\r\n:1\r\n",
+        b"%2\r\n$1\r\nk\r\n*1\r\n:1\r\n$1\r\nl\r\n#t\r\n",
+    ),
     ({}, b"*0\r\n", b"%0\r\n"),
     (NO_ARRAY, b"*-1\r\n", b"_\r\n"),
     (SetReply([b"m", 1]), b"*2\r\n$1\r\nm\r\n:1\r\n", b"~2\r\n$1\r\nm\r\n:1\r\n"),
@@ -569,7 +573,9 @@ passed_arguments = arguments | st.sampled_from([LOOKS_LIKE_A_REQUEST, *(b"x" * s
 )
 @example([(LOOKS_LIKE_A_REQUEST, 300)], [], 1)
 @example([(LOOKS_LIKE_A_REQUEST * 500, 1)], [100, 200], 1)
-def test_what_is_passed_over_ends_where_it_would_have(parts: list[tuple[bytes, int]], places: list[int], most: int) -> None:
+def test_what_is_passed_over_ends_where_it_would_have(
+    parts: list[tuple[bytes, int]], places: list[int], most: int
+) -> None:
     """An unwanted request is found whole or not at all, and nothing in it is taken for another."""
     unwanted = [UNWANTED, *(argument for argument, times in parts for _ in range(times))]
     wanted = [b"MSET", *unwanted[1:]]
@@ -617,7 +623,9 @@ def test_it_is_asked_early_and_seldom_whether_a_long_request_is_wanted(shape: st
     name, size = asked[-1]
     assert name == request[0]
     assert 0.6 < size / sum(map(len, request)) < 1.1
-    assert [found for at in range(64_000, len(data), 1_000) for found in parser.feed(data[at : at + 1_000])] == [request]
+    assert [found for at in range(64_000, len(data), 1_000) for found in parser.feed(data[at : at + 1_000])] == [
+        request
+    ]
     assert len(asked) < 10
 
 
@@ -629,7 +637,9 @@ def test_no_request_is_taken_for_larger_than_any_may_be() -> None:
     assert [len(found) for piece in cut(data, [70_000]) for found in parser.feed(piece)] == [2_005]
 
 
-@pytest.mark.parametrize("wrong", [b"$3\r\nabcd\r\n", b"$03\r\nabc\r\n", b"$3\nabc\r\n", b"$\r\n\r\n", b":1\r\n", b"$5000\r\n"])
+@pytest.mark.parametrize(
+    "wrong", [b"$3\r\nabcd\r\n", b"$03\r\nabc\r\n", b"$3\nabc\r\n", b"$\r\n\r\n", b":1\r\n", b"$5000\r\n"]
+)
 def test_what_is_passed_over_has_to_be_the_protocol(wrong: bytes) -> None:
     """The error is that of a request which is wanted."""
     tiny = b"$1\r\nx\r\n" * 300

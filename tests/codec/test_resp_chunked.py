@@ -24,7 +24,9 @@ def taken(wanted: list[Reply], protocol: int) -> list[bytes]:
 
 @settings(max_examples=scaled(100), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.lists(replies, max_size=8), st.sampled_from([2, 3]), st.integers(1, 12))
-def test_the_pieces_are_the_replies(monkeypatch: pytest.MonkeyPatch, wanted: list[Reply], protocol: int, size: int) -> None:
+def test_the_pieces_are_the_replies(
+    monkeypatch: pytest.MonkeyPatch, wanted: list[Reply], protocol: int, size: int
+) -> None:
     """However replies are cut into pieces, these are together what they are when encoded at once."""
     monkeypatch.setattr(resp_chunked, "PIECE_VALUES", size)
     assert b"".join(taken(wanted, protocol)) == encode_replies(wanted, protocol)
@@ -53,7 +55,9 @@ LONG: dict[str, Reply] = {
 def test_no_piece_is_long(kind: str, protocol: int) -> None:
     """No piece has many more values than a piece may have, however the reply is made; and the replies are left as they were."""
     made = taken([LONG[kind]], protocol)
-    assert max(piece.count(b"\r\n") for piece in made) <= 6 * PIECE_VALUES  # a value has up to two lines, and the arrays have theirs
+    assert (
+        max(piece.count(b"\r\n") for piece in made) <= 6 * PIECE_VALUES
+    )  # a value has up to two lines, and the arrays have theirs
     assert b"".join(made) == encode_replies([LONG[kind]], protocol)
 
 

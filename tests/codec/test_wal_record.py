@@ -74,7 +74,13 @@ def test_a_group_is_read_back_as_it_was_written(written: list[Record], offset: i
     group = encode_group(SEGMENT, offset, HEAD, written)
     head = decode_head(SEGMENT, offset, group.data)
     assert head is not None
-    assert (head.number, head.commit, head.previous, head.last, head.count) == (5, 8, 0xDEADBEEF, EntryId(12, 4), len(written))
+    assert (head.number, head.commit, head.previous, head.last, head.count) == (
+        5,
+        8,
+        0xDEADBEEF,
+        EntryId(12, 4),
+        len(written),
+    )
     located, checksum, damage = decode_group(SEGMENT, offset, head, group.data)
     assert damage is None
     assert checksum == group.checksum
@@ -86,7 +92,11 @@ def test_a_group_is_read_back_as_it_was_written(written: list[Record], offset: i
         at = found.offset - offset
         header = decode_record_header(SEGMENT, found.offset, group.data[at : at + RECORD_BYTES])
         assert header is not None
-        assert (header.index, header.term, header.length) == (found.record.index, found.record.term, len(found.record.payload))
+        assert (header.index, header.term, header.length) == (
+            found.record.index,
+            found.record.term,
+            len(found.record.payload),
+        )
 
 
 @settings(max_examples=60, deadline=None)
@@ -110,7 +120,10 @@ def test_a_group_with_zeroes_in_it_says_so() -> None:
     assert not missing_piece(DATA_OFFSET, head, data)
 
 
-SMALL = [Record(RecordType.ENTRY, 2, 11, 4, b"the eleventh"), Record(RecordType.ENTRY, 2, 12, 4, b"the twelfth, longer")]
+SMALL = [
+    Record(RecordType.ENTRY, 2, 11, 4, b"the eleventh"),
+    Record(RecordType.ENTRY, 2, 12, 4, b"the twelfth, longer"),
+]
 
 
 def test_every_flipped_bit_of_a_group_is_noticed() -> None:
@@ -177,7 +190,12 @@ def test_arbitrary_bytes_are_nothing_and_harm_nothing(data: bytes) -> None:
     assert decode_segment_header(data) is None
     assert decode_head(SEGMENT, DATA_OFFSET, data) is None
     assert decode_record_header(SEGMENT, DATA_OFFSET, data) is None
-    assert decode_group(SEGMENT, DATA_OFFSET, GroupHead(1, 0, 0, EntryId(0, 0), max(0, len(data) - GROUP_BYTES), 3), data)[2] is not None
+    assert (
+        decode_group(SEGMENT, DATA_OFFSET, GroupHead(1, 0, 0, EntryId(0, 0), max(0, len(data) - GROUP_BYTES), 3), data)[
+            2
+        ]
+        is not None
+    )
     assert find_head(SEGMENT, DATA_OFFSET, data, 0) is None
 
 
@@ -228,9 +246,12 @@ def test_what_is_known_of_a_damaged_group_is_right(count: int, first: int, data:
     is what was written, and a term or header that is told is right. With a sound group record it is always told."""
     terms = sorted(data.draw(st.lists(st.integers(1, 3), min_size=count, max_size=count)))
     written = [
-        entry_record(Entry(first + place, term, EntryKind.BATCH, data.draw(st.binary(max_size=90)))) for place, term in enumerate(terms)
+        entry_record(Entry(first + place, term, EntryKind.BATCH, data.draw(st.binary(max_size=90))))
+        for place, term in enumerate(terms)
     ]
-    group = encode_group(SEGMENT, DATA_OFFSET, GroupHead(5, 8, 1, EntryId(written[-1].index, written[-1].term)), written)
+    group = encode_group(
+        SEGMENT, DATA_OFFSET, GroupHead(5, 8, 1, EntryId(written[-1].index, written[-1].term)), written
+    )
     head = decode_head(SEGMENT, DATA_OFFSET, group.data)
     assert head is not None
     damaged = bytearray(group.data)
@@ -253,7 +274,9 @@ def test_what_is_known_of_a_damaged_group_is_right(count: int, first: int, data:
 
 @settings(max_examples=scaled(200), deadline=None)
 @given(records, st.data())
-def test_a_damaged_group_of_any_records_is_surveyed_without_an_error(written: list[Record], data: st.DataObject) -> None:
+def test_a_damaged_group_of_any_records_is_surveyed_without_an_error(
+    written: list[Record], data: st.DataObject
+) -> None:
     """Entries that jump, as where a group overwrites its own, may leave it open what was lost; a record that is told as sound is one
     that was written."""
     damaged, head = _group(written)
@@ -269,7 +292,9 @@ def test_a_damaged_group_of_any_records_is_surveyed_without_an_error(written: li
 
 @settings(max_examples=scaled(60), deadline=None)
 @given(records, offsets, st.integers(0, 5000))
-def test_the_records_behind_a_lost_group_record_tell_their_indexes(written: list[Record], offset: int, behind: int) -> None:
+def test_the_records_behind_a_lost_group_record_tell_their_indexes(
+    written: list[Record], offset: int, behind: int
+) -> None:
     """Also the last one, whose payload may be zeroes, as is all that follows in a segment."""
     data = encode_group(SEGMENT, offset, HEAD, written).data
     found = largest_index(SEGMENT, offset, bytes(GROUP_BYTES) + data[GROUP_BYTES:] + bytes(behind))

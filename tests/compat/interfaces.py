@@ -21,10 +21,17 @@ def command_line_facts(command, path="raftkv"):
         yield from (f"{path}: argument {place} accepts {choice}" for choice in getattr(argument.type, "choices", ()))
     for option in (one for one in command.params if isinstance(one, click.Option)):
         variables = [option.envvar] if isinstance(option.envvar, str) else option.envvar or []
-        facts = ["is a switch" if option.is_flag else "takes a value", *(["can be repeated"] if option.multiple else [])]
-        facts += [f"reads {name}" for name in variables] + [f"accepts {choice}" for choice in getattr(option.type, "choices", ())]
+        facts = [
+            "is a switch" if option.is_flag else "takes a value",
+            *(["can be repeated"] if option.multiple else []),
+        ]
+        facts += [f"reads {name}" for name in variables] + [
+            f"accepts {choice}" for choice in getattr(option.type, "choices", ())
+        ]
         facts += [] if option.required else ["is optional"]
-        if isinstance(option.default, str | int | float) and not option.is_flag and "--jobs" not in option.opts:  # one for each processor
+        if (
+            isinstance(option.default, str | int | float) and not option.is_flag and "--jobs" not in option.opts
+        ):  # one for each processor
             facts.append(f"defaults to {option.default}")
         yield from (f"{path} {flag} {fact}" for flag in (*option.opts, *option.secondary_opts) for fact in facts)
     for name in getattr(command, "commands", ()):
@@ -56,7 +63,10 @@ def _type_fields(kind, path):
             name = f"{path}[{place}]" if getattr(kind, "array_like", False) else f"{path}.{field.encode_name}"
             yield name
             yield from _type_fields(field.type, name)
-    for part in (*getattr(kind, "types", ()), *(getattr(kind, name) for name in ("item_type", "value_type") if hasattr(kind, name))):
+    for part in (
+        *getattr(kind, "types", ()),
+        *(getattr(kind, name) for name in ("item_type", "value_type") if hasattr(kind, name)),
+    ):
         yield from _type_fields(part, path)
 
 
@@ -82,7 +92,10 @@ def running_facts(main, directory):
         for node in nodes.values():
             node.wait_until_serving()
             call(node.client, "SET key value EX 1000", "GET key")
-        wait_until("the nodes' reports", lambda: all(row["digest"] for node in nodes.values() for row in node.status()["nodes"]))
+        wait_until(
+            "the nodes' reports",
+            lambda: all(row["digest"] for node in nodes.values() for row in node.status()["nodes"]),
+        )
         for node in nodes.values():
             yield from _redis_facts(node)
             yield from _http_facts(node)
@@ -107,7 +120,16 @@ def _json_facts(main, command, arguments):
 
 
 def _exit_codes(main, server):
-    for command in ("get key", "get absent", "set key 1 --nx", "set absent 1 --xx", "incr key", "del absent", "get", "member remove n9"):
+    for command in (
+        "get key",
+        "get absent",
+        "set key 1 --nx",
+        "set absent 1 --xx",
+        "incr key",
+        "del absent",
+        "get",
+        "member remove n9",
+    ):
         yield f"exit code of {command}: {CliRunner().invoke(main, f'{command} {server}').exit_code}"
     for command in ("--version", "--help", "nonsense", "node", "config check"):
         yield f"exit code of {command}: {CliRunner().invoke(main, command).exit_code}"
@@ -115,14 +137,18 @@ def _exit_codes(main, server):
 
 
 def _redis_facts(node):
-    commands, info, settings, hello, client = call(node.client, "COMMAND", "INFO everything", "CONFIG GET *", "HELLO 2", "CLIENT INFO")
+    commands, info, settings, hello, client = call(
+        node.client, "COMMAND", "INFO everything", "CONFIG GET *", "HELLO 2", "CLIENT INFO"
+    )
     for command in commands:
         yield from (f"command {one[0].decode()} with keys {one[3:6]}" for one in (command, *command[9]))
     section = ""
     for line in info.decode().splitlines():
         if line.startswith("#"):
             section = line[2:]
-        elif line and not line.startswith(("cmdstat_", "errorstat_", "latency_percentiles_")):  # these depend on what was called
+        elif line and not line.startswith(
+            ("cmdstat_", "errorstat_", "latency_percentiles_")
+        ):  # these depend on what was called
             name, _, value = line.partition(":")
             yield f"INFO {section} {name}"
             yield from (f"INFO {section} {name} {part}" for part in re.findall(r"(?:^|,)(\w+)=", value))

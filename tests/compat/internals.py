@@ -43,7 +43,10 @@ class StateMachine:
     def apply_batch(self, index, term, payload):
         """For each session batch: its session, its first sequence number, why it was rejected, and the encoded replies."""
         groups = self._machine.apply(index, term, payload).groups
-        return [(group.session, group.first, group.problem, [encode_replies([reply]) for reply in group.replies]) for group in groups]
+        return [
+            (group.session, group.first, group.problem, [encode_replies([reply]) for reply in group.replies])
+            for group in groups
+        ]
 
     def apply_other(self, index, term, configuration):
         """Apply a configuration, or a no-op if it is None."""

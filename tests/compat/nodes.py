@@ -75,11 +75,34 @@ class NodeProcess:
 
     def start(self, *options, release=None):
         """Start the node, from `release` if one is given. Returns at once."""
-        places = ["--name", self.name, "--data-dir", self.data_dir, "--client", self.client, "--peer", self.peer, "--admin", self.admin]
-        command = [sys.executable, "-m", "raftkv", "node", *places, "--log-format", "json", "--stop-at-end-of-input", *options]
+        places = [
+            "--name",
+            self.name,
+            "--data-dir",
+            self.data_dir,
+            "--client",
+            self.client,
+            "--peer",
+            self.peer,
+            "--admin",
+            self.admin,
+        ]
+        command = [
+            sys.executable,
+            "-m",
+            "raftkv",
+            "node",
+            *places,
+            "--log-format",
+            "json",
+            "--stop-at-end-of-input",
+            *options,
+        ]
         with self.log_path.open("ab") as log:
             source = release.options() if release else {}
-            self.process = subprocess.Popen(list(map(str, command)), stdin=subprocess.PIPE, stdout=log, stderr=log, **source)
+            self.process = subprocess.Popen(
+                list(map(str, command)), stdin=subprocess.PIPE, stdout=log, stderr=log, **source
+            )
 
     def start_alone(self, *options):
         """Start the node as a cluster of one, and wait until it serves."""
@@ -121,10 +144,16 @@ class NodeProcess:
 
     def events(self):
         """Everything that the node has logged, over all its starts."""
-        return [json.loads(line) for line in self.log_path.read_text().splitlines() if line.startswith("{") and line.endswith("}")]
+        return [
+            json.loads(line)
+            for line in self.log_path.read_text().splitlines()
+            if line.startswith("{") and line.endswith("}")
+        ]
 
 
 def command_line(*arguments):
     """Run `raftkv` with these arguments; the completed process."""
     command = [sys.executable, "-m", "raftkv", *map(str, arguments)]
-    return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+    return subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=DEADLINE_S, check=False
+    )

@@ -76,5 +76,12 @@ def host_class(library):
 
 def batteries():
     """One consumer of each kind that holds data."""
-    kinds = (syncobj.ReplCounter, syncobj.ReplDict, syncobj.ReplList, syncobj.ReplSet, syncobj.ReplQueue, syncobj.ReplPriorityQueue)
+    kinds = (
+        syncobj.ReplCounter,
+        syncobj.ReplDict,
+        syncobj.ReplList,
+        syncobj.ReplSet,
+        syncobj.ReplQueue,
+        syncobj.ReplPriorityQueue,
+    )
     return [kind() for kind in kinds]

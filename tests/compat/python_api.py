@@ -53,7 +53,11 @@ def members(value):
     for base in own:
         found |= dict.fromkeys(name for name in _assigned(vars(base).get("__init__")) if not name.startswith("_"))
         for name in vars(base):
-            if not name.startswith("_") or name in _PROTOCOLS or (is_syncobj and not name.startswith(("__", "_SyncObj__"))):
+            if (
+                not name.startswith("_")
+                or name in _PROTOCOLS
+                or (is_syncobj and not name.startswith(("__", "_SyncObj__")))
+            ):
                 found[name] = describe(getattr(value, name, None))
     return found
 
@@ -79,7 +83,11 @@ def breaks(old, new):
         elif default is not None and default != now[2]:
             findings.append(f"the default of {name} was {default}, is {now[2]}")
     added = [one for one in new["parameters"] if one not in matched]
-    return findings + [f"the new parameter {name} is required" for name, kind, default in added if not default and kind not in _VARIADIC]
+    return findings + [
+        f"the new parameter {name} is required"
+        for name, kind, default in added
+        if not default and kind not in _VARIADIC
+    ]
 
 
 def _counterpart(place, name, kind, parameters):

@@ -26,7 +26,11 @@ class Step(msgspec.Struct, array_like=True):
 
 def abridged(encoded_reply):
     """An encoded reply as it is recorded: its hash, if it is long."""
-    return encoded_reply if len(encoded_reply) <= _LONGEST_REPLY_BYTES else b"sha256:" + hashlib.sha256(encoded_reply).digest()
+    return (
+        encoded_reply
+        if len(encoded_reply) <= _LONGEST_REPLY_BYTES
+        else b"sha256:" + hashlib.sha256(encoded_reply).digest()
+    )
 
 
 def save_log(path, steps):

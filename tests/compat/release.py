@@ -22,9 +22,13 @@ class Release:
 
     def __init__(self, tree):
         try:
-            archive = subprocess.run(["git", "archive", COMMIT], cwd=ROOT, capture_output=True, check=True, timeout=60).stdout
+            archive = subprocess.run(
+                ["git", "archive", COMMIT], cwd=ROOT, capture_output=True, check=True, timeout=60
+            ).stdout
         except (OSError, subprocess.CalledProcessError) as error:
-            raise HistoryMissing(f"commit {COMMIT} is not in this checkout; run `git fetch --unshallow` in a clone") from error
+            raise HistoryMissing(
+                f"commit {COMMIT} is not in this checkout; run `git fetch --unshallow` in a clone"
+            ) from error
         self.tree = Path(tree)
         unpack(archive, self.tree)
         (self.tree / "cli").rename(self.tree / "raftkv_cli")

@@ -37,7 +37,14 @@ def test_import_paths_still_lead_to_the_same_objects():
 
 def test_classes_keep_their_bases():
     """An `except` clause or an `isinstance` check matches what it matched."""
-    check([f"{path} derives from {base}" for path, bases in API["bases"] for base in bases if not issubclass(resolve(path), resolve(base))])
+    check(
+        [
+            f"{path} derives from {base}"
+            for path, bases in API["bases"]
+            for base in bases
+            if not issubclass(resolve(path), resolve(base))
+        ]
+    )
 
 
 def test_methods_attributes_and_parameters_remain():
@@ -83,7 +90,9 @@ def test_make_targets_extras_and_entry_points_remain():
 
 def test_json_reports_keep_their_fields():
     """Also fields that only a long or a failed run prints."""
-    check_facts("types", interfaces.type_facts({command: resolve(path) for command, path in internals.JSON_TYPES.items()}))
+    check_facts(
+        "types", interfaces.type_facts({command: resolve(path) for command, path in internals.JSON_TYPES.items()})
+    )
 
 
 @pytest.mark.long

@@ -21,9 +21,13 @@ def test_recorded_log_gives_the_same_replies_and_digests(name):
             replies = [abridged(reply) for group in groups for reply in group[3]]
             recorded = [reply for group in step.groups for reply in group[3]]
             for number, (reply, expected) in enumerate(zip(replies, recorded, strict=True)):
-                assert reply == expected, f"entry {index}, command {number} {step.requests[number : number + 1]} of {step.requests}"
+                assert reply == expected, (
+                    f"entry {index}, command {number} {step.requests[number : number + 1]} of {step.requests}"
+                )
         else:
             machine.apply_other(index, step.term, step.payload)
-        assert machine.digest == step.digest, f"entry {index} has the same replies but writes other rows: {step.requests}"
+        assert machine.digest == step.digest, (
+            f"entry {index} has the same replies but writes other rows: {step.requests}"
+        )
         if index % RESTART_EVERY == 0:
             machine.restart()

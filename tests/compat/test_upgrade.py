@@ -32,15 +32,27 @@ class LoadedCluster:
 
     def __init__(self, stack, directory, release):
         self.nodes = [stack.enter_context(NodeProcess(directory, name)) for name in ("n1", "n2", "n3")]
-        self._options = ("--cluster", ",".join(f"{node.name}={node.peer}" for node in self.nodes), "--compact-entries", COMPACT_ENTRIES)
+        self._options = (
+            "--cluster",
+            ",".join(f"{node.name}={node.peer}" for node in self.nodes),
+            "--compact-entries",
+            COMPACT_ENTRIES,
+        )
         for node in self.nodes:
             node.start(*self._options, release=release)
         for node in self.nodes:
             node.wait_until_serving()
         self._output = directory / "load.jsonl"
-        command = [sys.executable, "-m", "tests.compat.old.load", "raftkv://" + ",".join(node.client for node in self.nodes)]
+        command = [
+            sys.executable,
+            "-m",
+            "tests.compat.old.load",
+            "raftkv://" + ",".join(node.client for node in self.nodes),
+        ]
         with self._output.open("wb") as output:
-            self._load = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, **release.options()))
+            self._load = stack.enter_context(
+                subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, **release.options())
+            )
         stack.callback(self._load.kill)
         self.run_load()
 
@@ -84,9 +96,14 @@ class LoadedCluster:
         for node in self.nodes:
             node.wait_until_serving()
             assert call(node.client, "READONLY", "LRANGE numbers 0 -1", "GET count")[1:] == written
-        wait_until("equal digests", lambda: len({(row["applied"], row["digest"]) for row in map(NodeProcess.own_status, self.nodes)}) == 1)
+        wait_until(
+            "equal digests",
+            lambda: len({(row["applied"], row["digest"]) for row in map(NodeProcess.own_status, self.nodes)}) == 1,
+        )
         # A node reports a digest that differs, and its own quarantine, as errors.
-        assert [event for node in self.nodes for event in node.events() if event["level"] in ("error", "critical")] == []
+        assert [
+            event for node in self.nodes for event in node.events() if event["level"] in ("error", "critical")
+        ] == []
 
 
 @pytest.fixture
@@ -140,4 +157,7 @@ def test_an_upgrade_with_the_version_held_is_rolled_back(cluster, release):
     cluster.start(third, release=release)
     cluster.run_load()
     cluster.finish()
-    assert [node.name for node in cluster.nodes for event in node.events() if event["event"] == "state_lost"] == ["n1", "n2"]
+    assert [node.name for node in cluster.nodes for event in node.events() if event["event"] == "state_lost"] == [
+        "n1",
+        "n2",
+    ]

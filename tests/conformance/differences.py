@@ -34,7 +34,9 @@ def _within(tolerance: int) -> Rule:
 
 
 def _in_any_order(expected: Wire, got: Wire) -> bool:
-    return expected.kind == got.kind and sorted(item.raw for item in expected.items) == sorted(item.raw for item in got.items)
+    return expected.kind == got.kind and sorted(item.raw for item in expected.items) == sorted(
+        item.raw for item in got.items
+    )
 
 
 def _pairs_in_any_order(expected: Wire, got: Wire) -> bool:
@@ -125,7 +127,9 @@ IN_TRANSACTIONS: Final = {"dbsize": _NO_COUNT, "keys": _NO_VISIT, "scan": _NO_VI
 COUNTS_AS_CHANGE: Final = ("flushall", "flushdb")
 """In raftkv they change also those keys that were not there, for whoever watches them: not sent while somebody watches."""
 
-_OF_THE_NODE: Final = "tells of the node, or changes what it does: tests/router/commands/test_dispatch_against_redis.py compares it"
+_OF_THE_NODE: Final = (
+    "tells of the node, or changes what it does: tests/router/commands/test_dispatch_against_redis.py compares it"
+)
 _MESSAGES: Final = "other connections are told, and the count is of one node: tests/router/test_two_clients_against_redis.py compares it"
 _SCRIPTS: Final = "few are known: tests/router/commands/test_transactions_against_redis.py and tests/kv/commands/test_known_scripts_against_redis.py"
 
@@ -140,7 +144,10 @@ NOT_SENT: Final[dict[str, str]] = {
         "monitor readonly readwrite replicaof role save shutdown slaveof slowlog time wait",
         reason=_OF_THE_NODE,
     ),
-    **_each("psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe", reason=_MESSAGES),
+    **_each(
+        "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
+        reason=_MESSAGES,
+    ),
     **_each("eval evalsha script", reason=_SCRIPTS),
     **_each("delex digest", reason="newer than the Redis that judges: tests/kv/commands/test_strings.py"),
     **_each(
@@ -188,7 +195,9 @@ def agree(request: Request, expected: Wire, got: Wire, *, inside: bool = False) 
     name = name_of(request)
     if inside and name in IN_TRANSACTIONS and not expected.is_error:
         return got.raw == IN_TRANSACTIONS[name]
-    if expected.is_error and got.is_error:  # those of writes are part of the state, which is text: what is none is marked so
+    if (
+        expected.is_error and got.is_error
+    ):  # those of writes are part of the state, which is text: what is none is marked so
         return expected.raw.decode(errors="replace") == got.raw.decode(errors="replace")
     rule = RULES.get(name)
     if rule is None or expected.is_error or got.is_error or expected.raw == got.raw:
@@ -204,7 +213,9 @@ def corrections(request: Request, expected: Wire, got: Wire) -> list[list[bytes]
         case "spop":
             theirs = [item.data for item in expected.items or (expected,)]
             ours = [item.data for item in got.items or (got,)]
-            return [[b"sadd", request[1], *theirs], [b"srem", request[1], *ours]] if sorted(theirs) != sorted(ours) else []
+            return (
+                [[b"sadd", request[1], *theirs], [b"srem", request[1], *ours]] if sorted(theirs) != sorted(ours) else []
+            )
         case "incrbyfloat":
             return [[b"set", request[1], got.data, b"keepttl"]]
         case _:

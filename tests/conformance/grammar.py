@@ -147,7 +147,9 @@ def arguments_of(docs: object) -> dict[str, tuple[Argument, ...]]:
             found[name] = tuple(map(described, arguments))
         if "subcommands" in fields:
             inner = arguments_of(fields["subcommands"])
-            blocks = [Argument(each, "block", each.partition("|")[2].encode(), (), told) for each, told in inner.items()]
+            blocks = [
+                Argument(each, "block", each.partition("|")[2].encode(), (), told) for each, told in inner.items()
+            ]
             found[name] = (Argument("subcommand", "oneof", arguments=tuple(blocks)),)
     return found
 

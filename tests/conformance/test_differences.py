@@ -78,9 +78,25 @@ def test_what_is_refused_inside_of_a_transaction_is_refused_there_only() -> None
 
 def test_what_redis_leaves_to_chance_is_not_asked() -> None:
     """Times out of its clock, sets as they lie, what it forgets at leisure, what overflows in C; else these commands are asked."""
-    timed = ("xadd k * f v", "XADD k maxlen ~ 5 1-1 f v", "xtrim k minid ~ 5", "sort k BY x", "set k v exat 1", "hscan k -7", "scan 5")
+    timed = (
+        "xadd k * f v",
+        "XADD k maxlen ~ 5 1-1 f v",
+        "xtrim k minid ~ 5",
+        "sort k BY x",
+        "set k v exat 1",
+        "hscan k -7",
+        "scan 5",
+    )
     chance = (*timed, "bitfield k OVERFLOW SAT set i8 0 -9223372036854775808")
-    certain = ("xadd k 5-* f v", "xtrim k maxlen 5", "sort k", "sort k alpha get y", "set k v exat 5000000000", "get *", "hscan k 0")
+    certain = (
+        "xadd k 5-* f v",
+        "xtrim k maxlen 5",
+        "sort k",
+        "sort k alpha get y",
+        "set k v exat 5000000000",
+        "get *",
+        "hscan k 0",
+    )
     assert [is_of_chance(request.encode().split()) for request in (*chance, *certain)] == [True] * 8 + [False] * 7
 
 
@@ -88,8 +104,12 @@ def test_redis_is_made_to_have_drawn_the_same() -> None:
     """What it has drawn goes back, and what raftkv has drawn goes away; of numbers, raftkv's is set."""
     assert corrections([b"spop", b"k"], wire("$1|a"), wire("$1|b")) == [[b"sadd", b"k", b"a"], [b"srem", b"k", b"b"]]
     assert corrections([b"spop", b"k", b"2"], wire("*2|$1|a|$1|b"), wire("*2|$1|b|$1|a")) == []
-    assert corrections([b"incrbyfloat", b"k", b"1"], wire("$1|1"), wire("$3|1.5")) == [[b"set", b"k", b"1.5", b"keepttl"]]
-    assert corrections([b"hincrbyfloat", b"h", b"f", b"1"], wire("$1|1"), wire("$3|1.5")) == [[b"hset", b"h", b"f", b"1.5"]]
+    assert corrections([b"incrbyfloat", b"k", b"1"], wire("$1|1"), wire("$3|1.5")) == [
+        [b"set", b"k", b"1.5", b"keepttl"]
+    ]
+    assert corrections([b"hincrbyfloat", b"h", b"f", b"1"], wire("$1|1"), wire("$3|1.5")) == [
+        [b"hset", b"h", b"f", b"1.5"]
+    ]
 
 
 def test_a_reply_is_complete_or_none() -> None:

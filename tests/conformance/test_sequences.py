@@ -20,13 +20,24 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from raftkv.kv.commands.table import SPECS
-from tests.conformance.differences import CORRECTED, COUNTS_AS_CHANGE, IN_TRANSACTIONS, NOT_SENT, RULES, agree, corrections, name_of
+from tests.conformance.differences import (
+    CORRECTED,
+    COUNTS_AS_CHANGE,
+    IN_TRANSACTIONS,
+    NOT_SENT,
+    RULES,
+    agree,
+    corrections,
+    name_of,
+)
 from tests.conformance.grammar import Grammar, Words, arguments_of
 from tests.conformance.wire import Wire, WireConnection, connect_tcp, connect_unix
 from tests.e2e.cluster import Cluster
 from tests.kv.redis_server import RedisServer
 
-pytestmark = pytest.mark.skipif(shutil.which("redis-server") is None, reason="redis-server is not installed, and nobody judges")
+pytestmark = pytest.mark.skipif(
+    shutil.which("redis-server") is None, reason="redis-server is not installed, and nobody judges"
+)
 
 SEQUENCES = 15 * int(os.environ.get("RAFTKV_SEQUENCES", "1"))
 CLIENTS = 3

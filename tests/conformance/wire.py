@@ -72,7 +72,9 @@ class WireConnection:
     def __enter__(self) -> WireConnection:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self._socket.close()
 
     def send(self, requests: Sequence[Sequence[bytes]]) -> None:

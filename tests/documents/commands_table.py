@@ -144,7 +144,9 @@ def render() -> str:
         lines += [f"## {title}", ""]
         if specs:
             lines += ["| command | kind | what it does | unlike Redis |", "|---|---|---|---|"]
-            lines += [f"| `{spec.name.upper()}` | {_KINDS[spec.kind]} | {spec.summary} | {spec.differs} |" for spec in specs]
+            lines += [
+                f"| `{spec.name.upper()}` | {_KINDS[spec.kind]} | {spec.summary} | {spec.differs} |" for spec in specs
+            ]
             lines.append("")
         if missing:
             lines += [f"Not there: {_listed(missing)}.", ""]

@@ -43,7 +43,9 @@ def test_the_example_of_a_settings_file_runs_a_node(tmp_path: Path) -> None:
     path.write_bytes(EXAMPLE.read_bytes())
     (tmp_path / "secret").write_text("0123456789abcdef\n")
     result = CliRunner().invoke(main, ["config", "check", "--config", str(path)])
-    assert (result.exit_code, "no problem found: n1 of the cluster raftkv, one of 3" in result.output) == (0, True), result.output
+    assert (result.exit_code, "no problem found: n1 of the cluster raftkv, one of 3" in result.output) == (0, True), (
+        result.output
+    )
 
 
 @pytest.mark.parametrize("words", [("node",), ("cluster", "start"), ("cluster", "ps"), ("status",)], ids=" ".join)

@@ -38,7 +38,9 @@ class Cluster:
         self.wait_for_leader()
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         if sys.platform != "win32":
             for name in self.running():
                 self.process(name).signal(signal.SIGCONT)
@@ -108,7 +110,9 @@ class Cluster:
     def status(self, name: str | None = None) -> ClusterStatus | None:
         """What the node `name`, or the first that answers, knows of the cluster; None while nobody answers."""
         try:
-            return cluster_status(self.address(name) if name else ",".join(map(self.address, self.running())), timeout_s=5.0)
+            return cluster_status(
+                self.address(name) if name else ",".join(map(self.address, self.running())), timeout_s=5.0
+            )
         except (Unreachable, ErrorReply):
             return None
 
@@ -143,7 +147,9 @@ class Cluster:
                 return False
             held = set()
             for name in [node.name for node in status.nodes]:
-                told = self.status(name)  # by itself: what another one remembers of it may be as old as what that one has applied
+                told = self.status(
+                    name
+                )  # by itself: what another one remembers of it may be as old as what that one has applied
                 if told is None or told.node(name).role == "fenced":
                     return False
                 held.add((told.node(name).applied, told.node(name).digest))

@@ -60,7 +60,9 @@ CLUSTERS = pytest.StashKey[list[Cluster]]()
 
 def pytest_configure(config: pytest.Config) -> None:
     """Declare the mark."""
-    config.addinivalue_line("markers", "harmless: the test leaves the nodes of `cluster` as they were, and may share them")
+    config.addinivalue_line(
+        "markers", "harmless: the test leaves the nodes of `cluster` as they were, and may share them"
+    )
 
 
 @pytest.hookimpl(wrapper=True)

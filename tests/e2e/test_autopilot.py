@@ -43,7 +43,8 @@ def test_a_cluster_looks_after_itself(make_cluster: MakeCluster) -> None:
     preferred, dead, other = cluster.followers()
     cluster.kill(preferred)
     cluster.nodes.specs = [
-        replace(spec, extra=(*SHORT, "--leader-priority", "20")) if spec.name == preferred else spec for spec in cluster.nodes.specs
+        replace(spec, extra=(*SHORT, "--leader-priority", "20")) if spec.name == preferred else spec
+        for spec in cluster.nodes.specs
     ]
     cluster.start(preferred)
     cluster.wait(f"{preferred} to lead", lambda: cluster.wait_for_leader() == preferred)

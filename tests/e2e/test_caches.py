@@ -61,7 +61,11 @@ def test_djangos_caches_do_what_they_promise(backend: str, cluster: Cluster) -> 
     cache.set("gone", 1, timeout=0)
     assert cache.get("gone", "nothing") == "nothing"
     cluster.wait("a value to expire", lambda: cache.get("short") is None)
-    assert (cache.incr_version("plain"), cache.get("plain"), cache.get("plain", version=2)) == (2, None, {"a": [1, None, "ü"]})
+    assert (cache.incr_version("plain"), cache.get("plain"), cache.get("plain", version=2)) == (
+        2,
+        None,
+        {"a": [1, None, "ü"]},
+    )
     with override_settings(SESSION_ENGINE="django.contrib.sessions.backends.cache"):
         session = SessionStore()
         session["user"] = 7
@@ -77,14 +81,20 @@ def test_djangos_caches_do_what_they_promise(backend: str, cluster: Cluster) -> 
 @pytest.mark.harmless
 def test_django_redis_gives_more(cluster: Cluster) -> None:
     """Times to live, keys by pattern, locks, sets, hashes, sorted sets, and counters that are made when they are not there."""
-    with override_settings(CACHES={"default": {"BACKEND": DJANGO_REDIS, "LOCATION": url(cluster, "n1"), "KEY_PREFIX": "site"}}):
+    with override_settings(
+        CACHES={"default": {"BACKEND": DJANGO_REDIS, "LOCATION": url(cluster, "n1"), "KEY_PREFIX": "site"}}
+    ):
         cache = caches["default"]
         cache.set("a:1", 1, timeout=100)
         cache.set("a:2", 2, timeout=None)
         cache.set("b", 3, nx=True)
         assert not cache.set("b", 4, nx=True)
         assert (95 < cache.ttl("a:1") <= 100, cache.ttl("a:2"), cache.ttl("nothing")) == (True, None, 0)
-        assert (cache.persist("a:1"), cache.pexpire("a:1", 50_000), cache.expire_at("a:2", int(time.time()) + 50)) == (True, True, True)
+        assert (cache.persist("a:1"), cache.pexpire("a:1", 50_000), cache.expire_at("a:2", int(time.time()) + 50)) == (
+            True,
+            True,
+            True,
+        )
         assert sorted(cache.keys("a:*")) == ["a:1", "a:2"]
         assert sorted(cache.iter_keys("*", itersize=1)) == ["a:1", "a:2", "b"]
         assert cache.delete_pattern("a:*") == 2
@@ -94,8 +104,17 @@ def test_django_redis_gives_more(cluster: Cluster) -> None:
         assert not cache.lock("lock").acquire(blocking=False)
         lock.extend(5)
         lock.release()
-        assert (cache.sadd("set", "x", "y"), cache.smembers("set"), cache.sismember("set", "x")) == (2, {"x", "y"}, True)
-        assert (cache.hset("hash", "f", [1]), cache.hexists("hash", "f"), cache.hkeys("hash"), cache.hlen("hash")) == (1, True, ["f"], 1)
+        assert (cache.sadd("set", "x", "y"), cache.smembers("set"), cache.sismember("set", "x")) == (
+            2,
+            {"x", "y"},
+            True,
+        )
+        assert (cache.hset("hash", "f", [1]), cache.hexists("hash", "f"), cache.hkeys("hash"), cache.hlen("hash")) == (
+            1,
+            True,
+            ["f"],
+            1,
+        )
         assert (cache.zadd("scores", {"ann": 2, "bob": 1}), cache.zrange("scores", 0, -1)) == (2, ["bob", "ann"])
         assert get_redis_connection().ping() is True
         cache.clear()
@@ -157,7 +176,9 @@ def caches_at(cluster: Cluster, node: str) -> list[tuple[Setter, Getter]]:
     """Each of the three caches at a node."""
     found: list[tuple[Setter, Getter]] = []
     for name, backend in (("django", DJANGO), ("django-redis", DJANGO_REDIS)):
-        with override_settings(CACHES={"default": {"BACKEND": backend, "LOCATION": url(cluster, node), "KEY_PREFIX": name}}):
+        with override_settings(
+            CACHES={"default": {"BACKEND": backend, "LOCATION": url(cluster, node), "KEY_PREFIX": name}}
+        ):
             cache = caches["default"]
             found.append((cache.set, cache.get))
     app, of_flask = flask_cache(cluster, node)

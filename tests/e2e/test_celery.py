@@ -24,7 +24,17 @@ ROOT = Path(__file__).parents[2]
 @contextmanager
 def worker(cluster: Cluster, program: str, node: str, directory: Path) -> Iterator[Celery]:
     """A worker at `node`, and what calls its tasks by their names at the node `program`. Leaves no process behind."""
-    command = [sys.executable, "-m", "celery", "-A", "tests.e2e.celery_tasks:APP", "worker", "--pool", "solo", "--without-mingle"]
+    command = [
+        sys.executable,
+        "-m",
+        "celery",
+        "-A",
+        "tests.e2e.celery_tasks:APP",
+        "worker",
+        "--pool",
+        "solo",
+        "--without-mingle",
+    ]
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "TASKS_URL": f"redis://{cluster.address(node)}/0"}
     with (directory / "worker.log").open("wb") as log:
         process = subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT, env=environment, cwd=directory)

@@ -24,8 +24,12 @@ def test_the_examples_of_the_guide_run(cluster: Cluster, tmp_path: Path) -> None
     with cluster.connect(cluster.names[0]) as connection:
         connection.call("FLUSHALL")
     program = tmp_path / "guide.py"
-    program.write_text("\n".join(blocks).replace(NODES, ",".join(map(cluster.address, cluster.names))), encoding="utf-8")
-    ended = subprocess.run([sys.executable, str(program)], capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False)
+    program.write_text(
+        "\n".join(blocks).replace(NODES, ",".join(map(cluster.address, cluster.names))), encoding="utf-8"
+    )
+    ended = subprocess.run(
+        [sys.executable, str(program)], capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False
+    )
     assert ended.returncode == 0, ended.stderr
 
 

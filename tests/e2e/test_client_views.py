@@ -48,7 +48,10 @@ def test_a_session_reads_its_writes_at_any_node_through_kills(cluster: Cluster) 
     call fails, and none sees less than what was written or read before."""
     count = Count(ROUNDS)
     with connect(url(cluster), timeout=30) as client:
-        threads = [threading.Thread(target=write_and_read, args=(client, f"views:{number}", count)) for number in range(THREADS)]
+        threads = [
+            threading.Thread(target=write_and_read, args=(client, f"views:{number}", count))
+            for number in range(THREADS)
+        ]
         for thread in threads:
             thread.start()
         for kill in (1, 2):
@@ -75,7 +78,9 @@ def test_reads_are_spread_and_come_back_to_a_node_that_does(cluster: Cluster) ->
             return {name: gets(cluster, name) - before[name] for name in cluster.names}
 
         even = dict.fromkeys(cluster.names, 30)
-        assert any(served() == even for _ in range(3)), "not even one time of three, though a node that is slow for a moment is passed over"
+        assert any(served() == even for _ in range(3)), (
+            "not even one time of three, though a node that is slow for a moment is passed over"
+        )
         dead = cluster.followers()[0]
         cluster.kill(dead)
         for _ in range(90):

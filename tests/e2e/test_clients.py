@@ -93,7 +93,10 @@ def test_a_key_expires_on_every_node(cluster: Cluster) -> None:
     [follower, *_] = cluster.followers()
     cluster.redis(follower).set("short", "1", px=200)
     cluster.wait("the key to expire", lambda: cluster.redis("n1").get("short") is None)
-    cluster.wait("it to be gone from every node's own state", lambda: not any(cluster.read_locally(n, "short") for n in cluster.names))
+    cluster.wait(
+        "it to be gone from every node's own state",
+        lambda: not any(cluster.read_locally(n, "short") for n in cluster.names),
+    )
 
 
 @pytest.mark.skipif(shutil.which("redis-cli") is None, reason="redis-cli is not installed")

@@ -24,7 +24,9 @@ from raftkv_cli.devcluster.processes import STOP_SECONDS, Ports
 from raftkv_cli.polling import wait_until
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
-pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="the commands are stopped with SIGTERM, which Windows does not have")
+pytestmark = pytest.mark.skipif(
+    sys.platform == "win32", reason="the commands are stopped with SIGTERM, which Windows does not have"
+)
 
 
 def raftkv(*arguments: str) -> subprocess.CompletedProcess[str]:
@@ -44,10 +46,25 @@ class DevelopmentCluster:
 
     def start(self) -> None:
         """Start it and wait until it takes writes."""
-        command = ["cluster", "start", "--nodes", "3", "--data-dir", str(self.directory), "--base-port", str(self.base_port)]
+        command = [
+            "cluster",
+            "start",
+            "--nodes",
+            "3",
+            "--data-dir",
+            str(self.directory),
+            "--base-port",
+            str(self.base_port),
+        ]
         with self.output.open("ab") as output:
-            self._process = subprocess.Popen([sys.executable, "-m", "raftkv_cli", *command], stdout=output, stderr=output)
-        wait_until(f"a write to {self.address}; the cluster's output is\n{self.output.read_text()}", self._takes_writes, DEADLINE_SECONDS)
+            self._process = subprocess.Popen(
+                [sys.executable, "-m", "raftkv_cli", *command], stdout=output, stderr=output
+            )
+        wait_until(
+            f"a write to {self.address}; the cluster's output is\n{self.output.read_text()}",
+            self._takes_writes,
+            DEADLINE_SECONDS,
+        )
 
     @property
     def address(self) -> str:
@@ -148,7 +165,9 @@ def test_a_node_that_was_started_by_hand_is_not_restarted(development: Developme
         assert f"n3 (pid {by_hand.pid}) was started by hand" in wait_until("the refusal", refusal, DEADLINE_SECONDS)
         assert processes() == now
         assert development.stop() == 0
-        done = raftkv("cluster", "start", "--data-dir", str(development.directory), "--base-port", str(development.base_port))
+        done = raftkv(
+            "cluster", "start", "--data-dir", str(development.directory), "--base-port", str(development.base_port)
+        )
         assert (done.returncode, done.stdout) == (2, "")
         assert "n3 still runs: if it was started by hand, stop it" in done.stderr
         assert by_hand.poll() is None
@@ -157,7 +176,9 @@ def test_a_node_that_was_started_by_hand_is_not_restarted(development: Developme
         by_hand.wait(STOP_SECONDS)
     development.start()
     running = processes()
-    done = raftkv("cluster", "start", "--data-dir", str(development.directory), "--base-port", str(development.base_port))
+    done = raftkv(
+        "cluster", "start", "--data-dir", str(development.directory), "--base-port", str(development.base_port)
+    )
     assert "the cluster runs already" in done.stderr
     assert processes() == running
     assert development.stop() == 0
@@ -178,7 +199,10 @@ def test_a_node_that_was_removed_is_left_out(development: DevelopmentCluster) ->
         assert "To start it again" not in development.output.read_text()
         done = raftkv("cluster", "restart", "--rolling", "--data-dir", str(development.directory))
         assert done.returncode == 0, done.stderr
-        assert sorted(line.split()[1] for line in done.stdout.splitlines() if line.startswith("restarted")) == ["n1;", "n2;"]
+        assert sorted(line.split()[1] for line in done.stdout.splitlines() if line.startswith("restarted")) == [
+            "n1;",
+            "n2;",
+        ]
         assert development.stop() == 0
         if times == 1:
             development.start()
@@ -290,7 +314,9 @@ def events(log: Path) -> list[dict[str, str]]:
 def own_pid(name: str, log: Path) -> int:
     """The process of the node `name`, as it says itself."""
     [client] = wait_until(
-        f"{name} to listen", lambda: [event["client"] for event in events(log) if event["event"] == "node_listening"], DEADLINE_SECONDS
+        f"{name} to listen",
+        lambda: [event["client"] for event in events(log) if event["event"] == "node_listening"],
+        DEADLINE_SECONDS,
     )
     pid = cluster_status(client).node(name).pid
     assert pid is not None
@@ -316,7 +342,9 @@ def test_status_is_the_same_wherever_it_is_asked(cluster: Cluster) -> None:
     asked = [json.loads(raftkv("status", "--server", cluster.address(name), "--json").stdout) for name in cluster.names]
     assert [[node["name"] for node in known["nodes"]] for known in asked] == [cluster.names] * 3
     assert len({(known["cluster"], known["leader"], known["term"]) for known in asked}) == 1
-    assert {node["name"]: node["pid"] for node in asked[0]["nodes"]} == {name: cluster.process(name).pid for name in cluster.names}
+    assert {node["name"]: node["pid"] for node in asked[0]["nodes"]} == {
+        name: cluster.process(name).pid for name in cluster.names
+    }
     [follower, *_] = cluster.followers()
     cluster.kill(follower)
     leader = cluster.wait_for_leader()

@@ -34,4 +34,7 @@ def test_the_examples_of_the_guide_run(cluster: Cluster) -> None:
             ["sh", "-c", command], env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
             timeout=DEADLINE_SECONDS, check=False,
         )  # fmt: skip
-        assert (command, done.stdout.removesuffix("\n")) == (command, shown.removesuffix("\n"))  # `get` adds one only at a terminal
+        assert (command, done.stdout.removesuffix("\n")) == (
+            command,
+            shown.removesuffix("\n"),
+        )  # `get` adds one only at a terminal

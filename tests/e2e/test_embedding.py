@@ -77,15 +77,25 @@ def test_a_program_goes_on_when_another_node_dies(tmp_path: Path, own_logging: N
 @pytest.mark.long
 def test_the_example_counts_on_when_a_server_is_killed(tmp_path: Path) -> None:
     """Three processes of examples/visits.py keep one count, which goes on after the death of one of them."""
-    base = next(base for base in iter(lambda: random.SystemRandom().randrange(11_000, 31_000), 0) if not Ports.from_base(base, 3).taken())
+    base = next(
+        base
+        for base in iter(lambda: random.SystemRandom().randrange(11_000, 31_000), 0)
+        if not Ports.from_base(base, 3).taken()
+    )
     servers = [
-        subprocess.Popen([sys.executable, str(ROOT / "examples/visits.py"), str(number), str(base)], cwd=tmp_path, stdout=subprocess.PIPE)
+        subprocess.Popen(
+            [sys.executable, str(ROOT / "examples/visits.py"), str(number), str(base)],
+            cwd=tmp_path,
+            stdout=subprocess.PIPE,
+        )
         for number in (1, 2, 3)
     ]
 
     def visit(number: int) -> str | None:
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{base + 199 + number}/tea", timeout=DEADLINE_SECONDS) as answer:
+            with urllib.request.urlopen(
+                f"http://127.0.0.1:{base + 199 + number}/tea", timeout=DEADLINE_SECONDS
+            ) as answer:
                 text: str = answer.read().decode()
                 return text
         except OSError:
@@ -98,7 +108,10 @@ def test_the_example_counts_on_when_a_server_is_killed(tmp_path: Path) -> None:
         assert visit(1) == "/tea was visited 1 times; there are 1 pages\n"
         assert visit(2) == "/tea was visited 2 times; there are 1 pages\n"
         servers[0].kill()
-        assert wait_until("a count after the death", lambda: visit(3), DEADLINE_SECONDS) == "/tea was visited 3 times; there are 1 pages\n"
+        assert (
+            wait_until("a count after the death", lambda: visit(3), DEADLINE_SECONDS)
+            == "/tea was visited 3 times; there are 1 pages\n"
+        )
     finally:
         for server in servers:
             server.kill()
@@ -117,7 +130,12 @@ def test_the_examples_of_the_guide_run(tmp_path: Path, name: str) -> None:
     text = "\n".join(blocks).replace("127.0.0.1:7001", client)
     program.write_text(text.replace('Node("data"', f'Node("data", client="{client}", peer="{peer}"'), encoding="utf-8")
     ended = subprocess.run(
-        [sys.executable, str(program)], cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False
+        [sys.executable, str(program)],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=DEADLINE_SECONDS,
+        check=False,
     )
     assert (ended.returncode, ended.stderr) == (0, "")
     shown = re.findall(r"^ *print\(.*\)  # (.*)$", guide, re.MULTILINE)
@@ -127,10 +145,16 @@ def test_the_examples_of_the_guide_run(tmp_path: Path, name: str) -> None:
 @pytest.mark.long
 def test_the_order_book_trades_on_when_a_process_is_killed(tmp_path: Path) -> None:
     """Three processes of examples/order_book.py keep one book: each trades with what was ordered at the others, also after a death."""
-    base = next(base for base in iter(lambda: random.SystemRandom().randrange(11_000, 31_000), 0) if not Ports.from_base(base, 3).taken())
+    base = next(
+        base
+        for base in iter(lambda: random.SystemRandom().randrange(11_000, 31_000), 0)
+        if not Ports.from_base(base, 3).taken()
+    )
     command = [sys.executable, str(ROOT / "examples/order_book.py")]
     traders = [
-        subprocess.Popen([*command, str(number), str(base)], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        subprocess.Popen(
+            [*command, str(number), str(base)], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        )
         for number in (1, 2, 3)
     ]
 
@@ -163,7 +187,9 @@ def test_the_order_book_trades_on_when_a_process_is_killed(tmp_path: Path) -> No
 def test_the_order_book_is_the_same_whatever_is_ordered() -> None:
     """What the example says of `raftkv verify machine` holds where it says so."""
     command = [sys.executable, "-m", "raftkv", "verify", "machine", "order_book:OrderBook", "--sequences", "40"]
-    ended = subprocess.run(command, cwd=ROOT / "examples", capture_output=True, text=True, timeout=3 * DEADLINE_SECONDS, check=False)
+    ended = subprocess.run(
+        command, cwd=ROOT / "examples", capture_output=True, text=True, timeout=3 * DEADLINE_SECONDS, check=False
+    )
     assert ended.returncode == 0, ended.stdout + ended.stderr
     assert "always the same" in ended.stdout
 

@@ -35,12 +35,18 @@ DEADLINE_SECONDS = 60.0
 @contextmanager
 def three(example: str, directory: Path, *more: str) -> Iterator[tuple[int, list[subprocess.Popen[str]]]]:
     """Three processes of an example, and the port from which on they are found."""
-    base = next(base for base in iter(lambda: random.SystemRandom().randrange(11_000, 31_000), 0) if not Ports.from_base(base, 3).taken())
+    base = next(
+        base
+        for base in iter(lambda: random.SystemRandom().randrange(11_000, 31_000), 0)
+        if not Ports.from_base(base, 3).taken()
+    )
     started: list[subprocess.Popen[str]] = []
     try:
         for number in (1, 2, 3):
             command = [sys.executable, str(EXAMPLES / example), str(number), str(base), *more]
-            started.append(subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True))
+            started.append(
+                subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
+            )
         yield base, started
     finally:
         for process in started:
@@ -138,7 +144,12 @@ def test_the_notebook_prints_what_it_says(tmp_path: Path) -> None:
     """Each `print` has its output beside it."""
     notebook = EXAMPLES / "notebook.py"
     ended = subprocess.run(
-        [sys.executable, str(notebook)], cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False
+        [sys.executable, str(notebook)],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=DEADLINE_SECONDS,
+        check=False,
     )
     shown = re.findall(r"^ *print\(.*\)  # (.*)$", notebook.read_text(encoding="utf-8"), re.MULTILINE)
     assert (ended.returncode, ended.stdout.splitlines()) == (0, shown), ended.stderr

@@ -84,7 +84,9 @@ def test_a_transaction_sent_to_the_leader_that_dies_is_done_or_not(cluster: Clus
     assert len(counted) == len(set(counted)) == sum(map(len, acknowledged)) >= 1
     assert all(each == sorted(each) for each in acknowledged)
     cluster.wait_for_leader(but_not=leader)
-    a, b = (int(cast("str", value)) for value in cast("list[object]", cluster.redis(cluster.running()[0]).mget("a", "b")))
+    a, b = (
+        int(cast("str", value)) for value in cast("list[object]", cluster.redis(cluster.running()[0]).mget("a", "b"))
+    )
     assert max(counted) <= a == b <= 4 * sent
 
 
@@ -163,7 +165,9 @@ def test_a_long_pipeline_through_a_node_that_lives_keeps_its_order(cluster: Clus
     leader = cluster.wait_for_leader()
     [node, other] = cluster.followers()
     with connect(cluster, node) as connection:
-        threading.Thread(target=connection.send, args=([[b"rpush", b"list", b"%d" % number] for number in range(LONG)],)).start()
+        threading.Thread(
+            target=connection.send, args=([[b"rpush", b"list", b"%d" % number] for number in range(LONG)],)
+        ).start()
         first = connection.receive()
         cluster.kill(leader)
         replies = [first, *(connection.receive() for _ in range(LONG - 1))]
@@ -182,7 +186,9 @@ def test_a_long_pipeline_of_the_leader_that_dies_is_there_as_far_as_it_was_answe
     right, and all of it is there, in its order."""
     leader = cluster.wait_for_leader()
     with connect(cluster, leader) as connection:
-        threading.Thread(target=_send, args=(connection, [[b"rpush", b"list", b"%d" % number] for number in range(LONG)])).start()
+        threading.Thread(
+            target=_send, args=(connection, [[b"rpush", b"list", b"%d" % number] for number in range(LONG)])
+        ).start()
         first = connection.receive()
         cluster.kill(leader)
         lengths = numbers([first, *until_closed(connection)])

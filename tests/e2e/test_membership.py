@@ -60,7 +60,11 @@ class Changing(Cluster):
 
         def right() -> bool:
             status = self.status(self.wait_for_leader())
-            return status is not None and not status.changing and {node.name: node.membership for node in status.nodes} == roles
+            return (
+                status is not None
+                and not status.changing
+                and {node.name: node.membership for node in status.nodes} == roles
+            )
 
         self.wait(f"the members to be {roles}", right)
 
@@ -175,8 +179,14 @@ def test_a_node_without_its_data_is_replaced_by_itself(begin: Begin) -> None:
 
     def says_so(asked: str) -> bool:
         seen = cluster.status(asked)
-        absent = {} if seen is None else {node.name: node.role for node in seen.nodes if node.role in ("not_admitted", "unreachable")}
-        return absent == {victim: "not_admitted"}  # a node that has just joined may not have heard of the health of all yet
+        absent = (
+            {}
+            if seen is None
+            else {node.name: node.role for node in seen.nodes if node.role in ("not_admitted", "unreachable")}
+        )
+        return absent == {
+            victim: "not_admitted"
+        }  # a node that has just joined may not have heard of the health of all yet
 
     for name in (victim, other):
         cluster.wait(f"{name} to say who does not count", partial(says_so, name))
@@ -203,7 +213,9 @@ def test_a_member_moves(begin: Begin) -> None:
 
     def written() -> bool:
         seen = [cluster.status(name) for name in others]
-        return all(status is not None and status.node(moved).peer == peer and status.configuration > 1 for status in seen)
+        return all(
+            status is not None and status.node(moved).peer == peer and status.configuration > 1 for status in seen
+        )
 
     cluster.wait("the new address", written)
     cluster.kill(others[0])
@@ -319,7 +331,12 @@ def spoil_the_last_group(directory: Path) -> None:
 def raftkv(*arguments: str) -> subprocess.CompletedProcess[str]:
     """Run a command of `raftkv`."""
     return subprocess.run(
-        [sys.executable, "-m", "raftkv_cli", *arguments], capture_output=True, text=True, timeout=60, check=False, stdin=subprocess.DEVNULL
+        [sys.executable, "-m", "raftkv_cli", *arguments],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+        stdin=subprocess.DEVNULL,
     )
 
 

@@ -60,7 +60,8 @@ def test_nodes_with_the_secret_form_a_cluster_and_others_do_not_join(make_cluste
     cluster.kill(outsider)
     specs = cluster.nodes.specs
     cluster.nodes.specs = [
-        msgspec.structs.replace(spec, extra=("--secret-file", str(wrong))) if spec.name == outsider else spec for spec in specs
+        msgspec.structs.replace(spec, extra=("--secret-file", str(wrong))) if spec.name == outsider else spec
+        for spec in specs
     ]
     cluster.start(outsider)
     cluster.wait("the refusal to be logged", lambda: "peer_refused" in cluster.log(outsider))

@@ -31,7 +31,9 @@ def test_the_patterns_run_at_every_node(cluster: Cluster, tmp_path: Path) -> Non
     for node in cluster.names:
         program = tmp_path / "patterns.py"
         program.write_text("\n".join(patterns(cluster, node)), encoding="utf-8")
-        ended = subprocess.run([sys.executable, str(program)], capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False)
+        ended = subprocess.run(
+            [sys.executable, str(program)], capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False
+        )
         assert ended.returncode == 0, ended.stderr
 
 

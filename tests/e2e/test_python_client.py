@@ -178,7 +178,10 @@ def test_a_queue_is_worked_off_through_kills_of_every_node(cluster: Cluster) -> 
     anything, no job is lost, and none is done twice."""
     count = Count()
     with connect(url(cluster), timeout=30) as client, connect(url(cluster), timeout=30) as producer:
-        threads = [threading.Thread(target=work_off, args=(client, count, timeout_s)) for timeout_s in (0.05, 0.2, 1.0, 60.0, 60.0, 60.0)]
+        threads = [
+            threading.Thread(target=work_off, args=(client, count, timeout_s))
+            for timeout_s in (0.05, 0.2, 1.0, 60.0, 60.0, 60.0)
+        ]
         for thread in threads:
             thread.start()
         pushed = 0
@@ -211,7 +214,9 @@ def test_a_subscription_outlives_the_leader(cluster: Cluster) -> None:
         cluster.kill(leader)
         assert isinstance(subscription.get(30), Missed)
         cluster.wait_for_leader(but_not=leader)
-        cluster.wait("a message to be heard", lambda: client.publish("news", 2) >= 0 and subscription.get(0.2) is not None)
+        cluster.wait(
+            "a message to be heard", lambda: client.publish("news", 2) >= 0 and subscription.get(0.2) is not None
+        )
         cluster.start(leader)
 
 
@@ -290,4 +295,9 @@ def test_a_client_goes_to_the_leader(cluster: Cluster) -> None:
         others = [other for other in cluster.names if other != name]
         with connect("raftkv://" + ",".join(cluster.address(each) for each in (name, *others))) as client:
             client.get("k")
-            assert client.execute("INFO", "server").count(b"tcp_port:" + cluster.address(leader).rpartition(":")[2].encode()) == 1
+            assert (
+                client.execute("INFO", "server").count(
+                    b"tcp_port:" + cluster.address(leader).rpartition(":")[2].encode()
+                )
+                == 1
+            )

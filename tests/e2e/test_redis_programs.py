@@ -30,7 +30,11 @@ def wait_until_connected(cluster: Cluster) -> None:
         for name in cluster.names:
             with cluster.connect(name) as connection:
                 shards = connection.call("CLUSTER", "SLOTS")
-                if not isinstance(shards, list) or not isinstance(shards[0], list) or len(shards[0]) < 2 + len(cluster.names):
+                if (
+                    not isinstance(shards, list)
+                    or not isinstance(shards[0], list)
+                    or len(shards[0]) < 2 + len(cluster.names)
+                ):
                     return False
         return True
 
@@ -113,7 +117,10 @@ def test_redis_py_reads_what_a_node_tells_of_itself(cluster: Cluster) -> None:
         assert (line["addr"], line["cmd"], line["resp"]) == (own["addr"], "client|list", str(protocol))
         assert int(line["fd"]) > 0
         assert line["laddr"] == cluster.address("n1").replace("localhost", "127.0.0.1")
-        assert client.config_get("maxmemory-policy", "appendfsync") == {"maxmemory-policy": "noeviction", "appendfsync": "always"}
+        assert client.config_get("maxmemory-policy", "appendfsync") == {
+            "maxmemory-policy": "noeviction",
+            "appendfsync": "always",
+        }
         assert abs(client.time()[0] - time.time()) < 60
         assert client.set("k", "12") is True
         assert client.object("encoding", "k") == "int"
@@ -141,7 +148,9 @@ def test_a_client_that_wants_no_replies_gets_none(cluster: Cluster) -> None:
     host, _, port = cluster.address("n1").rpartition(":")
     with socket.create_connection((host, int(port)), timeout=30) as connection:
         started = time.monotonic()
-        connection.sendall(b"PING\r\nCLIENT REPLY OFF\r\nSET k quiet\r\nDEBUG SLEEP 0.3\r\nNOSUCH\r\nCLIENT REPLY ON\r\nGET k\r\n")
+        connection.sendall(
+            b"PING\r\nCLIENT REPLY OFF\r\nSET k quiet\r\nDEBUG SLEEP 0.3\r\nNOSUCH\r\nCLIENT REPLY ON\r\nGET k\r\n"
+        )
         answer = b""
         while not answer.endswith(b"quiet\r\n"):
             data = connection.recv(4096)

@@ -58,7 +58,9 @@ def test_a_cluster_that_lost_power_has_everything(cluster: Cluster) -> None:
         cluster.wait_until_equal()
         check_all(cluster, written)
         with cluster.connect("n1") as connection:
-            connection.pipeline([("SET", f"round {round_} {key}", value) for key, value in writers.acknowledged().items()])
+            connection.pipeline(
+                [("SET", f"round {round_} {key}", value) for key, value in writers.acknowledged().items()]
+            )
         written = {f"round {round_} {key}": value for key, value in writers.acknowledged().items()}
 
 

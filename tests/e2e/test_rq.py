@@ -59,7 +59,11 @@ class Workers:
         self.started += 1
         with (self._directory / f"worker-{self.started}.log").open("wb") as log:
             return subprocess.Popen(
-                self._command, stdout=log, stderr=subprocess.STDOUT, env={**os.environ, "PYTHONPATH": str(ROOT)}, cwd=self._directory
+                self._command,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                env={**os.environ, "PYTHONPATH": str(ROOT)},
+                cwd=self._directory,
             )
 
     def __enter__(self) -> Workers:
@@ -170,11 +174,17 @@ def test_no_job_is_lost_and_none_runs_twice_when_the_leader_is_killed(cluster: C
         cluster.wait("some jobs to be done", lambda: len(noted(path)) >= 5)
         cluster.kill(leader)
         jobs += [queue.enqueue(note, path, number, 0.01, result_ttl=-1) for number in range(30, 60)]
-        cluster.wait("all jobs to be done", lambda: queue.finished_job_registry.get_job_count() == 60, 2 * DEADLINE_SECONDS)
+        cluster.wait(
+            "all jobs to be done", lambda: queue.finished_job_registry.get_job_count() == 60, 2 * DEADLINE_SECONDS
+        )
     assert workers.started == 1
     assert Counter(noted(path)) == dict.fromkeys(range(60), 1)
     assert [job.return_value() for job in jobs] == [number * number for number in range(60)]
-    assert (queue.count, queue.failed_job_registry.get_job_count(), queue.started_job_registry.get_job_count()) == (0, 0, 0)
+    assert (queue.count, queue.failed_job_registry.get_job_count(), queue.started_job_registry.get_job_count()) == (
+        0,
+        0,
+        0,
+    )
     assert IntermediateQueue(queue.key, queue.connection).get_job_ids() == []
 
 
@@ -203,7 +213,9 @@ def test_no_job_is_lost_when_the_node_of_the_worker_is_killed(cluster: Cluster, 
     assert len(finished) >= 38  # the worker had one, and may have lost one more when its connection broke
     assert {jobs[job] for job in finished} <= set(noted(path))
     assert max(Counter(noted(path)).values()) == 1
-    assert [Job.fetch(job, connection=queue.connection).return_value() for job in finished] == [jobs[job] ** 2 for job in finished]
+    assert [Job.fetch(job, connection=queue.connection).return_value() for job in finished] == [
+        jobs[job] ** 2 for job in finished
+    ]
 
 
 def ended(queue: Queue, jobs: set[str]) -> bool:
@@ -214,4 +226,8 @@ def ended(queue: Queue, jobs: set[str]) -> bool:
         *queue.started_job_registry.get_job_ids(cleanup=False),
         *IntermediateQueue(queue.key, queue.connection).get_job_ids(),
     }
-    return queue.count == 0 and len(jobs - set(queue.finished_job_registry.get_job_ids(cleanup=False))) <= 2 and known >= jobs
+    return (
+        queue.count == 0
+        and len(jobs - set(queue.finished_job_registry.get_job_ids(cleanup=False))) <= 2
+        and known >= jobs
+    )

@@ -18,7 +18,9 @@ from raftkv_cli.devcluster.processes import STOP_SECONDS, Ports
 from raftkv_cli.polling import wait_until
 from tests.e2e.cluster import DEADLINE_SECONDS
 
-pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="nodes are stopped with SIGTERM, which Windows does not have")
+pytestmark = pytest.mark.skipif(
+    sys.platform == "win32", reason="nodes are stopped with SIGTERM, which Windows does not have"
+)
 
 
 @contextmanager
@@ -82,7 +84,13 @@ n1 = "{peer}"
             connection.call("SET", "k", "v")
         assert stop(process) == 0
     assert (tmp_path / "data" / "wal").is_dir()
-    with node(tmp_path, RAFTKV_CONFIG=str(path), RAFTKV_MAX_CONNECTIONS="78", RAFTKV_MAX_CONECTIONS="79", RAFTKV_PORT="tcp://a") as process:
+    with node(
+        tmp_path,
+        RAFTKV_CONFIG=str(path),
+        RAFTKV_MAX_CONNECTIONS="78",
+        RAFTKV_MAX_CONECTIONS="79",
+        RAFTKV_PORT="tcp://a",
+    ) as process:
         wait_for(tmp_path, client)
         with Connection(client) as connection:
             assert connection.call("CONFIG", "GET", "maxclients") == [b"maxclients", b"78"]
@@ -104,7 +112,9 @@ n1 = "{peer}"
 def test_a_node_with_a_bad_file_does_not_start(tmp_path: Path) -> None:
     """It ends with exit code 2, says what is wrong and makes nothing."""
     path = tmp_path / "node.toml"
-    path.write_text('name = "n1"\ndata_dir = "data"\nclient = "127.0.0.1:1"\npeer = "127.0.0.1:2"\ncompact_entrys = 5\n')
+    path.write_text(
+        'name = "n1"\ndata_dir = "data"\nclient = "127.0.0.1:1"\npeer = "127.0.0.1:2"\ncompact_entrys = 5\n'
+    )
     with node(tmp_path, "--config", str(path)) as process:
         assert process.wait(DEADLINE_SECONDS) == 2
     assert "is compact_entries meant?" in (tmp_path / "node.log").read_text()

@@ -33,7 +33,13 @@ class Terminal:
     def __init__(self, command: list[str], environment: dict[str, str]) -> None:
         self._terminal, inside = os.openpty()
         self._process = subprocess.Popen(
-            command, stdin=inside, stdout=inside, stderr=inside, env=environment, start_new_session=True, preexec_fn=_take_terminal
+            command,
+            stdin=inside,
+            stdout=inside,
+            stderr=inside,
+            env=environment,
+            start_new_session=True,
+            preexec_fn=_take_terminal,
         )
         os.close(inside)
         self.output = b""
@@ -96,7 +102,11 @@ def open_shell(tmp_path: Path) -> Iterator[Open]:
             "TERM": "xterm",
             "XDG_STATE_HOME": str(tmp_path),
         }
-        opened.append(Terminal([sys.executable, "-m", "raftkv", "shell", "--timeout", str(DEADLINE_SECONDS), *arguments], environment))
+        opened.append(
+            Terminal(
+                [sys.executable, "-m", "raftkv", "shell", "--timeout", str(DEADLINE_SECONDS), *arguments], environment
+            )
+        )
         opened[-1].expect(r"[\d.]+:\d+> ")
         return opened[-1]
 
@@ -256,7 +266,9 @@ def test_replies_look_as_those_of_redis_cli(make_cluster: Callable[..., Cluster]
     lines = COMMANDS.strip().encode().split(b"\n")
     host, _, port = cluster.address("n1").rpartition(":")
     command = ["redis-cli", "-h", host, "-p", port, "--no-raw"]
-    printed = subprocess.run(command, input=b"FLUSHALL\n" + b"\n".join(lines), stdout=subprocess.PIPE, timeout=DEADLINE_SECONDS, check=True)
+    printed = subprocess.run(
+        command, input=b"FLUSHALL\n" + b"\n".join(lines), stdout=subprocess.PIPE, timeout=DEADLINE_SECONDS, check=True
+    )
     connection = Dedicated(client_settings(cluster.address("n1"), DEADLINE_SECONDS))
     connection.say(b"FLUSHALL")
     shown = b"OK\n" + b"".join(for_people(words, connection.say(*words)) for words in map(words_of, lines))
@@ -284,7 +296,12 @@ def test_a_write_is_unknown_when_its_node_hangs(make_cluster: Callable[..., Clus
         _, told = shell.communicate(rest, timeout=DEADLINE_SECONDS)
         assert (shell.returncode, b"line 2" in told, b"may have happened" in told) == (3, True, True)
     get = [sys.executable, "-m", "raftkv", "get", "k", "--server", server]
-    assert subprocess.run([*get, "--timeout", "0.5"], stderr=subprocess.PIPE, timeout=DEADLINE_SECONDS, check=False).returncode == 1
+    assert (
+        subprocess.run(
+            [*get, "--timeout", "0.5"], stderr=subprocess.PIPE, timeout=DEADLINE_SECONDS, check=False
+        ).returncode
+        == 1
+    )
     process.signal(signal.SIGCONT)
     cluster.wait("the node to answer", lambda: cluster.status("n1"))
     done = subprocess.run(get, stdout=subprocess.PIPE, timeout=DEADLINE_SECONDS, check=False)

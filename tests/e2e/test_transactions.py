@@ -99,7 +99,9 @@ def test_money_is_neither_made_nor_lost_while_leaders_die(cluster: Cluster) -> N
         goals = [len(client.acknowledged) + count for client in clients]
         cluster.wait(
             f"{count} more transfers by each client",
-            lambda: all(len(client.acknowledged) >= goal or client.failure for client, goal in zip(clients, goals, strict=True)),
+            lambda: all(
+                len(client.acknowledged) >= goal or client.failure for client, goal in zip(clients, goals, strict=True)
+            ),
         )
 
     with clients[0], clients[1], clients[2]:

@@ -79,7 +79,9 @@ def fuzz(name: str, seconds: int, covered: bool) -> int:
         return 0
     say(f"{name}: atheris is not used, so inputs are made by changes to the corpus")
     rng = Random(SystemRandom().getrandbits(64))
-    count, broken = engine.by_mutation(target, engine.corpus(target) or target.seeds(), rng, engine.for_seconds(seconds))
+    count, broken = engine.by_mutation(
+        target, engine.corpus(target) or target.seeds(), rng, engine.for_seconds(seconds)
+    )
     say(f"{name}: {count} inputs in {seconds} s")
     if broken is None:
         return 0

@@ -41,7 +41,13 @@ def run(data: bytes) -> None:
 def seeds() -> list[bytes]:
     """What the command asks for, what it says before where there is a password, and too much."""
     key = bytes(range(200, 232))
-    commands: list[Words] = [["status"], ["add", "127.0.0.1:4321"], ["set_version", 1], ["set_version", 70000], ["transfer", ""]]
+    commands: list[Words] = [
+        ["status"],
+        ["add", "127.0.0.1:4321"],
+        ["set_version", 1],
+        ["set_version", 70000],
+        ["transfer", ""],
+    ]
     return [pickled(value, 2) for value in (*commands, key, (key, ["status"]), ["add", "a" * 3 * MOST_BYTES])]
 
 

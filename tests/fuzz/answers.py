@@ -27,7 +27,9 @@ def read(pieces: Iterable[bytes]) -> tuple[list[Answer], bool]:
 
 def run(data: bytes) -> None:
     """The same answers however they are cut, in bounded time and memory; each can be shown."""
-    answers, broken = bounded(data, lambda: read([data]), steps=500 + 100 * len(data), peak_bytes=20_000 + 400 * len(data))
+    answers, broken = bounded(
+        data, lambda: read([data]), steps=500 + 100 * len(data), peak_bytes=20_000 + 400 * len(data)
+    )
     for pieces in splits(data):
         found, found_broken = read(pieces)
         expect((repr(found), found_broken) == (repr(answers), broken), "the answers depend on the pieces")
@@ -43,7 +45,15 @@ def seeds() -> list[bytes]:
     simple = b"+OK\r\n-ERR no\r\n:-12\r\n$5\r\na\x00\r\nb\r\n$-1\r\n*-1\r\n_\r\n#t\r\n#f\r\n"
     simple += b",1.5\r\n(123456789012345678901\r\n!5\r\nERR x\r\n=6\r\ntxt:ab\r\n"
     nested = b"*3\r\n*0\r\n%1\r\n$1\r\na\r\n*1\r\n:1\r\n~2\r\n+a\r\n$0\r\n\r\n>2\r\n$7\r\nmessage\r\n%0\r\n"
-    return [simple, nested, b"*1\r\n" * 70 + b":1\r\n", b"$99999999999\r\nx", b"*2000000000\r\n:1\r\n", b"?\r\n", b"$1\r\nabc"]
+    return [
+        simple,
+        nested,
+        b"*1\r\n" * 70 + b":1\r\n",
+        b"$99999999999\r\nx",
+        b"*2000000000\r\n:1\r\n",
+        b"?\r\n",
+        b"$1\r\nabc",
+    ]
 
 
 TARGET = Target("answers", run, seeds)

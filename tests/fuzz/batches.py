@@ -22,7 +22,12 @@ from tests.router.memory_store import MemoryRows
 
 STAMP_MS = 1_700_000_000_000
 _FIRST = encode_batch(
-    Batch(1, 1, STAMP_MS, [Group(0, SESSION, 1, 0, 3, commands(b"SET a 1", b"SET b text EX 10", b"SET c 9223372036854775807"))])
+    Batch(
+        1,
+        1,
+        STAMP_MS,
+        [Group(0, SESSION, 1, 0, 3, commands(b"SET a 1", b"SET b text EX 10", b"SET c 9223372036854775807"))],
+    )
 )
 _BIG_INTEGER = (1 << 64) - 1
 
@@ -72,7 +77,10 @@ def _groups(encoded: bytes) -> list[Group]:
     numbers = [int.from_bytes(encoded[at : at + 8], "little") for at in range(0, min(len(encoded), 240), 8)]
     numbers += [0] * (-len(numbers) % 3)
     sound = commands(b"INCR n", b"DEL a b")
-    return [Group(0, SESSION, first, floor, 2 if count else 0, sound if count else b"\x90") for first, floor, count in _threes(numbers)]
+    return [
+        Group(0, SESSION, first, floor, 2 if count else 0, sound if count else b"\x90")
+        for first, floor, count in _threes(numbers)
+    ]
 
 
 def _threes(numbers: list[int]) -> list[tuple[int, int, int]]:
@@ -99,7 +107,10 @@ def apply(payload: bytes) -> None:
     again = KvMachine(rows)
     expect(again.position == made.position, "a restart changes where the machine stands")
     due_ms, found_ms = made.next_expiry_ms, again.next_expiry_ms
-    expect(found_ms is None or (due_ms is not None and due_ms <= found_ms), "the machine has forgotten that something will be due")
+    expect(
+        found_ms is None or (due_ms is not None and due_ms <= found_ms),
+        "the machine has forgotten that something will be due",
+    )
     for session in {group.session for group in batch.groups[:20]}:
         expect(again.session_last(session) == made.session_last(session), "a restart changes a session")
     made.apply(3, 1, encode_batch(Batch(1, made.machine_version, STAMP_MS + 60_000, [])))
@@ -123,13 +134,21 @@ def answer(made: KvMachine, command: Command) -> None:
     """One read, whose answer can be sent."""
     reply = made.read(command, STAMP_MS + 1)
     encode_resp([reply], 3)
-    expect(encode_replies(decode_replies(encode_replies([reply]))) == encode_replies([reply]), "a reply does not survive its encoding")
+    expect(
+        encode_replies(decode_replies(encode_replies([reply]))) == encode_replies([reply]),
+        "a reply does not survive its encoding",
+    )
 
 
 def replies(encoded: bytes) -> None:
     """Decode replies as a session keeps them."""
     try:
-        found = bounded(encoded, lambda: decode_replies(encoded), steps=500 + 20 * len(encoded), peak_bytes=50_000 + 200 * len(encoded))
+        found = bounded(
+            encoded,
+            lambda: decode_replies(encoded),
+            steps=500 + 20 * len(encoded),
+            peak_bytes=50_000 + 200 * len(encoded),
+        )
     except (ProtocolError, StateDamaged):
         return
     again = encode_replies(found)
@@ -145,10 +164,29 @@ def seeds() -> list[bytes]:
         b"EXPIRE a 10 GT", b"PEXPIRE b 0", b"FLUSHALL", b"INCR c",
     )  # fmt: skip
     again = Group(0, SESSION, 1, 0, 3, commands(b"SET a 1", b"SET b text EX 10", b"SET c 9223372036854775807"))
-    whole = Batch(1, 1, STAMP_MS + 11_000, [again, Group(0, SESSION, 4, 2, 10, writes), Group(0, bytes(16), 1, 0, 1, commands(b"INCR x"))])
-    some: list[Reply] = [None, 5, -(1 << 63), b"x", OK, Failure("ERR", "no"), [1, [2, b""]], {b"a": 1.5, 1: [True]}, False]
-    numbers = b"".join(number.to_bytes(8, "little") for number in (4, 3, 1, 6, 0, 0, 1, 9, 1, _BIG_INTEGER, _BIG_INTEGER, 1))
-    reads = commands(b"GET a", b"SCAN 0 MATCH [a-b]* COUNT 3 TYPE string", b"PTTL b", b"TTL a", b"EXISTS a b", b"DBSIZE")
+    whole = Batch(
+        1,
+        1,
+        STAMP_MS + 11_000,
+        [again, Group(0, SESSION, 4, 2, 10, writes), Group(0, bytes(16), 1, 0, 1, commands(b"INCR x"))],
+    )
+    some: list[Reply] = [
+        None,
+        5,
+        -(1 << 63),
+        b"x",
+        OK,
+        Failure("ERR", "no"),
+        [1, [2, b""]],
+        {b"a": 1.5, 1: [True]},
+        False,
+    ]
+    numbers = b"".join(
+        number.to_bytes(8, "little") for number in (4, 3, 1, 6, 0, 0, 1, 9, 1, _BIG_INTEGER, _BIG_INTEGER, 1)
+    )
+    reads = commands(
+        b"GET a", b"SCAN 0 MATCH [a-b]* COUNT 3 TYPE string", b"PTTL b", b"TTL a", b"EXISTS a b", b"DBSIZE"
+    )
     strings = commands(
         b"SET a 2 IFEQ 1", b"SETEX a 5 v", b"MSETNX x 1 y 2", b"MSET x 1 y 2", b"GETDEL b", b"GETEX a PXAT 1700000000500",
         b"DELEX a IFNE v", b"INCRBYFLOAT n 1.5", b"APPEND a v", b"SETRANGE a 5 v", b"EXPIREAT c 1700000001 NX", b"PERSIST c",
@@ -169,7 +207,14 @@ def seeds() -> list[bytes]:
         b"SMEMBERS s", b"SUNION s t", b"SINTERCARD 2 s t LIMIT 1", b"SORT_RO s BY nosort GET h->f", b"SORT_RO s ALPHA LIMIT 1 -1 DESC",
     )  # fmt: skip
     return [
-        *[b"\0" + encode_batch(whole), b"\0" + _FIRST, b"\1" + writes, b"\2" + numbers, b"\3" + reads, b"\4" + encode_replies(some)],
+        *[
+            b"\0" + encode_batch(whole),
+            b"\0" + _FIRST,
+            b"\1" + writes,
+            b"\2" + numbers,
+            b"\3" + reads,
+            b"\4" + encode_replies(some),
+        ],
         *[b"\1" + strings, b"\3" + more, b"\1" + elements, b"\3" + of_elements],
     ]
 

@@ -38,7 +38,10 @@ def run(data: bytes) -> None:
     expect(sum(map(len, content.elements)) <= MOST_BYTES + 20 * 2 * MOST_ELEMENTS, "a value is longer than it may be")
     expect(len(content.elements) <= 2 * MOST_ELEMENTS, "a value has more elements than it may have")
     plain = replace(content, due_ms=[])  # times of fields are read, and not written
-    expect(restored(dumped(content), 2 * MOST_BYTES, MOST_ELEMENTS) == plain, f"{content} is another value when it comes back")
+    expect(
+        restored(dumped(content), 2 * MOST_BYTES, MOST_ELEMENTS) == plain,
+        f"{content} is another value when it comes back",
+    )
 
 
 def _run_stream(signed: bytes) -> None:
@@ -47,7 +50,10 @@ def _run_stream(signed: bytes) -> None:
     except CommandError:
         return
     expect(len(content.entries) <= MOST_ELEMENTS, "a stream has more entries than it may have")
-    expect(sum(len(field) for _, fields in content.entries for field in fields) <= MOST_BYTES, "a stream is longer than it may be")
+    expect(
+        sum(len(field) for _, fields in content.entries for field in fields) <= MOST_BYTES,
+        "a stream is longer than it may be",
+    )
     known = replace(content, groups=[replace(group, read=group.read or 0) for group in content.groups])
     again = restored_stream(dumped_stream(known), 8 * MOST_BYTES, 4 * MOST_ELEMENTS)
     expect(again == known, f"{content} is another stream when it comes back")

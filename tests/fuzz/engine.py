@@ -44,7 +44,9 @@ def save(directory: Path, data: bytes) -> Path:
     return path
 
 
-def by_mutation(target: Target, inputs: list[bytes], rng: Random, go_on: Callable[[int], bool]) -> tuple[int, bytes | None]:
+def by_mutation(
+    target: Target, inputs: list[bytes], rng: Random, go_on: Callable[[int], bool]
+) -> tuple[int, bytes | None]:
     """Run changed inputs while `go_on` (told how many have run) says so; how many that was, and the input that broke a property."""
     count = 0
     pool = list(inputs)

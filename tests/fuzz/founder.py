@@ -6,7 +6,13 @@ import msgspec
 
 from raftkv.codec.envelope import wrap
 from raftkv.sim.env.disk import SimDisk
-from raftkv.storage.founder_record import FOUNDER_MAGIC, FOUNDER_PATH, FounderRecord, load_founder_record, store_founder_record
+from raftkv.storage.founder_record import (
+    FOUNDER_MAGIC,
+    FOUNDER_PATH,
+    FounderRecord,
+    load_founder_record,
+    store_founder_record,
+)
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
 

@@ -33,7 +33,9 @@ def decode(pieces: Iterable[bytes]) -> tuple[list[Payload], str]:
 
 def run(data: bytes) -> None:
     """The same payloads however the bytes are cut, none above the bound, and encoded again they are decoded to themselves."""
-    whole, problem = bounded(data, lambda: decode([data]), steps=200 + 3 * len(data), peak_bytes=20_000 + 40 * len(data))
+    whole, problem = bounded(
+        data, lambda: decode([data]), steps=200 + 3 * len(data), peak_bytes=20_000 + 40 * len(data)
+    )
     for pieces in splits(data)[1:]:
         found, error = decode(pieces)
         # An error takes with it the payloads of the piece that it is found in, so fewer are seen when the pieces are large.
@@ -42,7 +44,10 @@ def run(data: bytes) -> None:
     for payload in whole:
         expect(len(payload.data) <= MAX_BYTES, "a payload is above the bound")
     if not problem:
-        expect(decode([data, b"\0" * HEADER_BYTES])[0][: len(whole)] == whole, "what follows changes the payloads before it")
+        expect(
+            decode([data, b"\0" * HEADER_BYTES])[0][: len(whole)] == whole,
+            "what follows changes the payloads before it",
+        )
     for group in {payload.group for payload in whole}:
         sender = FrameSender(group)
         sent = [payload for payload in whole if payload.group == group]
@@ -54,7 +59,10 @@ def run(data: bytes) -> None:
         again, error = decode(taken)
         expect(not error, error)
         for stream in Stream:
-            expect([p for p in again if p.stream == stream] == [p for p in sent if p.stream == stream], "another encoding, another value")
+            expect(
+                [p for p in again if p.stream == stream] == [p for p in sent if p.stream == stream],
+                "another encoding, another value",
+            )
 
 
 def repair(data: bytes, rng: Random) -> bytes:

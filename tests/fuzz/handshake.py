@@ -21,7 +21,9 @@ def hello(node: str, nonce: int) -> Hello:
 
 def sides() -> tuple[Handshake, Handshake]:
     """A dialer n2 and an acceptor n1."""
-    return Handshake(hello("n2", 2), SECRET, "n1", lambda _: None), Handshake(hello("n1", 1), SECRET, None, lambda _: None)
+    return Handshake(hello("n2", 2), SECRET, "n1", lambda _: None), Handshake(
+        hello("n1", 1), SECRET, None, lambda _: None
+    )
 
 
 def payloads(sent: bytes) -> list[bytes]:
@@ -51,7 +53,9 @@ def run(data: bytes) -> None:
     third, fourth = recipe.piece(), recipe.piece()
     dialer, acceptor = sides()
     dialer.begin()
-    bounded(data, lambda: talk(acceptor, [first, second], _TO_ACCEPTOR), steps=3000, peak_bytes=100_000 + 30 * len(data))
+    bounded(
+        data, lambda: talk(acceptor, [first, second], _TO_ACCEPTOR), steps=3000, peak_bytes=100_000 + 30 * len(data)
+    )
     talk(dialer, [third, fourth], _TO_DIALER)
 
 

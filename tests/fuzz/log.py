@@ -50,7 +50,9 @@ def written() -> dict[str, bytes]:
     driver = Driver(SimDisk(random.Random(3)))
     driver.open()
     driver.write(LogWrite(1, HardState(1, "n1"), None, entries(1, 2), 1))
-    driver.write(LogWrite(2, None, None, (configuration_entry(3, 1, msgspec.msgpack.encode(MEMBERS)), entry(4, size=3500)), 3))
+    driver.write(
+        LogWrite(2, None, None, (configuration_entry(3, 1, msgspec.msgpack.encode(MEMBERS)), entry(4, size=3500)), 3)
+    )
     driver.write(LogWrite(3, HardState(2, "n2"), None, entries(5, 6, 2), 5))
     driver.compact(2)
     driver.write(LogWrite(4, None, None, entries(6, 7, 2), 5))
@@ -92,7 +94,17 @@ def _open(disk: SimDisk) -> None:
         return  # nothing can follow
     first = found.last.index + 1
     try:
-        wal.write([LogWrite(1, HardState(found.hard_state.term + 1, "n3"), None, entries(first, first + 1, found.last.term), found.commit)])
+        wal.write(
+            [
+                LogWrite(
+                    1,
+                    HardState(found.hard_state.term + 1, "n3"),
+                    None,
+                    entries(first, first + 1, found.last.term),
+                    found.commit,
+                )
+            ]
+        )
         wal.close()
         again = Wal.open(disk, SMALL)
     except StorageError as error:
@@ -205,7 +217,10 @@ def forged_segment(recipe: Recipe) -> tuple[SegmentHeader, bytes]:
 def _with_head(segment: int, offset: int, head: GroupHead, group: bytes, recipe: Recipe) -> bytes:
     """`group` with any length and count in its record, and the checksums of that right."""
     payload = _GROUP.pack(head.number, head.commit, head.previous, recipe.number(4), recipe.number(4), 0)
-    first = encode_record_header(segment, offset, Record(RecordType.GROUP, 0, head.last.index, head.last.term, payload)) + payload
+    first = (
+        encode_record_header(segment, offset, Record(RecordType.GROUP, 0, head.last.index, head.last.term, payload))
+        + payload
+    )
     covered = first + group[len(first) : -8]
     return covered + group[-8:-4] + struct.pack("<I", google_crc32c.value(covered))
 
@@ -241,17 +256,40 @@ def seeds() -> list[bytes]:
     group = b"\x02" + plain + b"\x03" + piece(msgspec.msgpack.encode(MEMBERS)) + b"\x01\x00"
     seal = b"\x01" + plain + b"\x01\x02"
     log = b"\x05" + b"\x00\x02" + group + seal + b"\x00\x00\x00"
-    with_reset = b"\x05" + b"\x00\x02" + b"\x02\xc0\x09\x03" + piece(reset) + plain + b"\x09\x00" + seal + b"\x00\x00\x00"
+    with_reset = (
+        b"\x05" + b"\x00\x02" + b"\x02\xc0\x09\x03" + piece(reset) + plain + b"\x09\x00" + seal + b"\x00\x00\x00"
+    )
     wide = b"\x05" + b"\x0f\xff" + b"\xff" * 8 + b"\x05\x02\x01\x01" + seal + b"\x00\x00\x00"
     at = b"\x81%c\x01" + piece(b"x")
-    places = b"\x05" + b"\x00\x02" + b"\x03" + at % 1 + at % 2 + at % 3 + b"\x00\x00" + b"\x02" + at % 3 + at % 4 + b"\x00\x00"
+    places = b"\x05\x00\x02\x03" + at % 1 + at % 2 + at % 3 + b"\x00\x00" + b"\x02" + at % 3 + at % 4 + b"\x00\x00"
     headless = b"\x05" + b"\x00\x02" + b"\x01" + plain + b"\x01\x01" + b"\xff\xff\xff\xff" * 2 + seal + b"\x00\x00\x00"
     last = [b"\x01" + last_piece(manifest), b"\x00\x00\x00" + last_piece(other), b"\x02\x02" + last_piece(slot)]
     members = msgspec.msgpack.encode(MEMBERS)
     in_log = [b"\x05\x00\x01\x01\x40" + last_piece(reset), b"\x05\x00\x01\x01\x03" + last_piece(members)]
-    small = [b"\x01" + piece(manifest), b"\x00\x00\x00" + piece(identity), b"\x00\x01\x00" + piece(other), b"\x02\x02" + piece(slot)]
-    forged = [*small, *last, *in_log, log, with_reset, places, wide, headless, b"\x04" + log, b"\x03" + piece(b"000000000009") + log[1:]]
-    rotten = [b"\x03\x40\x10\x04" + piece(b"\0" * 64), b"\x05\x00\x00\x02", b"\x04\x00\x10\x01", b"\x02\x05\x00\x03\x40\x00"]
+    small = [
+        b"\x01" + piece(manifest),
+        b"\x00\x00\x00" + piece(identity),
+        b"\x00\x01\x00" + piece(other),
+        b"\x02\x02" + piece(slot),
+    ]
+    forged = [
+        *small,
+        *last,
+        *in_log,
+        log,
+        with_reset,
+        places,
+        wide,
+        headless,
+        b"\x04" + log,
+        b"\x03" + piece(b"000000000009") + log[1:],
+    ]
+    rotten = [
+        b"\x03\x40\x10\x04" + piece(b"\0" * 64),
+        b"\x05\x00\x00\x02",
+        b"\x04\x00\x10\x01",
+        b"\x02\x05\x00\x03\x40\x00",
+    ]
     return [b"\0", *(b"\1" + recipe for recipe in forged), *(b"\0" + recipe for recipe in rotten)]
 
 

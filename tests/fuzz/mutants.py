@@ -71,35 +71,65 @@ def _holes_are_taken(patch: pytest.MonkeyPatch) -> None:
 
 def _payloads_without_a_bound(patch: pytest.MonkeyPatch) -> None:
     """The bound is set, and does not hold."""
-    patch.setattr(FrameDecoder, "max_payload_bytes", property(lambda decoder: 1 << 62, lambda decoder, most: None), raising=False)
+    patch.setattr(
+        FrameDecoder, "max_payload_bytes", property(lambda decoder: 1 << 62, lambda decoder, most: None), raising=False
+    )
 
 
 FAULTS = (
     Fault("requests", "lengths not compared", _unchecked_lengths),
     Fault("answers", "numbers not checked", lambda patch: patch.setattr(raw_replies, "_integer", int)),
     Fault("frames", "no bound on a payload", _payloads_without_a_bound),
-    Fault("handshake", "proofs not compared", lambda patch: patch.setattr("hmac.compare_digest", lambda one, other: True)),
-    Fault("values", "errors not translated", lambda patch: patch.setattr("tests.fuzz.values.decode_value", peer_messages._decoder.decode)),
-    Fault("batches", "errors not translated", lambda patch: patch.setattr(state_machine, "decode_applied", _decode_raw)),
+    Fault(
+        "handshake", "proofs not compared", lambda patch: patch.setattr("hmac.compare_digest", lambda one, other: True)
+    ),
+    Fault(
+        "values",
+        "errors not translated",
+        lambda patch: patch.setattr("tests.fuzz.values.decode_value", peer_messages._decoder.decode),
+    ),
+    Fault(
+        "batches", "errors not translated", lambda patch: patch.setattr(state_machine, "decode_applied", _decode_raw)
+    ),
     Fault(
         "records",
         "a snapshot not compared with its record",
-        lambda patch: patch.setattr("tests.fuzz.records.record_snapshot", lambda found: wal_record._snapshot_decoder.decode(found.payload)),
+        lambda patch: patch.setattr(
+            "tests.fuzz.records.record_snapshot", lambda found: wal_record._snapshot_decoder.decode(found.payload)
+        ),
     ),
-    Fault("founder", "decoding errors escape", lambda patch: patch.setattr(founder_record, "ValueError", KeyError, raising=False)),
+    Fault(
+        "founder",
+        "decoding errors escape",
+        lambda patch: patch.setattr(founder_record, "ValueError", KeyError, raising=False),
+    ),
     Fault("log", "holes are taken", _holes_are_taken),
-    Fault("state", "files not verified", lambda patch: patch.setattr(Staging, "_verify", lambda self, number, info, handle: None)),
+    Fault(
+        "state",
+        "files not verified",
+        lambda patch: patch.setattr(Staging, "_verify", lambda self, number, info, handle: None),
+    ),
     Fault("texts", "a host not checked", _hosts_not_checked),
     Fault(
         "settings",
         "types not compared",
-        lambda patch: patch.setattr(file, "_value", lambda setting, value, found, reading: setting.type(value, setting, reading)),
+        lambda patch: patch.setattr(
+            file, "_value", lambda setting, value, found, reading: setting.type(value, setting, reading)
+        ),
     ),
-    Fault("dumps", "a length not compared", lambda patch: patch.setattr(format, "_cut", lambda data, at, size: data[at : at + size])),
-    Fault("admin", "unpacked without a bound", lambda patch: patch.setattr(admin_protocol, "_unpacked", zlib.decompress)),
+    Fault(
+        "dumps",
+        "a length not compared",
+        lambda patch: patch.setattr(format, "_cut", lambda data, at, size: data[at : at + size]),
+    ),
+    Fault(
+        "admin", "unpacked without a bound", lambda patch: patch.setattr(admin_protocol, "_unpacked", zlib.decompress)
+    ),
     Fault(
         "patterns",
         "a set written out",
-        lambda patch: patch.setattr(glob, "_one_of", lambda members: b"".join(b"\\x%02x" % member for member in sorted(members))),
+        lambda patch: patch.setattr(
+            glob, "_one_of", lambda members: b"".join(b"\\x%02x" % member for member in sorted(members))
+        ),
     ),
 )

@@ -15,7 +15,27 @@ from random import Random
 DEEP = 1200
 """Deeper nesting than the interpreter's stack allows."""
 
-_NUMBERS: tuple[int, ...] = (0, 1, -1, 2, 15, 16, 127, 128, 255, 256, 511, 512, 4096, 65535, 65536, 2**31 - 1, 2**31, 2**32 - 1, 2**32)
+_NUMBERS: tuple[int, ...] = (
+    0,
+    1,
+    -1,
+    2,
+    15,
+    16,
+    127,
+    128,
+    255,
+    256,
+    511,
+    512,
+    4096,
+    65535,
+    65536,
+    2**31 - 1,
+    2**31,
+    2**32 - 1,
+    2**32,
+)
 _NUMBERS += (2**53, 2**63 - 1, 2**63, 2**64 - 1, -(2**31), -(2**63))
 _DIGITS = re.compile(rb"[0-9]+")
 
@@ -110,7 +130,9 @@ def _decimal_number(data: bytes, rng: Random, others: Sequence[bytes]) -> bytes:
         return _overwrite(data, rng, others)
     match = rng.choice(found)
     near = int(match[0][:18]) + rng.choice((-1, 1))
-    number = rng.choice((b"%d" % near, b"%d" % rng.choice(_NUMBERS), b"9" * rng.choice((18, 19, 20, 30, 5000)), b"00", b"-0", b""))
+    number = rng.choice(
+        (b"%d" % near, b"%d" % rng.choice(_NUMBERS), b"9" * rng.choice((18, 19, 20, 30, 5000)), b"00", b"-0", b"")
+    )
     return data[: match.start()] + number + data[match.end() :]
 
 
@@ -128,7 +150,9 @@ def _msgpack_item(data: bytes, rng: Random, others: Sequence[bytes]) -> bytes:
             return data[:begin] + item + data[begin:]
         case 2:
             return data[:begin] + data[begin:end] * 2 + data[end:]
-        case 3 if 0x90 <= data[begin] < 0x9F or 0xA0 <= data[begin] < 0xBF:  # one more element: a field of a newer version
+        case 3 if (
+            0x90 <= data[begin] < 0x9F or 0xA0 <= data[begin] < 0xBF
+        ):  # one more element: a field of a newer version
             return data[:begin] + bytes([data[begin] + 1]) + data[begin + 1 : end] + item + data[end:]
         case 4 if 0x90 <= data[begin] < 0x9F:  # the same behind the last one, if this is the outermost array
             return data[:begin] + bytes([data[begin] + 1]) + data[begin + 1 :] + item

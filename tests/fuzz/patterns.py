@@ -24,7 +24,9 @@ def run(data: bytes) -> None:
     else:
         compiled = Pattern(pattern)
     source_bytes = sum(len(source) for source, _ in glob._pieces(pattern))
-    expect(source_bytes <= 64 + 16 * len(pattern), f"{len(pattern)} bytes became {source_bytes} of a regular expression")
+    expect(
+        source_bytes <= 64 + 16 * len(pattern), f"{len(pattern)} bytes became {source_bytes} of a regular expression"
+    )
     if len(pattern) * len(key) <= 40_000:
         expect(compiled.matches(key) == matches(pattern, key), f"{pattern!r} and {key!r}")
     else:

@@ -56,12 +56,18 @@ def run(data: bytes) -> None:
     if head is None:
         return
     if head.seal:
-        expect(decode_head(SEGMENT, DATA_OFFSET, encode_seal(SEGMENT, DATA_OFFSET, head)) is not None, "a seal does not survive")
+        expect(
+            decode_head(SEGMENT, DATA_OFFSET, encode_seal(SEGMENT, DATA_OFFSET, head)) is not None,
+            "a seal does not survive",
+        )
         return
     group = data[: GROUP_BYTES + head.body_bytes]
     missing_piece(DATA_OFFSET, head, group)
     found, _checksum, damage = bounded(
-        data, lambda: decode_group(SEGMENT, DATA_OFFSET, head, group), steps=300 + 2 * len(data), peak_bytes=20_000 + 30 * len(data)
+        data,
+        lambda: decode_group(SEGMENT, DATA_OFFSET, head, group),
+        steps=300 + 2 * len(data),
+        peak_bytes=20_000 + 30 * len(data),
     )
     for located in found:
         expect(DATA_OFFSET < located.offset <= DATA_OFFSET + len(data), "a record is outside of its group")
@@ -70,17 +76,26 @@ def run(data: bytes) -> None:
         records = [located.record for located in found]
         encoded = encode_group(SEGMENT, DATA_OFFSET, head, records)
         again_head = decode_head(SEGMENT, DATA_OFFSET, encoded.data)
-        expect(again_head is not None and (again_head.number, again_head.count) == (head.number, head.count), "a head does not survive")
+        expect(
+            again_head is not None and (again_head.number, again_head.count) == (head.number, head.count),
+            "a head does not survive",
+        )
         if again_head is not None:
             decoded = decode_group(SEGMENT, DATA_OFFSET, again_head, encoded.data)
-            expect([located.record for located in decoded[0]] == records and decoded[2] is None, "a group does not survive its encoding")
+            expect(
+                [located.record for located in decoded[0]] == records and decoded[2] is None,
+                "a group does not survive its encoding",
+            )
 
 
 def look_inside(record: Record) -> None:
     """What a record holds, or a `ValueError`."""
     try:
         if record.type == RecordType.RESET:
-            expect(reset_record(record_snapshot(record)).index == record.index, "a snapshot stands where its record does not")
+            expect(
+                reset_record(record_snapshot(record)).index == record.index,
+                "a snapshot stands where its record does not",
+            )
         elif record_entry(record).kind is EntryKind.CONFIGURATION:
             record_configuration(record)
     except ValueError:
@@ -92,7 +107,9 @@ def repair(data: bytes, rng: Random) -> bytes:
     fixed = bytearray(data)
     if data[:8] == b"raftkvWL":
         if len(data) >= SEGMENT_HEADER_BYTES:
-            struct.pack_into("<I", fixed, SEGMENT_HEADER_BYTES - 4, google_crc32c.value(data[: SEGMENT_HEADER_BYTES - 4]))
+            struct.pack_into(
+                "<I", fixed, SEGMENT_HEADER_BYTES - 4, google_crc32c.value(data[: SEGMENT_HEADER_BYTES - 4])
+            )
         return bytes(fixed)
     if rng.randrange(4):
         size = len(fixed) - GROUP_BYTES

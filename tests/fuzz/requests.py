@@ -48,7 +48,9 @@ def run(data: bytes) -> None:
     """The same requests however they are cut, within the limits; each becomes a command or an error, and survives encoding."""
     limits = LIMITS[data[0] % len(LIMITS)] if data else LIMITS[0]
     sent = data[1:]
-    outcome = bounded(data, lambda: parse([sent], limits), steps=200 + 40 * len(sent), peak_bytes=20_000 + 150 * len(sent))
+    outcome = bounded(
+        data, lambda: parse([sent], limits), steps=200 + 40 * len(sent), peak_bytes=20_000 + 150 * len(sent)
+    )
     found, problem = outcome
     alone = whole_requests(sent, 1)
     expect(not alone or outcome == (alone, None), "what is taken for one request is something else")
@@ -63,7 +65,9 @@ def run(data: bytes) -> None:
     for request in found[:MOST_LOOKED_AT]:
         expect(len(request) <= limits.max_line_bytes + limits.max_arguments, "too many arguments")
         if len(request) <= limits.max_arguments and all(len(part) <= limits.max_bulk_bytes for part in request):
-            expect(parse([encode_request(request)], limits) == ([request], None), "a request is not what its encoding says")
+            expect(
+                parse([encode_request(request)], limits) == ([request], None), "a request is not what its encoding says"
+            )
         execute(request)
     serve(found[:MOST_LOOKED_AT])
 
@@ -117,7 +121,13 @@ def seeds() -> list[bytes]:
         b"\1POST / HTTP/1.1\r\n",
         b"\2*1\r\n$4097\r\n" + b"x" * 4097 + b"\r\n", b"\2*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\na\r\nb", b"\0*11\r\n" + b"$1\r\na\r\n" * 11,
     ]  # fmt: skip
-    return [*arrays, *lines, b"\0" + b"".join(map(encode_request, many)), b"\1*1000\r\n$5\r\n", b"\0" + encode_request([b"PING"]) * 12]
+    return [
+        *arrays,
+        *lines,
+        b"\0" + b"".join(map(encode_request, many)),
+        b"\1*1000\r\n$5\r\n",
+        b"\0" + encode_request([b"PING"]) * 12,
+    ]
 
 
 TARGET = Target("requests", run, seeds)

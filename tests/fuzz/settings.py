@@ -25,9 +25,14 @@ def run(data: bytes) -> None:
     """A file is taken or refused in words; what is taken is what the file says, in its type and bounds, and means the same when it is
     written again."""
     try:
-        document = bounded(data, lambda: parse_toml(data, _FILE), steps=2_000 + 60 * len(data), peak_bytes=100_000 + 2_000 * len(data))
+        document = bounded(
+            data, lambda: parse_toml(data, _FILE), steps=2_000 + 60 * len(data), peak_bytes=100_000 + 2_000 * len(data)
+        )
     except InvalidSettings as error:
-        expect(len(str(error)) <= 400 and str(error).isprintable(), "an error is far longer than what it is about, or no line")
+        expect(
+            len(str(error)) <= 400 and str(error).isprintable(),
+            "an error is far longer than what it is about, or no line",
+        )
         return
     values, problems = read(document)
     expect(len(problems) <= 2_000 + 30 * len(data), "problems are far longer than what they are about")
@@ -74,12 +79,21 @@ def check(setting: Setting, value: object, written: object) -> None:
     kind = setting.type
     if isinstance(kind, click.IntRange):
         expect(type(written) is int and value == written, f"{written!r} is no number")
-        expect(isinstance(value, int) and int(kind.min or 0) <= value <= int(kind.max or 0), f"{value} is out of its bounds")
+        expect(
+            isinstance(value, int) and int(kind.min or 0) <= value <= int(kind.max or 0),
+            f"{value} is out of its bounds",
+        )
     elif isinstance(kind, click.types.BoolParamType):
         expect(type(written) is bool and value is written, f"{written!r} is neither true nor false")
     elif isinstance(kind, MembersType):
-        expect(isinstance(value, dict) and isinstance(written, dict) and value.keys() == written.keys(), "members come and go")
-        expect(isinstance(value, dict) and 1 <= len(set(value.values())) == len(value) <= 7, "members are too many, or not apart")
+        expect(
+            isinstance(value, dict) and isinstance(written, dict) and value.keys() == written.keys(),
+            "members come and go",
+        )
+        expect(
+            isinstance(value, dict) and 1 <= len(set(value.values())) == len(value) <= 7,
+            "members are too many, or not apart",
+        )
     elif isinstance(kind, AddressType):
         expect(isinstance(value, Address) and Address.parse(str(written), what="it") == value, "it is another address")
     elif isinstance(kind, click.Path):

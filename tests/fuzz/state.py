@@ -12,7 +12,15 @@ import google_crc32c
 import msgspec
 
 from raftkv.codec.envelope import wrap
-from raftkv.codec.peer_messages import FileInfo, SnapshotChunk, SnapshotDone, SnapshotOffer, SnapshotWant, decode_value, encode_value
+from raftkv.codec.peer_messages import (
+    FileInfo,
+    SnapshotChunk,
+    SnapshotDone,
+    SnapshotOffer,
+    SnapshotWant,
+    decode_value,
+    encode_value,
+)
 from raftkv.errors import ProtocolError, RaftkvError, StorageError
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import NodeId, SnapshotMeta
@@ -76,7 +84,10 @@ def _use(disk: SimDisk, recipe: Recipe) -> None:
     receive(disk, state, recipe)
     serve(state, recipe)
     state.close()
-    expect({path for path in disk.files() if not path.startswith("state/")} == before, "a file was written outside of the state")
+    expect(
+        {path for path in disk.files() if not path.startswith("state/")} == before,
+        "a file was written outside of the state",
+    )
 
 
 def _position(state: StateDirectory) -> SnapshotMeta | None:
@@ -108,7 +119,9 @@ def forge(disk: SimDisk, recipe: Recipe) -> None:
 def receive(disk: SimDisk, state: StateDirectory, recipe: Recipe) -> None:
     """What a leader sends, to a receiver."""
     wiring = Wiring()
-    receiver = SnapshotReceiver(state, wiring.background, wiring.send, lambda _, staging: wiring.received.append(staging), lambda _: None)
+    receiver = SnapshotReceiver(
+        state, wiring.background, wiring.send, lambda _, staging: wiring.received.append(staging), lambda _: None
+    )
     for _ in range(8):
         if not recipe or wiring.received:  # a node takes no offer before what it has received is installed
             break
@@ -132,7 +145,10 @@ def receive(disk: SimDisk, state: StateDirectory, recipe: Recipe) -> None:
         expect(staging.finished, "a snapshot was handed over and not verified")
         for info in staging.offer.files:
             content = disk.content(f"{staging.path}/data/{info.name}")
-            expect((len(content), google_crc32c.value(content)) == (info.size, info.crc), f"{info.name} is not what was offered")
+            expect(
+                (len(content), google_crc32c.value(content)) == (info.size, info.crc),
+                f"{info.name} is not what was offered",
+            )
         try:
             state.install(staging)
         except StorageError:
@@ -169,7 +185,9 @@ def seeds() -> list[bytes]:
     done = piece(encode_value(SnapshotDone("p2", False, "gone")))
     wants = [piece(encode_value(SnapshotWant("token", 0, offset, 5))) for offset in (0, 3, 1 << 40)]
     kept = piece(msgspec.msgpack.encode(Offer("p1", SnapshotMeta(9, 2), files[:1])))
-    progress = piece(msgspec.msgpack.encode(0)[:0] + b"\0" * 12 + (5).to_bytes(8, "little") + _CRC_OF_HELLO.to_bytes(4, "little"))
+    progress = piece(
+        msgspec.msgpack.encode(0)[:0] + b"\0" * 12 + (5).to_bytes(8, "little") + _CRC_OF_HELLO.to_bytes(4, "little")
+    )
     current = piece(msgspec.msgpack.encode(Current("gen-00000001")))
     return [
         b"\0" + offer + chunk, b"\0" + large + offer + chunk + done + offer, b"\0" + huge + large, b"\1\0" + current + offer + chunk,

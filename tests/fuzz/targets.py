@@ -24,6 +24,20 @@ from tests.fuzz.target import Target
 TARGETS: dict[str, Target] = {
     module.TARGET.name: module.TARGET
     for module in (
-        requests, frames, handshake, values, batches, records, log, state, texts, patterns, settings, answers, dumps, admin, founder
+        requests,
+        frames,
+        handshake,
+        values,
+        batches,
+        records,
+        log,
+        state,
+        texts,
+        patterns,
+        settings,
+        answers,
+        dumps,
+        admin,
+        founder,
     )
 }

@@ -38,7 +38,10 @@ def run(data: bytes) -> None:
             case b"\2":
                 _FILE.write_bytes(rest)
                 secret = read_secret(_FILE)
-                expect(secret is not None and len(secret) <= MAX_SECRET_BYTES and secret == secret.strip(), "it is no secret")
+                expect(
+                    secret is not None and len(secret) <= MAX_SECRET_BYTES and secret == secret.strip(),
+                    "it is no secret",
+                )
             case b"\3":
                 _STATE.write_bytes(rest)
                 read_state(_STATE.parent)
@@ -67,7 +70,9 @@ def cluster(text: str) -> None:
     expect(1 <= len(members) <= 7, f"a cluster has {len(members)} members")
     written = ",".join(f"{name}={at}" for name, at in members.items())
     expect(parse_cluster(written) == members, "a list of members does not survive being written")
-    expect(len(cluster_id("c", [Member(name, 0, str(at)) for name, at in members.items()])) == 16, "a cluster has no id")
+    expect(
+        len(cluster_id("c", [Member(name, 0, str(at)) for name, at in members.items()])) == 16, "a cluster has no id"
+    )
 
 
 def node(text: str) -> None:
@@ -83,7 +88,10 @@ def node(text: str) -> None:
         cluster_name=lines[4],
         insecure=bool(lines[5]),
     )
-    expect(settings.insecure or (settings.client.is_loopback and settings.peer.is_loopback), "an open port without a secret")
+    expect(
+        settings.insecure or (settings.client.is_loopback and settings.peer.is_loopback),
+        "an open port without a secret",
+    )
 
 
 def line(data: bytes) -> None:
@@ -98,7 +106,16 @@ def line(data: bytes) -> None:
 
 def seeds() -> list[bytes]:
     """One of each, as people write them."""
-    addresses = [b"127.0.0.1:7001", b"[::1]:65535", b"localhost:1", b"db-1.example:7001", b":7001", b"h:0", b"[fe80::1%eth0]:80", b"::1:80"]
+    addresses = [
+        b"127.0.0.1:7001",
+        b"[::1]:65535",
+        b"localhost:1",
+        b"db-1.example:7001",
+        b":7001",
+        b"h:0",
+        b"[fe80::1%eth0]:80",
+        b"::1:80",
+    ]
     lists = [b"n1=127.0.0.1:1,n2=[::1]:2, n3=h:3", b"n1=a:1,n1=b:2", b"n1", b"a=h:1,b=h:1"]
     lists.append(b",".join(b"n%d=h:%d" % (n, n) for n in range(1, 9)))
     state = b'[{"name":"n1","pid":7,"client":"127.0.0.1:1","peer":"127.0.0.1:2","admin":"127.0.0.1:3"}]'
@@ -106,7 +123,9 @@ def seeds() -> list[bytes]:
     secrets = [b"a secret of one line\n", b"", b"x" * 5000]
     seeds = [b"\0" + one for one in addresses] + [b"\1" + one for one in lists] + [b"\2" + one for one in secrets]
     seeds += [b"\5" + one for one in (b"SET k 'it\\'s' \"a\\x00\\n\"", b'"a"b', b"  'x", b'a"b c" \xff', b"")]
-    seeds += [b"\6" + one for one in (b"127.0.0.1:7001, h2", b"raftkv://u:p@[::1]:7001,h?timeout=5", b"redis://[h]", b"x:y")]
+    seeds += [
+        b"\6" + one for one in (b"127.0.0.1:7001, h2", b"raftkv://u:p@[::1]:7001,h?timeout=5", b"redis://[h]", b"x:y")
+    ]
     return [*seeds, b"\3" + state, b"\4" + whole, b"\4" + whole.replace(b"127.0.0.1:1", b"0.0.0.0:1") + b"yes"]
 
 

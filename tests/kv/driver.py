@@ -57,7 +57,11 @@ class Driver:
     """One machine and one session of one client. `now_ms` is the stamp of the next batch, and `version` its machine version."""
 
     def __init__(
-        self, store: Store | None = None, limits: Limits | None = None, session: bytes = SESSION, version: int = MACHINE_VERSION
+        self,
+        store: Store | None = None,
+        limits: Limits | None = None,
+        session: bytes = SESSION,
+        version: int = MACHINE_VERSION,
     ) -> None:
         self.version = version
         self.store = empty_store() if store is None else store

@@ -86,7 +86,8 @@ class RawConnection:
         """The bytes of the replies to some requests, sent in one piece."""
         self._socket.sendall(
             b"".join(
-                b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%s\r\n" % (len(arg), arg) for arg in args) for args in requests
+                b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%s\r\n" % (len(arg), arg) for arg in args)
+                for args in requests
             )
         )
         reader = hiredis.Reader(replyError=RuntimeError)

@@ -26,14 +26,25 @@ def offset_ms(request):
 
 @pytest.mark.parametrize(
     "request_",
-    ["set k v pxat {ms}", "set k v exat {s}", "set k v ifeq v pxat {ms}", "getex k pxat {ms}", "getex k exat {s}", "expireat k {s}",
-     "pexpireat k {ms}"],
+    [
+        "set k v pxat {ms}",
+        "set k v exat {s}",
+        "set k v ifeq v pxat {ms}",
+        "getex k pxat {ms}",
+        "getex k exat {s}",
+        "expireat k {s}",
+        "pexpireat k {ms}",
+    ],
 )
 def test_a_key_expires_at_the_wall_time_and_reads_it_back(offset_ms, request_):
     """Once that time has passed, the same request deletes the key."""
     driver, due_ms = shifted(offset_ms), START_MS + offset_ms + 5000
     driver.write("set k v", request_.format(ms=due_ms, s=due_ms // 1000))
-    assert [driver.read(f"{name} k") for name in ("pexpiretime", "expiretime", "pttl")] == [due_ms, due_ms // 1000, 5000]
+    assert [driver.read(f"{name} k") for name in ("pexpiretime", "expiretime", "pttl")] == [
+        due_ms,
+        due_ms // 1000,
+        5000,
+    ]
     driver.pass_ms(5001)
     assert driver.read("get k") is None
     driver.write("set k v", request_.format(ms=due_ms, s=due_ms // 1000))
@@ -43,14 +54,20 @@ def test_a_key_expires_at_the_wall_time_and_reads_it_back(offset_ms, request_):
 def test_extreme_times_are_neither_lost_nor_kept_for_ever(offset_ms):
     """Conversion neither overflows nor produces 0, which means no expiry."""
     driver = shifted(offset_ms)
-    driver.write("set a v pxat 1", "set b v", "pexpireat b -5", f"set c v pxat {MAX_MS}", "set d v", f"set e v pxat {YEAR}")
+    driver.write(
+        "set a v pxat 1", "set b v", "pexpireat b -5", f"set c v pxat {MAX_MS}", "set d v", f"set e v pxat {YEAR}"
+    )
     assert [driver.read(f"pexpiretime {key}") for key in "abcde"] == [-2, -2, MAX_MS, -1, -2]
 
 
 def test_conditions_compare_durations_with_absolute_times(offset_ms):
     """GT compares both times on one clock."""
     driver, wall_ms = shifted(offset_ms), START_MS + offset_ms
-    assert driver.write("set k v px 5000", f"pexpireat k {wall_ms + 4000} gt", f"pexpireat k {wall_ms + 6000} gt") == [OK, 0, 1]
+    assert driver.write("set k v px 5000", f"pexpireat k {wall_ms + 4000} gt", f"pexpireat k {wall_ms + 6000} gt") == [
+        OK,
+        0,
+        1,
+    ]
 
 
 def test_fields_expire_at_the_wall_time(offset_ms):
@@ -92,7 +109,10 @@ def test_a_stream_that_ran_far_ahead_does_not_stand_still():
     driver.write("xadd old * f v")
     driver.version = 2
     shifted(-YEAR, driver).pass_ms(700)
-    assert driver.write("xadd old * f v", "xadd new * f v") == [b"%d-0" % (START_MS + 700), b"%d-0" % (START_MS + 700 - YEAR)]
+    assert driver.write("xadd old * f v", "xadd new * f v") == [
+        b"%d-0" % (START_MS + 700),
+        b"%d-0" % (START_MS + 700 - YEAR),
+    ]
 
 
 def test_a_new_offset_leaves_durations_alone(offset_ms):
@@ -108,7 +128,9 @@ def test_every_way_to_read_sees_the_offset_also_after_a_flush_and_a_restart(offs
     driver.write("flushall", "set k v px 5000")
     command = parse_request(arguments("pexpiretime k"))
     for machine in (driver.machine, Driver(driver.store).machine):
-        assert {machine.read(command), machine.look(command), machine.view().read(command)} == {START_MS + offset_ms + 5000}
+        assert {machine.read(command), machine.look(command), machine.view().read(command)} == {
+            START_MS + offset_ms + 5000
+        }
 
 
 def test_offsets_enter_the_digest_but_not_at_version_1():

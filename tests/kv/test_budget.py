@@ -37,7 +37,9 @@ def test_each_command_has_its_own_limits(monkeypatch):
     monkeypatch.setattr(cost_limits, "MAX_STEPS", 50)
     driver = Driver()
     driver.write([b"rpush", b"l", *numbers(40)])
-    *fitting, refused, after = driver.write(*["lrem l 0 x"] * 5, transaction("incr n", "lrem l 0 x", "lrem l 0 x"), "incr n")
+    *fitting, refused, after = driver.write(
+        *["lrem l 0 x"] * 5, transaction("incr n", "lrem l 0 x", "lrem l 0 x"), "incr n"
+    )
     assert fitting == [0] * 5
     assert "more than 50 steps" in refused.message
     assert after == 1
@@ -59,7 +61,10 @@ WORK = {
     "sort by long keys": ([b"rpush", b"k", *numbers(100)], [b"sort", b"k", b"by", b"*" + LONG]),
     "sort with many gets": ([b"rpush", b"k", *numbers(100)], [b"sort", b"k", *[b"get", b"#"] * 100]),
     "long members": ([b"sadd", b"k", *(LONG + each for each in numbers(50))], b"sinterstore to k k".split()),
-    "long scored members": ([b"zadd", b"k", *(x for n in numbers(50) for x in (n, LONG + n))], b"zinterstore to 2 k k".split()),
+    "long scored members": (
+        [b"zadd", b"k", *(x for n in numbers(50) for x in (n, LONG + n))],
+        b"zinterstore to 2 k k".split(),
+    ),
     "many seeks": ("zadd k 1 a", [b"zunionstore", b"to", b"2000", *[b"k"] * 2000]),
     "long patterns": ("sadd k a", [b"sscan", b"k", b"0", b"match", b"a?" * 200]),
     "many stream fields": ([b"xadd", b"k", b"1-1", *[b""] * 30_000], "xrange k - +"),
@@ -110,7 +115,11 @@ def test_needless_lookups_are_not_made(monkeypatch, version, request_):
 
 @pytest.mark.parametrize(
     "request_",
-    [[b"sinter", *[b"none"] * 20_000], [b"xread", b"streams", *[b"none"] * 20_000, *[b"0"] * 20_000], "sort_ro l by long*->f"],
+    [
+        [b"sinter", *[b"none"] * 20_000],
+        [b"xread", b"streams", *[b"none"] * 20_000, *[b"0"] * 20_000],
+        "sort_ro l by long*->f",
+    ],
     ids=["sinter", "xread", "sort_ro"],
 )
 def test_reads_with_many_or_long_lookups_leave_the_event_loop(request_):

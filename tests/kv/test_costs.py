@@ -117,7 +117,9 @@ def test_a_long_value_that_goes_is_read_once(monkeypatch: pytest.MonkeyPatch, be
 
 
 @pytest.mark.parametrize(("before", "text"), LONG_VALUES)
-def test_the_long_values_that_one_entry_reads_are_bounded(monkeypatch: pytest.MonkeyPatch, before: list[Request], text: str) -> None:
+def test_the_long_values_that_one_entry_reads_are_bounded(
+    monkeypatch: pytest.MonkeyPatch, before: list[Request], text: str
+) -> None:
     """Whoever would go beyond is refused, and leaves what is there."""
     driver = Driver(version=1)
     driver.write("sadd s 1")
@@ -198,12 +200,18 @@ def test_long_fields_that_are_due_are_not_read() -> None:
     assert (driver.read("hkeys h"), reads.count) == ([b"stays"], 0)
 
 
-@pytest.mark.parametrize("text", ["exists %s", "touch %s", "raftkv.revisions %s", "httl h fields 20 %s", "hpexpiretime h fields 20 %s"])
-def test_a_read_that_looks_at_many_long_values_is_for_another_thread(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+@pytest.mark.parametrize(
+    "text", ["exists %s", "touch %s", "raftkv.revisions %s", "httl h fields 20 %s", "hpexpiretime h fields 20 %s"]
+)
+def test_a_read_that_looks_at_many_long_values_is_for_another_thread(
+    monkeypatch: pytest.MonkeyPatch, text: str
+) -> None:
     """Also if it answers only numbers."""
     driver = Driver()
     names = [b"%d" % number for number in range(20)]
-    driver.write(*[[b"set", name, bytes(LONG)] for name in names], *[[b"hset", b"h", name, bytes(LONG)] for name in names])
+    driver.write(
+        *[[b"set", name, bytes(LONG)] for name in names], *[[b"hset", b"h", name, bytes(LONG)] for name in names]
+    )
     reads = Reads(monkeypatch)
     with pytest.raises(TakesLong):
         driver.read(text % b" ".join(names).decode())
@@ -220,7 +228,9 @@ def test_a_read_of_many_names_is_for_another_thread(text: str) -> None:
     driver.read([*arguments(text), *names[:9]])
 
 
-@pytest.mark.parametrize("text", ["bitcount a", "bitcount a 5 9", "bitpos a 1", "getbit a 5", "getrange a 5 9", "strlen a", "exists a"])
+@pytest.mark.parametrize(
+    "text", ["bitcount a", "bitcount a 5 9", "bitpos a 1", "getbit a 5", "getrange a 5 9", "strlen a", "exists a"]
+)
 def test_a_long_string_is_read_once(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Whatever is asked of it."""
     driver = Driver()
@@ -230,7 +240,9 @@ def test_a_long_string_is_read_once(monkeypatch: pytest.MonkeyPatch, text: str) 
     assert reads.count == 1
 
 
-@pytest.mark.parametrize("text", ["sinter" + " s" * 50, "sunion" + " s" * 50, "zunion 50" + " z" * 50, "zinter 50" + " z" * 50])
+@pytest.mark.parametrize(
+    "text", ["sinter" + " s" * 50, "sunion" + " s" * 50, "zunion 50" + " z" * 50, "zinter 50" + " z" * 50]
+)
 def test_a_long_read_ends(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Also one that names a large set again and again: others wait for its thread."""
     monkeypatch.setattr(state_machine, "STEPS_PER_LONG_READ", 20_000)
@@ -269,7 +281,9 @@ def large(count: int, version: int = MACHINE_VERSION) -> Driver:
     return driver
 
 
-ZSET_CHANGES = "zremrangebyscore z %d (%d|zremrangebyrank z 0 299|zpopmin z 300|zunionstore a%d 1 t|zrangestore a%d z 0 299"
+ZSET_CHANGES = (
+    "zremrangebyscore z %d (%d|zremrangebyrank z 0 299|zpopmin z 300|zunionstore a%d 1 t|zrangestore a%d z 0 299"
+)
 
 
 @pytest.mark.parametrize("text", ZSET_CHANGES.split("|"))
@@ -286,12 +300,16 @@ def test_the_rows_that_one_entry_writes_are_bounded(monkeypatch: pytest.MonkeyPa
         write(store, writes, clear)
 
     monkeypatch.setattr(ModelStore, "write", counted)
-    replies = driver.write(*[text.replace("%d", str(number), 1).replace("%d", str(number + 300)) for number in range(0, 3000, 300)])
+    replies = driver.write(
+        *[text.replace("%d", str(number), 1).replace("%d", str(number + 300)) for number in range(0, 3000, 300)]
+    )
     assert sum(isinstance(reply, Failure) for reply in replies) == 7
     assert written[0] < 2000
 
 
-@pytest.mark.parametrize("text", ["spop s 990|sunionstore a s", "zremrangebyscore z 5 994|zrangestore a z 5 (999 byscore limit 0 1"])
+@pytest.mark.parametrize(
+    "text", ["spop s 990|sunionstore a s", "zremrangebyscore z 5 994|zrangestore a z 5 (999 byscore limit 0 1"]
+)
 def test_what_an_entry_has_deleted_takes_time_to_pass(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Who goes again and again through what is left of a large collection is refused in the end, however little he finds."""
     driver = large(1000, version=1)
@@ -348,7 +366,9 @@ def test_who_would_visit_too_much_is_refused_before_he_begins(monkeypatch: pytes
     assert visits.count < 5
 
 
-LONG_READS = "hgetall h|hvals h|lrange l 0 -1|smembers s|sunion s t|zrange z 0 -1|zrange z 2500 2510|zunion 1 z|sort_ro l"
+LONG_READS = (
+    "hgetall h|hvals h|lrange l 0 -1|smembers s|sunion s t|zrange z 0 -1|zrange z 2500 2510|zunion 1 z|sort_ro l"
+)
 
 
 @pytest.mark.parametrize("text", LONG_READS.split("|"))

@@ -17,13 +17,21 @@ A, B, C = b"a" * 16, b"b" * 16, b"c" * 16
 def test_the_digest_is_a_format() -> None:
     """The digest of given effects is what replicas of other versions compute; it never changes."""
     assert advance(EMPTY, b"", (), {}).hex() == "10e45c7ce2292320743df94ee4c78a2a"
-    assert advance(A, b"about", [(b"k", b"l")], {b"key": b"value", b"gone": None}).hex() == "912c3e9bb9c5159143a899ea469a96e1"
-    assert advance(A, b"about", [(b"k", b"l")], {b"key": b"long" * 10_000, b"gone": None}).hex() == "ab173961e83976162e0f3fa3802332d9"
+    assert (
+        advance(A, b"about", [(b"k", b"l")], {b"key": b"value", b"gone": None}).hex()
+        == "912c3e9bb9c5159143a899ea469a96e1"
+    )
+    assert (
+        advance(A, b"about", [(b"k", b"l")], {b"key": b"long" * 10_000, b"gone": None}).hex()
+        == "ab173961e83976162e0f3fa3802332d9"
+    )
 
 
 EFFECTS = st.tuples(
     st.lists(st.tuples(st.binary(max_size=2), st.binary(max_size=2)), max_size=2),
-    st.lists(st.tuples(st.binary(max_size=3), st.none() | st.binary(max_size=3)), max_size=4, unique_by=lambda item: item[0]),
+    st.lists(
+        st.tuples(st.binary(max_size=3), st.none() | st.binary(max_size=3)), max_size=4, unique_by=lambda item: item[0]
+    ),
 )
 
 
@@ -114,13 +122,19 @@ def test_two_nodes_far_apart_have_an_index_in_common() -> None:
         ({"n1": [(1, A)], "n2": [(1, B)]}, "n1 n2 n3", Verdict(1, ())),
         ({"n1": [(1, A)], "n2": [(1, B)], "n3": [(1, C)]}, "n1 n2 n3", Verdict(1, ())),
         ({"n1": [(1, A)], "n2": [(1, A)], "n3": [(1, B)], "n4": [(1, B)]}, "n1 n2 n3 n4", Verdict(1, ())),
-        ({"n1": [(1, A)], "n2": [(1, A)], "n3": [(1, A)], "n4": [(1, B)], "n5": [(1, C)]}, "n1 n2 n3 n4 n5", Verdict(1, ("n4", "n5"))),
+        (
+            {"n1": [(1, A)], "n2": [(1, A)], "n3": [(1, A)], "n4": [(1, B)], "n5": [(1, C)]},
+            "n1 n2 n3 n4 n5",
+            Verdict(1, ("n4", "n5")),
+        ),
         ({"n1": [(1, A)], "n2": [(1, A)], "l": [(1, B)]}, "n1 n2", Verdict(1, ("l",))),
         ({"n1": [(1, A)], "l1": [(1, B)], "l2": [(1, B)]}, "n1", Verdict(1, ("l1", "l2"))),
         ({"n1": [(3, A), (5, A)], "n2": [(3, B), (5, B)], "n3": [(5, A)]}, "n1 n2 n3", Verdict(3, ("n2",))),
     ],
 )
-def test_the_minority_is_wrong(reports: dict[str, list[tuple[int, bytes]]], members: str, expected: Verdict | None) -> None:
+def test_the_minority_is_wrong(
+    reports: dict[str, list[tuple[int, bytes]]], members: str, expected: Verdict | None
+) -> None:
     """Who differs from more than half of the members is wrong, from the first index at which they are seen to differ; without such a
     majority nobody is. Members that do not report still count, and learners never do."""
     given_verdict = verdict(reports, members.split())

@@ -61,7 +61,15 @@ def test_writes_treat_an_expired_key_as_absent() -> None:
     ) == [OK, None, None, OK, 1, 0, 0]  # fmt: skip
     driver.groups()
     driver.groups()
-    assert [driver.read(f"ttl {name}") for name in ("nx", "xx", "get", "keep", "incr", "del", "expire")] == [-1, -2, -1, -1, -1, -2, -2]
+    assert [driver.read(f"ttl {name}") for name in ("nx", "xx", "get", "keep", "incr", "del", "expire")] == [
+        -1,
+        -2,
+        -1,
+        -1,
+        -1,
+        -2,
+        -2,
+    ]
     assert index_of(driver) == []
 
 
@@ -84,7 +92,14 @@ def test_an_index_stays_as_small_as_what_it_indexes() -> None:
     """Renewing a time to live, deleting and overwriting with another one remove the old index row."""
     driver = Driver()
     for number in range(50):
-        driver.write(f"set a 1 ex {10 + number}", "expire b 100", "set b 1 ex 50", f"expire b {20 + number}", "set c 1 ex 10", "del c")
+        driver.write(
+            f"set a 1 ex {10 + number}",
+            "expire b 100",
+            "set b 1 ex 50",
+            f"expire b {20 + number}",
+            "set c 1 ex 10",
+            "del c",
+        )
     assert sorted(index_of(driver)) == [expiry_key(START_MS + 59_000, b"a"), expiry_key(START_MS + 69_000, b"b")]
 
 
@@ -124,7 +139,11 @@ def history() -> list[LogEntry]:
     driver = Driver()
     for number in range(60):
         driver.now_ms += number
-        driver.write(f"set k{number % 9} {number} px {number * 7 % 50 + 1}", f"expire k{number % 4} {number % 3}", f"incr k{number % 5}")
+        driver.write(
+            f"set k{number % 9} {number} px {number * 7 % 50 + 1}",
+            f"expire k{number % 4} {number % 3}",
+            f"incr k{number % 5}",
+        )
     return driver.log
 
 

@@ -54,7 +54,9 @@ class Cluster:
 
     def elect(self, name, terms=1, *, log_is_applied=True):
         self.leader, self.term = name, self.term + terms
-        return self.clocks[name].start(self.term, self.log_ms, self.offsets, self.mono_ms(name), log_is_applied=log_is_applied)
+        return self.clocks[name].start(
+            self.term, self.log_ms, self.offsets, self.mono_ms(name), log_is_applied=log_is_applied
+        )
 
     def write(self):
         """Append a batch; the log's clock since the beginning."""
@@ -235,7 +237,7 @@ def test_a_leader_pauses_after_its_own_step_and_reports_it():
     assert [clock.is_paused(ms) for ms in (0, STEP_PAUSE_MS)] == [True, False]
 
 
-@pytest.mark.parametrize("boot_ms", [-10**9, 10**9])
+@pytest.mark.parametrize("boot_ms", [-(10**9), 10**9])
 def test_a_peer_may_come_back_with_another_monotonic_clock(boot_ms):
     """A reboot is not a step of its wall clock."""
     cluster = Cluster()
@@ -247,4 +249,6 @@ def test_a_peer_may_come_back_with_another_monotonic_clock(boot_ms):
 def test_stamps_go_on_from_those_of_an_earlier_leader_that_are_applied_late():
     """The clock neither stands still nor goes back."""
     clock = Cluster().clocks["n1"]
-    assert [clock.stamp(NOW + HOUR, ms) for ms in (100, 150, 120, 5000)] == [NOW + HOUR + ms for ms in (0, 50, 50, 4900)]
+    assert [clock.stamp(NOW + HOUR, ms) for ms in (100, 150, 120, 5000)] == [
+        NOW + HOUR + ms for ms in (0, 50, 50, 4900)
+    ]

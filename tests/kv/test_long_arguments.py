@@ -47,7 +47,9 @@ def test_many_texts_that_are_no_numbers_are_soon_refused(head: bytes) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("request_text", ["sort l asc", "sort_ro l limit 0 1", "zunion 1 z withscores", "zinterstore a 1 z aggregate sum"])
+@pytest.mark.parametrize(
+    "request_text", ["sort l asc", "sort_ro l limit 0 1", "zunion 1 z withscores", "zinterstore a 1 z aggregate sum"]
+)
 def test_an_option_that_is_repeated_is_read_once_each_time(request_text: str) -> None:
     """What follows an option is not moved or copied for each."""
     words = request_text.encode().split()

@@ -28,7 +28,10 @@ ATOMS = (
     | st.builds(msgspec.msgpack.Ext, st.integers(-128, 127), st.binary(max_size=20))
 )
 VALUES = st.recursive(
-    ATOMS, lambda inner: st.lists(inner, max_size=20) | st.dictionaries(st.integers(0, 99) | st.text(max_size=3), inner, max_size=20)
+    ATOMS,
+    lambda inner: (
+        st.lists(inner, max_size=20) | st.dictionaries(st.integers(0, 99) | st.text(max_size=3), inner, max_size=20)
+    ),
 )
 
 

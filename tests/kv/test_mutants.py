@@ -287,7 +287,9 @@ def believe_the_first(reports: Mapping[str, Sequence[Pair]], members: Sequence[s
     """Believes the leader, which it takes to be the first member."""
     found = verdict(reports, members)
     own = dict(reports[members[0]])
-    wrong = [node for node, pairs in reports.items() if any(own.get(index, digest) != digest for index, digest in pairs)]
+    wrong = [
+        node for node, pairs in reports.items() if any(own.get(index, digest) != digest for index, digest in pairs)
+    ]
     return None if found is None else Verdict(found.index, tuple(sorted(wrong)))
 
 
@@ -295,7 +297,9 @@ def check_only_the_minority_is_rebuilt(judge: Judge) -> None:
     """Whoever differs from more than half of all members is wrong; if there is no such majority nobody is."""
     good, bad = b"g" * 16, b"b" * 16
     members = ["n1", "n2", "n3", "n4", "n5"]
-    assert judge({"n1": [(7, bad)], "n2": [(7, good)], "n3": [(7, good)], "n4": [(7, good)]}, members) == Verdict(7, ("n1",))
+    assert judge({"n1": [(7, bad)], "n2": [(7, good)], "n3": [(7, good)], "n4": [(7, good)]}, members) == Verdict(
+        7, ("n1",)
+    )
     assert judge({"n1": [(7, good)], "n2": [(7, good)], "n3": [(7, bad)]}, members) == Verdict(7, ())
     assert judge({"n1": [(7, good)], "n2": [(7, bad)]}, members) == Verdict(7, ())
 

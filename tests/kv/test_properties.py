@@ -74,7 +74,14 @@ class Expected:
 
 
 WRITES = st.one_of(
-    st.tuples(st.just("set"), KEYS, st.sampled_from(["1", "x", "7"]), st.sampled_from(["", "nx", "xx"]), st.just(0) | MS, st.booleans()),
+    st.tuples(
+        st.just("set"),
+        KEYS,
+        st.sampled_from(["1", "x", "7"]),
+        st.sampled_from(["", "nx", "xx"]),
+        st.just(0) | MS,
+        st.booleans(),
+    ),
     st.tuples(st.just("incrby"), KEYS, SMALL),
     st.tuples(st.just("del"), st.lists(KEYS, min_size=1, max_size=3)),
     st.tuples(st.just("pexpire"), KEYS, SMALL, st.sampled_from(["", "nx", "xx", "gt", "lt"])),

@@ -61,7 +61,10 @@ def test_a_gap_is_refused() -> None:
     driver = Driver()
     driver.groups(group(SESSION, 1, ["incr n"]))
     before = driver.machine.session_last(SESSION)
-    assert answers(driver.groups(group(SESSION, 3, ["incr n"]), group(SESSION, 2, ["incr n"]))) == [("gap", []), (None, [2])]
+    assert answers(driver.groups(group(SESSION, 3, ["incr n"]), group(SESSION, 2, ["incr n"]))) == [
+        ("gap", []),
+        (None, [2]),
+    ]
     assert before == 1
     assert driver.read("get n") == b"2"
 
@@ -71,7 +74,10 @@ def test_an_unknown_session_begins_with_its_first_command() -> None:
     driver = Driver()
     assert answers(driver.groups(group(SESSION, 2, ["incr n"]))) == [("unknown_session", [])]
     assert driver.machine.session_last(SESSION) is None
-    assert answers(driver.groups(group(SESSION, 1, ["incr n"]), group(OTHER, 1, ["incr n"]))) == [(None, [1]), (None, [2])]
+    assert answers(driver.groups(group(SESSION, 1, ["incr n"]), group(OTHER, 1, ["incr n"]))) == [
+        (None, [1]),
+        (None, [2]),
+    ]
 
 
 def test_replies_are_kept_until_they_have_arrived() -> None:
@@ -283,7 +289,9 @@ def test_any_resending_applies_each_command_once(seed: int) -> None:
     for _ in range(25):
         first = max(1, applied + rng.randint(-6, 2))
         count = rng.randint(0, 5)
-        payload = batch([group(SESSION, first, ["incr n"] * count, floor=rng.choice([0, max(0, applied - 4)]))], START_MS)
+        payload = batch(
+            [group(SESSION, first, ["incr n"] * count, floor=rng.choice([0, max(0, applied - 4)]))], START_MS
+        )
         [answer] = live.apply(payload).groups
         restarting = KvMachine(store, limits=limits)
         assert restarting.apply(restarting.applied_index + 1, 1, payload).groups == [answer]

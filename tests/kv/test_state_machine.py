@@ -259,13 +259,17 @@ def test_the_write_of_many_rows_is_made_ready_in_a_turn_of_its_own() -> None:
     for count, turns in ((1, [Turn.WRITES]), (1_000, [Turn.COMPUTES, Turn.COMPUTES, Turn.WRITES])):
         store = PreparingStore()
         machine = KvMachine(store, steps_per_turn=1_000)
-        applying = machine.apply_in_turns(1, 1, batch([group(SESSION, 1, ["mset " + " v ".join(keys[:count]) + " v"])], START_MS))
+        applying = machine.apply_in_turns(
+            1, 1, batch([group(SESSION, 1, ["mset " + " v ".join(keys[:count]) + " v"])], START_MS)
+        )
         assert [next(applying) for _ in turns] == turns
         assert (len(store.prepared) > count) is (count > 1)
         assert (rows_of(store), machine.applied_index) == ([], 0)
         with pytest.raises(StopIteration):
             next(applying)
-        assert [store.get(value_key(key.encode())) is not None for key in keys] == [True] * count + [False] * (1_000 - count)
+        assert [store.get(value_key(key.encode())) is not None for key in keys] == [True] * count + [False] * (
+            1_000 - count
+        )
         assert read_position(store) == machine.position
 
 
@@ -304,7 +308,12 @@ def test_the_position_is_in_the_same_write() -> None:
     driver.machine.apply_empty(2, 4, b"the configuration")
     position = read_position(driver.store)
     assert position == driver.machine.position
-    assert (position.index, position.term, position.clock_ms, position.configuration) == (2, 4, START_MS, b"the configuration")
+    assert (position.index, position.term, position.clock_ms, position.configuration) == (
+        2,
+        4,
+        START_MS,
+        b"the configuration",
+    )
     again = KvMachine(driver.store)
     assert again.position == position
     assert again.digest_ring.pairs() == [(2, position.digest)]
@@ -371,7 +380,9 @@ def test_a_bug_in_a_command_is_an_answer_and_does_not_stop_the_machine(monkeypat
     assert driver.machine.applied_index == 1
 
 
-@pytest.mark.parametrize("error", [MemoryError(), RecursionError(), OSError("disk"), StorageError("disk"), InvariantBroken("bug")])
+@pytest.mark.parametrize(
+    "error", [MemoryError(), RecursionError(), OSError("disk"), StorageError("disk"), InvariantBroken("bug")]
+)
 def test_an_error_of_the_machine_underneath_is_never_a_reply(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
     """Such an error goes up, nothing of the entry is applied, and the same entry can be applied later."""
 
@@ -396,7 +407,9 @@ def test_an_entry_that_the_store_refuses_can_be_applied_again() -> None:
     plain = Driver()
     refused = 0
     for number in range(40):
-        payload = batch([group(SESSION, number + 1, [f"set k{number % 7} v px {number * 3 + 1}"])], START_MS + number * 5)
+        payload = batch(
+            [group(SESSION, number + 1, [f"set k{number % 7} v px {number * 3 + 1}"])], START_MS + number * 5
+        )
         expected = plain.apply(payload)
         while True:
             try:
@@ -478,7 +491,8 @@ def test_a_read_is_not_a_write() -> None:
 
 
 @pytest.mark.parametrize(
-    ("error", "stops"), [(ZeroDivisionError(), False), (RecursionError(), False), (StateDamaged("rot"), True), (MemoryError(), True)]
+    ("error", "stops"),
+    [(ZeroDivisionError(), False), (RecursionError(), False), (StateDamaged("rot"), True), (MemoryError(), True)],
 )
 def test_a_read_that_breaks_stops_no_node(error: Exception, stops: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its client would ask the next node: it is answered an error, here and in a view. What is underneath may fail as ever."""
@@ -506,7 +520,9 @@ def test_a_view_stays_at_its_moment(tmp_path: Path) -> None:
         views = [driver.machine.view() for _ in expected]
         driver.write("set a 2", "del c", "set d 1")
         driver.pass_ms(1000)
-        assert [view.read(parse_request(request.split())) for view, request in zip(views, expected, strict=True)] == [*expected.values()]
+        assert [view.read(parse_request(request.split())) for view, request in zip(views, expected, strict=True)] == [
+            *expected.values()
+        ]
         assert driver.read("dbsize") == 2
         store.close()
 
@@ -592,7 +608,9 @@ def test_an_entry_of_sets_may_take_several_turns() -> None:
     driver = Driver()
     driver.write("RPUSH l x")
     driver.machine = KvMachine(driver.store, steps_per_turn=1)
-    going_on = driver.machine.apply_in_turns(2, 1, batch([group(SESSION, 2, [f"SET k{number} 1" for number in range(40)])], START_MS))
+    going_on = driver.machine.apply_in_turns(
+        2, 1, batch([group(SESSION, 2, [f"SET k{number} 1" for number in range(40)])], START_MS)
+    )
     assert len(list(going_on)) == 40 // 16 + 2
 
 
@@ -622,7 +640,10 @@ def test_a_command_that_turns_out_to_take_long_is_begun_anew() -> None:
         ("sinterstore c a b", [Turn.COMPUTES, Turn.WRITES]),
         ("raftkv.exec 0 2 get a 4 sinterstore c a b", [Turn.COMPUTES, Turn.WRITES]),
         ("raftkv.once 00112233445566778899aabbccddeeff 1 0 sinterstore c a b", [Turn.COMPUTES, Turn.WRITES]),
-        ("raftkv.once 00112233445566778899aabbccddeeff 1 0 raftkv.exec 0 4 sinterstore c a b", [Turn.COMPUTES, Turn.WRITES]),
+        (
+            "raftkv.once 00112233445566778899aabbccddeeff 1 0 raftkv.exec 0 4 sinterstore c a b",
+            [Turn.COMPUTES, Turn.WRITES],
+        ),
         ("raftkv.once 00112233445566778899aabbccddeeff 1 0 set a 1", [Turn.WRITES]),
         ("raftkv.exec 0 2 get a", [Turn.WRITES]),
     ],

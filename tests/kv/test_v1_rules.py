@@ -74,7 +74,9 @@ def test_varying_parts_and_script_locations_are_kept():
     suffix = f" script: {'0' * 40}, on @user_script:7."
     for current, old in v1_rules.ERROR_TEXTS:
         parts = {name: str(number) for number, name in enumerate(re.findall(r"{(\w+)}", current))}
-        assert v1_rules.frozen_error(Failure("ERR", current.format_map(parts) + suffix)) == Failure("ERR", old.format_map(parts) + suffix)
+        assert v1_rules.frozen_error(Failure("ERR", current.format_map(parts) + suffix)) == Failure(
+            "ERR", old.format_map(parts) + suffix
+        )
 
 
 def history(version):
@@ -99,7 +101,9 @@ def test_rewording_needs_only_rows(monkeypatch, version):
     before = history(version)
     rows = list(v1_rules.ERROR_TEXTS)
     for name in ("NO_SESSION", "GAP", "REPLY_LOST", "FORGOTTEN", "LEFT_OUT"):
-        modules = [each for each in (execute, state_machine, session_commands, sessions, transactions) if hasattr(each, name)]
+        modules = [
+            each for each in (execute, state_machine, session_commands, sessions, transactions) if hasattr(each, name)
+        ]
         old = getattr(modules[0], name)
         rows.insert(0, (f"reworded {name}", v1_rules.frozen_error(old).message))
         for module in modules:

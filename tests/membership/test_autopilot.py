@@ -150,7 +150,9 @@ BLINKS = [(SLOW, WELL, (WELL, WELL)), (WELL, PREFERRED, (WELL, replace(PREFERRED
 
 
 @pytest.mark.parametrize(("own", "other", "blink"), BLINKS, ids=["the disk is quick once", "the other is behind once"])
-def test_a_reason_that_comes_and_goes_moves_nothing(own: Condition, other: Condition, blink: tuple[Condition, Condition]) -> None:
+def test_a_reason_that_comes_and_goes_moves_nothing(
+    own: Condition, other: Condition, blink: tuple[Condition, Condition]
+) -> None:
     """It has to hold without a break."""
     flight = Flight()
     for _ in range(20):
@@ -176,7 +178,9 @@ def test_each_move_doubles_the_time_until_the_next() -> None:
     assert flight.due(MOVE_MS + LOOK_MS, PREFERRED, WELL) == [("lead", "n2")]
 
 
-_CONDITIONS = st.builds(Condition, st.just(True), st.just(True), st.booleans(), st.integers(0, 10 * SLOW_US), st.integers(1, 4))
+_CONDITIONS = st.builds(
+    Condition, st.just(True), st.just(True), st.booleans(), st.integers(0, 10 * SLOW_US), st.integers(1, 4)
+)
 
 
 @given(st.lists(_CONDITIONS, min_size=2, max_size=7))
@@ -264,7 +268,9 @@ def test_a_paused_leader_says_what_it_would_do_and_does_nothing() -> None:
     assert leading.members == ("n1", "n2")
 
 
-@pytest.mark.parametrize("ill", [{"fenced": "lost"}, {"refusing_writes": "full"}, {}], ids=["without a state", "disk full", "well"])
+@pytest.mark.parametrize(
+    "ill", [{"fenced": "lost"}, {"refusing_writes": "full"}, {}], ids=["without a state", "disk full", "well"]
+)
 def test_a_leader_hands_over_to_who_is_preferred_and_well(ill: dict[str, str]) -> None:
     """Not to a node that has no state or takes no writes."""
     leading = Leading()

@@ -35,7 +35,9 @@ class Surroundings:
 def test_a_removal_is_older_than_the_node_or_believed(configuration: int, believed: bool) -> None:
     """A node that became a member at entry 7 stays one, whatever somebody says who led before that and does not know of it."""
     begin = SnapshotMeta(4, 1, Configuration(OTHERS, ("n1", "n2", "n3")))
-    stored = Stored("n4", 4, HardState(2), begin, (EntryId(5, 2),), (), EntryId(7, 2), ((7, JOINED),), committed=7, applied=7)
+    stored = Stored(
+        "n4", 4, HardState(2), begin, (EntryId(5, 2),), (), EntryId(7, 2), ((7, JOINED),), committed=7, applied=7
+    )
     replica: Any = SimpleNamespace(node="n4", raft=Raft(Config(), stored, random.Random(1)))
     surroundings: Any = Surroundings()
     place = Place(incarnation=4, peer_address="host:4", joins=True)
@@ -63,7 +65,19 @@ def test_who_doubts_its_log_stops_where_nobody_can_end_that(
     configuration = Configuration(OTHERS, voters, outgoing)
     begin = SnapshotMeta(7, 2, Configuration(OTHERS, ("n1", "n2", "n3")))
     last = EntryId(8, 2)
-    stored = Stored("n1", 1, HardState(2), begin, (last,), (), last, ((8, configuration),), committed=committed, applied=7, suspect=9)
+    stored = Stored(
+        "n1",
+        1,
+        HardState(2),
+        begin,
+        (last,),
+        (),
+        last,
+        ((8, configuration),),
+        committed=committed,
+        applied=7,
+        suspect=9,
+    )
     raft = Raft(Config(), stored, random.Random(1))
     asked: set[object] = set()
 

@@ -34,7 +34,8 @@ class Town:
         self.admissions = {
             "n1": self._admission("n1", Place(incarnation=101, peer_address="n1:1")),
             "n4": self._admission(
-                "n4", Place(incarnation=444, peer_address="n4:1", joins=True, standby=standby, keeps_nothing=keeps_nothing)
+                "n4",
+                Place(incarnation=444, peer_address="n4:1", joins=True, standby=standby, keeps_nothing=keeps_nothing),
             ),
         }
         self._now_ms = 0
@@ -44,7 +45,9 @@ class Town:
             self._said.append((name, to, value))
             return True
 
-        replica: Any = SimpleNamespace(node=name, raft=self.network[name].raft, propose_change=self.change, versions=FixedVersions())
+        replica: Any = SimpleNamespace(
+            node=name, raft=self.network[name].raft, propose_change=self.change, versions=FixedVersions()
+        )
         neighbours: Any = SimpleNamespace(
             members_changed=lambda view: None, seek=lambda node, address: None, dismissed=self.dismissed.append
         )
@@ -62,7 +65,9 @@ class Town:
             while self._said:
                 sender, to, value = self._said.pop(0)
                 if to in self.admissions:
-                    hear = self.admissions[to].announced if isinstance(value, Announce) else self.admissions[to].answered
+                    hear = (
+                        self.admissions[to].announced if isinstance(value, Announce) else self.admissions[to].answered
+                    )
                     hear(sender, value)
 
     def go_on(self) -> None:

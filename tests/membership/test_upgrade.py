@@ -29,7 +29,11 @@ class Leader(Lone):
     """n1, just elected. Its log ends with a batch of `version`, or has no batch; with `settled` it has applied all of it."""
 
     def __init__(self, version=1, limit=None, settled=True):
-        first = Entry(1, 1, EntryKind.NOOP, b"") if version is None else Entry(1, 1, EntryKind.BATCH, batch([], 1_000, version))
+        first = (
+            Entry(1, 1, EntryKind.NOOP, b"")
+            if version is None
+            else Entry(1, 1, EntryKind.BATCH, batch([], 1_000, version))
+        )
         super().__init__([first], settings=ReplicaSettings(max_machine_version=limit))
         self.versions = self.replica.versions
         self.lead()
@@ -50,7 +54,9 @@ class Leader(Lone):
     def announce(self, version):
         """The answer to n4, which asks to join."""
         answers = []
-        admission = Admission(self.replica, Place(incarnation=1, peer_address="host:1"), lambda node, value: answers.append(value), None)
+        admission = Admission(
+            self.replica, Place(incarnation=1, peer_address="host:1"), lambda node, value: answers.append(value), None
+        )
         admission.announced("n4", Announce(4, "host:4", joins=True, machine_version=version))
         return answers[0]
 
@@ -69,7 +75,11 @@ def test_one_member_holds_the_version_back(report, limit, obstacle):
     leader = Leader(limit=limit)
     leader.hear(n2=NEW, n3=report)
     if obstacle is None:
-        assert (leader.versions.batch_version(), leader.versions.raise_is_due, leader.versions.obstacles(2)) == (2, True, None)
+        assert (leader.versions.batch_version(), leader.versions.raise_is_due, leader.versions.obstacles(2)) == (
+            2,
+            True,
+            None,
+        )
     else:
         assert (leader.versions.batch_version(), leader.versions.raise_is_due) == (1, False)
         assert leader.versions.obstacles(2).endswith(obstacle)

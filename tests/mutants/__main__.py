@@ -20,7 +20,11 @@ def show(result: Result) -> str:
         verdict = f"FINDS {result.rule} IN THE PRODUCT" if result.caught else "finds nothing in the product"
         return f"{'-':10}  {result.title}: {verdict}  [{result.detector}, {result.seconds:.1f} s]"
     verdict = "caught" if result.caught else "NOT CAUGHT"
-    how = f"{result.detector}: {result.rule[:60]}, after {result.examples}" if result.rule else f"{result.detector}: nothing"
+    how = (
+        f"{result.detector}: {result.rule[:60]}, after {result.examples}"
+        if result.rule
+        else f"{result.detector}: nothing"
+    )
     return (
         f"{', '.join(result.rows):10}  {RULES[result.rows[0]]}\n{'':12}{result.fault}: {result.title}\n"
         f"{'':12}{verdict}  [{how}; {result.seconds:.1f} s]"
@@ -29,11 +33,17 @@ def show(result: Result) -> str:
 
 def main(arguments: list[str] | None = None) -> int:
     """The program."""
-    parser = argparse.ArgumentParser(prog="python -m tests.mutants", description="Plant every fault, and say whether it is caught.")
-    parser.add_argument("--row", choices=RULES, metavar="ROW", help="only the faults of this row, such as 9 or 'storage 3'")
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.mutants", description="Plant every fault, and say whether it is caught."
+    )
+    parser.add_argument(
+        "--row", choices=RULES, metavar="ROW", help="only the faults of this row, such as 9 or 'storage 3'"
+    )
     parser.add_argument("--jobs", type=int, default=2, help="processes (default 2)")
     parser.add_argument("--sample", type=int, help="run only this many of the mutants that need simulated clusters")
-    parser.add_argument("--rotation", type=int, help="which sample to take (default: the number of commits, so that each takes another)")
+    parser.add_argument(
+        "--rotation", type=int, help="which sample to take (default: the number of commits, so that each takes another)"
+    )
     parser.add_argument("--json", action="store_true", help="one object a line")
     options = parser.parse_args(arguments)
     rotation = commit_count() if options.rotation is None else options.rotation

@@ -52,7 +52,11 @@ def a_new_leader_catches_up_with_the_wall_clocks(patch):
 def a_recorded_step_counts_as_downtime(patch):
     """Downtime is measured without the offsets in the log."""
     original = LogClock._base_by_wall_clocks
-    patch.setattr(LogClock, "_base_by_wall_clocks", lambda clock, term, log_ms, _, ms: original(clock, term, log_ms, WallOffsets(), ms))
+    patch.setattr(
+        LogClock,
+        "_base_by_wall_clocks",
+        lambda clock, term, log_ms, _, ms: original(clock, term, log_ms, WallOffsets(), ms),
+    )
 
 
 @plant("clock 2", by=Checks((test_log_clock.test_downtime_counts_and_a_recorded_step_does_not,)))
@@ -62,7 +66,9 @@ def downtime_is_not_counted(patch):
     patch.setattr(
         LogClock,
         "_base_by_wall_clocks",
-        lambda clock, term, log_ms, recorded, ms: log_ms - ms if log_ms else original(clock, term, log_ms, recorded, ms),
+        lambda clock, term, log_ms, recorded, ms: (
+            log_ms - ms if log_ms else original(clock, term, log_ms, recorded, ms)
+        ),
     )
 
 

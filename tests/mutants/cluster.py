@@ -84,7 +84,11 @@ def nothing_refused(outcome: Outcome) -> str | None:
 def one_leader(outcome: Outcome) -> str | None:
     """The leader stays, and so does service."""
     elections = outcome.counts.get("elected", 0)
-    return f"{elections} elections, {outcome.acknowledged} requests granted" if elections > 2 or outcome.acknowledged < 1_000 else None
+    return (
+        f"{elections} elections, {outcome.acknowledged} requests granted"
+        if elections > 2 or outcome.acknowledged < 1_000
+        else None
+    )
 
 
 def one_election(outcome: Outcome) -> str | None:
@@ -96,7 +100,11 @@ def one_election(outcome: Outcome) -> str | None:
 def few_elections(outcome: Outcome) -> str | None:
     """Another leader is found, and stays."""
     elections = outcome.counts.get("elected", 0)
-    return f"{elections} elections, {outcome.acknowledged} requests granted" if elections > 4 or outcome.acknowledged < 1_000 else None
+    return (
+        f"{elections} elections, {outcome.acknowledged} requests granted"
+        if elections > 4 or outcome.acknowledged < 1_000
+        else None
+    )
 
 
 # Votes, terms and the log: what is on the disk.
@@ -123,7 +131,9 @@ def the_hard_state_is_not_written(patch: pytest.MonkeyPatch) -> None:
 @plant("2", by=found(scenarios.CRASHES, "durable first", "one vote"))
 def the_vote_is_not_written(patch: pytest.MonkeyPatch) -> None:
     """The term reaches the disk and the vote does not."""
-    _change_writes(patch, lambda write: replace(write, hard_state=write.hard_state and HardState(write.hard_state.term)))
+    _change_writes(
+        patch, lambda write: replace(write, hard_state=write.hard_state and HardState(write.hard_state.term))
+    )
 
 
 def _change_writes(patch: pytest.MonkeyPatch, change: Callable[[LogWrite], LogWrite]) -> None:
@@ -190,7 +200,11 @@ def a_word_of_the_leader_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
 @plant("70", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
 def a_restart_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
     """That the node is suspect is not written down, so the next start knows nothing of it."""
-    patch.setattr(replay, "store_manifest", lambda disk, path, manifest: store_manifest(disk, path, replace(manifest, suspect=None)))
+    patch.setattr(
+        replay,
+        "store_manifest",
+        lambda disk, path, manifest: store_manifest(disk, path, replace(manifest, suspect=None)),
+    )
 
 
 # Elections and commitment.
@@ -224,7 +238,9 @@ def a_node_without_state_never_leads(patch: pytest.MonkeyPatch) -> None:
 # Sessions, and what clients are told.
 
 
-@plant("23", by=found(scenarios.ELECTIONS, "acknowledged writes", "linearizable reads", "final state", "counters", "reply"))
+@plant(
+    "23", by=found(scenarios.ELECTIONS, "acknowledged writes", "linearizable reads", "final state", "counters", "reply")
+)
 def numbers_of_commands_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """A command that is in the log twice takes effect twice."""
     patch.setattr(SessionChanges, "missing", lambda changes, group: 0)
@@ -322,7 +338,11 @@ def what_is_held_back_is_never_flushed(patch: pytest.MonkeyPatch) -> None:
 @plant("24", by=found(scenarios.PAUSES, "linearizable reads"))
 def reads_need_no_round(patch: pytest.MonkeyPatch) -> None:
     """A leader that was paused or cut off believes that it still leads."""
-    patch.setattr(Leader, "read_index", lambda leader, context, lease: leader._raft.answer_read(context, leader._raft.log.committed))
+    patch.setattr(
+        Leader,
+        "read_index",
+        lambda leader, context, lease: leader._raft.answer_read(context, leader._raft.log.committed),
+    )
 
 
 @plant("26", by=found(scenarios.HANDOVERS, "linearizable reads"))
@@ -335,7 +355,9 @@ def reads_before_the_first_commit_of_a_term(patch: pytest.MonkeyPatch) -> None:
 def reads_do_not_wait_for_their_index(patch: pytest.MonkeyPatch) -> None:
     """A confirmed read is executed whatever has been applied; entries that are applied in later turns are missing."""
     read_point = Reads.read_point
-    patch.setattr(Reads, "read_point", lambda reads, number, index, clock_ms=None: read_point(reads, number, 0, clock_ms))
+    patch.setattr(
+        Reads, "read_point", lambda reads, number, index, clock_ms=None: read_point(reads, number, 0, clock_ms)
+    )
 
 
 @plant("24", by=found(scenarios.SPLITS, "linearizable reads"))
@@ -357,7 +379,10 @@ def a_lease_never_ends(patch: pytest.MonkeyPatch) -> None:
 # Applying, and the state.
 
 
-@plant("21", by=found(scenarios.CRASHES, "final state", "equal states", "linearizable reads", "healthy replicas", "counters"))
+@plant(
+    "21",
+    by=found(scenarios.CRASHES, "final state", "equal states", "linearizable reads", "healthy replicas", "counters"),
+)
 def the_position_is_written_apart(patch: pytest.MonkeyPatch) -> None:
     """The applied index is written after the data, in a batch of its own."""
     write = ModelStore.write
@@ -527,7 +552,17 @@ def the_machine_follows_a_stamp_that_goes_back(patch: pytest.MonkeyPatch) -> Non
 # Snapshots, compaction, and a full disk.
 
 
-@plant("31", by=found(scenarios.SNAPSHOTS, "final state", "equal states", "linearizable reads", "healthy replicas", "acknowledged writes"))
+@plant(
+    "31",
+    by=found(
+        scenarios.SNAPSHOTS,
+        "final state",
+        "equal states",
+        "linearizable reads",
+        "healthy replicas",
+        "acknowledged writes",
+    ),
+)
 def a_position_without_the_data(patch: pytest.MonkeyPatch) -> None:
     """A snapshot lacks something of what its position says."""
     checkpoint = ModelStore.checkpoint
@@ -542,7 +577,17 @@ def a_position_without_the_data(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ModelStore, "checkpoint", hollow)
 
 
-@plant("75", by=found(scenarios.SNAPSHOTS, "final state", "equal states", "linearizable reads", "healthy replicas", "acknowledged writes"))
+@plant(
+    "75",
+    by=found(
+        scenarios.SNAPSHOTS,
+        "final state",
+        "equal states",
+        "linearizable reads",
+        "healthy replicas",
+        "acknowledged writes",
+    ),
+)
 def a_checkpoint_says_an_older_index(patch: pytest.MonkeyPatch) -> None:
     """A checkpoint holds the rows of one index and the position of the one before it."""
     write, checkpoint = ModelStore.write, ModelStore.checkpoint
@@ -596,7 +641,14 @@ def the_log_is_cut_before_the_state_is_flushed(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(ModelStore, "flush", lambda store: None)
 
 
-@plant("74", by=Storms(("no failure", "invariant", "equal states", "state machine safety"), scenarios.REOPENING, scenarios.slow_reopening))
+@plant(
+    "74",
+    by=Storms(
+        ("no failure", "invariant", "equal states", "state machine safety"),
+        scenarios.REOPENING,
+        scenarios.slow_reopening,
+    ),
+)
 def a_snapshot_is_installed_while_the_store_opens_again(patch: pytest.MonkeyPatch) -> None:
     """A snapshot does not wait until the log has been replayed into a store that had no space."""
     install = replica.Replica._install
@@ -626,7 +678,9 @@ def the_leader_is_right(patch: pytest.MonkeyPatch) -> None:
         verdict_ = verdict(reports, members)
         leader = list(reports)[-1]  # its own report comes last
         own = dict(reports[leader])
-        wrong = [node for node, pairs in reports.items() if any(own.get(index, digest) != digest for index, digest in pairs)]
+        wrong = [
+            node for node, pairs in reports.items() if any(own.get(index, digest) != digest for index, digest in pairs)
+        ]
         return None if verdict_ is None else Verdict(verdict_.index, tuple(sorted(wrong)))
 
     patch.setattr(consistency_check, "verdict", believe)

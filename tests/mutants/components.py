@@ -172,7 +172,10 @@ def _known() -> list[Mutant]:
     return made
 
 
-_A_JUMP = Checks((partial(test_sessions.test_a_jump_of_the_clock_makes_no_session_old, 2 * LIMITS.age_ms),), name="checks of the machine")
+_A_JUMP = Checks(
+    (partial(test_sessions.test_a_jump_of_the_clock_makes_no_session_old, 2 * LIMITS.age_ms),),
+    name="checks of the machine",
+)
 
 
 @plant("93", by=_A_JUMP)
@@ -189,19 +192,36 @@ def sessions_make_up_for_a_jump(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Sessions, "clock_after", clock_after)
 
 
-@plant("94", by=Checks((test_proposer.test_what_is_nested_too_deeply_does_not_enter_the_log,), "nested too deeply to be read"))
+@plant(
+    "94",
+    by=Checks((test_proposer.test_what_is_nested_too_deeply_does_not_enter_the_log,), "nested too deeply to be read"),
+)
 def commands_of_any_depth_enter_the_log(patch: pytest.MonkeyPatch) -> None:
     """A leader takes what another node forwards, however deeply it is nested."""
     patch.setattr(proposer, "may_enter_log", lambda commands: True)
 
 
-@plant("94", by=Checks((partial(test_msgpack_depth.test_what_some_stack_might_not_hold_may_not_enter_the_log, MAX_NESTING + 1),)))
+@plant(
+    "94",
+    by=Checks(
+        (partial(test_msgpack_depth.test_what_some_stack_might_not_hold_may_not_enter_the_log, MAX_NESTING + 1),)
+    ),
+)
 def the_leaders_stack_decides_what_is_too_deep(patch: pytest.MonkeyPatch) -> None:
     """A leader takes whatever it can decode itself."""
     patch.setattr(commands, "nested_deeper", lambda data, most: False)
 
 
-@plant("95", by=Checks((partial(test_apply_slices.test_what_waits_to_be_applied_is_part_of_a_snapshot_that_comes, test_apply_slices.LONG),)))
+@plant(
+    "95",
+    by=Checks(
+        (
+            partial(
+                test_apply_slices.test_what_waits_to_be_applied_is_part_of_a_snapshot_that_comes, test_apply_slices.LONG
+            ),
+        )
+    ),
+)
 def an_entry_outlives_its_state(patch: pytest.MonkeyPatch) -> None:
     """A replica that was in the middle of an entry when a snapshot took the place of its state goes on with it."""
     patch.setattr(Applier, "forget", lambda applier: None)
@@ -412,7 +432,9 @@ def plain_sets_take_the_short_way_over_collections(patch: pytest.MonkeyPatch) ->
     patch.setattr(state_machine, "_apply_commands", short)
 
 
-_BOUNDED = partial(test_costs.test_the_long_values_that_one_entry_reads_are_bounded, before=test_costs.LONG_STRING, text="del k%d")
+_BOUNDED = partial(
+    test_costs.test_the_long_values_that_one_entry_reads_are_bounded, before=test_costs.LONG_STRING, text="del k%d"
+)
 
 
 @plant("costs 1", by=Checks((_BOUNDED,)))
@@ -421,7 +443,12 @@ def long_values_are_read_when_no_step_is_left(patch: pytest.MonkeyPatch) -> None
     patch.setattr(Budget, "look", lambda budget, key: None)
 
 
-@plant("costs 1", by=Checks((partial(test_costs.test_many_long_values_that_are_due_go_in_steps, request_=test_costs.LONG_STRING[0]),)))
+@plant(
+    "costs 1",
+    by=Checks(
+        (partial(test_costs.test_many_long_values_that_are_due_go_in_steps, request_=test_costs.LONG_STRING[0]),)
+    ),
+)
 def long_values_expire_all_at_once(patch: pytest.MonkeyPatch) -> None:
     """However long values are, one entry reads and deletes all that are due."""
     patch.setattr(expiry, "MAX_BYTES", 1 << 40)
@@ -524,7 +551,9 @@ def a_claimed_count_reserves_memory(patch: pytest.MonkeyPatch) -> None:
 @plant("security 2", by=Checks((test_frames.test_a_payload_beyond_the_bound_is_refused,), "DID NOT RAISE"))
 def payloads_have_no_bound(patch: pytest.MonkeyPatch) -> None:
     """A peer may send a payload of any size."""
-    patch.setattr(FrameDecoder, "max_payload_bytes", property(lambda decoder: 1 << 62, lambda decoder, most: None), raising=False)
+    patch.setattr(
+        FrameDecoder, "max_payload_bytes", property(lambda decoder: 1 << 62, lambda decoder, most: None), raising=False
+    )
 
 
 @plant("security 8", by=Checks((partial(test_fast_path.test_a_part_of_a_request_is_not_one, b"*2\r\n"),)))
@@ -576,10 +605,18 @@ def texts_are_written_as_they_are(patch: pytest.MonkeyPatch) -> None:
 @plant("security 6", by=Checks((test_handshake.test_an_acceptor_without_the_secret_is_refused,)))
 def any_proof_is_believed(patch: pytest.MonkeyPatch) -> None:
     """Who says that he knows the secret is believed."""
-    patch.setattr(handshake, "hmac", SimpleNamespace(compare_digest=lambda one, other: True, new=hmac.new, digest=hmac.digest))
+    patch.setattr(
+        handshake, "hmac", SimpleNamespace(compare_digest=lambda one, other: True, new=hmac.new, digest=hmac.digest)
+    )
 
 
-@plant("security 8", by=Checks((partial(test_peer_messages.test_a_value_that_is_cut_off_is_refused, *test_peer_messages.VALUES[0]),), "DID NOT RAISE"))
+@plant(
+    "security 8",
+    by=Checks(
+        (partial(test_peer_messages.test_a_value_that_is_cut_off_is_refused, *test_peer_messages.VALUES[0]),),
+        "DID NOT RAISE",
+    ),
+)
 def noise_is_taken_for_a_value(patch: pytest.MonkeyPatch) -> None:
     """What cannot be decoded becomes a value of some kind."""
     original = peer_messages._decoder
@@ -613,7 +650,12 @@ def bulk_goes_first(patch: pytest.MonkeyPatch) -> None:
 
 @plant(
     "security 9",
-    by=Checks((test_quotas.test_a_long_transaction_leaves_room_for_others, test_quotas.test_long_patterns_leave_room_for_others)),
+    by=Checks(
+        (
+            test_quotas.test_a_long_transaction_leaves_room_for_others,
+            test_quotas.test_long_patterns_leave_room_for_others,
+        )
+    ),
 )
 def who_comes_first_takes_all(patch: pytest.MonkeyPatch) -> None:
     """What is bounded for all clients together may be one client's."""
@@ -621,7 +663,9 @@ def who_comes_first_takes_all(patch: pytest.MonkeyPatch) -> None:
         patch.setattr(module, "is_fair", lambda own, others, most: own + others <= most)
 
 
-@plant("security 9", by=Checks((partial(test_quotas.test_what_waits_behind_a_wait_leaves_room_for_others, "BLPOP q 0"),)))
+@plant(
+    "security 9", by=Checks((partial(test_quotas.test_what_waits_behind_a_wait_leaves_room_for_others, "BLPOP q 0"),))
+)
 def what_waits_for_ever_is_kept(patch: pytest.MonkeyPatch) -> None:
     """Requests behind a blocking pop are kept though there is no room for those of others."""
     patch.setattr(Room, "_relieve", lambda room: None)
@@ -645,7 +689,10 @@ def any_voter_may_go(patch: pytest.MonkeyPatch) -> None:
     _settle(patch, min_voters=0)
 
 
-@plant("autopilot 2", by=Checks((partial(test_autopilot.test_a_reason_that_comes_and_goes_moves_nothing, *test_autopilot.BLINKS[0]),)))
+@plant(
+    "autopilot 2",
+    by=Checks((partial(test_autopilot.test_a_reason_that_comes_and_goes_moves_nothing, *test_autopilot.BLINKS[0]),)),
+)
 def any_moment_is_a_reason(patch: pytest.MonkeyPatch) -> None:
     """The leader hands over as soon as another node is better."""
     _settle(patch, move_after_ms=0)

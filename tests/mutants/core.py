@@ -10,7 +10,15 @@ from tests.raft.mutants import FAULTS
 from tests.raft.test_mutants import CHECKS, CHURNED, STORMY, churns
 from tests.raft.test_mutants import storms as core_storms
 
-_COMMITTED = ("log matching", "state machine safety", "verified", "majority", "leader completeness", "invariant", "no failure")
+_COMMITTED = (
+    "log matching",
+    "state machine safety",
+    "verified",
+    "majority",
+    "leader completeness",
+    "invariant",
+    "no failure",
+)
 """How it shows that nodes have committed different things, or are about to."""
 
 IN_CLUSTERS: dict[str, Storms] = {
@@ -26,17 +34,25 @@ IN_CLUSTERS: dict[str, Storms] = {
     "a_rejection_moves_the_commit_index": Storms(_COMMITTED),
     "the_commit_index_goes_back": Storms(("commit grows", "invariant")),
     "match_goes_back": Storms(("match grows",)),
-    "an_old_write_completes_a_new_entry": Storms(("durable first", "apply durable", "kept", "verified", "invariant"), scenarios.SPLITS),
+    "an_old_write_completes_a_new_entry": Storms(
+        ("durable first", "apply durable", "kept", "verified", "invariant"), scenarios.SPLITS
+    ),
     "an_old_rejection_counts": Storms(("invariant",)),
     "the_previous_entry_is_made_up": Storms(_COMMITTED, scenarios.QUIET, scenarios.left_behind),
     "a_leader_counts_itself_before_its_disk": Storms(("majority",)),
     "reads_before_the_first_own_entry": Storms(("linearizable reads",)),
-    "a_snapshot_always_replaces_the_log": Storms((*LOST, "commit grows", "liveness", "no failure"), scenarios.CRASHES_IN_OPERATIONS),
-    "the_position_moves_without_the_state": Storms(("durable first", "apply durable", "kept", "no failure"), scenarios.WIPES),
+    "a_snapshot_always_replaces_the_log": Storms(
+        (*LOST, "commit grows", "liveness", "no failure"), scenarios.CRASHES_IN_OPERATIONS
+    ),
+    "the_position_moves_without_the_state": Storms(
+        ("durable first", "apply durable", "kept", "no failure"), scenarios.WIPES
+    ),
     "the_old_membership_survives_a_snapshot": Storms(("membership",), scenarios.WIPES),
     "a_wiped_node_is_taken_for_the_old_one": Storms(("elected",), scenarios.WIPES),
     "a_new_cluster_elects_by_majority": Storms(("elected",)),
-    "elections_without_pre_vote": Storms(("outcome", "liveness"), scenarios.LONG, scenarios.lonely_follower, one_leader),
+    "elections_without_pre_vote": Storms(
+        ("outcome", "liveness"), scenarios.LONG, scenarios.lonely_follower, one_leader
+    ),
     "leaders_without_check_quorum": Storms(("outcome",), scenarios.LONG, scenarios.deaf_leader, few_elections),
     "the_age_of_a_write_is_ignored": Storms(("outcome",), scenarios.LONG, scenarios.hung_disk, few_elections),
     "a_transfer_never_ends": Storms(("liveness",), scenarios.TRANSFERS),
@@ -59,15 +75,28 @@ def _mutants() -> list[Mutant]:
     for fault in FAULTS:
         rows = (str(fault.hazard), *_MORE_ROWS.get(fault.name, ()))
         title = title_of(fault.plant)
-        made.append(Mutant(rows, fault.name, title, fault.plant, Checks(tuple(CHECKS[fault.name]), name="checks of the core")))
+        made.append(
+            Mutant(rows, fault.name, title, fault.plant, Checks(tuple(CHECKS[fault.name]), name="checks of the core"))
+        )
         if fault.name in STORMY:
-            made.append(Mutant(rows, f"{fault.name}, in storms", title, fault.plant, Checks((core_storms,), name="storms of the core")))
+            made.append(
+                Mutant(
+                    rows,
+                    f"{fault.name}, in storms",
+                    title,
+                    fault.plant,
+                    Checks((core_storms,), name="storms of the core"),
+                )
+            )
         if fault.name in CHURNED:
-            made.append(Mutant(rows, f"{fault.name}, in churn", title, fault.plant, Checks((churns,), name="storms with changes")))
+            made.append(
+                Mutant(
+                    rows, f"{fault.name}, in churn", title, fault.plant, Checks((churns,), name="storms with changes")
+                )
+            )
         if fault.name in IN_CLUSTERS:
             made.append(Mutant(rows, f"{fault.name}, in clusters", title, fault.plant, IN_CLUSTERS[fault.name]))
     return made
 
 
 MUTANTS = _mutants()
-

@@ -15,8 +15,12 @@ from tests.router.writes import test_resubmission
 SHELF = Shelf()
 plant = SHELF.plant
 
-_TUNING = replace(scenarios.ELECTIONS.tuning, entry_load=4, router=replace(scenarios.ELECTIONS.tuning.router, group_commands=4))
-FULL_ENTRIES = replace(scenarios.ELECTIONS, storm_ms=1_000, tuning=_TUNING, load=replace(scenarios.ELECTIONS.load, pipeline=12))
+_TUNING = replace(
+    scenarios.ELECTIONS.tuning, entry_load=4, router=replace(scenarios.ELECTIONS.tuning.router, group_commands=4)
+)
+FULL_ENTRIES = replace(
+    scenarios.ELECTIONS, storm_ms=1_000, tuning=_TUNING, load=replace(scenarios.ELECTIONS.load, pipeline=12)
+)
 """Failovers while entries hold only one or two writes."""
 
 _ORDER = ("order on a connection", "linearizable reads")
@@ -33,7 +37,9 @@ def later_batches_overtake_deferred_commands(patch):
 def deferred_batches_return_in_reverse(patch):
     """Each deferred session batch goes to the very front of the queue."""
     deferred = Resubmission.deferred
-    patch.setattr(Resubmission, "deferred", lambda self, applied, returned, queue: deferred(self, applied, returned, []))
+    patch.setattr(
+        Resubmission, "deferred", lambda self, applied, returned, queue: deferred(self, applied, returned, [])
+    )
 
 
 @plant("deferral 2", by=found(FULL_ENTRIES, *_ONCE))
@@ -54,7 +60,11 @@ def a_deferred_command_has_been_applied(patch):
 def applied_commands_are_resubmitted(patch):
     """The node submits again the last command that did fit, too."""
     requeue = OwnWrites._requeue
-    patch.setattr(OwnWrites, "_requeue", lambda writes, sealed, applied, now_ms: requeue(writes, sealed, max(applied - 1, 0), now_ms))
+    patch.setattr(
+        OwnWrites,
+        "_requeue",
+        lambda writes, sealed, applied, now_ms: requeue(writes, sealed, max(applied - 1, 0), now_ms),
+    )
 
 
 @plant("deferral 3", by=Checks((test_resubmission.test_a_session_progresses_in_entries_that_others_fill,)))
@@ -63,7 +73,10 @@ def a_full_entry_takes_nothing(patch):
     patch.setattr(EntryCapacity, "switch_to", lambda capacity, session: None)
 
 
-@plant("deferral 4", by=Checks((test_resubmission.test_a_write_that_may_be_deferred_is_not_acknowledged_by_the_leader_alone,)))
+@plant(
+    "deferral 4",
+    by=Checks((test_resubmission.test_a_write_that_may_be_deferred_is_not_acknowledged_by_the_leader_alone,)),
+)
 def the_leader_acknowledges_what_may_be_deferred(patch):
     """`RAFTKV.ACK leader` ignores the commands before a write."""
     patch.setattr(Sealed, "count_undeferrable", lambda sealed: sealed.group.count)

@@ -47,7 +47,9 @@ class Somewhere:
             self.check(Path(directory))
 
 
-_ALONE = Somewhere("a damaged state alone", lambda place: test_only_copy.test_the_only_copy_of_a_state_stays_where_it_is(place, False))
+_ALONE = Somewhere(
+    "a damaged state alone", lambda place: test_only_copy.test_the_only_copy_of_a_state_stays_where_it_is(place, False)
+)
 
 
 @plant("storage 11", by=Checks((_ALONE,), "it was set aside"))
@@ -59,7 +61,9 @@ def a_lone_node_begins_another_state(patch: pytest.MonkeyPatch) -> None:
 @plant("storage 11", by=Checks((test_disk_space.test_whether_a_copy_is_the_only_one,)))
 def who_follows_is_taken_for_a_copy(patch: pytest.MonkeyPatch) -> None:
     """A node that votes alone relies on members that may have nothing yet, and cannot lead."""
-    patch.setattr(startup, "decides_alone", lambda configuration, name: [member.id for member in configuration.members] == [name])
+    patch.setattr(
+        startup, "decides_alone", lambda configuration, name: [member.id for member in configuration.members] == [name]
+    )
 
 
 _WITHOUT_SPACE = test_wal.test_a_disk_without_space_at_any_moment_of_a_start_is_survived
@@ -87,7 +91,9 @@ def what_has_arrived_is_given_up_for_want_of_space(patch: pytest.MonkeyPatch) ->
 
 
 def _keeps(place: Path) -> None:
-    test_node.test_a_node_keeps_its_directory_until_its_last_work_there_has_ended(lambda: node_at(place / "data"), place)
+    test_node.test_a_node_keeps_its_directory_until_its_last_work_there_has_ended(
+        lambda: node_at(place / "data"), place
+    )
 
 
 @plant("storage 12", by=Checks((Somewhere("work after the log", _keeps),)))
@@ -102,7 +108,10 @@ def a_directory_is_free_when_the_log_is_closed(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(server.Node, "_leave_directory", early)
 
 
-@plant("storage 12", by=Checks((Somewhere("a lock without its file", test_small_files.test_a_lock_outlives_its_file),), "DID NOT RAISE"))
+@plant(
+    "storage 12",
+    by=Checks((Somewhere("a lock without its file", test_small_files.test_a_lock_outlives_its_file),), "DID NOT RAISE"),
+)
 def a_lock_is_lost_with_its_file(patch: pytest.MonkeyPatch) -> None:
     """Whoever removes the lock file of a node that runs lets another one in."""
     patch.setattr(disk, "_take_directory", lambda path: ())

@@ -34,7 +34,10 @@ def a_founder_does_not_listen(patch):
     patch.setattr(founding, "listen_seconds", lambda settings: 0.0)
 
 
-@plant("founding 1", by=_on_site(test_founding.test_a_founder_stops_when_another_cluster_dials_it, True, match="goes on serving"))
+@plant(
+    "founding 1",
+    by=_on_site(test_founding.test_a_founder_stops_when_another_cluster_dials_it, True, match="goes on serving"),
+)
 def a_restarted_founder_ignores_another_cluster(patch):
     """A founder forgets at a restart that it has never had another member."""
     init = FounderGuard.__init__
@@ -47,17 +50,25 @@ def a_restarted_founder_ignores_another_cluster(patch):
     patch.setattr(FounderGuard, "__init__", forgetful)
 
 
-@plant("founding 2", by=_on_site(test_founding.test_a_stray_node_does_not_stop_a_cluster_that_has_shrunk_to_one, match="stray node"))
+@plant(
+    "founding 2",
+    by=_on_site(test_founding.test_a_stray_node_does_not_stop_a_cluster_that_has_shrunk_to_one, match="stray node"),
+)
 def former_members_are_forgotten(patch):
     """A cluster that has shrunk to its founder counts as one that never grew."""
     patch.setattr(FounderGuard, "members_changed", lambda guard, configuration: None)
 
 
-@plant("founding 2", by=_on_site(test_founding.test_a_caller_without_the_secret_or_the_name_stops_nothing, match="stray node"))
+@plant(
+    "founding 2",
+    by=_on_site(test_founding.test_a_caller_without_the_secret_or_the_name_stops_nothing, match="stray node"),
+)
 def a_foreign_caller_needs_no_proof(patch):
     """A founder believes a caller of another cluster whatever its proof is."""
     on_proof = Handshake._on_proof
-    patch.setattr(Handshake, "_on_proof", lambda self, mac: on_proof(self, self._mac(b"dialer") if self._foreign else mac))
+    patch.setattr(
+        Handshake, "_on_proof", lambda self, mac: on_proof(self, self._mac(b"dialer") if self._foreign else mac)
+    )
 
 
 _RAN_ALONE = test_founding.test_a_directory_that_ran_alone_refuses_other_members_and_keeps_its_data
@@ -78,7 +89,10 @@ def a_corrupt_node_waits_for_a_leader(patch):
     patch.setattr(log_repair.Repair, "_applied_elsewhere", lambda self: None)
 
 
-@plant("repair 2", by=Checks((test_bare_majority.test_entries_that_only_the_corrupt_node_has_survive,), "kept|completeness"))
+@plant(
+    "repair 2",
+    by=Checks((test_bare_majority.test_entries_that_only_the_corrupt_node_has_survive,), "kept|completeness"),
+)
 def later_entries_are_dropped_with_the_corrupt_one(patch):
     """A node that compacts to another voter's position also drops the entries after it."""
     patch.setattr(log_repair, "compact_to", lambda log, applied: log.begin_anew(applied))
@@ -87,4 +101,8 @@ def later_entries_are_dropped_with_the_corrupt_one(patch):
 @plant("repair 2", by=Checks((test_log_repair.test_a_corrupt_entry_after_the_applied_position_is_still_waited_for,)))
 def a_corrupt_entry_is_dropped_without_proof(patch):
     """A node also compacts away corrupt entries that lie after what the other voter has applied."""
-    patch.setattr(log_repair, "compact_to", lambda log, applied: log.begin_after(type(applied)(log.last_index, 1, applied.configuration)))
+    patch.setattr(
+        log_repair,
+        "compact_to",
+        lambda log, applied: log.begin_after(type(applied)(log.last_index, 1, applied.configuration)),
+    )

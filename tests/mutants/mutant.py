@@ -91,7 +91,9 @@ class Storms:
     def find(self, most: int) -> Finding | None:
         with pytest.MonkeyPatch.context() as patch:
             self.surroundings(patch)
-            if self.judge is not None:  # of the storm: a leader that is left out of the core afterwards would have to be replaced
+            if (
+                self.judge is not None
+            ):  # of the storm: a leader that is left out of the core afterwards would have to be replaced
                 patch.setattr(Faults, "_core", lambda faults, rng: faults.nodes)
             for seed in range(1, most + 1):
                 try:

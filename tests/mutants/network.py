@@ -56,7 +56,10 @@ def a_cut_off_node_keeps_its_subscribers(patch):
     patch.setattr(Broadcast, "_check_majority", lambda *arguments: None)
 
 
-@plant("network 1", by=Checks((partial(test_pubsub_broadcast.test_a_peer_without_markers_is_assumed_to_have_published, False),)))
+@plant(
+    "network 1",
+    by=Checks((partial(test_pubsub_broadcast.test_a_peer_without_markers_is_assumed_to_have_published, False),)),
+)
 def an_older_peer_is_assumed_to_lose_nothing(patch):
     """A peer that sends no marker is assumed to have published nothing while it was disconnected."""
     patch.setattr(Broadcast, "_no_marker", lambda *arguments: None)
@@ -81,7 +84,9 @@ def slow_chunks_are_requested_again(patch):
 
     def ask_for_all(receiver, elapsed_ms):
         send, incoming = receiver._send, receiver._incoming
-        receiver._send = lambda node, want: send(node, replace(want, size=want.size and incoming.asked[want.file, want.offset]))
+        receiver._send = lambda node, want: send(
+            node, replace(want, size=want.size and incoming.asked[want.file, want.offset])
+        )
         tick(receiver, elapsed_ms)
         receiver._send = send
 

@@ -41,7 +41,10 @@ def what_the_admin_command_sends_is_unpickled(patch: pytest.MonkeyPatch) -> None
     patch.setattr(test_admin_protocol, "read_message", unpickled)
 
 
-@plant("security 6", by=Checks((test_admin_protocol.test_a_request_that_was_recorded_is_of_no_use_elsewhere,), "DID NOT RAISE"))
+@plant(
+    "security 6",
+    by=Checks((test_admin_protocol.test_a_request_that_was_recorded_is_of_no_use_elsewhere,), "DID NOT RAISE"),
+)
 def every_connection_of_the_admin_command_has_the_same_number(patch: pytest.MonkeyPatch) -> None:
     """So a request that was heard may be sent again."""
     patch.setattr(admin_protocol, "secrets", SimpleNamespace(token_bytes=bytes))
@@ -79,7 +82,9 @@ def two_commands_write_a_field(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Gathering, "_next", hurried)
 
 
-@plant("22", by=Checks((test_positions.test_a_checkpoint_within_one_millisecond_keeps_the_position,), "positions differ"))
+@plant(
+    "22", by=Checks((test_positions.test_a_checkpoint_within_one_millisecond_keeps_the_position,), "positions differ")
+)
 def a_checkpoint_omits_the_position(patch: pytest.MonkeyPatch) -> None:
     """A replica that loads a checkpoint gives the next call another position than the others do."""
     patch.setattr(state, "with_number", lambda pickled, number: pickled)

@@ -26,10 +26,16 @@ def copied_files_go_unnoticed(patch):
 def a_missed_start_goes_unnoticed(patch):
     """A node takes every start that a peer remembers for one of its own."""
     compare = OldCopyGuard._compare
-    patch.setattr(OldCopyGuard, "_compare", lambda self, node, memory: compare(self, node, replace(memory, start=self._starts[-1])))
+    patch.setattr(
+        OldCopyGuard,
+        "_compare",
+        lambda self, node, memory: compare(self, node, replace(memory, start=self._starts[-1])),
+    )
 
 
-@plant("old copy 1", by=Checks((guard.test_a_peer_remembers_a_longer_log, guard.test_a_leader_remembers_acknowledgements)))
+@plant(
+    "old copy 1", by=Checks((guard.test_a_peer_remembers_a_longer_log, guard.test_a_leader_remembers_acknowledgements))
+)
 def a_shorter_log_goes_unnoticed(patch):
     """Remembered log positions are not compared."""
     patch.setattr(OldCopyGuard, "_lacks", lambda self, index: False)
@@ -53,13 +59,19 @@ def an_old_copy_votes_as_if_it_were_current(patch):
     patch.setattr(Raft, "mark_restored", lambda self: None)
 
 
-@plant("old copy 2", by=Checks((core.test_no_vote_until_every_voter_has_answered, core.test_voters_added_since_the_copy_must_answer)))
+@plant(
+    "old copy 2",
+    by=Checks((core.test_no_vote_until_every_voter_has_answered, core.test_voters_added_since_the_copy_must_answer)),
+)
 def a_copy_does_not_wait_for_all_voters(patch):
     """The voters that have answered are taken for all."""
     patch.setattr(Restored, "unanswered", lambda self: [])
 
 
-@plant("old copy 2", by=Checks((core.test_a_vote_goes_only_to_the_newest_log, core.test_no_campaign_without_the_newest_log)))
+@plant(
+    "old copy 2",
+    by=Checks((core.test_a_vote_goes_only_to_the_newest_log, core.test_no_campaign_without_the_newest_log)),
+)
 def a_copy_votes_for_an_older_log(patch):
     """A candidate is compared only with the copy's own log."""
     patch.setattr(Restored, "newer_than", lambda self, last_index, last_term: [])

@@ -39,7 +39,10 @@ def reads_between_writes_come_last(patch: pytest.MonkeyPatch) -> None:
 
     def last(commands: list[Read | Write], changes: Changes, *rest: Any) -> Generator[Any, None, list[Reply]]:
         replies = yield from apply(commands, changes, *rest)
-        return [read_one(each, changes) if each.kind is Kind.READ else reply for each, reply in zip(commands, replies, strict=True)]
+        return [
+            read_one(each, changes) if each.kind is Kind.READ else reply
+            for each, reply in zip(commands, replies, strict=True)
+        ]
 
     patch.setattr(machine_module, "_apply_commands", last)
 
@@ -56,7 +59,9 @@ def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
         changed.add(id(router._changed))
 
     patch.setattr(Router, "_send_again", again)
-    patch.setattr(Connection, "may_read", property(lambda connection: id(connection._changed) in changed or waits(connection)))
+    patch.setattr(
+        Connection, "may_read", property(lambda connection: id(connection._changed) in changed or waits(connection))
+    )
 
 
 @plant("58", by=Checks((test_huge_writes.test_nothing_passes_a_huge_write_of_its_own_connection,)))
@@ -69,4 +74,6 @@ def a_write_overtakes_a_huge_one_of_its_connection(patch: pytest.MonkeyPatch) ->
 def a_short_write_overtakes_the_bulk_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """Each write waits, or does not, as if it were the only one of its connection."""
     holds_back = BulkWrites.holds_back
-    patch.setattr(BulkWrites, "holds_back", lambda writes, bulk: holds_back(writes, replace(bulk, sender=bulk.run.ticket)))
+    patch.setattr(
+        BulkWrites, "holds_back", lambda writes, bulk: holds_back(writes, replace(bulk, sender=bulk.run.ticket))
+    )

@@ -26,14 +26,23 @@ def all_wait_until_it_is_too_late(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(admission_queue.Gate, "turns_away", lambda *arguments: False)
 
 
-@plant("costs 3", by=Checks((partial(test_load_shedding.test_who_could_all_wait_are_not_refused_for_asking_again, False),)))
+@plant(
+    "costs 3", by=Checks((partial(test_load_shedding.test_who_could_all_wait_are_not_refused_for_asking_again, False),))
+)
 def who_asks_again_counts_again(patch: pytest.MonkeyPatch) -> None:
     """Each refusal counts as another client, so that a few keep up an overload."""
     add = admission_queue._Refused.add
-    patch.setattr(admission_queue._Refused, "add", lambda refused, sender, weight, ms: add(refused, -hash((sender, ms)), weight, ms))
+    patch.setattr(
+        admission_queue._Refused,
+        "add",
+        lambda refused, sender, weight, ms: add(refused, -hash((sender, ms)), weight, ms),
+    )
 
 
-@plant("costs 4", by=Checks((partial(test_huge_writes.test_each_who_waited_has_as_much_time_as_the_huge_write_took, 3, 3),)))
+@plant(
+    "costs 4",
+    by=Checks((partial(test_huge_writes.test_each_who_waited_has_as_much_time_as_the_huge_write_took, 3, 3),)),
+)
 def huge_writes_follow_each_other(patch: pytest.MonkeyPatch) -> None:
     """Nobody counts who has waited for one."""
     patch.setattr(large_writes, "OTHERS_COUNTED", 0)
@@ -65,7 +74,10 @@ def pops_ignore_the_reply_window(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ReplyWindow, "add", lambda window: None)
 
 
-@plant("request nesting", by=Checks((partial(test_request_failures.test_nested_wrappers_are_refused_without_recursion, ["exec"]),)))
+@plant(
+    "request nesting",
+    by=Checks((partial(test_request_failures.test_nested_wrappers_are_refused_without_recursion, ["exec"]),)),
+)
 def nested_exec_is_parsed_recursively(patch: pytest.MonkeyPatch) -> None:
     """RAFTKV.EXEC parses an inner RAFTKV.EXEC before it refuses it."""
     patch.setattr(single_request_transactions, "_WRAPPERS", ())

@@ -67,7 +67,9 @@ def run_detector(name: str) -> Result:
 def commit_count() -> int:
     """The number of commits that lead to HEAD, or 0 outside a git checkout."""
     try:
-        done = subprocess.run(["git", "rev-list", "--count", "HEAD"], cwd=Path(__file__).parent, capture_output=True, check=True)
+        done = subprocess.run(
+            ["git", "rev-list", "--count", "HEAD"], cwd=Path(__file__).parent, capture_output=True, check=True
+        )
     except (OSError, subprocess.CalledProcessError):
         return 0
     return int(done.stdout)

@@ -43,12 +43,18 @@ LAST_RESORT = storm(Rates(lose_state=300, partition=400, kill=500), tuning=COMPA
 COMPACTION = storm(Rates(kill=700, power=700), tuning=COMPACTING)
 SNAPSHOTS = storm(Rates(kill=600, lose_state=500), tuning=COMPACTING)
 
-_ROUGH = NetworkFaults(loss=0.05, duplication=0.2, reordering=0.2, delay_us=(200, 4_000), slow_delay_us=(20_000, 400_000))
+_ROUGH = NetworkFaults(
+    loss=0.05, duplication=0.2, reordering=0.2, delay_us=(200, 4_000), slow_delay_us=(20_000, 400_000)
+)
 ROUGH = storm(Rates(partition=500, transfer=300, one_way=700, kill=700, pause=700), network=_ROUGH, storm_ms=4_000)
-ROUGH_OF_FIVE = storm(Rates(partition=500, transfer=300, one_way=700, pause=700, reset=500), nodes=5, network=_ROUGH, storm_ms=4_000)
+ROUGH_OF_FIVE = storm(
+    Rates(partition=500, transfer=300, one_way=700, pause=700, reset=500), nodes=5, network=_ROUGH, storm_ms=4_000
+)
 
 _SLOW_DISKS = replace(TUNING, fsync_us=(5_000, 80_000))
-_SLOW = NetworkFaults(loss=0.05, duplication=0.2, reordering=0.4, delay_us=(200, 4_000), slow_delay_us=(20_000, 600_000))
+_SLOW = NetworkFaults(
+    loss=0.05, duplication=0.2, reordering=0.4, delay_us=(200, 4_000), slow_delay_us=(20_000, 600_000)
+)
 SPLITS = storm(Rates(kill=400, one_way=500, transfer=300), nodes=5, tuning=_SLOW_DISKS, network=_SLOW, storm_ms=4_000)
 """Elections that need several attempts, with messages that come long after they were sent."""
 
@@ -67,13 +73,16 @@ RELAXED = storm(Rates(partition=600, pause=400, slow_disk=600))
 RELAXED = replace(RELAXED, load=replace(RELAXED.load, relaxed=1.0, leave=0.1))
 """Clients that take states that are not quite new."""
 TRANSFERS = storm(Rates(transfer=150, one_way=400), tuning=_SLOW_TO_ELECT, network=_LOSSY, storm_ms=6_000)
-HURRIED = storm(Rates(kill=800, partition=900, pause=700), tuning=replace(TUNING, router=replace(TUNING.router, timeout_ms=150)))
+HURRIED = storm(
+    Rates(kill=800, partition=900, pause=700), tuning=replace(TUNING, router=replace(TUNING.router, timeout_ms=150))
+)
 _SHORT_SESSIONS = replace(TUNING, router=replace(TUNING.router, timeout_ms=150, session_renewal_ms=650))
 ABANDONING = storm(Rates(pause=300, partition=400), tuning=_SHORT_SESSIONS)
 """Clients wait so shortly, and nodes are silent so long, that sessions have to be given up."""
 
 _CHANGES = storm(
-    Rates(join=300, remove=400, replace=400, promote=400, demote=600, reshape=900, kill=900, partition=900), storm_ms=4_000
+    Rates(join=300, remove=400, replace=400, promote=400, demote=600, reshape=900, kill=900, partition=900),
+    storm_ms=4_000,
 )
 CHANGES = replace(_CHANGES, spares=3, clock_rates=(1.0,) * 6, wall_offsets_ms=(0,) * 6)
 """Operators change the members."""

@@ -91,7 +91,11 @@ def test_the_fault_is_caught(name: str) -> None:
 @pytest.mark.long
 def test_what_is_not_planted_is_not_caught() -> None:
     """A detector finds the fault and not the product."""
-    for name in ("a_scan_goes_on_after_the_next_key", "half_of_a_failed_command_stays", "router: answer_the_wrong_group"):
+    for name in (
+        "a_scan_goes_on_after_the_next_key",
+        "half_of_a_failed_command_stays",
+        "router: answer_the_wrong_group",
+    ):
         mutant = dataclasses.replace(named(name), plant=nothing)
         assert not mutant.caught_by(mutant.search(1))
 
@@ -121,7 +125,9 @@ def test_the_program_says_what_is_caught(capsys: pytest.CaptureFixture[str]) -> 
     assert (last["rows"], last["caught"], last["examples"]) == (["77"], True, 1)
 
 
-def test_the_program_fails_when_a_fault_is_not_caught(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_program_fails_when_a_fault_is_not_caught(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     """The exit code is 1, and the line says which."""
     monkeypatch.setattr("tests.mutants.runner.named", lambda name: dataclasses.replace(named(name), plant=nothing))
     assert main(["--row", "77", "--jobs", "1"]) == 1
@@ -137,4 +143,6 @@ def test_a_sample_leaves_out_only_what_takes_long() -> None:
     assert 0 < sum(mutant in slow[: len(slow) // 2] for mutant in sampled) < 7
     assert all("9" in mutant.rows for mutant in chosen("9", None))
     assert len(detectors_of(MUTANTS)) < len(MUTANTS)
-    assert [result.fault for result in results_of(1, [(run_mutant, "payloads_have_no_bound")])] == ["payloads_have_no_bound"]
+    assert [result.fault for result in results_of(1, [(run_mutant, "payloads_have_no_bound")])] == [
+        "payloads_have_no_bound"
+    ]

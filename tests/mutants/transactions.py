@@ -56,7 +56,10 @@ def deletions_are_no_changes(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Values, "revision", _blind)
 
 
-@plant("transaction 1", by=Checks((partial(machine.check_a_key_that_came_and_went_is_noticed, ["set k 1", "flushall"], False),)))
+@plant(
+    "transaction 1",
+    by=Checks((partial(machine.check_a_key_that_came_and_went_is_noticed, ["set k 1", "flushall"], False),)),
+)
 def deleting_all_keys_leaves_no_trace(patch: pytest.MonkeyPatch) -> None:
     """What FLUSHALL deletes is taken for never having been there."""
     patch.setattr(Changes, "_is_empty", lambda changes: True)
@@ -113,7 +116,10 @@ def exec_sends_commands_one_by_one(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Transactions, "_exec", execute)
 
 
-@plant("transaction 2", by=Checks((partial(router.test_what_a_transaction_publishes_is_heard_though_its_client_is_gone, applied=False),)))
+@plant(
+    "transaction 2",
+    by=Checks((partial(router.test_what_a_transaction_publishes_is_heard_though_its_client_is_gone, applied=False),)),
+)
 def who_leaves_takes_along_what_he_publishes(patch: pytest.MonkeyPatch) -> None:
     """Of a transaction whose client is gone only the writes are done."""
 
@@ -125,7 +131,10 @@ def who_leaves_takes_along_what_he_publishes(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Connection, "close", close)
 
 
-@plant("transaction 3", by=Checks((partial(router.test_an_overloaded_node_executes_no_part_of_a_transaction_on_its_own, 3),)))
+@plant(
+    "transaction 3",
+    by=Checks((partial(router.test_an_overloaded_node_executes_no_part_of_a_transaction_on_its_own, 3),)),
+)
 def an_overloaded_node_forgets_what_it_refused(patch: pytest.MonkeyPatch) -> None:
     """A request between MULTI and EXEC that finds the node full is refused, and the rest of the transaction is done."""
     original = Transactions._queue
@@ -143,7 +152,9 @@ def a_wrong_command_spoils_nothing(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ClientTransaction, "spoil", lambda transaction: None)
 
 
-@plant("94", by=Checks((partial(machine.test_what_is_no_list_of_commands_is_refused_by_the_leader_and_harmless, b"junk"),)))
+@plant(
+    "94", by=Checks((partial(machine.test_what_is_no_list_of_commands_is_refused_by_the_leader_and_harmless, b"junk"),))
+)
 def anything_is_taken_for_a_transaction(patch: pytest.MonkeyPatch) -> None:
     """A leader does not look at what the transactions of another node are made of."""
     patch.setattr(commands, "_may_be_transaction", lambda data: True)

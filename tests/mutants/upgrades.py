@@ -43,20 +43,28 @@ def _with_newer_commands(test, *arguments):
 def the_version_rises_without_silent_members(patch):
     """The leader ignores members from which it has no report."""
     reports = Versions._member_reports
-    patch.setattr(Versions, "_member_reports", lambda self: {node: report for node, report in reports(self).items() if report})
+    patch.setattr(
+        Versions, "_member_reports", lambda self: {node: report for node, report in reports(self).items() if report}
+    )
 
 
 @plant("upgrade 1", by=found(LAST_NODE, "version held"))
 def the_version_limit_is_not_reported(patch):
     """A node that holds the version back tells the leader that it allows the newest."""
     add = Versions.add_report
-    patch.setattr(Versions, "add_report", lambda self, health: replace(add(self, health), allowed_version=self.supported))
+    patch.setattr(
+        Versions, "add_report", lambda self, health: replace(add(self, health), allowed_version=self.supported)
+    )
 
 
 @plant("upgrade 1", by=Checks((test_upgrade.test_a_standby_counts_from_the_moment_it_is_proposed,)))
 def only_voters_count_for_the_version(patch):
     """The version rises although a standby may not support it."""
-    patch.setattr(Versions, "_member_reports", lambda self: {node: self._report_of(node) for node in self._raft.view.voting - {"n1"}})
+    patch.setattr(
+        Versions,
+        "_member_reports",
+        lambda self: {node: self._report_of(node) for node in self._raft.view.voting - {"n1"}},
+    )
 
 
 @plant("upgrade 2", by=Checks((test_upgrade.test_a_report_ends_with_its_connection,)))
@@ -120,7 +128,10 @@ def a_pipeline_ignores_the_version(patch):
     patch.setattr(pipeline_batching, "needed_version", lambda command: 1)
 
 
-@plant("upgrade 6", by=_with_newer_commands(test_version_gate.test_a_refusal_in_a_session_uses_its_sequence_number, "NEWSET k"))
+@plant(
+    "upgrade 6",
+    by=_with_newer_commands(test_version_gate.test_a_refusal_in_a_session_uses_its_sequence_number, "NEWSET k"),
+)
 def nested_commands_ignore_the_version(patch):
     """The version gate does not look inside RAFTKV.ONCE and RAFTKV.EXEC."""
     patch.setattr(version_gate, "needed_version", lambda command: command.since_version)

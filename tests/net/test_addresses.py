@@ -30,7 +30,9 @@ def test_a_node_is_found_behind_the_second_address_of_a_name(monkeypatch: pytest
         one = Node(facts("n1"))
         port = (await one.listen()).port
         own = Address("127.0.0.1", 1)
-        settings = NodeSettings(name="n2", data_dir=Path("data"), client=own, peer=Address("127.0.0.1", 2), secret=SECRET)
+        settings = NodeSettings(
+            name="n2", data_dir=Path("data"), client=own, peer=Address("127.0.0.1", 2), secret=SECRET
+        )
         monkeypatch.setattr(socket, "getaddrinfo", look_up)
         async with asyncio.timeout(10):
             assert (await inquire(settings, Address("two.example", port))).node == "n1"
@@ -39,7 +41,9 @@ def test_a_node_is_found_behind_the_second_address_of_a_name(monkeypatch: pytest
     asyncio.run(main())
 
 
-def test_an_address_from_which_nothing_comes_leaves_time_for_the_others(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_address_from_which_nothing_comes_leaves_time_for_the_others(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Some networks lose whatever is sent by IPv6. Who is behind such an address too is reached by the other one."""
 
     async def look_up(host: str) -> list[str]:
@@ -102,7 +106,9 @@ def test_a_name_may_have_addresses_that_this_machine_has_not(monkeypatch: pytest
 def test_who_asks_at_a_port_for_clients_is_told_what_to_look_at(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """--join with the wrong one of a node's two ports finds somebody who waits for the end of a request."""
     monkeypatch.setattr(join, "INQUIRY_SECONDS", 0.05)
-    settings = NodeSettings(name="n2", data_dir=Path("data"), client=Address("127.0.0.1", 1), peer=Address("127.0.0.1", 2))
+    settings = NodeSettings(
+        name="n2", data_dir=Path("data"), client=Address("127.0.0.1", 1), peer=Address("127.0.0.1", 2)
+    )
     reasons: list[str] = []
 
     async def main() -> None:

@@ -65,6 +65,7 @@ async def dial(host, port):
 
 def test_slow_lookups_are_shared_and_starve_nothing(names):
     """Neither another name, nor the default executor, nor the end of the loop waits for them."""
+
     async def main():
         slow = [addresses.reach(f"slow{number % 40}.test", 1, 0.01, dial) for number in range(200)]
         for error in await asyncio.gather(*slow, return_exceptions=True):
@@ -103,7 +104,9 @@ def test_a_lookup_that_outlasts_one_attempt_serves_the_next(names, connect):
 
 
 @pytest.mark.parametrize(
-    "find", [lambda host: addresses.addresses_of(host, 30)[0], lambda host: asyncio.run(addresses.reach(host, 1, 30, dial))], ids=["sync", "async"]
+    "find",
+    [lambda host: addresses.addresses_of(host, 30)[0], lambda host: asyncio.run(addresses.reach(host, 1, 30, dial))],
+    ids=["sync", "async"],
 )
 def test_the_last_known_address_is_only_a_fallback(names, find, monkeypatch):
     """A quick lookup wins, a name server's failure keeps the address, and an unknown name discards it."""
@@ -129,6 +132,7 @@ def test_the_command_line_asks_resolved_servers_first_and_waits_for_the_rest(nam
 
 def test_peers_connect_while_every_lookup_is_slow(names):
     """The last known address is dialed, and the dead member's name has one lookup."""
+
     async def main():
         one, two = Node(facts("n1")), Node(facts("n2"))
         places = {"n1": await one.listen(), "n2": settings.Address("slow.test", (await two.listen()).port)}
@@ -144,6 +148,7 @@ def test_peers_connect_while_every_lookup_is_slow(names):
 
 def test_a_node_can_stop_while_its_own_name_is_looked_up(names):
     """After one lookup has succeeded, listening does not wait for another."""
+
     async def main():
         own, stop = [settings.Address("slow.test", 1), None], asyncio.Event()
         asyncio.get_running_loop().call_soon(stop.set)

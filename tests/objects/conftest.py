@@ -16,7 +16,9 @@ MakeNode = Callable[..., Node]
 def node_at(directory: Path | None, **settings: object) -> Node:
     """A node that is a cluster of its own, on free ports, that elects itself quickly. Without a directory it keeps nothing."""
     ports = Ports.free(2)
-    peer = next(port for port in ports.peer if not str(settings.get("client")).endswith(f":{port}"))  # that of an ended node is free
+    peer = next(
+        port for port in ports.peer if not str(settings.get("client")).endswith(f":{port}")
+    )  # that of an ended node is free
     places = {"client": f"{HOST}:{ports.client[0]}", "peer": f"{HOST}:{peer}", "election_timeout_ms": 200}
     made = Node(directory, **{**places, **settings})  # type: ignore[arg-type]  # the settings of a test are what Node takes
     made._settings.pretence.new_peer_address = "peer" not in settings

@@ -50,7 +50,11 @@ def test_a_dict_is_awaited(where: Where) -> None:
         await settings.clear()
         await settings.set("colour", "blue")
         await settings.update({"size": 3}, tags=["new"])
-        assert (await settings.get("colour"), await settings.get("none"), await settings.get("none", 1)) == ("blue", None, 1)
+        assert (await settings.get("colour"), await settings.get("none"), await settings.get("none", 1)) == (
+            "blue",
+            None,
+            1,
+        )
         assert await settings.get("colour", consistent=True) == "blue"
         assert sorted([key async for key in settings]) == ["colour", "size", "tags"]
         assert await settings.length() == 3
@@ -103,7 +107,10 @@ def test_a_block_of_changes_happens_together(where: Where, node: Node) -> None:
     ids=["delete", "update", "set"],
 )
 def test_what_was_cancelled_does_not_come_back(
-    node: Node, monkeypatch: pytest.MonkeyPatch, later: Callable[[aio.ReplicatedDict[int]], Awaitable[object]], left: int | None
+    node: Node,
+    monkeypatch: pytest.MonkeyPatch,
+    later: Callable[[aio.ReplicatedDict[int]], Awaitable[object]],
+    left: int | None,
 ) -> None:
     """What a cancelled call was to store may still be on its way, with what others store. What is done after it comes after it."""
     held = asyncio.Event()
@@ -160,7 +167,11 @@ def test_tasks_lose_nothing(where: Where) -> None:
         assert sorted(await asyncio.gather(*(visits.add() for _ in range(50)))) == list(range(1, 51))
         assert await visits.get() == 50
         assert sum(await asyncio.gather(*(names.add("alice") for _ in range(10)))) == 1
-        assert (await names.length(), await names.contains("alice"), [name async for name in names]) == (1, True, ["alice"])
+        assert (await names.length(), await names.contains("alice"), [name async for name in names]) == (
+            1,
+            True,
+            ["alice"],
+        )
 
         jobs = aio.ReplicatedQueue(where, "tasks:jobs", int)
         await asyncio.gather(*(jobs.put(number) for number in range(10)))

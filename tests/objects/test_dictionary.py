@@ -65,7 +65,11 @@ def outcome(target: Any, name: str, arguments: tuple[Any, ...]) -> object:
     return "itself" if returned is target else returned
 
 
-@settings(max_examples=scaled(40), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(
+    max_examples=scaled(40),
+    deadline=None,
+    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
+)
 @given(st.lists(steps, max_size=12))
 def test_it_does_what_a_dict_does(node: Node, calls: list[tuple[str, tuple[Any, ...]]]) -> None:
     """Whatever is called in whatever order returns and raises the same, and leaves the same behind."""
@@ -221,7 +225,9 @@ class Admin(User):
         (list[User], [User("bob"), Admin("carol")], "Admin"), (set, {date(2026, 1, 1)}, "date"),
     ],
 )  # fmt: skip
-def test_a_type_that_does_not_say_what_a_value_is_keeps_the_rule_of_json(node: Node, kind: Any, value: object, named: str) -> None:
+def test_a_type_that_does_not_say_what_a_value_is_keeps_the_rule_of_json(
+    node: Node, kind: Any, value: object, named: str
+) -> None:
     """What would come back as something else is refused and named, as without a type."""
     replicated = ReplicatedDict(node, "loosely typed", kind)
     with pytest.raises(raftkv.InvalidRequest, match=f"{named} would not come back"):

@@ -104,7 +104,9 @@ def grow_and_shrink(site):
 
 def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, monkeypatch):
     """It is restarted with its old settings, and takes the old cluster's id instead of drawing one."""
-    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)  # it ends with the first dial, however busy the machine is
+    monkeypatch.setattr(
+        founding, "LOOPBACK_LISTEN_SECONDS", 10.0
+    )  # it ends with the first dial, however busy the machine is
     with site.node():
         site.node("n2", join=site.peers["n1"], standby=True).start()
     cluster = load_identity(OsDisk(site.root / "n1")).cluster_id
@@ -230,4 +232,6 @@ def test_a_reachable_client_port_is_warned_of_despite_a_secret(site, advertised)
     with capture_logs() as logs:
         client = f"{HOST}:{Ports.free(1).client[0]}"
         site.node(client=client, advertise_client=advertised).start(serving=False).close()
-    assert [event["address"] for event in logs if event["event"] == "client_port_unprotected"] == [advertised] * bool(advertised)
+    assert [event["address"] for event in logs if event["event"] == "client_port_unprotected"] == [advertised] * bool(
+        advertised
+    )

@@ -40,7 +40,9 @@ def test_a_read_at_hand_is_answered_as_by_the_node(node: Node) -> None:
         if args[0] != "HRANDFIELD":
             assert answers[0] == answers[1], request
         found += node.state.read(tuple(map(str.encode, args))) is not NOT_AT_HAND
-    assert found == 2 * (len(REQUESTS) - 3), "only what depends on time or chance, and what visits all keys, is for the node"
+    assert found == 2 * (len(REQUESTS) - 3), (
+        "only what depends on time or chance, and what visits all keys, is for the node"
+    )
 
 
 @pytest.mark.long

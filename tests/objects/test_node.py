@@ -159,7 +159,10 @@ def test_a_node_may_take_nobody_from_outside(make_node: MakeNode) -> None:
 def test_nodes_may_be_started_one_after_the_other(make_node: MakeNode) -> None:
     """Whoever does not wait for a majority can start a whole cluster in one thread; it serves when all are there."""
     members = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(Ports.free(3).peer, 1)}
-    first, *_ = [make_node(name, name=name, client=None, peer=peer, cluster=members).start(serving=False) for name, peer in members.items()]
+    first, *_ = [
+        make_node(name, name=name, client=None, peer=peer, cluster=members).start(serving=False)
+        for name, peer in members.items()
+    ]
     assert first.client.within(DEADLINE_SECONDS).set("colour", "blue")
 
 
@@ -246,7 +249,10 @@ def test_a_cluster_to_join_that_is_not_there_is_named(make_node: MakeNode) -> No
 def test_a_node_joins_and_may_be_removed(make_node: MakeNode) -> None:
     """A node that joins has the state when it has started; one that is removed says so to its program."""
     port = Ports.free(1).peer[0]
-    with make_node("first", peer=f"{HOST}:{port}") as first, make_node("second", name="n2", join=f"{HOST}:{port}") as second:
+    with (
+        make_node("first", peer=f"{HOST}:{port}") as first,
+        make_node("second", name="n2", join=f"{HOST}:{port}") as second,
+    ):
         ReplicatedDict(first, "settings")["colour"] = "blue"
         settings = ReplicatedDict(second, "settings")
         assert settings.get("colour", consistent=True) == "blue"
@@ -308,7 +314,11 @@ def test_asyncio_goes_on_meanwhile(make_node: MakeNode) -> None:
 
 def test_a_start_that_is_cancelled_leaves_no_node(make_node: MakeNode) -> None:
     """A task that gives up while its node waits for a cluster ends the node, whose directory is free then."""
-    node = make_node(cluster={"n1": f"{HOST}:1", "n2": f"{HOST}:2"}, peer=f"{HOST}:{Ports.free(1).peer[0]}", advertise_peer=f"{HOST}:1")
+    node = make_node(
+        cluster={"n1": f"{HOST}:1", "n2": f"{HOST}:2"},
+        peer=f"{HOST}:{Ports.free(1).peer[0]}",
+        advertise_peer=f"{HOST}:1",
+    )
 
     async def main() -> None:
         async with asyncio.timeout(1.0), node:
@@ -378,7 +388,9 @@ def test_a_program_that_closes_nothing_ends_in_order(tmp_path: Path) -> None:
     opened = re.search(r"event=node_opened node=n1 applied=(\d+) last=(\d+)", events)
     assert opened is not None
     assert int(opened[1]) == int(opened[2]) > 0, "the state was not flushed"
-    assert len([*(tmp_path / "wal").glob("*.log")]) == 1, "the log was not sealed: then its end is written again, in a new segment"
+    assert len([*(tmp_path / "wal").glob("*.log")]) == 1, (
+        "the log was not sealed: then its end is written again, in a new segment"
+    )
 
 
 @pytest.mark.parametrize("fails", [False, True])
@@ -583,7 +595,9 @@ def test_who_waits_for_a_node_that_is_closed_is_told_so(make_node: MakeNode) -> 
             waiting.result(DEADLINE_SECONDS)
 
 
-def test_a_log_without_space_may_say_so_before_the_node_is_whole(make_node: MakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_log_without_space_may_say_so_before_the_node_is_whole(
+    make_node: MakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Its thread finds out at once, while the other parts are still being made. The node starts, and takes writes when there is space."""
 
     class Early(LogThread):

@@ -176,7 +176,9 @@ def test_a_command_ends_somewhere() -> None:
     """After a MiB, about; then there is another one."""
 
     async def work(writer: Writer, gathering: Gathering) -> None:
-        calls = [asyncio.create_task(gathering.store(b"%d" % number, bytes(TOGETHER_BYTES // 2))) for number in range(5)]
+        calls = [
+            asyncio.create_task(gathering.store(b"%d" % number, bytes(TOGETHER_BYTES // 2))) for number in range(5)
+        ]
         await turns()
         assert writer.fields == [[b"0", b"1"], [b"2", b"3"], [b"4"]]
         for call in calls:
@@ -191,7 +193,9 @@ def test_a_thousand_tasks_set_one_key_each(node: Node) -> None:
     async def work() -> None:
         settings = aio.ReplicatedDict(node, "thousand", str)
         large = "x" * (TOGETHER_BYTES + 1)
-        await asyncio.gather(*(settings.set(str(number), large if number == 500 else str(number)) for number in range(1000)))
+        await asyncio.gather(
+            *(settings.set(str(number), large if number == 500 else str(number)) for number in range(1000))
+        )
         assert await settings.copy() == {str(number): large if number == 500 else str(number) for number in range(1000)}
         await node.async_client.set("no dict", "text")
         wrong = aio.ReplicatedDict(node, "no dict")

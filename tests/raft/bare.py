@@ -13,7 +13,18 @@ from raftkv.raft.config import Config
 from raftkv.raft.messages import AppendResponse, Message, PreVoteResponse, VoteResponse
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Ready, Role
-from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Index, NodeId, SnapshotMeta, Stored, Term
+from raftkv.raft.types import (
+    Configuration,
+    Entry,
+    EntryId,
+    EntryKind,
+    HardState,
+    Index,
+    NodeId,
+    SnapshotMeta,
+    Stored,
+    Term,
+)
 from tests.raft.network import TEST_CONFIG, Patience, formed
 
 ELECTION = TEST_CONFIG.election_ticks
@@ -143,7 +154,9 @@ def wins(raft: Raft, *, acknowledge: bool = True) -> list[Message]:
     sent = hears(raft, VoteResponse("n2", "n1", term, 102, True))
     assert raft.role is Role.LEADER
     if acknowledge:
-        sent += hears(raft, *(AppendResponse(peer, "n1", term, INCARNATIONS[peer], raft.last_index) for peer in ("n2", "n3")))
+        sent += hears(
+            raft, *(AppendResponse(peer, "n1", term, INCARNATIONS[peer], raft.last_index) for peer in ("n2", "n3"))
+        )
         assert raft.committed == raft.last_index
     return sent
 

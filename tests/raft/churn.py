@@ -40,8 +40,13 @@ class Churn(Storm):
             known.append((disk.begin.index, None, disk.begin.configuration))  # where a log begins, all is committed
             if node.up:
                 log = node.raft.log
-                known += [(index, log.term_at(index), configuration) for index, configuration in node.raft.membership._history[1:]]
-        newest = max(index for index, term, _ in known if term is None or (index in committed and committed[index][0] == term))
+                known += [
+                    (index, log.term_at(index), configuration)
+                    for index, configuration in node.raft.membership._history[1:]
+                ]
+        newest = max(
+            index for index, term, _ in known if term is None or (index in committed and committed[index][0] == term)
+        )
         yield from (configuration for index, _, configuration in known if index >= newest)
 
     def is_sound(self, configuration: Configuration, without: str = "") -> bool:

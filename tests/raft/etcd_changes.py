@@ -28,7 +28,9 @@ class ChangingReplay(Replay):
         for step in steps:
             words = step.command.split()
             options = dict(word.split("=", 1) for word in words[1:] if "=" in word)
-            getattr(self, "do_" + words[0].replace("-", "_"))(step, [word for word in words[1:] if "=" not in word], options)
+            getattr(self, "do_" + words[0].replace("-", "_"))(
+                step, [word for word in words[1:] if "=" not in word], options
+            )
         for _ in range(2 * ELECTION_TICKS):
             self._pass(steps[-1])
         self._compare_end(steps)
@@ -97,13 +99,21 @@ class ChangingReplay(Replay):
         leader, last = self.network.leader(), steps[-1]
         assert leader is not None
         output = [line for step in steps for line in step.output]
-        switched = [found[1] for line in output if (found := re.search(r"switched to configuration (voters=\(.+)", line))]
+        switched = [
+            found[1] for line in output if (found := re.search(r"switched to configuration (voters=\(.+)", line))
+        ]
         if switched:
             self._compare(last, leader.name, "configuration", switched[-1], in_their_words(leader.raft.configuration))
-        states = {found[1]: found.groups() for line in output if (found := re.match(r"(\d+): State(\w+) \((.+)\) Term", line))}
+        states = {
+            found[1]: found.groups() for line in output if (found := re.match(r"(\d+): State(\w+) \((.+)\) Term", line))
+        }
         for number, (_, role, votes) in states.items():
-            self._compare(last, f"n{number}", "vote", votes == "Voter", f"n{number}" in leader.raft.configuration.voters)
+            self._compare(
+                last, f"n{number}", "vote", votes == "Voter", f"n{number}" in leader.raft.configuration.voters
+            )
             if (role, votes) == ("Leader", "Voter"):
                 self._compare(last, f"n{number}", "role", Role.LEADER, self.network[f"n{number}"].raft.role)
         self._compare(last, leader.name, "own vote", True, leader.name in leader.raft.configuration.voters)
-        self._compare(last, leader.name, "commit", EntryId(leader.raft.committed, 0), EntryId(leader.raft.last_index, 0))
+        self._compare(
+            last, leader.name, "commit", EntryId(leader.raft.committed, 0), EntryId(leader.raft.last_index, 0)
+        )

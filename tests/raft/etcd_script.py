@@ -226,7 +226,11 @@ class Replay:
             for node in nodes:
                 self._settle(node)
                 self._storage(node)
-            waiting = [flight for flight in network.flights if flight.message.to in names and flight.message.to in network.nodes]
+            waiting = [
+                flight
+                for flight in network.flights
+                if flight.message.to in names and flight.message.to in network.nodes
+            ]
             if not waiting and not any(node.raft.has_ready() or node.writing or node.pages for node in nodes):
                 return
             for flight in waiting:
@@ -278,7 +282,11 @@ class Replay:
 
     def do_raft_log(self, step: Step, words: list[str], options: dict[str, str]) -> None:
         """raft-log 1: what is in the node's storage."""
-        theirs = [EntryId(int(index), int(term)) for line in step.output for term, index in re.findall(r"^(\d+)/(\d+) Entry", line)]
+        theirs = [
+            EntryId(int(index), int(term))
+            for line in step.output
+            for term, index in re.findall(r"^(\d+)/(\d+) Entry", line)
+        ]
         ours = [entry.id for entry in self.network[f"n{words[0]}"].disk.entries]
         self._compare(step, f"n{words[0]}", "log", theirs, ours)
 
@@ -287,7 +295,13 @@ class Replay:
         for line in step.output:
             number, role, term, lead = re.findall(r"^(\d+): (\w+) .*Term:(\d+) Lead:(\d+)", line)[0]
             raft = self.network[f"n{number}"].raft
-            self._compare(step, f"n{number}", "state", (ROLES[role], int(term), name_of(lead)), (raft.role, raft.term, raft.leader))
+            self._compare(
+                step,
+                f"n{number}",
+                "state",
+                (ROLES[role], int(term), name_of(lead)),
+                (raft.role, raft.term, raft.leader),
+            )
 
     def do_status(self, step: Step, words: list[str], options: dict[str, str]) -> None:
         """status 1: what the leader knows of its peers; `next` where it says where the pipeline is."""
@@ -297,7 +311,13 @@ class Replay:
             ours = known.get(f"n{number}")
             if ours is None:
                 continue  # they list the leader itself
-            self._compare(step, f"n{words[0]} of n{number}", "progress", (state.lower(), int(match)), (str(ours.state), ours.match))
+            self._compare(
+                step,
+                f"n{words[0]} of n{number}",
+                "progress",
+                (state.lower(), int(match)),
+                (str(ours.state), ours.match),
+            )
             if state == "Replicate":
                 self._compare(step, f"n{words[0]} of n{number}", "next", int(following), ours.next)
 
@@ -352,4 +372,6 @@ class Replay:
     def _compare(self, step: Step, who: str, what: str, theirs: object, ours: object) -> None:
         self.compared += 1
         if theirs != ours:
-            self.differences.append(f"line {step.line} ({step.command}): {what} of {who} is {theirs} there and {ours} here")
+            self.differences.append(
+                f"line {step.line} ({step.command}): {what} of {who} is {theirs} there and {ours} here"
+            )

@@ -168,9 +168,11 @@ def acknowledges_its_whole_log(patch: pytest.MonkeyPatch) -> None:
     """An acknowledgement names the end of the log, verified or not."""
     _change_sent(
         patch,
-        lambda raft, message: AppendResponse(raft.node, message.to, message.term, message.incarnation, raft.log.last, message.counts)
-        if isinstance(message, AppendResponse)
-        else message,
+        lambda raft, message: (
+            AppendResponse(raft.node, message.to, message.term, message.incarnation, raft.log.last, message.counts)
+            if isinstance(message, AppendResponse)
+            else message
+        ),
     )
 
 
@@ -272,7 +274,14 @@ def the_previous_entry_is_made_up(patch: pytest.MonkeyPatch) -> None:
         known = log.term_at(message.prev_index)
         if known is not None:
             message = Append(
-                message.sender, message.to, message.term, message.incarnation, message.prev_index, known, message.entries, message.commit
+                message.sender,
+                message.to,
+                message.term,
+                message.incarnation,
+                message.prev_index,
+                known,
+                message.entries,
+                message.commit,
             )
         original(follower, message)
 
@@ -370,7 +379,9 @@ def a_snapshot_always_replaces_the_log(patch: pytest.MonkeyPatch) -> None:
             raft._paged = message.snapshot.index
             raft.snapshot = message.snapshot
         raft.send_after_persist(
-            AppendResponse(raft.node, message.sender, raft.term, raft.incarnation, max(message.snapshot.index, raft.log.committed))
+            AppendResponse(
+                raft.node, message.sender, raft.term, raft.incarnation, max(message.snapshot.index, raft.log.committed)
+            )
         )
 
     patch.setattr(Follower, "_install", install)

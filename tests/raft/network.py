@@ -245,7 +245,9 @@ class Node:
     def _reconcile(self) -> None:
         """A state beyond the end of the log, or of another term than the log there: the log begins anew after the state."""
         state, disk = self.flushed, self.disk
-        if state.index > disk.last.index or (state.index >= disk.begin.index and disk.term_at(state.index) != state.term):
+        if state.index > disk.last.index or (
+            state.index >= disk.begin.index and disk.term_at(state.index) != state.term
+        ):
             known = state.configuration if state.configuration.members else disk.begin.configuration
             disk.begin = SnapshotMeta(state.index, state.term, known)
             disk.entries = []
@@ -560,7 +562,9 @@ def formed(*voters: NodeId, learners: tuple[NodeId, ...] = (), lease_reads: bool
 
 def unformed(*voters: NodeId) -> Configuration:
     """The bootstrap configuration of a new cluster."""
-    return Configuration(members=tuple(Member(name, 0, f"{name}:1") for name in sorted(voters)), voters=tuple(sorted(voters)))
+    return Configuration(
+        members=tuple(Member(name, 0, f"{name}:1") for name in sorted(voters)), voters=tuple(sorted(voters))
+    )
 
 
 def alone(

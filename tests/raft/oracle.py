@@ -107,7 +107,9 @@ class Oracle:
         if snapshot is not None and shadow.term_at(snapshot.index) != snapshot.term:
             lost = [index for index in self.committed if snapshot.index < index <= shadow.last]
             if any(shadow.term_at(index) == self.committed[index][0] for index in lost):
-                raise Violation("log kept", f"{node.name} drops committed entries behind the snapshot at {snapshot.index}")
+                raise Violation(
+                    "log kept", f"{node.name} drops committed entries behind the snapshot at {snapshot.index}"
+                )
             self.shadows[node.name] = shadow = ShadowLog(EntryId(snapshot.index, snapshot.term), [])
         if ready.entries:
             self._grew(node, shadow, ready.entries)
@@ -117,10 +119,14 @@ class Oracle:
     def _grew(self, node: Node, shadow: ShadowLog, entries: tuple[Entry, ...]) -> None:
         first = entries[0].index
         if not shadow.begin.index < first <= shadow.last + 1:
-            raise Violation("log matching", f"{node.name} writes {first}, its log is {shadow.begin.index}..{shadow.last}")
+            raise Violation(
+                "log matching", f"{node.name} writes {first}, its log is {shadow.begin.index}..{shadow.last}"
+            )
         cut = [index for index in range(first, shadow.last + 1) if index >= first]
         if cut and self.leaders.get(node.raft.term) == node.name:
-            raise Violation("leader append-only", f"{node.name} overwrites {first}..{shadow.last} in its own term {node.raft.term}")
+            raise Violation(
+                "leader append-only", f"{node.name} overwrites {first}..{shadow.last} in its own term {node.raft.term}"
+            )
         replaced = {entry.index: entry.term for entry in entries}
         for index in cut:
             if index <= self.commits[node.name] and replaced.get(index) != shadow.term_at(index):
@@ -143,7 +149,9 @@ class Oracle:
         if entry.index != node.machine.index + 1:
             raise Violation("state machine safety", f"{node.name} applies {entry.index} after {node.machine.index}")
         if self.applied.setdefault(entry.index, entry.id) != entry.id:
-            raise Violation("state machine safety", f"{node.name} applies {entry.id}, others {self.applied[entry.index]}")
+            raise Violation(
+                "state machine safety", f"{node.name} applies {entry.id}, others {self.applied[entry.index]}"
+            )
         if node.disk.term_at(entry.index) != entry.term and entry.index > node.disk.begin.index:
             raise Violation("apply durable", f"{node.name} applies {entry.id}, which its disk does not hold")
         if entry.index > node.raft.committed:
@@ -182,7 +190,9 @@ class Oracle:
             self._leads(node)
         self._commits(node)
         if not node.pages and not node.writing and raft.fenced is None and raft.applied_index != node.machine.index:
-            raise Violation("applied position", f"{name} says {raft.applied_index}, its machine is at {node.machine.index}")
+            raise Violation(
+                "applied position", f"{name} says {raft.applied_index}, its machine is at {node.machine.index}"
+            )
         state = node.machine
         if self.states.setdefault(state.index, state.digest) != state.digest:
             raise Violation("state machine safety", f"the state of {name} at {state.index} differs")
@@ -200,14 +210,18 @@ class Oracle:
     def _acknowledges(self, node: Node, message: AppendResponse) -> None:
         mine = node.disk.term_at(message.match)
         if message.match > node.disk.last.index:
-            raise Violation("durable first", f"{node.name} acknowledges {message.match}, its disk ends at {node.disk.last}")
+            raise Violation(
+                "durable first", f"{node.name} acknowledges {message.match}, its disk ends at {node.disk.last}"
+            )
         leader = self.leaders.get(message.term)
         if leader is None or not node.network.nodes[leader].leads(message.term):
             return
         shadow = self.shadows[leader]
         theirs = shadow.term_at(message.match)
         if message.match > shadow.last or (mine is not None and theirs is not None and mine != theirs):
-            raise Violation("verified only", f"{node.name} acknowledges {message.match}@{mine} to {leader}, which has {theirs}")
+            raise Violation(
+                "verified only", f"{node.name} acknowledges {message.match}@{mine} to {leader}, which has {theirs}"
+            )
 
     def _leads(self, node: Node) -> None:
         raft, name = node.raft, node.name
@@ -234,7 +248,9 @@ class Oracle:
             if index not in self.committed:
                 self._first_commit(node, EntryId(index, term))
             elif self.committed[index][0] != term:
-                raise Violation("state machine safety", f"{name} commits {index}@{term}, others @{self.committed[index][0]}")
+                raise Violation(
+                    "state machine safety", f"{name} commits {index}@{term}, others @{self.committed[index][0]}"
+                )
         self.commits[name] = raft.committed
         self.commit_high = max(self.commit_high, raft.committed)
 
@@ -252,5 +268,7 @@ class Oracle:
         if floor is None:
             raise Violation("read asked", f"{node.name} answers read {context}, which nobody asked")
         if index < floor:
-            raise Violation("fresh read", f"{node.name} answers read {context} at {index}; {floor} was committed when it was asked")
+            raise Violation(
+                "fresh read", f"{node.name} answers read {context} at {index}; {floor} was committed when it was asked"
+            )
         self.answered.append((node.name, context, index))

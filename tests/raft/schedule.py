@@ -48,7 +48,10 @@ CALM_TICKS = 400
 
 
 def settles(
-    network: Network, ticks: int, settled: Callable[[Node, EntryId], bool], before_tick: Callable[[], None] = lambda: None
+    network: Network,
+    ticks: int,
+    settled: Callable[[Node, EntryId], bool],
+    before_tick: Callable[[], None] = lambda: None,
 ) -> bool:
     """Whether within `ticks` in which nothing goes wrong there comes a leader with a proposal of its term, of which `settled` says that
     everything is as it should be."""
@@ -389,7 +392,11 @@ class Storm:
     def at_rest(self, nodes: list[Node], proposed: EntryId) -> bool:
         """Whether every machine of `nodes` holds the proposal, and they are equal."""
         states = {node.machine for node in nodes}
-        return len(states) == 1 and next(iter(states)).index >= proposed.index and self.network.oracle.commit_high >= proposed.index
+        return (
+            len(states) == 1
+            and next(iter(states)).index >= proposed.index
+            and self.network.oracle.commit_high >= proposed.index
+        )
 
 
 def disk_configuration(node: Node) -> Configuration:
@@ -443,7 +450,9 @@ BREEZE = shares((action, count) for action, count, _ in WEIGHTS)
 GALE = shares((action, count) for action, _, count in WEIGHTS)
 
 
-def storm(nodes: int, *, new: bool = False, lease_reads: bool = False, gale: bool = False, even_clocks: bool = False) -> Storm:
+def storm(
+    nodes: int, *, new: bool = False, lease_reads: bool = False, gale: bool = False, even_clocks: bool = False
+) -> Storm:
     """A network of `nodes` before its first step: new, or of nodes that have met. With `even_clocks` no clock runs ahead."""
     names = [f"n{rank + 1}" for rank in range(nodes)]
     configuration = unformed(*names) if new else formed(*names, lease_reads=lease_reads)

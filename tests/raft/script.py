@@ -214,7 +214,9 @@ class Script:
         names = [f"n{rank + 1}" for rank in range(count + extra)]
         voters, others = names[:count], tuple(names[count:])
         config = Config(**{**{f: getattr(TEST_CONFIG, f) for f in TEST_CONFIG.__struct_fields__}, **numbers(settings)})
-        configuration = formed(*voters, learners=others, lease_reads=lease == "yes") if kind == "formed" else unformed(*voters)
+        configuration = (
+            formed(*voters, learners=others, lease_reads=lease == "yes") if kind == "formed" else unformed(*voters)
+        )
         self.network_or_none = Network(
             configuration,
             config=config,
@@ -241,7 +243,9 @@ class Script:
         """given n1 1 1 2 [term=3]: the node's log, and the term that it is in, for the set-up of a trace."""
         node = self.network[name]
         node.crash()
-        node.disk.entries = [Entry(rank, int(term), EntryKind.BATCH, b"%d" % rank) for rank, term in enumerate(terms, start=1)]
+        node.disk.entries = [
+            Entry(rank, int(term), EntryKind.BATCH, b"%d" % rank) for rank, term in enumerate(terms, start=1)
+        ]
         node.disk.hard_state = HardState(max(map(int, [*terms, term])))
         node.start()
 
@@ -375,7 +379,9 @@ class Script:
         """inject n2 n1 AppendResponse term=1 match=5: a message that n2 might have sent, put on its way by hand."""
         cls = getattr(message_classes, kind)
         incarnation = int(values.pop("incarnation", self.network[sender].disk.incarnation))
-        message = cls(sender, to, int(values.pop("term")), incarnation, **{key: literal(value) for key, value in values.items()})
+        message = cls(
+            sender, to, int(values.pop("term")), incarnation, **{key: literal(value) for key, value in values.items()}
+        )
         flight = Flight(cast("Message", message))
         self.network.flights.append(flight)
         self.out.append(message_text(flight.message))
@@ -452,7 +458,10 @@ class Script:
         """state [n1]: role, term and marks, changed or not."""
         for name in names or sorted(self.network.nodes):
             facts = facts_of(self.network[name], self.seen[name].log)
-            self.out.append(f"{name}: " + ", ".join(f"{key} {value}" if key != "role" else value for key, value in facts.items() if value))
+            self.out.append(
+                f"{name}: "
+                + ", ".join(f"{key} {value}" if key != "role" else value for key, value in facts.items() if value)
+            )
 
 
 def facts_of(node: Node, log: list[EntryId]) -> dict[str, str]:

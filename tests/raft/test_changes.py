@@ -43,10 +43,10 @@ def _read(file: Path) -> list[Case]:
     return cases
 
 
-FILES = {
-    file.stem: _read(file) for file in sorted((VECTORS / "etcd-raft" / "confchange" / "testdata").glob("*.txt"))
-}
-needs_vectors = pytest.mark.skipif(not FILES, reason=f"etcd's cases of changes are not at {VECTORS}; set RAFTKV_VECTORS")
+FILES = {file.stem: _read(file) for file in sorted((VECTORS / "etcd-raft" / "confchange" / "testdata").glob("*.txt"))}
+needs_vectors = pytest.mark.skipif(
+    not FILES, reason=f"etcd's cases of changes are not at {VECTORS}; set RAFTKV_VECTORS"
+)
 
 
 def member(name: str, incarnation: int = 0) -> Member:
@@ -123,7 +123,9 @@ def test_the_cases_of_etcd(name: str) -> None:
 # -- in general
 
 NAMES = [f"n{number}" for number in range(1, 7)]
-ROLES = st.dictionaries(st.sampled_from(NAMES), st.sampled_from(["voters", "joining", "standbys", "removed", "replaced"]))
+ROLES = st.dictionaries(
+    st.sampled_from(NAMES), st.sampled_from(["voters", "joining", "standbys", "removed", "replaced"])
+)
 
 
 def change_of(roles: dict[str, str], before: Configuration) -> Change:
@@ -147,12 +149,17 @@ def test_no_two_quorums_decide_without_each_other(roles: dict[str, str], granted
     try:
         joint = begin(before, change_of(roles, before))
     except InvalidRequest:
-        assert not set(before.voters) - {name for name, role in roles.items() if role in ("removed", "standbys", "replaced")}
+        assert not set(before.voters) - {
+            name for name, role in roles.items() if role in ("removed", "standbys", "replaced")
+        }
         return
     steps = [before, joint, *([end(joint)] if joint.outgoing else [])]
     for one, next_one in itertools.pairwise(steps):
         same = {member.id for member in one.members} & {
-            new.id for new in next_one.members for old in one.members if (new.id, new.incarnation) == (old.id, old.incarnation)
+            new.id
+            for new in next_one.members
+            for old in one.members
+            if (new.id, new.incarnation) == (old.id, old.incarnation)
         }
         others = dict.fromkeys(set(NAMES) - (granted & same), True)
         if View(one).tally(dict.fromkeys(granted, True)) is Tally.WON:

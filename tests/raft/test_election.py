@@ -515,7 +515,9 @@ def test_suspicion_waits_for_a_commit_in_the_term_in_which_the_node_forgot() -> 
 def test_suspicion_ends_in_an_idle_cluster() -> None:
     """The commit index that a heartbeat brings is enough: no further append has to come."""
     raft = bare(1, term=1, suspect=1)
-    assert hears(raft, Append("n2", "n1", 2, 102, 1, 1, (batch(2, 2),), 0)) == [AppendResponse("n1", "n2", 2, 101, 2, False)]
+    assert hears(raft, Append("n2", "n1", 2, 102, 1, 1, (batch(2, 2),), 0)) == [
+        AppendResponse("n1", "n2", 2, 101, 2, False)
+    ]
     assert hears(raft, Heartbeat("n2", "n1", 2, 102, 2, 5)) == [HeartbeatResponse("n1", "n2", 2, 101, 5, True)]
 
 

@@ -16,7 +16,11 @@ NOTHING = EntryId(0, 0)
 
 
 def log_of(
-    *terms: Term, begin: EntryId = NOTHING, window_bytes: int = MANY, window_entries: int = MANY, tail: int | None = None
+    *terms: Term,
+    begin: EntryId = NOTHING,
+    window_bytes: int = MANY,
+    window_entries: int = MANY,
+    tail: int | None = None,
 ) -> Log:
     """A log whose entries after `begin` are of these `terms`, all durable; everything up to `begin` is committed and applied."""
     facts = stored(*terms, begin=SnapshotMeta(begin.index, begin.term, THREE), tail=tail)
@@ -213,7 +217,10 @@ def test_entries_stay_until_they_are_durable() -> None:
 
 _Step = tuple[str, int]
 _STEPS = st.lists(
-    st.tuples(st.sampled_from(["append", "term", "truncate", "ready", "written", "compact", "commit"]), st.integers(0, 7)), max_size=60
+    st.tuples(
+        st.sampled_from(["append", "term", "truncate", "ready", "written", "compact", "commit"]), st.integers(0, 7)
+    ),
+    max_size=60,
 )
 
 
@@ -262,7 +269,9 @@ def test_the_log_is_a_list_with_marks(steps: list[_Step]) -> None:
             case "ready":
                 number += 1
                 entries = log.hand_out(number, model.term, 0, must_persist=True)
-                assert [(entry.index, entry.term) for entry in entries] == list(enumerate(model.terms))[model.handed + 1 :]
+                assert [(entry.index, entry.term) for entry in entries] == list(enumerate(model.terms))[
+                    model.handed + 1 :
+                ]
                 model.flights.append((number, model.handed, model.terms[model.handed + 1 :]))
                 model.handed = log.last
             case "written" if model.flights:

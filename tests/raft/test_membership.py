@@ -27,7 +27,9 @@ def changes_to(index: int, term: int, configuration: Configuration) -> Entry:
 # -- values
 
 
-@pytest.mark.parametrize("configuration", [Configuration(), THREE, unformed("a"), formed("n1", "n2", learners=("n3",), lease_reads=True)])
+@pytest.mark.parametrize(
+    "configuration", [Configuration(), THREE, unformed("a"), formed("n1", "n2", learners=("n3",), lease_reads=True)]
+)
 def test_a_configuration_survives_its_entry(configuration: Configuration) -> None:
     """What a configuration entry carries is what was put in."""
     assert decode_configuration(encode_configuration(configuration)) == configuration
@@ -112,7 +114,6 @@ def test_a_restart_obeys_the_newest_configuration_of_the_log() -> None:
     facts = stored(1, 1, 1)
     raft = bare(1, 1, 1)
     assert raft.configuration == THREE
-
 
     restarted = type(raft)(raft.config, replace(facts, configurations=((2, FIVE),)), raft.rng)
     assert restarted.configuration == FIVE

@@ -80,19 +80,29 @@ CHECKS: dict[str, list[Check]] = {
     "an_old_write_completes_a_new_entry": [trace("aba")],
     "an_old_rejection_counts": [trace("late_acks")],
     "copies_that_are_gone_count": [own.test_a_copy_that_is_gone_does_not_count],
-    "what_was_acknowledged_is_never_sent_again": [partial(own.test_a_node_with_an_old_copy_of_its_data_catches_up, False)],
+    "what_was_acknowledged_is_never_sent_again": [
+        partial(own.test_a_node_with_an_old_copy_of_its_data_catches_up, False)
+    ],
     "the_previous_entry_is_made_up": [partial(paper.test_5_3_the_consistency_check, 1, 2, False), trace("figure_7")],
-    "a_leader_counts_itself_before_its_disk": [paper.test_5_3_the_leader_itself_counts_when_durable, trace("single_voter")],
+    "a_leader_counts_itself_before_its_disk": [
+        paper.test_5_3_the_leader_itself_counts_when_durable,
+        trace("single_voter"),
+    ],
     "acknowledgements_of_older_terms_count": [trace("late_acks")],
     "commits_an_unverified_tail": [partial(paper.test_5_3_a_follower_commits_only_what_was_verified, 0, 3, 0)],
     "a_lease_has_no_end": [thesis.test_6_4_1_an_expired_lease_falls_back_to_a_round, trace("lease")],
     "rounds_have_no_number": [thesis.test_6_4_a_read_asked_during_a_round_is_not_answered_by_it],
-    "reads_before_the_first_own_entry": [thesis.test_6_4_a_new_leader_reads_after_its_own_entry, trace("read_new_leader")],
+    "reads_before_the_first_own_entry": [
+        thesis.test_6_4_a_new_leader_reads_after_its_own_entry,
+        trace("read_new_leader"),
+    ],
     "a_conflict_at_the_snapshot_is_kept": [paper.test_7_a_snapshot_replaces_a_log_that_does_not_contain_it],
     "a_snapshot_always_replaces_the_log": [paper.test_7_a_snapshot_of_a_prefix_keeps_what_follows],
     "the_position_moves_without_the_state": [paper.test_7_a_follower_far_behind_gets_the_snapshot, trace("snapshot")],
     "the_old_membership_survives_a_snapshot": [paper.test_7_the_configuration_comes_with_the_snapshot],
-    "a_joint_quorum_is_counted_on_the_union": [partial(own.test_a_joint_decision_needs_both_majorities, ("n2", "n3"), 0)],
+    "a_joint_quorum_is_counted_on_the_union": [
+        partial(own.test_a_joint_decision_needs_both_majorities, ("n2", "n3"), 0)
+    ],
     "a_new_leader_changes_at_once": [changes.test_4_1_a_new_leader_commits_before_it_changes],
     "voters_change_without_a_joint_phase": [changes.test_4_3_both_majorities_decide_while_the_change_lasts],
     "learners_refuse_to_vote": [changes.test_4_2_1_a_learner_votes_for_who_knows_more],
@@ -106,7 +116,10 @@ CHECKS: dict[str, list[Check]] = {
     "elections_without_pre_vote": [thesis.test_9_6_an_isolated_node_does_not_inflate_its_term, trace("prevote")],
     "leaders_without_check_quorum": [thesis.test_6_2_a_leader_without_quorum_steps_down, trace("check_quorum")],
     "pre_votes_of_older_terms_are_dropped": [own.test_a_pre_vote_of_a_node_in_an_older_term_counts],
-    "fenced_nodes_never_campaign": [partial(fenced.test_the_only_electable_node_is_fenced, "lost"), trace("last_resort")],
+    "fenced_nodes_never_campaign": [
+        partial(fenced.test_the_only_electable_node_is_fenced, "lost"),
+        trace("last_resort"),
+    ],
     "learners_never_campaign": [own.test_a_learner_stands_for_election_when_nobody_else_can_win],
     "fenced_leaders_stay": [partial(fenced.test_the_only_electable_node_is_fenced, "wrong"), trace("last_resort")],
     "a_fenced_leader_sends_snapshots": [fenced.test_a_fenced_leader_sends_no_snapshot],
@@ -114,7 +127,10 @@ CHECKS: dict[str, list[Check]] = {
     "the_age_of_a_write_is_ignored": [trace("disk_stall")],
     "a_transfer_never_ends": [thesis.test_3_10_a_transfer_that_takes_too_long_is_given_up, trace("transfer_timeout")],
     "a_peer_stays_in_probe": [thesis.test_10_2_2_appends_are_pipelined, trace("pipeline")],
-    "nobody_holds_to_a_leader": [thesis.test_4_2_3_a_vote_request_does_not_disturb_who_hears_a_leader, trace("stickiness")],
+    "nobody_holds_to_a_leader": [
+        thesis.test_4_2_3_a_vote_request_does_not_disturb_who_hears_a_leader,
+        trace("stickiness"),
+    ],
     "late_answers_count_in_the_next_round": [
         partial(election.test_a_late_answer_does_not_count_in_the_next_round, HEARTBEAT),
         partial(election.test_a_late_answer_does_not_count_in_the_next_round, 2 * ELECTION),

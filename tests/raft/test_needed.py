@@ -6,7 +6,15 @@ from msgspec.structs import replace
 
 from raftkv.raft.changes import Change, begin
 from raftkv.raft.eligibility import LAST_RESORT_TIMEOUTS
-from raftkv.raft.messages import AppendResponse, HeartbeatResponse, Message, PreVote, PreVoteResponse, TimeoutNow, VoteResponse
+from raftkv.raft.messages import (
+    AppendResponse,
+    HeartbeatResponse,
+    Message,
+    PreVote,
+    PreVoteResponse,
+    TimeoutNow,
+    VoteResponse,
+)
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Member
@@ -28,7 +36,10 @@ def asked(configuration: Configuration) -> Raft:
 def leading(configuration: Configuration) -> Raft:
     """n1 leads term 3 by the votes of n2 and n3, which have said nothing since."""
     raft = campaigns(asked(configuration))
-    hears(raft, *(PreVoteResponse(voter, "n1", 2, INCARNATIONS[voter], 3, True, raft.pre_vote_round) for voter in ("n2", "n3")))
+    hears(
+        raft,
+        *(PreVoteResponse(voter, "n1", 2, INCARNATIONS[voter], 3, True, raft.pre_vote_round) for voter in ("n2", "n3")),
+    )
     hears(raft, VoteResponse("n2", "n1", 3, 102, True))
     assert role_of(raft) is Role.CANDIDATE, "its own vote does not count"
     hears(raft, VoteResponse("n3", "n1", 3, 103, True))

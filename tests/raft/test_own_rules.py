@@ -290,7 +290,10 @@ def test_a_heartbeat_commits_nothing_of_a_log_that_was_not_compared() -> None:
     network["n1"].raft.peer_lost("n3")
     network.tick("n1", times=TEST_CONFIG.heartbeat_ticks)
     committed = network["n1"].raft.committed
-    assert {beat.to: beat.commit for beat in take_sent(network, Heartbeat) if isinstance(beat, Heartbeat)} == {"n2": committed, "n3": 0}
+    assert {beat.to: beat.commit for beat in take_sent(network, Heartbeat) if isinstance(beat, Heartbeat)} == {
+        "n2": committed,
+        "n3": 0,
+    }
     network.tick("n1", times=TEST_CONFIG.heartbeat_ticks)
     network.stabilize()
     assert network["n3"].raft.committed == committed
@@ -328,7 +331,10 @@ def test_who_leaves_without_a_state_may_still_be_the_last_resort() -> None:
     long as it takes to bring another node up to date."""
     before = formed("n1", "n2")
     joint = begin(before, Change(removed=("n1",)))
-    log = [Entry(index, 1, EntryKind.CONFIGURATION, encode_configuration(each)) for index, each in enumerate((joint, end(joint)), 1)]
+    log = [
+        Entry(index, 1, EntryKind.CONFIGURATION, encode_configuration(each))
+        for index, each in enumerate((joint, end(joint)), 1)
+    ]
     stored = Stored(
         node="n1",
         incarnation=next(member.incarnation for member in before.members if member.id == "n1"),

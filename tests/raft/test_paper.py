@@ -41,7 +41,9 @@ def candidate(node: Node) -> Node:
     for message in take_sent(node.network, PreVote):
         assert isinstance(message, PreVote)
         rank = int(message.to[1:])
-        node.raft.step(PreVoteResponse(message.to, "n1", node.raft.term, 100 + rank, message.campaign_term, True, message.round))
+        node.raft.step(
+            PreVoteResponse(message.to, "n1", node.raft.term, 100 + rank, message.campaign_term, True, message.round)
+        )
         node.settle()
     return node
 
@@ -87,7 +89,11 @@ def test_5_1_a_stale_answer_is_ignored() -> None:
     """5.1: a vote of an older term is not counted in a newer one (HAZARDS 5)."""
     node = candidate(candidate(alone(1)))
     assert node.raft.term == 2 or node.raft.role is Role.CANDIDATE
-    hear(node, VoteResponse("n2", "n1", node.raft.term - 1, 102, True), VoteResponse("n3", "n1", node.raft.term - 1, 103, True))
+    hear(
+        node,
+        VoteResponse("n2", "n1", node.raft.term - 1, 102, True),
+        VoteResponse("n3", "n1", node.raft.term - 1, 103, True),
+    )
     assert node.raft.role is Role.CANDIDATE
 
 
@@ -180,7 +186,9 @@ def test_5_2_a_vote_is_repeated_to_the_same_node_alone() -> None:
     node = alone(1, term=2)
     for incarnation, granted in ((102, True), (102, True), (555, False), (102, True)):
         assert hear(node, Vote("n2", "n1", 2, incarnation, 5, 2)) == [VoteResponse("n1", "n2", 2, 101, granted)]
-    assert hear(alone(1, term=2, vote="n2"), Vote("n2", "n1", 2, 102, 5, 2)) == [VoteResponse("n1", "n2", 2, 101, False)]
+    assert hear(alone(1, term=2, vote="n2"), Vote("n2", "n1", 2, 102, 5, 2)) == [
+        VoteResponse("n1", "n2", 2, 101, False)
+    ]
 
 
 def test_5_2_a_vote_survives_a_crash() -> None:
@@ -315,9 +323,7 @@ def test_5_3_followers_learn_the_commit_index() -> None:
     assert (node.raft.committed, node.machine.index) == (2, 2)
 
 
-@pytest.mark.parametrize(
-    ("entries", "announced", "committed"), [(1, 1, 1), (2, 1, 1), (2, 2, 2), (2, 4, 2), (0, 3, 0)]
-)
+@pytest.mark.parametrize(("entries", "announced", "committed"), [(1, 1, 1), (2, 1, 1), (2, 2, 2), (2, 4, 2), (0, 3, 0)])
 def test_5_3_a_follower_commits_only_what_was_verified(entries: int, announced: int, committed: int) -> None:
     """5.3, figure 2: commit index = min(leader's commit, index of the last *new* entry), never a tail nobody verified (HAZARDS 20)."""
     node = alone(1, 1, 1)
@@ -361,7 +367,9 @@ def test_5_3_conflicting_entries_are_replaced(prev: tuple[int, int], sent: list[
     entries = tuple(batch(prev[0] + rank, term, b"%d" % (prev[0] + rank)) for rank, term in enumerate(sent, start=1))
     (answer,) = hear(node, Append("n2", "n1", 4, 102, *prev, entries, 0))
     assert terms(node) == expected
-    assert answer == AppendResponse("n1", "n2", 4, 101, prev[0] + len(sent)), "it acknowledges what this message verified"
+    assert answer == AppendResponse("n1", "n2", 4, 101, prev[0] + len(sent)), (
+        "it acknowledges what this message verified"
+    )
 
 
 def test_5_3_a_repeated_append_changes_nothing() -> None:
@@ -378,7 +386,12 @@ def test_5_3_a_repeated_append_changes_nothing() -> None:
 def test_5_3_the_commit_index_never_goes_back() -> None:
     """5.3: a late message with an older commit index does not take anything back (HAZARDS 13)."""
     node = alone(1, 1, 1)
-    hear(node, Append("n2", "n1", 1, 102, 3, 1, (), 3), Append("n2", "n1", 1, 102, 3, 1, (), 1), Heartbeat("n2", "n1", 1, 102, 2, 1))
+    hear(
+        node,
+        Append("n2", "n1", 1, 102, 3, 1, (), 3),
+        Append("n2", "n1", 1, 102, 3, 1, (), 1),
+        Heartbeat("n2", "n1", 1, 102, 2, 1),
+    )
     assert node.raft.committed == 3
 
 
@@ -456,7 +469,9 @@ def test_5_3_a_leader_never_overwrites_its_own_log() -> None:
         ([], 0, 0, True),
     ],
 )
-def test_5_4_1_no_vote_for_a_log_less_up_to_date(log: list[int], last_index: int, last_term: int, granted: bool) -> None:
+def test_5_4_1_no_vote_for_a_log_less_up_to_date(
+    log: list[int], last_index: int, last_term: int, granted: bool
+) -> None:
     """5.4.1: a voter refuses when its own log is more up to date: a larger last term, or the same and longer."""
     node = alone(*log, term=2)
     answers = hear(node, Vote("n2", "n1", 3, 102, last_index, last_term))
@@ -567,7 +582,9 @@ def compacted_leader() -> Network:
     network.propose("n1", b"a", b"b", b"c", b"d")
     network.stabilize()
     meta = network["n1"].compact(4)
-    assert meta == SnapshotMeta(4, 1, network.configuration), "7: last included index, its term, and the configuration there"
+    assert meta == SnapshotMeta(4, 1, network.configuration), (
+        "7: last included index, its term, and the configuration there"
+    )
     network.heal()
     return network
 

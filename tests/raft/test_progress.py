@@ -155,4 +155,10 @@ def test_a_peer_that_forgot_is_met_anew() -> None:
 def test_what_others_see() -> None:
     """The view of a peer tells match, next, state, whether it was heard and whether it counts."""
     view = replicating(9).view()
-    assert (view.match, view.next, view.state, view.recently_active, view.counts) == (9, 10, PeerState.REPLICATE, False, True)
+    assert (view.match, view.next, view.state, view.recently_active, view.counts) == (
+        9,
+        10,
+        PeerState.REPLICATE,
+        False,
+        True,
+    )

@@ -20,7 +20,11 @@ from tests.scale import scaled
 
 MORE = int(os.environ.get("RAFTKV_STORMS", "1"))
 STEPS = st.lists(st.integers(0, 2**24 - 1), max_size=120)
-BOUNDED = settings(max_examples=scaled(120) * MORE, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
+BOUNDED = settings(
+    max_examples=scaled(120) * MORE,
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
+)
 
 
 @BOUNDED

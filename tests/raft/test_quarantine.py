@@ -20,7 +20,19 @@ from raftkv.raft.messages import (
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, SnapshotMeta
-from tests.raft.bare import ELECTION, HEARTBEAT, INCARNATIONS, THREE, bare, campaigns, hears, leading, role_of, settle, ticks
+from tests.raft.bare import (
+    ELECTION,
+    HEARTBEAT,
+    INCARNATIONS,
+    THREE,
+    bare,
+    campaigns,
+    hears,
+    leading,
+    role_of,
+    settle,
+    ticks,
+)
 from tests.raft.network import MachineState, Network, formed
 
 PATIENCE = LAST_RESORT_TIMEOUTS * ELECTION
@@ -29,7 +41,9 @@ FIVE = formed("n1", "n2", "n3", "n4", "n5")
 
 def leading_without_state(configuration: Configuration = THREE) -> Raft:
     """n1 leads term 2 as the last resort, and its peers have said nothing since they voted. Its log is 6 and 7."""
-    raft = bare(1, begin=SnapshotMeta(5, 1, configuration), configuration=configuration, fenced="the state store is lost")
+    raft = bare(
+        1, begin=SnapshotMeta(5, 1, configuration), configuration=configuration, fenced="the state store is lost"
+    )
     ticks(raft, PATIENCE)
     campaigns(raft)
     for voter in configuration.voters[1:]:
@@ -92,7 +106,9 @@ def test_a_fenced_node_is_no_successor() -> None:
 @pytest.mark.parametrize(("suspect", "incarnation"), [(9, 101), (None, 999)])
 def test_doubts_about_the_log_are_never_set_aside(suspect: int | None, incarnation: int) -> None:
     """A fenced node that may have forgotten what it acknowledged, or whom it voted for, never campaigns (HAZARDS 42, 54)."""
-    raft = bare(1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, THREE), suspect=suspect, incarnation=incarnation)
+    raft = bare(
+        1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, THREE), suspect=suspect, incarnation=incarnation
+    )
     assert ticks(raft, 5 * PATIENCE) == []
 
 

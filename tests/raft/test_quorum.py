@@ -22,7 +22,12 @@ from raftkv.raft.quorum import (
 )
 
 _CHECKOUT = Path(__file__).resolve().parents[2]
-VECTORS = Path(os.environ.get("RAFTKV_VECTORS", _CHECKOUT.parent / "shared" / "vectors")) / "etcd-raft" / "quorum" / "testdata"
+VECTORS = (
+    Path(os.environ.get("RAFTKV_VECTORS", _CHECKOUT.parent / "shared" / "vectors"))
+    / "etcd-raft"
+    / "quorum"
+    / "testdata"
+)
 CASES_THERE = 127
 
 
@@ -71,7 +76,9 @@ def _parse(file: Path) -> list[Case]:
 
 
 CASES = [case for file in sorted(VECTORS.glob("*.txt")) for case in _parse(file)]
-needs_vectors = pytest.mark.skipif(not CASES, reason=f"etcd's table of quorum cases is not at {VECTORS}; set RAFTKV_VECTORS")
+needs_vectors = pytest.mark.skipif(
+    not CASES, reason=f"etcd's table of quorum cases is not at {VECTORS}; set RAFTKV_VECTORS"
+)
 
 
 @needs_vectors

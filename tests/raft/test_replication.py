@@ -19,7 +19,14 @@ from raftkv.raft.ready import Fetch, PeerState
 from tests.raft.bare import ELECTION, HEARTBEAT, batch, hears, leading, noop, settle, take, ticks, wins
 from tests.raft.network import Network, formed
 
-SMALL = Config(election_ticks=10, heartbeat_ticks=3, lease_ticks=8, max_append_bytes=4, max_inflight_messages=3, max_inflight_bytes=1000)
+SMALL = Config(
+    election_ticks=10,
+    heartbeat_ticks=3,
+    lease_ticks=8,
+    max_append_bytes=4,
+    max_inflight_messages=3,
+    max_inflight_bytes=1000,
+)
 
 
 def appends(messages: list[Message], to: str) -> list[Append]:
@@ -220,7 +227,9 @@ def test_a_lagging_peer_is_served_from_the_disk() -> None:
     assert ready.fetch == (Fetch("n2", 2, raft.log.window_first - 1, 3),)
     assert appends(list(ready.messages), "n2") == []
     raft.fetched("n2", [batch(2, 1), batch(3, 1), batch(4, 1)])
-    assert appends(settle(raft), "n2") == [Append("n1", "n2", 2, 101, 1, 1, (batch(2, 1), batch(3, 1), batch(4, 1)), raft.committed)]
+    assert appends(settle(raft), "n2") == [
+        Append("n1", "n2", 2, 101, 1, 1, (batch(2, 1), batch(3, 1), batch(4, 1)), raft.committed)
+    ]
 
 
 def test_one_fetch_a_peer() -> None:
@@ -361,7 +370,10 @@ def test_the_next_append_tells_what_is_committed() -> None:
     assert raft.has_news(raft.committed)
     assert raft.ready().messages == ()
     raft.propose(b"b")
-    assert [(message.to, message.commit) for message in raft.ready().messages if isinstance(message, Append)] == [("n2", 4), ("n3", 4)]
+    assert [(message.to, message.commit) for message in raft.ready().messages if isinstance(message, Append)] == [
+        ("n2", 4),
+        ("n3", 4),
+    ]
     assert not raft.has_news(raft.committed)
 
 

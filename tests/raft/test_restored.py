@@ -120,7 +120,9 @@ def test_a_deposed_leader_cannot_count_the_copy():
     assert not response.counts
     for _ in range(4 * ELECTION):
         ticks(raft, 1)
-        assert hears(raft, answer("n2", 1, 1, 2), Heartbeat("n2", "n1", 1, 102, 1, 1)) == [HeartbeatResponse("n1", "n2", 1, 101, 1, False)]
+        assert hears(raft, answer("n2", 1, 1, 2), Heartbeat("n2", "n1", 1, 102, 1, 1)) == [
+            HeartbeatResponse("n1", "n2", 1, 101, 1, False)
+        ]
     hears(raft, answer("n3", 2, 2, 2))
     ticks(raft, 1)
     assert (raft.term, raft.counts) == (2, False)

@@ -68,7 +68,9 @@ def test_a_peer_that_is_not_heard_gets_no_snapshot() -> None:
     raft.compacted(6)
     raft.peer_lost("n2")
     assert to_n2(settle(raft)) == []
-    assert [type(message) for message in to_n2(hears(raft, HeartbeatResponse("n2", "n1", 2, 102, 1)))] == [InstallSnapshot]
+    assert [type(message) for message in to_n2(hears(raft, HeartbeatResponse("n2", "n1", 2, 102, 1)))] == [
+        InstallSnapshot
+    ]
 
 
 def test_after_a_snapshot_appends_go_on_behind_it() -> None:
@@ -98,7 +100,9 @@ def test_a_failed_transfer_is_begun_again() -> None:
     hears(raft, AppendRejected("n2", "n1", 2, 102, 5, 2, 1, 2))
     raft.snapshot_finished("n2", ok=False)
     assert to_n2(settle(raft)) == []
-    assert [type(message) for message in to_n2(hears(raft, HeartbeatResponse("n2", "n1", 2, 102, 1)))] == [InstallSnapshot]
+    assert [type(message) for message in to_n2(hears(raft, HeartbeatResponse("n2", "n1", 2, 102, 1)))] == [
+        InstallSnapshot
+    ]
 
 
 def test_an_installed_snapshot_whose_acknowledgement_is_lost_is_found_out() -> None:

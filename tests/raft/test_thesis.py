@@ -67,7 +67,9 @@ def test_9_6_answering_changes_nothing_at_the_voter() -> None:
     assert (node.raft.role, node.raft.term, node.disk.hard_state) == (Role.FOLLOWER, 1, HardState(1))
 
 
-@pytest.mark.parametrize(("last_index", "last_term", "granted"), [(2, 2, True), (9, 1, False), (1, 2, False), (1, 3, True)])
+@pytest.mark.parametrize(
+    ("last_index", "last_term", "granted"), [(2, 2, True), (9, 1, False), (1, 2, False), (1, 3, True)]
+)
 def test_9_6_a_log_must_be_up_to_date(last_index: int, last_term: int, granted: bool) -> None:
     """9.6: a PreVote is granted only to a log at least as up to date, as a vote would be."""
     (answer,) = hear(alone(1, 2), PreVote("n2", "n1", 2, 102, 3, last_index, last_term))
@@ -279,7 +281,9 @@ def test_6_4_a_repeated_answer_counts_once() -> None:
     network = Network(formed("n1", "n2", "n3", "n4", "n5"))
     network.elect("n1")
     network.read("n1", 1)
-    (to_n2,) = [flight for flight in network.flights if flight.message.to == "n2" and isinstance(flight.message, Heartbeat)]
+    (to_n2,) = [
+        flight for flight in network.flights if flight.message.to == "n2" and isinstance(flight.message, Heartbeat)
+    ]
     network.deliver(to_n2, keep=True)
     network.deliver(to_n2)
     for flight in [flight for flight in network.flights if flight.message.to == "n1"]:

@@ -222,7 +222,9 @@ def test_4_3_votes_are_counted_by_the_newest_configuration() -> None:
     network["n4"].crash()
     network.flights.clear()
     passes(network, 5 * ELECTION)
-    assert {node.raft.term for node in network.running} == {1}, "n2 and n3 are a majority of the old voters, and none of n1 and n4"
+    assert {node.raft.term for node in network.running} == {1}, (
+        "n2 and n3 are a majority of the old voters, and none of n1 and n4"
+    )
 
 
 def test_4_3_a_new_leader_ends_what_an_old_one_began() -> None:

@@ -21,7 +21,8 @@ def test_trace(path: Path, rewrite: bool) -> None:
             path.write_text(expected, encoding="utf-8")
         return
     told = "\n\n".join(
-        "\n".join([*block.commands, "--- expected", *block.output, "--- came", *output]) for block, output in differences
+        "\n".join([*block.commands, "--- expected", *block.output, "--- came", *output])
+        for block, output in differences
     )
     assert not differences, f"{path.name} came out differently (--rewrite writes it anew):\n{told}"
     assert expected == text, f"{path.name} is not laid out as --rewrite would"
@@ -35,7 +36,9 @@ def test_there_are_traces() -> None:
 @pytest.mark.parametrize("path", TRACES, ids=lambda path: path.stem)
 def test_every_step_is_explained(path: Path) -> None:
     """Each step of a trace has prose before it."""
-    bare = [block.commands[0] for block in parse(path.read_text(encoding="utf-8")) if block.commands and not block.prose]
+    bare = [
+        block.commands[0] for block in parse(path.read_text(encoding="utf-8")) if block.commands and not block.prose
+    ]
     assert not bare, f"no prose before {bare} in {path.name}"
 
 
@@ -57,4 +60,6 @@ def test_a_bad_trace_is_refused(text: str, why: str) -> None:
 def test_refused_verbs_are_output() -> None:
     """A verb that the core refuses is part of the trace, not an error of it."""
     script = Script()
-    assert script.execute(["cluster 3", "propose n1 x"]) == ["! NotLeader: this node is not the leader; the leader is not known"]
+    assert script.execute(["cluster 3", "propose n1 x"]) == [
+        "! NotLeader: this node is not the leader; the leader is not known"
+    ]

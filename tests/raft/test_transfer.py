@@ -82,7 +82,9 @@ def test_nobody_is_given_way_to_who_is_behind_or_not_able() -> None:
     assert orders(settle(raft)) == []
 
 
-@pytest.mark.parametrize("answer", [HeartbeatResponse("n2", "n1", 2, 999, 1), HeartbeatResponse("n2", "n1", 2, 102, 1, False)])
+@pytest.mark.parametrize(
+    "answer", [HeartbeatResponse("n2", "n1", 2, 999, 1), HeartbeatResponse("n2", "n1", 2, 102, 1, False)]
+)
 def test_a_target_that_does_not_count_is_refused(answer: HeartbeatResponse) -> None:
     """A wiped or suspect node cannot win, so handing over to it is refused at once and proposals go on."""
     raft = leading(1)

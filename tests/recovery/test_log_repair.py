@@ -56,7 +56,9 @@ class Party:
         self.gone: tuple[str, ...] = ()
         """Of whom alone the rotten logs tell, if of anybody else than those who are here."""
 
-    def add(self, name: str, groups: Groups, rotten: Sequence[int] = (), *, term: int = 1, settings: WalSettings = SMALL) -> None:
+    def add(
+        self, name: str, groups: Groups, rotten: Sequence[int] = (), *, term: int = 1, settings: WalSettings = SMALL
+    ) -> None:
         """A node whose log was written in `groups`, of which the entries `rotten` have rotted."""
         driver = Driver(SimDisk(random.Random(1)), settings)
         driver.open()
@@ -78,7 +80,9 @@ class Party:
             except Corrupt:
                 log = RottenLog.open(driver.disk, driver.settings)
                 others = self.gone or [other for other in self.drivers if other != name]
-                self.repairs[name] = self._repair_type(name, log, others, _now, self._sends(name), self._ends(name, log))
+                self.repairs[name] = self._repair_type(
+                    name, log, others, _now, self._sends(name), self._ends(name, log)
+                )
         for name, repair in self.repairs.items():
             for other in self.drivers:
                 if other != name and other not in self.down:
@@ -112,7 +116,14 @@ class Party:
                 self.repairs[to].received(sender, frame)
             elif isinstance(frame, EntriesWant):
                 follows = self.leader not in (None, to)
-                found = answer(self.drivers[to].wal, frame, leads=self.leader == to, term=self.term, follows=follows, applied=self.applied)
+                found = answer(
+                    self.drivers[to].wal,
+                    frame,
+                    leads=self.leader == to,
+                    term=self.term,
+                    follows=follows,
+                    applied=self.applied,
+                )
                 self.frames.append((to, sender, found))
 
     def run(self, time_ms: int = 2 * PATIENCE_MS) -> None:

@@ -28,7 +28,9 @@ class Member:
         self.raft = raft or bare(*[1] * entries, committed=entries, suspect=suspect)
         self.raft.node, self.raft.incarnation = self.name, INCARNATIONS[self.name]
         self.timers = []
-        self.guard = OldCopyGuard(self.raft, self.disk, self, lambda: 1_000, random.Random(next(_seeds)), structlog.get_logger())
+        self.guard = OldCopyGuard(
+            self.raft, self.disk, self, lambda: 1_000, random.Random(next(_seeds)), structlog.get_logger()
+        )
         self.guard.open(**settings)
         return self
 
@@ -54,7 +56,13 @@ class Member:
 
     def catch_up(self):
         voters = ("n1", "n2", "n3")
-        hears(self.raft, *(PreVoteResponse(n, "n1", 1, INCARNATIONS[n], POLL_TERM, False, 0, LogReport(1, 1, voters)) for n in voters[1:]))
+        hears(
+            self.raft,
+            *(
+                PreVoteResponse(n, "n1", 1, INCARNATIONS[n], POLL_TERM, False, 0, LogReport(1, 1, voters))
+                for n in voters[1:]
+            ),
+        )
         hears(self.raft, Append("n2", "n1", 1, 102, 0, 0, (batch(1, 1),), 1))
         ticks(self.raft, 1)
         self.wait()

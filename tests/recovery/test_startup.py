@@ -15,7 +15,15 @@ from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.state_machine import KvMachine
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Member, SnapshotMeta
-from raftkv.recovery.startup import Agreement, bootstrap_configuration, forget_rot, open_rotten, reconcile, snapshot_meta_of, stored_state
+from raftkv.recovery.startup import (
+    Agreement,
+    bootstrap_configuration,
+    forget_rot,
+    open_rotten,
+    reconcile,
+    snapshot_meta_of,
+    stored_state,
+)
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine
 from raftkv.storage.identity import Identity, create_identity
@@ -53,7 +61,9 @@ def _apply(machine: KvMachine, entry: Entry) -> None:
 def test_every_combination_has_one_answer() -> None:
     """The decision depends only on where the state stands between the log's begin and end, on whether the terms agree there, and on
     whether the state is fenced."""
-    for begin, last, applied, term_agrees, fenced in itertools.product(range(5), range(5), range(7), (True, False), (True, False)):
+    for begin, last, applied, term_agrees, fenced in itertools.product(
+        range(5), range(5), range(7), (True, False), (True, False)
+    ):
         if last < begin:
             continue
         log_term = (3 if term_agrees else 2) if begin <= applied <= last else None
@@ -114,7 +124,9 @@ def test_a_fenced_state_decides_nothing() -> None:
     for in_log, in_state in ((3, 2), (2, 3)):
         wal, machine, _ = _open(SimDisk(random.Random(1)))
         wal.write([LogWrite(1, HardState(1, "n1"), None, tuple(_entry(index, 1) for index in range(1, in_log + 1)), 1)])
-        wrong = Entry(1, 1, EntryKind.CONFIGURATION, encode_configuration(Configuration((Member("n1", 7, "a:1"),), ("n1",))))
+        wrong = Entry(
+            1, 1, EntryKind.CONFIGURATION, encode_configuration(Configuration((Member("n1", 7, "a:1"),), ("n1",)))
+        )
         for entry in (wrong, *(_entry(index, 2) for index in range(2, in_state + 1))):
             _apply(machine, entry)
         stored = stored_state(IDENTITY, _reopened(wal), machine, "it differs")
@@ -196,7 +208,9 @@ def _forgets(disk: SimDisk, machine: KvMachine, fenced: str | None = None) -> li
 
 @pytest.mark.parametrize("states_terms", [(1, 1, 1, 1, 1, 1), (1, 1, 2), (1, 1, 1, 1, 2)])
 @pytest.mark.parametrize("rotten", [(2,), (4,), (2, 3, 4)])
-def test_a_rotten_log_that_gives_way_to_the_state_waits_for_nobody(states_terms: tuple[int, ...], rotten: tuple[int, ...]) -> None:
+def test_a_rotten_log_that_gives_way_to_the_state_waits_for_nobody(
+    states_terms: tuple[int, ...], rotten: tuple[int, ...]
+) -> None:
     """It would begin anew after the state if it were whole, so nobody has to be asked for what is rotten in it."""
     disk, machine = _rotten(states_terms, rotten)
     assert _forgets(disk, machine) == []
@@ -270,7 +284,9 @@ def test_a_rotten_log_that_cannot_be_opened_is_let_go(states_terms: tuple[int, .
     assert failures == operations
 
 
-@pytest.mark.parametrize("error", [Corrupt("neither copy can be read"), DiskFull("no space left"), StorageError("Input/output error")])
+@pytest.mark.parametrize(
+    "error", [Corrupt("neither copy can be read"), DiskFull("no space left"), StorageError("Input/output error")]
+)
 def test_a_rotten_log_whose_state_cannot_be_opened_is_let_go(error: StorageError) -> None:
     """The state decides what the rot means: without it the log is given back as it was."""
 

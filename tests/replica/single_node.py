@@ -13,7 +13,15 @@ from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.state_machine import KvMachine
 from raftkv.raft.config import Config
 from raftkv.raft.membership import encode_configuration
-from raftkv.raft.messages import Heartbeat, InstallSnapshot, PreVote, PreVoteResponse, SnapshotRequest, Vote, VoteResponse
+from raftkv.raft.messages import (
+    Heartbeat,
+    InstallSnapshot,
+    PreVote,
+    PreVoteResponse,
+    SnapshotRequest,
+    Vote,
+    VoteResponse,
+)
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Entry, EntryKind, HardState, Index, Member, SnapshotMeta
@@ -33,7 +41,10 @@ FORMED = Configuration(MEMBERS, ("n1", "n2", "n3"))
 IDENTITY = Identity(b"c" * 16, "test", "n1", 7, 0, MEMBERS)
 ENTRIES = (
     Entry(1, 1, EntryKind.CONFIGURATION, encode_configuration(FORMED)),
-    *(Entry(index, 1, EntryKind.BATCH, encode_batch(Batch(FORMAT_VERSION, 1, 1_000 + index, []))) for index in (2, 3, 4)),
+    *(
+        Entry(index, 1, EntryKind.BATCH, encode_batch(Batch(FORMAT_VERSION, 1, 1_000 + index, [])))
+        for index in (2, 3, 4)
+    ),
 )
 
 
@@ -47,7 +58,9 @@ class _Nobody:
 class Node:
     """n1, a follower of n2 in term 1, on a disk of its own. Its log is written at once; what it does in the background waits."""
 
-    def __init__(self, disk: SimDisk, replica_type: type[Replica] = Replica, settings: ReplicaSettings | None = None) -> None:
+    def __init__(
+        self, disk: SimDisk, replica_type: type[Replica] = Replica, settings: ReplicaSettings | None = None
+    ) -> None:
         self.disk = disk
         self.settings = settings or ReplicaSettings()
         self.sent: list[object] = []
@@ -143,7 +156,9 @@ class Node:
             self.settle()
             for ask in self.sent:
                 if isinstance(ask, PreVote) and ask.to == "n2":
-                    self.replica.receive("n2", PreVoteResponse("n2", "n1", ask.term, 7, ask.campaign_term, True, ask.round))
+                    self.replica.receive(
+                        "n2", PreVoteResponse("n2", "n1", ask.term, 7, ask.campaign_term, True, ask.round)
+                    )
                 elif isinstance(ask, Vote) and ask.to == "n2":
                     self.replica.receive("n2", VoteResponse("n2", "n1", ask.term, 7, True))
             self.sent.clear()

@@ -17,7 +17,18 @@ from raftkv.raft.config import Config
 from raftkv.raft.messages import Heartbeat, PreVoteResponse, VoteResponse
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Role, RoleChange
-from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Index, Member, NodeId, SnapshotMeta, Stored
+from raftkv.raft.types import (
+    Configuration,
+    Entry,
+    EntryId,
+    EntryKind,
+    HardState,
+    Index,
+    Member,
+    NodeId,
+    SnapshotMeta,
+    Stored,
+)
 from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.replica.replica import Replica
@@ -26,7 +37,9 @@ from raftkv.sim.env.store import ModelEngine, ModelStore
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.wal.write_plan import LogWrite
 
-MEMBERS = Configuration(members=tuple(Member(f"n{number}", number, f"host:{number}") for number in (1, 2, 3)), voters=("n1", "n2", "n3"))
+MEMBERS = Configuration(
+    members=tuple(Member(f"n{number}", number, f"host:{number}") for number in (1, 2, 3)), voters=("n1", "n2", "n3")
+)
 
 
 class Engine(ModelEngine):
@@ -51,7 +64,9 @@ class Lone:
 
     size_bytes = 0
 
-    def __init__(self, entries: Sequence[Entry], *, config: Config | None = None, settings: ReplicaSettings | None = None) -> None:
+    def __init__(
+        self, entries: Sequence[Entry], *, config: Config | None = None, settings: ReplicaSettings | None = None
+    ) -> None:
         self.entries = list(entries)
         self.wakes = 0
         self.applied_indexes: list[Index] = []
@@ -63,7 +78,17 @@ class Lone:
         self.engine = Engine(self.disk)
         self.state = StateDirectory(self.disk, self.engine, snapshot_meta_of)
         last = entries[-1].id
-        stored = Stored("n1", 1, HardState(1), SnapshotMeta(0, 0, MEMBERS), (EntryId(1, 1),), tuple(entries), last, committed=0, applied=0)
+        stored = Stored(
+            "n1",
+            1,
+            HardState(1),
+            SnapshotMeta(0, 0, MEMBERS),
+            (EntryId(1, 1),),
+            tuple(entries),
+            last,
+            committed=0,
+            applied=0,
+        )
         self.replica = Replica(
             raft=Raft(config or Config(), stored, random.Random(1)),
             log=self,
@@ -154,7 +179,9 @@ class Lone:
 
     awaits_log = False
 
-    def applied(self, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] | None = ()) -> None:
+    def applied(
+        self, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] | None = ()
+    ) -> None:
         self.applied_indexes.append(index)
 
     def read_point(self, context: int, index: Index) -> None:

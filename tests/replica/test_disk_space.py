@@ -97,7 +97,9 @@ class _Stuck(SimDisk):
 
 
 @pytest.mark.parametrize("happens", [_space_is_low, _log_is_full, _state_is_full])
-def test_one_that_cannot_be_removed_stops_nobody(happens: Callable[[Node], None], capsys: pytest.CaptureFixture[str]) -> None:
+def test_one_that_cannot_be_removed_stops_nobody(
+    happens: Callable[[Node], None], capsys: pytest.CaptureFixture[str]
+) -> None:
     """It is only kept: the node says so and goes on, and tries again when it needs the space again."""
     disk = _Stuck(random.Random(1))
     node = _node(RESERVE_BYTES, disk)
@@ -185,7 +187,13 @@ def test_the_only_copy_of_a_state_stays_where_it_is(noted: bool) -> None:
         disk.flip("state/CURRENT", 22)
     for _ in range(2):
         with pytest.raises(Corrupt, match="no other voter has it: if another member has the data"):
-            open_state(disk, lambda: StateDirectory(disk, ModelEngine(disk), snapshot_meta_of), KvMachine, EVENTS, only_copy=True)
+            open_state(
+                disk,
+                lambda: StateDirectory(disk, ModelEngine(disk), snapshot_meta_of),
+                KvMachine,
+                EVENTS,
+                only_copy=True,
+            )
     assert aside(disk) == []
     if noted:
         disk.unlink(NOTE_PATH)

@@ -141,8 +141,12 @@ def _leader_without_space(*able: str) -> Lone:
     lone = Lone(noops(10))
     lone.lead()
     for peer, incarnation in (("n2", 2), ("n3", 3)):
-        lone.replica.receive(peer, AppendResponse(peer, "n1", lone.replica.term, incarnation, lone.replica.raft.last_index))
-        lone.replica.receive(peer, Health((), 0, 0, None, "", refusing_writes="" if peer in able else "the disk is full"))
+        lone.replica.receive(
+            peer, AppendResponse(peer, "n1", lone.replica.term, incarnation, lone.replica.raft.last_index)
+        )
+        lone.replica.receive(
+            peer, Health((), 0, 0, None, "", refusing_writes="" if peer in able else "the disk is full")
+        )
     lone.replica.log_full(True)
     return lone
 

@@ -70,7 +70,9 @@ def news(lone: Lone) -> CopyNews:
 
 def said(lone: Lone) -> list[tuple[str, object]]:
     """What `lone` has asked and told of copies since the last time."""
-    found: list[tuple[str, object]] = [(node, value) for node, value in lone.sent if isinstance(value, CopiesWant | CopiesFound)]
+    found: list[tuple[str, object]] = [
+        (node, value) for node, value in lone.sent if isinstance(value, CopiesWant | CopiesFound)
+    ]
     lone.sent.clear()
     return found
 

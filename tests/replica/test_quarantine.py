@@ -178,7 +178,11 @@ def _fences_itself_when_asked_for_a_checkpoint(node: Node) -> None:
     node.finds_itself_wrong()
 
 
-MOMENTS = [_fences_itself_with_a_checkpoint, _fences_itself_while_making_a_checkpoint, _fences_itself_when_asked_for_a_checkpoint]
+MOMENTS = [
+    _fences_itself_with_a_checkpoint,
+    _fences_itself_while_making_a_checkpoint,
+    _fences_itself_when_asked_for_a_checkpoint,
+]
 
 
 @pytest.mark.parametrize("happens", MOMENTS)

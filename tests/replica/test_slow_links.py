@@ -36,7 +36,9 @@ def test_a_large_probe_is_repeated_without_its_entries():
     for _ in range(2):
         (repeated,) = appends(answered_heartbeat(raft, "n2"), "n2")
         assert (repeated.prev_index, repeated.entries) == (probe.prev_index, ())
-    (again,) = appends(hears(raft, AppendResponse("n2", "n1", raft.term, 102, before)), "n2")  # the first probe was lost
+    (again,) = appends(
+        hears(raft, AppendResponse("n2", "n1", raft.term, 102, before)), "n2"
+    )  # the first probe was lost
     assert len(again.entries[-1].payload) == 100_000
 
 
@@ -53,7 +55,9 @@ def test_slow_snapshot_chunks_are_sent_once():
         pair.frames.extendleft(reversed(requests))
         pair.deliver(len(requests) + 1)
     assert pair.finished == [("n2", True)]
-    places = [(frame.file, frame.offset) for frame in pair.sent if isinstance(frame, SnapshotChunk) and len(frame.data) > 1]
+    places = [
+        (frame.file, frame.offset) for frame in pair.sent if isinstance(frame, SnapshotChunk) and len(frame.data) > 1
+    ]
     assert len(places) == len(set(places))
 
 

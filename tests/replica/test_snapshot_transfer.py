@@ -60,7 +60,9 @@ class Pair:
         self.received: list[tuple[InstallSnapshot, Staging]] = []
         self.refusals: list[str] = []
         """Why there was no space."""
-        self.sender = SnapshotSender(self.states[0], _now, self._sends("n2"), lambda peer, ok: self.finished.append((peer, ok)), rate)
+        self.sender = SnapshotSender(
+            self.states[0], _now, self._sends("n2"), lambda peer, ok: self.finished.append((peer, ok)), rate
+        )
         self.receiver = SnapshotReceiver(
             self.states[1], _now, self._sends("n1"), lambda m, s: self.received.append((m, s)), self.refusals.append
         )
@@ -480,7 +482,9 @@ def test_a_checkpoint_that_is_being_made_of_a_wrong_state_is_not_kept_either() -
         assert _snapshots(pair) == []
         while work:
             work.popleft()()
-        assert [f"snap-{frame.id}" == wrong for frame in pair.sent if isinstance(frame, SnapshotOffer)] == [False] * again
+        assert [f"snap-{frame.id}" == wrong for frame in pair.sent if isinstance(frame, SnapshotOffer)] == [
+            False
+        ] * again
 
 
 def _errors_while_receiving(error: StorageError) -> list[str]:
@@ -541,7 +545,9 @@ def test_an_offer_that_comes_while_another_snapshot_is_verified_is_answered() ->
         else:
             _now(work, done)
 
-    pair.receiver = SnapshotReceiver(pair.states[1], background, sends, lambda m, s: pair.received.append((m, s)), pair.refusals.append)
+    pair.receiver = SnapshotReceiver(
+        pair.states[1], background, sends, lambda m, s: pair.received.append((m, s)), pair.refusals.append
+    )
     pair.start()
     pair.deliver()
     (finish,) = held

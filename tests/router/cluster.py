@@ -238,7 +238,9 @@ class Cluster:
         self.term = 0
         self.leader: str | None = None
         self.history = History()
-        self.queues: dict[tuple[str, str], deque[object]] = {(one, other): deque() for one in NODES for other in NODES if one != other}
+        self.queues: dict[tuple[str, str], deque[object]] = {
+            (one, other): deque() for one in NODES for other in NODES if one != other
+        }
         self.cut: set[frozenset[str]] = set()
         self.sessions = 0
         self.roamers = [Roamer(number) for number in (1, 2)]

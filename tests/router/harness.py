@@ -200,7 +200,9 @@ class Stand:
 
     def commit_groups(self, *groups: Group, stamp_ms: int = 0) -> None:
         """An entry of another leader, with `groups`, is applied."""
-        payload = encode_batch(Batch(FORMAT_VERSION, self.replica.versions.version, stamp_ms or WALL_MS + self.now_ms, list(groups)))
+        payload = encode_batch(
+            Batch(FORMAT_VERSION, self.replica.versions.version, stamp_ms or WALL_MS + self.now_ms, list(groups))
+        )
         self.replica.log.append(payload)
         self.apply(payload)
         self.flush()
@@ -227,7 +229,10 @@ class Stand:
         """The leader answers question `number`, or the only one since `take_sent`: with `index`, or with what is applied here."""
         if number is None:
             (number,) = self.questions()
-        self.receive(self.replica.leader or "n2", ReadPointFound(number, self.replica.applied_index if index is None else index, clock_ms))
+        self.receive(
+            self.replica.leader or "n2",
+            ReadPointFound(number, self.replica.applied_index if index is None else index, clock_ms),
+        )
 
     # What was seen.
 

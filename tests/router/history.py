@@ -148,7 +148,9 @@ class History:
                 continue
             least = highest + (operation.kind == "INCR")
             if not least <= operation.value <= issued:
-                found.append(f"connection {client.id}: {operation.kind} gave {operation.value} after {highest}, {issued} issued")
+                found.append(
+                    f"connection {client.id}: {operation.kind} gave {operation.value} after {highest}, {issued} issued"
+                )
             highest = max(highest, operation.value)
         sure = sum(write.outcome == "ok" for write in writes)
         possible = sure + sum(write.outcome == "maybe" for write in writes)
@@ -178,13 +180,19 @@ class History:
                 continue
             before = max((other.value for other in seen if other.answered < operation.sent), default=0)
             if operation.value < before + (operation.kind == "INCR"):
-                found.append(f"{operation.kind} {SHARED} gave {operation.value} although {before} had been answered before it")
+                found.append(
+                    f"{operation.kind} {SHARED} gave {operation.value} although {before} had been answered before it"
+                )
             after = [other.value for other in acknowledged if other.sent > operation.answered]
             if after and min(after) <= operation.value:
-                found.append(f"{operation.kind} {SHARED} gave {operation.value}, and an increment sent later gave {min(after)}")
+                found.append(
+                    f"{operation.kind} {SHARED} gave {operation.value}, and an increment sent later gave {min(after)}"
+                )
         increments = [operation for operation, _ in operations if operation.kind == "INCR"]
         sure = sum(operation.outcome == "ok" for operation in increments)
         possible = sure + sum(operation.outcome == "maybe" for operation in increments)
         if not sure <= final(SHARED) <= possible:
-            found.append(f"{SHARED} is {final(SHARED)} in the end; {sure} writes were acknowledged and {possible} possible")
+            found.append(
+                f"{SHARED} is {final(SHARED)} in the end; {sure} writes were acknowledged and {possible} possible"
+            )
         return found

@@ -73,5 +73,7 @@ class Roamer:
         possible = known + (self.sequence in self._asked)
         found = list(self.wrong)
         if not known <= final(self.key) <= possible:
-            found.append(f"{self.key} is {final(self.key)} in the end; {known} commands were answered and {possible} possible")
+            found.append(
+                f"{self.key} is {final(self.key)} in the end; {known} commands were answered and {possible} possible"
+            )
         return found

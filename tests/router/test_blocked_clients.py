@@ -278,7 +278,11 @@ def test_a_client_that_leaves_makes_room_for_the_next(node: Node) -> None:
     for number in (1, 2, 3):
         node.run("BLPOP q 0", connection=number)
     node.router.closed(1)
-    node.router.received("n2", ForwardWrites(Group(0, OTHER_SESSION, 1, 0, 1, encode_commands([parse_request([b"RPUSH", b"q", b"x"])]))), 0)
+    node.router.received(
+        "n2",
+        ForwardWrites(Group(0, OTHER_SESSION, 1, 0, 1, encode_commands([parse_request([b"RPUSH", b"q", b"x"])]))),
+        0,
+    )
     node.flush()
     payload = node.replica.log[-1]
     node.apply(payload)
@@ -396,7 +400,9 @@ def test_waiters_count_among_what_is_held(node: Node) -> None:
     small = Node(max_commands=2)
     small.run("BLPOP q 0")
     small.run("BLPOP q 0", connection=2)
-    assert small.run("BLPOP q 0", connection=3) == [Failure("OVERLOADED", "this node holds as many requests as it may; wait and try again")]
+    assert small.run("BLPOP q 0", connection=3) == [
+        Failure("OVERLOADED", "this node holds as many requests as it may; wait and try again")
+    ]
     small.router.closed(1)
     assert small.run("PING", connection=3)
 
@@ -484,7 +490,9 @@ def test_a_numbered_pop_waits_behind_writes_of_its_pipeline() -> None:
     assert node.answers() == [OK, [b"q", b"x"], OK]
 
 
-@pytest.mark.parametrize(("ending", "answer"), [("time", NO_ARRAY), ("CLIENT UNBLOCK 1", NO_ARRAY), ("CLIENT UNBLOCK 1 ERROR", UNBLOCKED)])
+@pytest.mark.parametrize(
+    ("ending", "answer"), [("time", NO_ARRAY), ("CLIENT UNBLOCK 1", NO_ARRAY), ("CLIENT UNBLOCK 1 ERROR", UNBLOCKED)]
+)
 def test_the_end_of_a_numbered_pop_uses_its_number_up(ending: str, answer: Reply) -> None:
     """Who is told of no element gets none later: an attempt that another node has under way finds the number used."""
     node = in_session()
@@ -665,7 +673,9 @@ def test_a_reader_in_a_transaction_does_not_wait(node: Node) -> None:
     assert node.answers()[-1] == [NO_ARRAY, b"1-0", added(b"s", (b"1-0", [b"f", b"v"]))]
     assert node.run("XREAD BLOCK 0 STREAMS s 0") == [added(b"s", (b"1-0", [b"f", b"v"]))]
     assert node.run("XREAD BLOCK 0 STREAMS text 0") == [WRONG_TYPE]
-    assert node.run("XREAD BLOCK 0 STREAMS s x") == [Failure("ERR", "Invalid stream ID specified as stream command argument")]
+    assert node.run("XREAD BLOCK 0 STREAMS s x") == [
+        Failure("ERR", "Invalid stream ID specified as stream command argument")
+    ]
     assert node.router.counts().blocked == 0
 
 

@@ -15,7 +15,9 @@ EVENTS = st.tuples(st.sampled_from(sorted(WEIGHTS)), st.integers(0, (1 << 16) - 
 
 
 @given(st.lists(EVENTS, max_size=120))
-@settings(max_examples=scaled(40), deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
+@settings(
+    max_examples=scaled(40), deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
+)
 def test_clients_are_told_the_truth(schedule: Schedule) -> None:
     """Every acknowledged write is applied exactly once, definite failures never happen, order and linearizability hold, nothing is
     left waiting."""

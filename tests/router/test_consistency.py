@@ -346,7 +346,11 @@ def test_writes_that_wait_for_all_share_their_time() -> None:
     stand.do("RAFTKV.ACK all", "SET k v", "GETRANGE k 0 9", "SET k w")
     stand.commit()
     stand.pass_time(5_000)
-    assert [reply.code for reply in stand.answers() if isinstance(reply, Failure)] == ["UNDERREPLICATED", "OVERLOADED", "OVERLOADED"]
+    assert [reply.code for reply in stand.answers() if isinstance(reply, Failure)] == [
+        "UNDERREPLICATED",
+        "OVERLOADED",
+        "OVERLOADED",
+    ]
 
 
 def group(*lines: str) -> Group:

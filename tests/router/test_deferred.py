@@ -225,7 +225,9 @@ def count_whoever_is_known(patch: pytest.MonkeyPatch) -> None:
 def forget_what_was_written(patch: pytest.MonkeyPatch) -> None:
     """A connection does not remember the entry of its last write."""
     answered = Connection.writes_answered
-    patch.setattr(Connection, "writes_answered", lambda client, ticket, replies, index: answered(client, ticket, replies, 0))
+    patch.setattr(
+        Connection, "writes_answered", lambda client, ticket, replies, index: answered(client, ticket, replies, 0)
+    )
 
 
 def claim_the_first_write(patch: pytest.MonkeyPatch) -> None:

@@ -21,17 +21,63 @@ SEEDS = 300
 SESSION = "ab" * 16
 
 USUAL = (
-    *("SET a 1", "SET a text", "GET a", "INCR a", "INCR b", "get b", "MGET a b", "LPUSH l x", "LRANGE l 0 -1", "DEL a l", "SPOP s"),
+    *(
+        "SET a 1",
+        "SET a text",
+        "GET a",
+        "INCR a",
+        "INCR b",
+        "get b",
+        "MGET a b",
+        "LPUSH l x",
+        "LRANGE l 0 -1",
+        "DEL a l",
+        "SPOP s",
+    ),
     *("SET a " + "z" * 9000, "CLIENT LIST"),
 )
 
 OTHERS = (
-    *("APPEND a more", "SETRANGE a 3 x", "GET", "SET a", "NOSUCH a", "HGET a f", "GET a b", "KEYS *", "SADD s m", "PEXPIRE a 50"),
+    *(
+        "APPEND a more",
+        "SETRANGE a 3 x",
+        "GET",
+        "SET a",
+        "NOSUCH a",
+        "HGET a f",
+        "GET a b",
+        "KEYS *",
+        "SADD s m",
+        "PEXPIRE a 50",
+    ),
     *("GET " + "k" * 70_000, "PING", "MULTI", "EXEC", "DISCARD", "WATCH a", "UNWATCH", "QUIT", "RESET"),
-    *("SUBSCRIBE news", "UNSUBSCRIBE", "PUBLISH news hello", "MONITOR", "HELLO 3", "HELLO 2", "BLPOP l 0.5", "BLPOP l 0"),
-    *("CLIENT REPLY SKIP", "CLIENT REPLY OFF", "CLIENT REPLY ON", "CLIENT LIST", "CLIENT UNBLOCK 1", "CLIENT KILL ID 2"),
+    *(
+        "SUBSCRIBE news",
+        "UNSUBSCRIBE",
+        "PUBLISH news hello",
+        "MONITOR",
+        "HELLO 3",
+        "HELLO 2",
+        "BLPOP l 0.5",
+        "BLPOP l 0",
+    ),
+    *(
+        "CLIENT REPLY SKIP",
+        "CLIENT REPLY OFF",
+        "CLIENT REPLY ON",
+        "CLIENT LIST",
+        "CLIENT UNBLOCK 1",
+        "CLIENT KILL ID 2",
+    ),
     *("READONLY", "READWRITE", "RAFTKV.READ bounded 100", "RAFTKV.READ session 3", "WAIT 1 10", "WAIT 2 0"),
-    *("RAFTKV.ACK leader", "RAFTKV.ACK quorum", "RAFTKV.ACK all 100", "RAFTKV.INDEX", "INFO commandstats", "INFO stats"),
+    *(
+        "RAFTKV.ACK leader",
+        "RAFTKV.ACK quorum",
+        "RAFTKV.ACK all 100",
+        "RAFTKV.INDEX",
+        "INFO commandstats",
+        "INFO stats",
+    ),
     *(f"RAFTKV.SESSION {SESSION}", f"RAFTKV.ONCE {SESSION} 1 0 INCR a", f"RAFTKV.ONCE {SESSION} 2 1 BLPOP l 0.2"),
 )
 
@@ -42,7 +88,12 @@ class Run:
 
     def __init__(self, seed: int) -> None:
         self.rng = rng = random.Random(seed)
-        self.stand = Stand(max_commands=rng.choice((8, 4000)), max_bytes=rng.choice((4000, 1 << 20)), max_entry_bytes=8000, timeout_ms=800)
+        self.stand = Stand(
+            max_commands=rng.choice((8, 4000)),
+            max_bytes=rng.choice((4000, 1 << 20)),
+            max_entry_bytes=8000,
+            timeout_ms=800,
+        )
         self.stand.lead()
         self.clients = (1, 2, 3)
         for client in self.clients[1:]:
@@ -53,7 +104,9 @@ class Run:
     def ask(self) -> None:
         """Mostly one request at a time."""
         pool = self.others if self.rng.random() < 0.2 else USUAL
-        self.stand.ask(*self.rng.choices(pool, k=self.rng.choice((1, 1, 1, 1, 1, 3))), connection=self.rng.choice(self.clients))
+        self.stand.ask(
+            *self.rng.choices(pool, k=self.rng.choice((1, 1, 1, 1, 1, 3))), connection=self.rng.choice(self.clients)
+        )
 
     def change_role(self) -> None:
         """Another term."""
@@ -113,7 +166,15 @@ class Run:
             rng.choices((self.ask, rng.choice(steps), self.trouble), (55, 40, 3))[0]()
             delivered = {client: len(replies) for client, replies in stand.replies.items()}
             seen.append((delivered, stand.router.counts()))
-        stopping = (stand.router.drain, self.ask, self.ask, stand.commit, stand.confirm, stand.router.drain, stand.flush)
+        stopping = (
+            stand.router.drain,
+            self.ask,
+            self.ask,
+            stand.commit,
+            stand.confirm,
+            stand.router.drain,
+            stand.flush,
+        )
         seen += [step() for step in stopping]
         return [*seen, stand.router.counts(), stand.replies, stand.unasked, stand.replica.log]
 
@@ -122,7 +183,9 @@ class Run:
 def test_both_ways_look_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients are answered the same, in the same order and at the same time, and the same is counted, held and written to the log, if every
     request goes the long way."""
-    monkeypatch.setattr("raftkv.router.pipeline._SLOW_PER_TURN", 1 << 30)  # only what goes the long way waits for a turn without so many
+    monkeypatch.setattr(
+        "raftkv.router.pipeline._SLOW_PER_TURN", 1 << 30
+    )  # only what goes the long way waits for a turn without so many
     short = [Run(seed).go() for seed in range(SEEDS)]
     monkeypatch.setattr(LoneRequests, "take", lambda self, asked, now_ms: asked)
     for seed, found in enumerate(short):
@@ -130,8 +193,29 @@ def test_both_ways_look_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 TOGETHER = (
-    *("SET {0} 1", "GET {0}", "INCR {0}", "get {0}", "MGET {0} {0}:l", "LPUSH {0}:l x", "DEL {0}", "SET {0} " + "z" * 9000),
-    *("GET", "NOSUCH", "PING", "MULTI", "EXEC", "WATCH {0}", "HELLO 3", "HELLO 2", "CLIENT REPLY SKIP", "READONLY", "READWRITE"),
+    *(
+        "SET {0} 1",
+        "GET {0}",
+        "INCR {0}",
+        "get {0}",
+        "MGET {0} {0}:l",
+        "LPUSH {0}:l x",
+        "DEL {0}",
+        "SET {0} " + "z" * 9000,
+    ),
+    *(
+        "GET",
+        "NOSUCH",
+        "PING",
+        "MULTI",
+        "EXEC",
+        "WATCH {0}",
+        "HELLO 3",
+        "HELLO 2",
+        "CLIENT REPLY SKIP",
+        "READONLY",
+        "READWRITE",
+    ),
     *("RAFTKV.ACK leader", "QUIT"),
 )
 
@@ -141,7 +225,10 @@ def test_what_comes_together_is_as_what_comes_alone(seed: int) -> None:
     """Clients who ask in the same iteration of the loop are answered as if each had been the only one, whoever of them asks for what."""
     clients = range(2, 10)
     rng = random.Random(seed)
-    rounds = [[(client, rng.choice(TOGETHER).format(f"key:{client}").encode().split()) for client in clients] for _ in range(20)]
+    rounds = [
+        [(client, rng.choice(TOGETHER).format(f"key:{client}").encode().split()) for client in clients]
+        for _ in range(20)
+    ]
 
     def answers(*, together: bool) -> list[object]:
         stand = Stand(max_entry_bytes=8000)
@@ -161,7 +248,9 @@ def test_what_comes_together_is_as_what_comes_alone(seed: int) -> None:
     assert answers(together=True) == answers(together=False)
 
 
-@pytest.mark.parametrize("bound", [{"max_commands": 3}, {"max_bytes": 3_700, "max_entry_bytes": 3_000}], ids=["commands", "bytes"])
+@pytest.mark.parametrize(
+    "bound", [{"max_commands": 3}, {"max_bytes": 3_700, "max_entry_bytes": 3_000}], ids=["commands", "bytes"]
+)
 def test_what_comes_together_shares_the_room(bound: dict[str, int]) -> None:
     """Those for whom none is left are refused."""
     stand = Stand(**bound)
@@ -245,4 +334,8 @@ def test_a_router_that_is_dropped_while_a_client_waits_leaves_nothing_behind() -
     stand.ask("SET a 1", connection=2)
     del stand
     gc.collect()
-    assert not [each for each in gc.get_objects() if type(each) is Connection and each.address == "of the router that is dropped"]
+    assert not [
+        each
+        for each in gc.get_objects()
+        if type(each) is Connection and each.address == "of the router that is dropped"
+    ]

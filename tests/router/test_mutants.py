@@ -183,7 +183,9 @@ def give_a_read_point_without_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
 def read_before_the_point_is_applied(monkeypatch: pytest.MonkeyPatch) -> None:
     """A read is executed when its point is known, whatever has been applied."""
     read_point = Reads.read_point
-    monkeypatch.setattr(Reads, "read_point", lambda self, number, index, clock_ms=None: read_point(self, number, 0, clock_ms))
+    monkeypatch.setattr(
+        Reads, "read_point", lambda self, number, index, clock_ms=None: read_point(self, number, 0, clock_ms)
+    )
 
 
 def let_later_reads_share_a_question(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -265,7 +267,9 @@ def test_a_callback_in_the_middle_of_applying_is_caught(monkeypatch: pytest.Monk
     """Hazard 28: a router that hands replies over while an entry is applied lets a client's error reach the one who applies."""
     applied = Router.applied
 
-    def faulty(self: Router, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] = ()) -> None:
+    def faulty(
+        self: Router, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] = ()
+    ) -> None:
         applied(self, index, groups, now_ms, pushed)
         for connection in self._lone.answered:
             assert connection.lone is not None

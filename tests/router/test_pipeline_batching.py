@@ -39,7 +39,14 @@ def size_of(read: Command) -> int:
         (("set a 1", "get a", "nonsense", "set a 2"), 1),
         (("set a 1", "get a", "blpop l 0", "set a 2"), 1),
         (("set a 1", "get a", "ping", "set a 2"), 1),
-        ((f"raftkv.once {SESSION} 1 0 set a 1", f"raftkv.once {SESSION} 2 0 set a 2", f"raftkv.once {SESSION} 3 0 blpop l 0"), 2),
+        (
+            (
+                f"raftkv.once {SESSION} 1 0 set a 1",
+                f"raftkv.once {SESSION} 2 0 set a 2",
+                f"raftkv.once {SESSION} 3 0 blpop l 0",
+            ),
+            2,
+        ),
         (("get a", "set a 1", "get a"), 1),
         (("set a 1", "get a", "set a 2", "get long", "set a 3"), 3),
         (("set a 1", "strlen long", "set a 2"), 3),

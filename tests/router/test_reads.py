@@ -104,7 +104,10 @@ def test_reads_of_a_lost_leadership_are_asked_of_the_next_leader() -> None:
     stand.receive("n3", ReadPointWant(8))
     stand.follow("n3", 2)
     *refused, (leader, question) = stand.take_sent()
-    assert refused == [("n2", ReadsRefused(7, "not the leader any more")), ("n3", ReadsRefused(8, "not the leader any more"))]
+    assert refused == [
+        ("n2", ReadsRefused(7, "not the leader any more")),
+        ("n3", ReadsRefused(8, "not the leader any more")),
+    ]
     assert leader == "n3"
     assert isinstance(question, ReadPointWant)
 
@@ -281,7 +284,9 @@ def test_a_read_that_came_to_ask_late_says_nothing_of_the_state() -> None:
     stand.do("GET a", connection=2)
     stand.tell_point(index=2)
     stand.pass_time(10)
-    assert stand.answers() == [Failure("CLUSTERDOWN", "this node is behind: it has applied entry 1 and needs 2; ask another node")]
+    assert stand.answers() == [
+        Failure("CLUSTERDOWN", "this node is behind: it has applied entry 1 and needs 2; ask another node")
+    ]
     assert stand.answers(2) == []
     stand.commit_groups()
     assert stand.answers(2) == [b"1"]
@@ -328,7 +333,9 @@ def test_reads_in_line_wait_when_the_state_has_gone_back(monkeypatch: pytest.Mon
     assert stand.answers() == [b"y" * 600] * 5
 
 
-def test_reads_in_line_wait_no_longer_than_their_time_for_a_state_that_has_gone_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reads_in_line_wait_no_longer_than_their_time_for_a_state_that_has_gone_back(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """It may come forward no more, as long as nobody leads. Those that come later are read when it has."""
     monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 1000)
     stand = with_value(timeout_ms=100)

@@ -53,7 +53,12 @@ def test_only_the_two_wrappers_contain_other_commands():
 @pytest.fixture
 def broken_parser(monkeypatch):
     """Parsing SPOP raises an unexpected exception, on every path."""
-    for module, name in ((pipeline, "parse_request"), (pipeline_batching, "parse_request"), (fast_path, "parse_as"), (transactions, "parse_as")):
+    for module, name in (
+        (pipeline, "parse_request"),
+        (pipeline_batching, "parse_request"),
+        (fast_path, "parse_as"),
+        (transactions, "parse_as"),
+    ):
         original = getattr(module, name)
 
         def parse(*args, original=original):

@@ -23,7 +23,9 @@ def node() -> Node:
 REFUSED_INSIDE = ("CLIENT REPLY OFF", "SAVE", "SHUTDOWN")
 
 
-@pytest.mark.parametrize("wrong", ["OBJECT NOTHING a", "OBJECT ENCODING", "CLIENT NOTHING", "CONFIG GET", *REFUSED_INSIDE])
+@pytest.mark.parametrize(
+    "wrong", ["OBJECT NOTHING a", "OBJECT ENCODING", "CLIENT NOTHING", "CONFIG GET", *REFUSED_INSIDE]
+)
 def test_what_may_not_be_queued_spoils_the_transaction(node: Node, wrong: str) -> None:
     """What is in no container, or takes another number of arguments there, is refused at once, and EXEC does nothing; so is what may
     stand in no transaction."""
@@ -124,6 +126,10 @@ def test_clients_are_told_apart(node: Node) -> None:
 
 def test_messages_are_never_muted(node: Node) -> None:
     """CLIENT REPLY OFF silences replies; confirmations and messages of channels come."""
-    assert node.run("HELLO 3", "CLIENT REPLY OFF", "SUBSCRIBE a", "PING")[1:] == [MUTED, Pushes([[b"subscribe", b"a", 1]]), MUTED]
+    assert node.run("HELLO 3", "CLIENT REPLY OFF", "SUBSCRIBE a", "PING")[1:] == [
+        MUTED,
+        Pushes([[b"subscribe", b"a", 1]]),
+        MUTED,
+    ]
     node.run("PUBLISH a 1", connection=2)
     assert node.answers()[4:] == [Pushes(((b"message", b"a", b"1"),))]

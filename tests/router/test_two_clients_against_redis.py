@@ -48,7 +48,9 @@ class Clients:
     def send(self, number: int, line: str) -> None:
         """A client says `line`."""
         parts = words(line)
-        self._sockets[number].sendall(b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%b\r\n" % (len(part), part) for part in parts))
+        self._sockets[number].sendall(
+            b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%b\r\n" % (len(part), part) for part in parts)
+        )
 
     def receive(self, number: int, size: int) -> bytes:
         """So many bytes of what a client is told."""
@@ -109,16 +111,48 @@ BLOCKING: dict[str, Steps] = {
     "move": [(1, "BLMOVE q r LEFT RIGHT 0"), (2, "BLPOP r 0"), (3, "RPUSH q 1"), (3, "EXISTS q r")],
     "circle": [(1, "BRPOPLPUSH q q 0"), (3, "RPUSH q 1 2"), (3, "LRANGE q 0 -1")],
     "first": [(1, "BLMPOP 0 2 a q RIGHT COUNT 2"), (3, "RPUSH q 1 2 3"), (3, "LRANGE q 0 -1")],
-    "unblock": [(1, "BLPOP q 0"), (2, "CLIENT UNBLOCK #1"), (1, "BLMOVE q r LEFT LEFT 0"), (2, "CLIENT UNBLOCK #1 TIMEOUT")],
-    "unblock with an error": [(1, "BLPOP q 0"), (2, "CLIENT UNBLOCK #1 ERROR"), (2, "CLIENT UNBLOCK #1 ERROR"), (2, "RPUSH q 1")],
+    "unblock": [
+        (1, "BLPOP q 0"),
+        (2, "CLIENT UNBLOCK #1"),
+        (1, "BLMOVE q r LEFT LEFT 0"),
+        (2, "CLIENT UNBLOCK #1 TIMEOUT"),
+    ],
+    "unblock with an error": [
+        (1, "BLPOP q 0"),
+        (2, "CLIENT UNBLOCK #1 ERROR"),
+        (2, "CLIENT UNBLOCK #1 ERROR"),
+        (2, "RPUSH q 1"),
+    ],
     "another type": [(1, "BLPOP k 0"), (2, "SET k x"), (2, "DEL k"), (2, "RPUSH k y")],
     "destination": [(2, "SET s x"), (1, "BLMOVE q s LEFT LEFT 0"), (2, "RPUSH q y"), (2, "LRANGE q 0 -1")],
     "renamed": [(1, "BLPOP q 0"), (2, "RPUSH other x"), (2, "RENAME other q"), (2, "EXISTS q other")],
     "behind": [(1, "BLPOP q 0"), (1, "GET k"), (2, "SET k 1"), (2, "RPUSH q x")],
-    "sorted sets": [(1, "BZPOPMIN y z 0"), (2, "BZPOPMAX z 0"), (3, "ZADD z 1.5 a 2 b 3 c"), (3, "ZRANGE z 0 -1 WITHSCORES")],
-    "sorted sets, first": [(1, "BZMPOP 0 2 y z MAX COUNT 2"), (3, "ZADD z 1.5 a 2 b 3 c"), (1, "BZMPOP 0 1 z MIN"), (3, "EXISTS z")],
-    "a list is no sorted set": [(1, "BZPOPMIN z 0"), (2, "BLPOP z 0"), (3, "ZADD z 1 a"), (1, "BZPOPMIN z 0"), (3, "RPUSH z x")],
-    "nobody waits for another type": [(1, "BLPOP z 0"), (2, "BZPOPMIN z 0"), (3, "ZADD z 1 a"), (3, "EXISTS z"), (3, "RPUSH z x")],
+    "sorted sets": [
+        (1, "BZPOPMIN y z 0"),
+        (2, "BZPOPMAX z 0"),
+        (3, "ZADD z 1.5 a 2 b 3 c"),
+        (3, "ZRANGE z 0 -1 WITHSCORES"),
+    ],
+    "sorted sets, first": [
+        (1, "BZMPOP 0 2 y z MAX COUNT 2"),
+        (3, "ZADD z 1.5 a 2 b 3 c"),
+        (1, "BZMPOP 0 1 z MIN"),
+        (3, "EXISTS z"),
+    ],
+    "a list is no sorted set": [
+        (1, "BZPOPMIN z 0"),
+        (2, "BLPOP z 0"),
+        (3, "ZADD z 1 a"),
+        (1, "BZPOPMIN z 0"),
+        (3, "RPUSH z x"),
+    ],
+    "nobody waits for another type": [
+        (1, "BLPOP z 0"),
+        (2, "BZPOPMIN z 0"),
+        (3, "ZADD z 1 a"),
+        (3, "EXISTS z"),
+        (3, "RPUSH z x"),
+    ],
     "nor for a list": [(1, "BZPOPMIN z 0"), (2, "BLPOP z 0"), (3, "RPUSH z a"), (3, "EXISTS z"), (3, "ZADD z 1 x")],
     "twice the same key": [(1, "BLPOP q q 0"), (2, "RPUSH q x y"), (2, "LLEN q")],
 }
@@ -137,7 +171,12 @@ GROUPS: dict[str, Steps] = {
         (3, "XADD s 2-1 f v"),
         *_SUMMARIES,
     ],
-    "count": [*_WAITING[:2], (1, "XREADGROUP GROUP g a COUNT 1 NOACK BLOCK 0 STREAMS t s > >"), (2, "XADD s 1-1 f v"), *_SUMMARIES],
+    "count": [
+        *_WAITING[:2],
+        (1, "XREADGROUP GROUP g a COUNT 1 NOACK BLOCK 0 STREAMS t s > >"),
+        (2, "XADD s 1-1 f v"),
+        *_SUMMARIES,
+    ],
     "several streams": [
         *_WAITING[:2],
         (3, "XGROUP CREATE t g $ MKSTREAM"),
@@ -153,8 +192,19 @@ GROUPS: dict[str, Steps] = {
     "stream renamed": [*_WAITING, (3, "RENAME s t")],
     "all deleted": [*_WAITING, (3, "FLUSHALL")],
     "stream anew": [*_WAITING, (3, "MULTI"), (3, "DEL s"), (3, "XADD s 1-1 f v"), (3, "EXEC")],
-    "unblock": [*_WAITING, (2, "CLIENT UNBLOCK #1"), (1, "XREADGROUP GROUP g a BLOCK 0 STREAMS s >"), (2, "CLIENT UNBLOCK #1 ERROR")],
-    "not in a transaction": [*_MADE, (1, "MULTI"), (1, "XREADGROUP GROUP g a BLOCK 0 STREAMS s >"), (1, "EXEC"), (1, "XINFO GROUPS s")],
+    "unblock": [
+        *_WAITING,
+        (2, "CLIENT UNBLOCK #1"),
+        (1, "XREADGROUP GROUP g a BLOCK 0 STREAMS s >"),
+        (2, "CLIENT UNBLOCK #1 ERROR"),
+    ],
+    "not in a transaction": [
+        *_MADE,
+        (1, "MULTI"),
+        (1, "XREADGROUP GROUP g a BLOCK 0 STREAMS s >"),
+        (1, "EXEC"),
+        (1, "XINFO GROUPS s"),
+    ],
     "group set back": [
         *_WAITING,
         (3, "XADD s 1-1 f v"),
@@ -178,15 +228,45 @@ def test_blocking_pops_are_those_of_redis(clients: Clients, name: str) -> None:
 
 
 PUBLISHING: dict[str, Steps] = {
-    "channels": [(1, "SUBSCRIBE a b a"), (2, "SUBSCRIBE a"), (3, "PUBLISH a hi"), (3, "PUBLISH b hi"), (3, "PUBLISH c hi")],
-    "patterns": [(1, "PSUBSCRIBE a* a*"), (2, "PSUBSCRIBE *"), (1, "SUBSCRIBE ab"), (3, "PUBLISH ab hi"), (3, "PUBLISH x hi")],
-    "shards": [(1, "SSUBSCRIBE a"), (1, "SUBSCRIBE a"), (3, "SPUBLISH a 1"), (3, "PUBLISH a 2"), (3, "PUBSUB SHARDNUMSUB a b")],
-    "unsubscribing": [(1, "UNSUBSCRIBE"), (1, "SUBSCRIBE a"), (1, "UNSUBSCRIBE"), (1, "PUNSUBSCRIBE x"), (1, "GET a"), (3, "PUBLISH a 1")],
+    "channels": [
+        (1, "SUBSCRIBE a b a"),
+        (2, "SUBSCRIBE a"),
+        (3, "PUBLISH a hi"),
+        (3, "PUBLISH b hi"),
+        (3, "PUBLISH c hi"),
+    ],
+    "patterns": [
+        (1, "PSUBSCRIBE a* a*"),
+        (2, "PSUBSCRIBE *"),
+        (1, "SUBSCRIBE ab"),
+        (3, "PUBLISH ab hi"),
+        (3, "PUBLISH x hi"),
+    ],
+    "shards": [
+        (1, "SSUBSCRIBE a"),
+        (1, "SUBSCRIBE a"),
+        (3, "SPUBLISH a 1"),
+        (3, "PUBLISH a 2"),
+        (3, "PUBSUB SHARDNUMSUB a b"),
+    ],
+    "unsubscribing": [
+        (1, "UNSUBSCRIBE"),
+        (1, "SUBSCRIBE a"),
+        (1, "UNSUBSCRIBE"),
+        (1, "PUNSUBSCRIBE x"),
+        (1, "GET a"),
+        (3, "PUBLISH a 1"),
+    ],
     "telling": [(1, "SUBSCRIBE a"), (3, "PUBSUB CHANNELS"), (3, "PUBSUB CHANNELS [b"), (3, "PUBSUB NUMSUB a b")],
-    "context": [(1, "SUBSCRIBE a"), *((1, line) for line in ("GET a", "GET", "NOPE", "CLIENT ID", "CLIENT", "COMMAND", "PING", "PING x"))],
+    "context": [
+        (1, "SUBSCRIBE a"),
+        *((1, line) for line in ("GET a", "GET", "NOPE", "CLIENT ID", "CLIENT", "COMMAND", "PING", "PING x")),
+    ],
     "transactions": [(1, "SUBSCRIBE a"), (1, "MULTI"), (1, "EXEC")],
     "unknown": [(1, "PUBSUB NOPE"), (1, "PUBSUB"), (1, "PUBSUB CHANNELS a b"), (1, "PUBSUB NUMPAT x")],
-    "wrong": [(1, line) for line in ("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "PUBLISH a", "PUBLISH a b c", "SPUBLISH a")],
+    "wrong": [
+        (1, line) for line in ("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "PUBLISH a", "PUBLISH a b c", "SPUBLISH a")
+    ],
 }
 
 
@@ -217,7 +297,8 @@ def test_wrong_requests_are_refused_as_redis_refuses_them(clients: Clients) -> N
 
 
 @pytest.mark.parametrize(
-    "line", ["BLPOP q 0.01", "BRPOP q 1e-2", "BLMOVE q r left left 0x0.01p0", "BLMPOP .01 1 q left", "BRPOPLPUSH q r 0.01"]
+    "line",
+    ["BLPOP q 0.01", "BRPOP q 1e-2", "BLMOVE q r left left 0x0.01p0", "BLMPOP .01 1 q left", "BRPOPLPUSH q r 0.01"],
 )
 def test_the_answer_of_a_timeout_is_that_of_redis(clients: Clients, line: str) -> None:
     """It is the nil of an array, whatever the command."""

@@ -10,7 +10,9 @@ from tests.kv.newer_commands import add_newer_commands
 from tests.router.harness import Stand
 
 SESSION = "ab" * 16
-REFUSAL = Failure("ERR", "this command needs machine version 2 and the cluster is at version 1: upgrade raftkv on n2, n3")
+REFUSAL = Failure(
+    "ERR", "this command needs machine version 2 and the cluster is at version 1: upgrade raftkv on n2, n3"
+)
 
 
 @pytest.fixture(autouse=True)
@@ -36,11 +38,17 @@ def ask(stand, *requests):
         stand.confirm()
         stand.commit()
     for batch in map(decode_batch, stand.replica.log):
-        assert all(needed_version(each) <= batch.machine_version for group in batch.groups for each in decode_logged(group.commands))
+        assert all(
+            needed_version(each) <= batch.machine_version
+            for group in batch.groups
+            for each in decode_logged(group.commands)
+        )
     return stand.replies.pop(1)
 
 
-@pytest.mark.parametrize("request_", ["NEWSET k", "NEWGET k", "RAFTKV.EXEC 0 3 SET a 1 2 NEWSET k", "RAFTKV.EXEC 0 2 NEWGET k"])
+@pytest.mark.parametrize(
+    "request_", ["NEWSET k", "NEWGET k", "RAFTKV.EXEC 0 3 SET a 1 2 NEWSET k", "RAFTKV.EXEC 0 2 NEWGET k"]
+)
 def test_a_single_newer_command_is_refused(request_):
     """The refusal names the nodes to upgrade."""
     stand = leader(1)

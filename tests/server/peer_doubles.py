@@ -24,7 +24,14 @@ SECRET = b"the secret of the cluster"
 
 def facts(name: str, boot: int = 1, **changes: Any) -> Facts:
     number = int(name[1:])
-    own = Facts(cluster_id=b"c" * 16, node=name, incarnation=100 + number, boot=boot, client_address=f"c:{number}", peer_address="p:1")
+    own = Facts(
+        cluster_id=b"c" * 16,
+        node=name,
+        incarnation=100 + number,
+        boot=boot,
+        client_address=f"c:{number}",
+        peer_address="p:1",
+    )
     return msgspec.structs.replace(own, **changes)
 
 
@@ -41,7 +48,9 @@ class Node:
             lambda node, hello: self.journal.add(("up", node, hello.boot)),
             lambda node: self.journal.add(("down", node)),
             rng=random.Random(1),
-            logger=structlog.wrap_logger(None, processors=[self._log], wrapper_class=structlog.make_filtering_bound_logger(0)),
+            logger=structlog.wrap_logger(
+                None, processors=[self._log], wrapper_class=structlog.make_filtering_bound_logger(0)
+            ),
         )
         self.address = NOWHERE
 
@@ -59,7 +68,9 @@ class Node:
         return [event[2] for event in self.journal.events if event[0] == "value"]
 
     async def up(self, node: str, boot: int = 1) -> None:
-        await self.journal.wait(lambda _: (hello := self.network.connected(node)) is not None and hello.boot == boot, f"{node} to connect")
+        await self.journal.wait(
+            lambda _: (hello := self.network.connected(node)) is not None and hello.boot == boot, f"{node} to connect"
+        )
 
     def cut_what_comes_from(self, node: str) -> None:
         """Break the connection that `node` dialed here, and take no other; what this node says still leaves."""
@@ -70,7 +81,9 @@ class Node:
         link.incoming.end("cut by the test")
 
     async def refusal(self, text: str) -> None:
-        await self.journal.wait(lambda events: any(event[0] == "log" and text in event[2] for event in events), f"a refusal: {text}")
+        await self.journal.wait(
+            lambda events: any(event[0] == "log" and text in event[2] for event in events), f"a refusal: {text}"
+        )
 
 
 async def cluster(*names: str) -> list[Node]:
@@ -118,7 +131,17 @@ class Stranger:
 
     async def shake(self, own: Facts, dialed: str | None, secret: bytes = SECRET) -> str | None:
         """Play one side of the handshake to its end; the reason when it was refused."""
-        hello = Hello(PROTOCOL_VERSION, own.cluster_id, own.node, own.incarnation, own.boot, own.group, "c:1", "p:1", b"n" * NONCE_BYTES)
+        hello = Hello(
+            PROTOCOL_VERSION,
+            own.cluster_id,
+            own.node,
+            own.incarnation,
+            own.boot,
+            own.group,
+            "c:1",
+            "p:1",
+            b"n" * NONCE_BYTES,
+        )
         handshake = Handshake(hello, secret, dialed, lambda _: None)
         self.writer.write(handshake.begin())
         while handshake.peer is None and handshake.refusal is None:

@@ -62,7 +62,9 @@ class Sink:
     def closed(self, connection_id: int) -> None:
         self.journal.add(("closed", connection_id))
 
-    def release(self, connection_id: int, count: int, answer: Callable[[list[bytes]], Reply], close: bool = False) -> None:
+    def release(
+        self, connection_id: int, count: int, answer: Callable[[list[bytes]], Reply], close: bool = False
+    ) -> None:
         waiting = self.waiting[connection_id]
         taken, waiting[:count] = waiting[:count], []
         self.server.reply(connection_id, [answer(request) for request in taken], 2, close)

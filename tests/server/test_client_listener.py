@@ -14,7 +14,13 @@ from hypothesis import strategies as st
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.replies import OK, Pushes, Reply
 from raftkv.server import client_listener
-from raftkv.server.client_connection import AUTHENTICATION_SECONDS, INFLIGHT_BYTES, OUTPUT_HARD_FACTOR, STALLED_SECONDS, Client
+from raftkv.server.client_connection import (
+    AUTHENTICATION_SECONDS,
+    INFLIGHT_BYTES,
+    OUTPUT_HARD_FACTOR,
+    STALLED_SECONDS,
+    Client,
+)
 from raftkv.server.client_listener import ClientServer
 from raftkv.server.settings import Address, Limits
 from tests.scale import scaled
@@ -81,7 +87,10 @@ def test_no_more_than_the_bound_is_in_flight(run: Run) -> None:
         wanted = [b"%d" % number for number in range(95)]
         writer.write(b"".join(request(b"ECHO", word) for word in wanted))
         for done in range(0, 95, 5):
-            await sink.journal.wait(lambda _: bool(sink.waiting.get(1)) and len(sink.waiting[1]) >= min(10, 95 - done), "requests")  # noqa: B023
+            await sink.journal.wait(
+                lambda _, done=done: bool(sink.waiting.get(1)) and len(sink.waiting[1]) >= min(10, 95 - done),
+                "requests",
+            )
             assert len(sink.waiting[1]) <= 10
             sink.release(1, 5, echo)
         assert await reader.readexactly(len(b"".join(map(bulk, wanted)))) == b"".join(map(bulk, wanted))
@@ -190,8 +199,12 @@ def test_a_client_that_vanishes(run: Run) -> None:
     run(main())
 
 
-@pytest.mark.parametrize("behind", [request(b"ECHO", bytes(INFLIGHT_BYTES)), b"*1\r\nx\r\n" + bytes(20 << 20)], ids=["much", "no request"])
-def test_a_client_who_goes_is_noticed_also_where_nothing_is_read(run: Run, monkeypatch: pytest.MonkeyPatch, behind: bytes) -> None:
+@pytest.mark.parametrize(
+    "behind", [request(b"ECHO", bytes(INFLIGHT_BYTES)), b"*1\r\nx\r\n" + bytes(20 << 20)], ids=["much", "no request"]
+)
+def test_a_client_who_goes_is_noticed_also_where_nothing_is_read(
+    run: Run, monkeypatch: pytest.MonkeyPatch, behind: bytes
+) -> None:
     """Behind a request that waits for ever he may have sent so much that no more is read from him, or what is no request at all. It ends
     with him all the same."""
     monkeypatch.setattr(client_listener, "_SWEEP_SECONDS", 0.01)
@@ -267,7 +280,9 @@ def test_a_client_that_never_reads_is_disconnected(run: Run) -> None:
         _, writer = await connect(address)
         writer.write(request(b"ECHO", b"1") * 100)
         for _ in range(100):
-            await sink.journal.wait(lambda events: ("closed", 1) in events or bool(sink.waiting.get(1)), "a request or the end")
+            await sink.journal.wait(
+                lambda events: ("closed", 1) in events or bool(sink.waiting.get(1)), "a request or the end"
+            )
             if ("closed", 1) in sink.journal.events:
                 break
             sink.release(1, 1, lambda _: bytes(1 << 20))
@@ -376,7 +391,9 @@ actions = st.lists(
 
 @settings(max_examples=scaled(150), deadline=None)
 @given(st.lists(st.binary(max_size=8), max_size=25), actions, st.integers(1, 6), st.booleans())
-def test_any_schedule_answers_everything_in_order(words: list[bytes], schedule: list[tuple[str, int]], most: int, half_close: bool) -> None:
+def test_any_schedule_answers_everything_in_order(
+    words: list[bytes], schedule: list[tuple[str, int]], most: int, half_close: bool
+) -> None:
     """However bytes, replies and back-pressure interleave: never more in flight than allowed, and in the end all replies in order."""
 
     async def main() -> None:
@@ -456,7 +473,9 @@ def test_incomplete_requests_are_bounded_together() -> None:
             client.data_received(request(b"ECHO", bytes(size))[:-1])
         await asyncio.sleep(0)
         assert [wire.closing for _, wire in pairs] == [False, True, False, False]
-        assert b"".join(pairs[1][1].writes).startswith(b"-OVERLOADED the node holds as many bytes of incomplete requests as it may")
+        assert b"".join(pairs[1][1].writes).startswith(
+            b"-OVERLOADED the node holds as many bytes of incomplete requests as it may"
+        )
         pairs[3][0].data_received(b"\n")
         await asyncio.sleep(0)
         assert pairs[3][1].writes == [bulk(bytes(400_000))]

@@ -62,7 +62,9 @@ def test_garbage_on_the_client_port(run: Run) -> None:
             assert await reader.readexactly(7) == bulk(b"1")
         writer.close()
         opened = sum(event[0] == "open" for event in sink.journal.events)
-        await sink.journal.wait(lambda events: sum(event[0] == "closed" for event in events) == opened, "every connection to end")
+        await sink.journal.wait(
+            lambda events: sum(event[0] == "closed" for event in events) == opened, "every connection to end"
+        )
         await server.close()
 
     run(main())
@@ -73,7 +75,10 @@ def test_garbage_on_the_peer_port(run: Run) -> None:
 
     async def main() -> None:
         one, two = await cluster("n1", "n2")
-        for data in [*inputs("frames"), *(encode_frame(KIND_HANDSHAKE, 0, 0, data, False) for data in inputs("handshake"))]:
+        for data in [
+            *inputs("frames"),
+            *(encode_frame(KIND_HANDSHAKE, 0, 0, data, False) for data in inputs("handshake")),
+        ]:
             await send(one.address, data)
         assert one.values == []
         await still_talking(one, two)
@@ -121,7 +126,11 @@ def test_garbage_on_the_admin_port(run: Run) -> None:
         rng = Random(1)
         target = TARGETS["texts"]
         heads = [get("/livez"), get("/status?x"), b"GET /metrics HTTP/1.0\r\nHost: x\r\n\r\n"]
-        for data in [*heads, *(changed(target, head, rng, heads) for head in heads for _ in range(30)), *inputs("frames")]:
+        for data in [
+            *heads,
+            *(changed(target, head, rng, heads) for head in heads for _ in range(30)),
+            *inputs("frames"),
+        ]:
             answer = await send(address, data)
             assert not answer or answer.startswith(b"HTTP/1.1 ")
         assert (await ask(address, get("/livez")))[0] == 200

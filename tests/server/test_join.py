@@ -17,13 +17,17 @@ from tests.server import peer_doubles
 from tests.server.conftest import Run
 
 CLUSTER = b"c" * 16
-PRODUCTION = Hello(PROTOCOL_VERSION, CLUSTER, "n1", 1, 1, 0, "h:1", "h:2", b"n" * NONCE_BYTES, cluster_name="production")
+PRODUCTION = Hello(
+    PROTOCOL_VERSION, CLUSTER, "n1", 1, 1, 0, "h:1", "h:2", b"n" * NONCE_BYTES, cluster_name="production"
+)
 
 
 def joining(cluster_name: str) -> NodeSettings:
     """The settings of a node that was told to join, and `cluster_name`."""
     client, peer = Address("127.0.0.1", 7001), Address("127.0.0.1", 7101)
-    return NodeSettings(name="n4", data_dir=Path("data"), client=client, peer=peer, join=Address("h", 2), cluster_name=cluster_name)
+    return NodeSettings(
+        name="n4", data_dir=Path("data"), client=client, peer=peer, join=Address("h", 2), cluster_name=cluster_name
+    )
 
 
 @pytest.mark.parametrize("told", ["production", "raftkv"])
@@ -46,7 +50,9 @@ def test_a_node_says_that_its_data_keep_it_from_joining(run: Run, own: bytes, sa
         there = peer_doubles.Node(peer_doubles.facts("n1", cluster_id=CLUSTER), b"")
         contact = await there.listen()
         with capture_logs() as logs:
-            await warn_of_other_cluster(joining("raftkv"), contact, Identity(own, "raftkv", "n4", 1, 0, ()), get_logger())
+            await warn_of_other_cluster(
+                joining("raftkv"), contact, Identity(own, "raftkv", "n4", 1, 0, ()), get_logger()
+            )
         await peer_doubles.close(there)
         assert [entry["event"] for entry in logs] == said
 

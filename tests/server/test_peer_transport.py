@@ -17,7 +17,15 @@ import msgspec
 import pytest
 
 from raftkv.codec.frames import HEADER_BYTES, FrameSender
-from raftkv.codec.peer_messages import Publish, ReadsRefused, SnapshotChunk, SnapshotOffer, Value, decode_value, encode_value
+from raftkv.codec.peer_messages import (
+    Publish,
+    ReadsRefused,
+    SnapshotChunk,
+    SnapshotOffer,
+    Value,
+    decode_value,
+    encode_value,
+)
 from raftkv.raft.messages import Heartbeat, InstallSnapshot
 from raftkv.raft.types import SnapshotMeta
 from raftkv.server import peer_transport
@@ -172,7 +180,11 @@ def test_a_message_that_may_not_come_is_refused(run: Run, value: Value) -> None:
         assert await stranger.shake(facts("n2"), "n1") is None
         stranger.send(Heartbeat("n2", "n1", 1, 102, 0, 1))
         stranger.send(value)
-        await one.refusal("node n2 (incarnation 102) sent a message of" if not isinstance(value, InstallSnapshot) else "not in an offer")
+        await one.refusal(
+            "node n2 (incarnation 102) sent a message of"
+            if not isinstance(value, InstallSnapshot)
+            else "not in an offer"
+        )
         await stranger.closed()
         assert one.values == [Heartbeat("n2", "n1", 1, 102, 0, 1)]
         await close(one)
@@ -207,7 +219,9 @@ def test_a_handshake_has_a_deadline(run: Run, monkeypatch: pytest.MonkeyPatch) -
     async def main() -> None:
         one = Node(facts("n1"))
         silent = await asyncio.start_server(lambda _, writer: accepted.append(writer), "127.0.0.1", 0)
-        one.network.set_peers({"n1": await one.listen(), "n2": Address("127.0.0.1", silent.sockets[0].getsockname()[1])})
+        one.network.set_peers(
+            {"n1": await one.listen(), "n2": Address("127.0.0.1", silent.sockets[0].getsockname()[1])}
+        )
         stranger = await Stranger.dial(one.address)
         await stranger.closed()
         await one.refusal("the handshake took too long")
@@ -231,7 +245,9 @@ def test_a_node_that_dials_is_dialed_at_once(run: Run, monkeypatch: pytest.Monke
         one, two = Node(facts("n1")), Node(facts("n2"))
         addresses = {"n1": await one.listen(), "n2": later}
         one.network.set_peers(addresses)
-        await one.journal.wait(lambda events: ("log", "peer_unreachable") in [event[:2] for event in events], "a failure")
+        await one.journal.wait(
+            lambda events: ("log", "peer_unreachable") in [event[:2] for event in events], "a failure"
+        )
         two.address = await two.network.listen(later)
         two.network.set_peers(addresses)
         await one.up("n2")
@@ -361,7 +377,11 @@ def test_a_later_process_takes_the_place_of_an_earlier_one(run: Run) -> None:
         await one.journal.wait(lambda _: one.values == [chunk(1), chunk(3)], "the value of the new process")
         one.network.send("n2", chunk(4))
         await new.journal.wait(lambda _: new.values == [chunk(4)], "the value for the new process")
-        assert [event for event in one.journal.events if event[0] in ("up", "down")] == [("up", "n2", 1), ("down", "n2"), ("up", "n2", 2)]
+        assert [event for event in one.journal.events if event[0] in ("up", "down")] == [
+            ("up", "n2", 1),
+            ("down", "n2"),
+            ("up", "n2", 2),
+        ]
         await close(one, old, new)
 
     run(main())
@@ -521,7 +541,9 @@ def test_queues_are_bounded_and_control_overtakes(run: Run) -> None:
             values += [decode_value(payload.data) for payload in stranger.decoder.feed(data)]
         assert before < 8 << 20
         while len(values) < sent + 2:
-            values += [decode_value(payload.data) for payload in stranger.decoder.feed(await stranger.reader.read(1 << 20))]
+            values += [
+                decode_value(payload.data) for payload in stranger.decoder.feed(await stranger.reader.read(1 << 20))
+            ]
         assert [value.offset for value in values if isinstance(value, SnapshotChunk)] == [0, *range(sent)]
         stranger.writer.close()
         own.writer.close()
@@ -549,7 +571,9 @@ def test_values_of_one_iteration_leave_in_one_write(run: Run, monkeypatch: pytes
             one.network.send("n2", chunk(number))
         assert takes == []
         await two.journal.wait(lambda _: len(two.values) == 100, "the values")
-        assert takes == [100 * (HEADER_BYTES + len(encode_value(chunk(1)))) + sum(number > 127 for number in range(100))]
+        assert takes == [
+            100 * (HEADER_BYTES + len(encode_value(chunk(1)))) + sum(number > 127 for number in range(100))
+        ]
         await close(one, two)
 
     run(main())
@@ -683,6 +707,8 @@ def test_a_name_that_is_not_known_in_the_end_concerns_nobody(run: Run, monkeypat
         one.network.set_peers({"n2": Address("no-such-host.invalid", 1)})
         await asyncio.sleep(0)
         await close(one)
-        await asyncio.gather(*(task for task in asyncio.all_tasks() if task is not asyncio.current_task()), return_exceptions=True)
+        await asyncio.gather(
+            *(task for task in asyncio.all_tasks() if task is not asyncio.current_task()), return_exceptions=True
+        )
 
     run(main())

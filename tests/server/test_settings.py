@@ -31,7 +31,11 @@ def _settings(**changes: Any) -> NodeSettings:
 
 @pytest.mark.parametrize(
     ("text", "address"),
-    [("127.0.0.1:7001", LOCAL), ("[::1]:80", Address("::1", 80)), ("db-1.example:65535", Address("db-1.example", 65535))],
+    [
+        ("127.0.0.1:7001", LOCAL),
+        ("[::1]:80", Address("::1", 80)),
+        ("db-1.example:65535", Address("db-1.example", 65535)),
+    ],
 )
 def test_an_address_is_a_host_and_a_port(text: str, address: Address) -> None:
     """Addresses are read as they are written, IPv6 in brackets."""
@@ -39,7 +43,20 @@ def test_an_address_is_a_host_and_a_port(text: str, address: Address) -> None:
     assert str(address) == text
 
 
-NO_ADDRESSES = ("", "7001", ":7001", "host:", "host:0", "host:65536", "host:-1", "host:7oo1", "::1:80", "host:٧", "a b:1", "h\n:1")
+NO_ADDRESSES = (
+    "",
+    "7001",
+    ":7001",
+    "host:",
+    "host:0",
+    "host:65536",
+    "host:-1",
+    "host:7oo1",
+    "::1:80",
+    "host:٧",
+    "a b:1",
+    "h\n:1",
+)
 NO_HOSTS = ("[[a]]:1", "h\udcff:1", "h" * 254 + ":1", "a..b:1", ".a:1", "h" * 64 + ".a:1")
 
 
@@ -147,7 +164,11 @@ def test_every_election_timeout_that_users_may_set_suits_the_core() -> None:
     assert about.most is not None
     for timeout_ms in range(about.least, about.most + 1, 10):
         tuning = Tuning(election_timeout_ms=timeout_ms)
-        Config(election_ticks=tuning.election_ticks, heartbeat_ticks=tuning.heartbeat_ticks, lease_ticks=tuning.election_ticks * 4 // 5)
+        Config(
+            election_ticks=tuning.election_ticks,
+            heartbeat_ticks=tuning.heartbeat_ticks,
+            lease_ticks=tuning.election_ticks * 4 // 5,
+        )
         assert timeout_ms - TICK_MS < tuning.election_ticks * TICK_MS <= timeout_ms
         assert 10 * tuning.heartbeat_ticks <= tuning.election_ticks
         assert tuning.heartbeat_ticks <= Tuning().heartbeat_ticks

@@ -14,7 +14,9 @@ from raftkv.server.settings import Address, NodeSettings
 def test_who_was_looking_for_moved_members_ends_in_silence(tmp_path: Path) -> None:
     """A node may be stopped while it looks for a leader elsewhere. That is no error, also when what is left of it is cleared away."""
     peer, other = (Address(HOST, port) for port in Ports.free(2).peer)
-    settings = NodeSettings(name="n1", data_dir=tmp_path / "data", client=peer, peer=peer, private=True, cluster={"n1": peer})
+    settings = NodeSettings(
+        name="n1", data_dir=tmp_path / "data", client=peer, peer=peer, private=True, cluster={"n1": peer}
+    )
 
     async def live() -> Node:
         node = Node(settings, elsewhere=[other])

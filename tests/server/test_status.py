@@ -34,7 +34,9 @@ class Pair:
         self._addresses = {f"n{i}": Address(HOST, port) for i, port in enumerate(ports.peer, 1)}
         client = Address(HOST, ports.client[0])
         self._node = Node(
-            NodeSettings(name="n1", data_dir=directory, client=client, peer=self._addresses["n1"], cluster=self._addresses)
+            NodeSettings(
+                name="n1", data_dir=directory, client=client, peer=self._addresses["n1"], cluster=self._addresses
+            )
         )
         members = tuple(Member(name, 0, str(address)) for name, address in self._addresses.items())
         self._cluster_id = cluster_id("raftkv", members)
@@ -92,7 +94,9 @@ def test_a_restarted_node_is_not_taken_for_the_process_before_it(run: Run, tmp_p
             first = await pair.start_other(1)
             assert structs.replace(pair.known(), peer=None) == NOTHING
             await pair.heard(first, 111)
-            assert pair.known() == NodeStatus("n2", "follower", 111, "c:2", "", 9, 8, 7, None, 1, "voter", "0.1.0", 1, 1)
+            assert pair.known() == NodeStatus(
+                "n2", "follower", 111, "c:2", "", 9, 8, 7, None, 1, "voter", "0.1.0", 1, 1
+            )
             await peer_doubles.close(first)
             await until(lambda: pair.known().role == "unreachable")
             second = await pair.start_other(2)
@@ -104,7 +108,9 @@ def test_a_restarted_node_is_not_taken_for_the_process_before_it(run: Run, tmp_p
     run(main())
 
 
-def test_a_node_that_has_fallen_silent_is_not_told_to_be_well(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_that_has_fallen_silent_is_not_told_to_be_well(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The system keeps the connections of a process that hangs, so what it said last would be told of it for ever."""
 
     async def main() -> None:
@@ -200,7 +206,9 @@ def test_a_node_that_stops_is_not_ready(run: Run, tmp_path: Path) -> None:
     run(main())
 
 
-def test_as_many_clients_are_told_as_there_is_room_for(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_as_many_clients_are_told_as_there_is_room_for(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Who wonders why clients are refused asks CONFIG GET or INFO for the bound, which may be less than what was set."""
     monkeypatch.setattr(client_listener, "room_for_connections", lambda wanted: wanted - 9_000)
 

@@ -49,7 +49,16 @@ class Stage(Node):
         self.replica.raft.membership.view.configuration.voters = ("n1",)
         clock, wall = LogClock("n1"), lambda: self.now_ms
         self._turns = Turns(
-            self.replica, self._router, clock, others, self, wall, others, others, tick_ms=TICK_MS, heartbeat_ticks=HEARTBEAT_TICKS
+            self.replica,
+            self._router,
+            clock,
+            others,
+            self,
+            wall,
+            others,
+            others,
+            tick_ms=TICK_MS,
+            heartbeat_ticks=HEARTBEAT_TICKS,
         )
         self._turns.begin(self.now_ms)
         self.outbox = Mock()
@@ -179,7 +188,19 @@ def test_a_follower_applies_when_the_leader_has_its_answer(stage: Stage) -> None
     stage.replica.apply_last.side_effect = note("apply")
     stage._router.flush.side_effect = note("answer")
     stage._pace.work()
-    assert happened == ["pump", "send", "log", "acknowledge", "send", "apply", "answer", "send", "log", "acknowledge", "send"]
+    assert happened == [
+        "pump",
+        "send",
+        "log",
+        "acknowledge",
+        "send",
+        "apply",
+        "answer",
+        "send",
+        "log",
+        "acknowledge",
+        "send",
+    ]
 
 
 @pytest.mark.parametrize("told", [False, True])

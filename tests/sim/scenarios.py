@@ -48,7 +48,14 @@ LIBRARIES = replace(
 """Programs that use the client library, and nodes that die under them."""
 
 
-def storm(rates: Rates, *, tuning: Tuning = TUNING, nodes: int = 3, storm_ms: int = 3_000, network: NetworkFaults = SWARM.network) -> Swarm:
+def storm(
+    rates: Rates,
+    *,
+    tuning: Tuning = TUNING,
+    nodes: int = 3,
+    storm_ms: int = 3_000,
+    network: NetworkFaults = SWARM.network,
+) -> Swarm:
     """A swarm with these faults and nothing else out of the ordinary."""
     return replace(
         SWARM,

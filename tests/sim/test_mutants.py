@@ -82,6 +82,8 @@ def test_the_simulator_finds_the_fault(name: str) -> None:
 def test_nothing_is_found_where_nothing_is_planted(monkeypatch: pytest.MonkeyPatch, surroundings: Plant) -> None:
     """The storms and surroundings in which faults are looked for are survived by a sound cluster."""
     surroundings(monkeypatch)
-    swarms = (scenarios.CRASHES, scenarios.ELECTIONS, scenarios.BLACKOUTS) if surroundings is nothing else (scenarios.POWER,)
+    swarms = (
+        (scenarios.CRASHES, scenarios.ELECTIONS, scenarios.BLACKOUTS) if surroundings is nothing else (scenarios.POWER,)
+    )
     for swarm in swarms:
         assert first_violation(swarm, 1) is None

@@ -17,7 +17,11 @@ from raftkv.sim.trace import Violation
 from tests.mutants.cluster import the_log_reports_what_it_has_queued
 
 ROOT = Path(__file__).resolve().parents[2]
-PAST = [int(line.split()[0]) for line in (Path(__file__).parent / "seeds.txt").read_text().splitlines() if line[:1].isdigit()]
+PAST = [
+    int(line.split()[0])
+    for line in (Path(__file__).parent / "seeds.txt").read_text().splitlines()
+    if line[:1].isdigit()
+]
 STEADY = {seed: draw_steady_swarm(seed, stream(seed, "swarm")) for seed in PAST}
 SHORT = Run(cut=Cut(storm_ms=600))
 

@@ -41,7 +41,9 @@ def test_a_schedule_is_reduced_to_what_it_takes(monkeypatch: pytest.MonkeyPatch)
 
 def test_what_breaks_without_a_fault_is_left_without_any(monkeypatch: pytest.MonkeyPatch) -> None:
     """A cluster that cannot elect needs no storm."""
-    monkeypatch.setattr("raftkv.raft.node.Raft.become_candidate", lambda self, transfer=False: self.become_follower(self.term, None))
+    monkeypatch.setattr(
+        "raftkv.raft.node.Raft.become_candidate", lambda self, transfer=False: self.become_follower(self.term, None)
+    )
     monkeypatch.setattr("raftkv.sim.checkers.liveness.CALM_MS", 3_000)
     small = minimise(1, "liveness", Run(swarm=storm(BUSY, storm_ms=500)), max_runs=6)
     assert small.firings == ()

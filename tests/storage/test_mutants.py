@@ -28,13 +28,23 @@ from raftkv.storage.wal.replay import RottenGroup
 from raftkv.storage.wal.segment import segment_path
 from raftkv.storage.wal.wal import LogWrite, Wal
 from raftkv.storage.wal.writer import LogThread
-from tests.storage.wal.log_model import SMALL, Driver, Step, continue_and_check, count_operations, entries, run_until_crash
+from tests.storage.wal.log_model import (
+    SMALL,
+    Driver,
+    Step,
+    continue_and_check,
+    count_operations,
+    entries,
+    run_until_crash,
+)
 from tests.storage.wal.test_corruption import SECOND, Written, outcome, write_log
 from tests.storage.wal.test_crash import FATES, WORKLOADS
 from tests.storage.wal.test_writer import Heard
 
 
-def sweep(steps: Sequence[Step], wal_type: type[Wal] = Wal, view: Callable[[SimDisk], Disk] = lambda disk: disk) -> None:
+def sweep(
+    steps: Sequence[Step], wal_type: type[Wal] = Wal, view: Callable[[SimDisk], Disk] = lambda disk: disk
+) -> None:
     """The crash test of `test_crash`, of a double."""
     for operation in range(1, count_operations(steps) + 1):
         for survival, seed in FATES:
@@ -47,7 +57,9 @@ def sweep(steps: Sequence[Step], wal_type: type[Wal] = Wal, view: Callable[[SimD
             continue_and_check(driver)
 
 
-def works_without_a_crash(steps: Sequence[Step], wal_type: type[Wal] = Wal, view: Callable[[SimDisk], Disk] = lambda disk: disk) -> None:
+def works_without_a_crash(
+    steps: Sequence[Step], wal_type: type[Wal] = Wal, view: Callable[[SimDisk], Disk] = lambda disk: disk
+) -> None:
     """That a double does what it should as long as nothing goes wrong: so it is the crash that shows its fault."""
     disk = SimDisk(random.Random(1))
     driver = Driver(disk, wal_type=wal_type, view=view(disk))

@@ -219,7 +219,11 @@ def test_a_manifest_is_read_back_and_judged() -> None:
     store_manifest(disk, "manifest", manifest)
     disk.crash(Survival.LOST)
     assert load_manifest(disk, "manifest") == manifest
-    for segments in ((), (SegmentEntry(4, 8192), SegmentEntry(3, 8192)), (SegmentEntry(3, 8192), SegmentEntry(3, 8192))):
+    for segments in (
+        (),
+        (SegmentEntry(4, 8192), SegmentEntry(3, 8192)),
+        (SegmentEntry(3, 8192), SegmentEntry(3, 8192)),
+    ):
         store_manifest(disk, "manifest", Manifest(0, begin, segments))
         with pytest.raises(Corrupt, match="growing row"):
             load_manifest(disk, "manifest")
@@ -378,7 +382,11 @@ def _fails(code: int) -> Callable[..., None]:
 
 @pytest.mark.parametrize(
     ("call", "code", "lacks"),
-    [("fsync", errno.EINVAL, "sync of directories"), ("link", errno.EPERM, "hard links"), ("link", errno.ENOSYS, "hard links")],
+    [
+        ("fsync", errno.EINVAL, "sync of directories"),
+        ("link", errno.EPERM, "hard links"),
+        ("link", errno.ENOSYS, "hard links"),
+    ],
 )
 def test_a_file_system_that_will_not_do_is_told_from_an_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str, code: int, lacks: str

@@ -30,4 +30,6 @@ class Watched(SimDisk):
 
     @property
     def held(self) -> list[str]:
-        return [file.path for file in self._handed_out if file.is_open] + [path for path, shares in self.locks.items() if shares]
+        return [file.path for file in self._handed_out if file.is_open] + [
+            path for path, shares in self.locks.items() if shares
+        ]

@@ -197,7 +197,9 @@ with Cluster(1) as cluster:
 @pytest.mark.skipif(sys.platform != "linux", reason="only there a forked process can leave RocksDB as it is")
 def test_a_forked_process_leaves_the_cluster_to_its_parent() -> None:
     """It may come to the end of the block, too."""
-    ended = subprocess.run([sys.executable, "-c", FORKED], capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False)
+    ended = subprocess.run(
+        [sys.executable, "-c", FORKED], capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False
+    )
     assert (ended.returncode, ended.stdout) == (0, "71"), ended.stderr
 
 

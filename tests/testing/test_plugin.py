@@ -25,9 +25,13 @@ def test_nothing_is_loaded():
 def run_tests(text: str, directory: Path) -> str:
     """What pytest says of a file that holds `text`."""
     (directory / "test_program.py").write_text(text, encoding="utf-8")
-    without = [word for name in ("cacheprovider", "timeout", "xdist", "hypothesispytest") for word in ("-p", f"no:{name}")]
+    without = [
+        word for name in ("cacheprovider", "timeout", "xdist", "hypothesispytest") for word in ("-p", f"no:{name}")
+    ]
     command = [sys.executable, "-m", "pytest", "-q", *without]
-    ended = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False)
+    ended = subprocess.run(
+        command, cwd=directory, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False
+    )
     return ended.stdout + ended.stderr
 
 

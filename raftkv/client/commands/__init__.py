@@ -12,5 +12,14 @@ from raftkv.client.commands.streams import StreamCommands
 from raftkv.client.commands.strings import StringCommands
 
 
-class Commands(StringCommands, KeyCommands, HashCommands, ListCommands, SetCommands, SortedSetCommands, StreamCommands, ServerCommands):
+class Commands(
+    StringCommands,
+    KeyCommands,
+    HashCommands,
+    ListCommands,
+    SetCommands,
+    SortedSetCommands,
+    StreamCommands,
+    ServerCommands,
+):
     """All command methods. Clients, pipelines and transactions inherit them."""

@@ -115,7 +115,9 @@ class HashCommands:
         return write(as_float, "HINCRBYFLOAT", key, field, amount)
 
     @method
-    def hexpire(self, key: Key, seconds: int, *fields: Key, condition: Condition | None = None) -> Command[list[int], list[int]]:
+    def hexpire(
+        self, key: Key, seconds: int, *fields: Key, condition: Condition | None = None
+    ) -> Command[list[int], list[int]]:
         """HEXPIRE: expire `fields` in `seconds`. Zero deletes them.
 
         Returns:
@@ -125,12 +127,16 @@ class HashCommands:
         return write(as_integers, "HEXPIRE", key, seconds, *given(condition), "FIELDS", len(fields), *fields)
 
     @method
-    def hpexpire(self, key: Key, milliseconds: int, *fields: Key, condition: Condition | None = None) -> Command[list[int], list[int]]:
+    def hpexpire(
+        self, key: Key, milliseconds: int, *fields: Key, condition: Condition | None = None
+    ) -> Command[list[int], list[int]]:
         """HPEXPIRE: like `hexpire`, in milliseconds."""
         return write(as_integers, "HPEXPIRE", key, milliseconds, *given(condition), "FIELDS", len(fields), *fields)
 
     @method
-    def hexpireat(self, key: Key, seconds: int, *fields: Key, condition: Condition | None = None) -> Command[list[int], list[int]]:
+    def hexpireat(
+        self, key: Key, seconds: int, *fields: Key, condition: Condition | None = None
+    ) -> Command[list[int], list[int]]:
         """HEXPIREAT: like `hexpire`, with a Unix time in seconds."""
         return write(as_integers, "HEXPIREAT", key, seconds, *given(condition), "FIELDS", len(fields), *fields)
 

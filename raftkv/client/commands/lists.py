@@ -126,7 +126,9 @@ class ListCommands:
         return read(as_integer_or_none, "LPOS", key, value, "RANK", rank, "MAXLEN", maxlen)
 
     @method
-    def lmove(self, source: Key, target: Key, src: End = "LEFT", dest: End = "RIGHT") -> Command[bytes | None, str | None]:
+    def lmove(
+        self, source: Key, target: Key, src: End = "LEFT", dest: End = "RIGHT"
+    ) -> Command[bytes | None, str | None]:
         """LMOVE: move an element from the `src` end of `source` to the `dest` end of `target`.
 
         Returns:
@@ -135,7 +137,9 @@ class ListCommands:
         return write(as_string_or_none, "LMOVE", source, target, src, dest)
 
     @method
-    def blpop(self, keys: Key | Iterable[Key], timeout: float) -> Command[tuple[bytes, bytes] | None, tuple[str, str] | None]:
+    def blpop(
+        self, keys: Key | Iterable[Key], timeout: float
+    ) -> Command[tuple[bytes, bytes] | None, tuple[str, str] | None]:
         """BLPOP: pop the head of the first non-empty list, waiting for an element if necessary.
 
         Inside a transaction it does not wait.
@@ -154,12 +158,16 @@ class ListCommands:
         return blocking(as_popped, timeout, "BLPOP", *listed(keys))
 
     @method
-    def brpop(self, keys: Key | Iterable[Key], timeout: float) -> Command[tuple[bytes, bytes] | None, tuple[str, str] | None]:
+    def brpop(
+        self, keys: Key | Iterable[Key], timeout: float
+    ) -> Command[tuple[bytes, bytes] | None, tuple[str, str] | None]:
         """BRPOP: like `blpop`, but pop from the tail."""
         return blocking(as_popped, timeout, "BRPOP", *listed(keys))
 
     @method
-    def blmove(self, source: Key, target: Key, timeout: float, src: End = "LEFT", dest: End = "RIGHT") -> Command[bytes | None, str | None]:
+    def blmove(
+        self, source: Key, target: Key, timeout: float, src: End = "LEFT", dest: End = "RIGHT"
+    ) -> Command[bytes | None, str | None]:
         """BLMOVE: like `lmove`, but wait up to `timeout` seconds for an element, as `blpop` does.
 
         After `Uncertain`, the element is in one of the two lists, so it is never lost.

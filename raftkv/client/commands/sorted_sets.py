@@ -46,7 +46,15 @@ class SortedSetCommands:
 
     @method
     def zadd(
-        self, key: Key, mapping: Scored, *, nx: bool = False, xx: bool = False, gt: bool = False, lt: bool = False, ch: bool = False
+        self,
+        key: Key,
+        mapping: Scored,
+        *,
+        nx: bool = False,
+        xx: bool = False,
+        gt: bool = False,
+        lt: bool = False,
+        ch: bool = False,
     ) -> Command[int, int]:
         """ZADD: add members or update their scores.
 
@@ -69,7 +77,9 @@ class SortedSetCommands:
         if not mapping:
             raise InvalidRequest("zadd was given nothing to add")
         options = [name for name, given in (("NX", nx), ("XX", xx), ("GT", gt), ("LT", lt), ("CH", ch)) if given]
-        return write(as_integer, "ZADD", key, *options, *(part for member, score in mapping.items() for part in (score, member)))
+        return write(
+            as_integer, "ZADD", key, *options, *(part for member, score in mapping.items() for part in (score, member))
+        )
 
     @method
     def zincrby(self, key: Key, amount: float, member: Value) -> Command[float, float]:

@@ -104,12 +104,16 @@ class StreamCommands:
         return read(as_integer, "XLEN", key)
 
     @method
-    def xrange(self, key: Key, min: Key = "-", max: Key = "+", count: int | None = None) -> Command[Entries, TextEntries]:
+    def xrange(
+        self, key: Key, min: Key = "-", max: Key = "+", count: int | None = None
+    ) -> Command[Entries, TextEntries]:
         """XRANGE: return up to `count` entries with IDs from `min` to `max`. A ``(`` prefix excludes a bound."""
         return read(as_entries, "XRANGE", key, min, max, *_count(count))
 
     @method
-    def xrevrange(self, key: Key, max: Key = "+", min: Key = "-", count: int | None = None) -> Command[Entries, TextEntries]:
+    def xrevrange(
+        self, key: Key, max: Key = "+", min: Key = "-", count: int | None = None
+    ) -> Command[Entries, TextEntries]:
         """XREVRANGE: like `xrange`, with the newest entry first."""
         return read(as_entries, "XREVRANGE", key, max, min, *_count(count))
 
@@ -215,7 +219,11 @@ class StreamCommands:
         """
         options: list[Value] = [*_count(count), *(["NOACK"] if noack else [])]
         args: list[Value] = ["GROUP", groupname, consumername, *options, "STREAMS", *streams, *streams.values()]
-        return waiting_write(as_streams, block, "XREADGROUP", "BLOCK", *args) if block else write(as_streams, "XREADGROUP", *args)
+        return (
+            waiting_write(as_streams, block, "XREADGROUP", "BLOCK", *args)
+            if block
+            else write(as_streams, "XREADGROUP", *args)
+        )
 
     @method
     def xack(self, key: Key, groupname: Key, *ids: Key) -> Command[int, int]:
@@ -229,7 +237,14 @@ class StreamCommands:
 
     @method
     def xpending_range(
-        self, key: Key, groupname: Key, min: Key, max: Key, count: int, consumername: Key | None = None, idle: int | None = None
+        self,
+        key: Key,
+        groupname: Key,
+        min: Key,
+        max: Key,
+        count: int,
+        consumername: Key | None = None,
+        idle: int | None = None,
     ) -> Command[list[PendingEntry[bytes]], list[PendingEntry[str]]]:
         """XPENDING: return up to `count` pending entries with IDs from `min` to `max`.
 
@@ -277,7 +292,13 @@ class StreamCommands:
 
     @method
     def xautoclaim(
-        self, key: Key, groupname: Key, consumername: Key, min_idle_time: int, start_id: Key = "0-0", count: int | None = None
+        self,
+        key: Key,
+        groupname: Key,
+        consumername: Key,
+        min_idle_time: int,
+        start_id: Key = "0-0",
+        count: int | None = None,
     ) -> Command[tuple[bytes, Entries, list[bytes]], tuple[str, TextEntries, list[str]]]:
         """XAUTOCLAIM: claim entries idle for at least `min_idle_time` milliseconds, scanning from `start_id`.
 
@@ -289,10 +310,26 @@ class StreamCommands:
 
     @method
     def xautoclaim_ids(
-        self, key: Key, groupname: Key, consumername: Key, min_idle_time: int, start_id: Key = "0-0", count: int | None = None
+        self,
+        key: Key,
+        groupname: Key,
+        consumername: Key,
+        min_idle_time: int,
+        start_id: Key = "0-0",
+        count: int | None = None,
     ) -> Command[tuple[bytes, list[bytes], list[bytes]], tuple[str, list[str], list[str]]]:
         """XAUTOCLAIM JUSTID: like `xautoclaim`, but return only IDs and leave the delivery count unchanged."""
-        return write(as_claimed_ids, "XAUTOCLAIM", key, groupname, consumername, min_idle_time, start_id, *_count(count), "JUSTID")
+        return write(
+            as_claimed_ids,
+            "XAUTOCLAIM",
+            key,
+            groupname,
+            consumername,
+            min_idle_time,
+            start_id,
+            *_count(count),
+            "JUSTID",
+        )
 
     @method
     def xinfo_stream(self, key: Key) -> Command[StreamTold, TextStreamTold]:
@@ -315,7 +352,9 @@ def _as_pending(answer: Answer) -> Pending[bytes]:
         case [int(pending), least, greatest, owners]:
             found = [] if owners is None else as_pairs(owners)
             consumers = [OwnerPending[bytes](name=name, pending=int(count)) for name, count in found]
-            return Pending[bytes](pending=pending, min=as_string_or_none(least), max=as_string_or_none(greatest), consumers=consumers)
+            return Pending[bytes](
+                pending=pending, min=as_string_or_none(least), max=as_string_or_none(greatest), consumers=consumers
+            )
         case _:
             raise ProtocolError(f"the node answered {str(answer)[:100]!r}, which is no answer to XPENDING")
 

@@ -179,7 +179,9 @@ SPECS: Final = (
         "write denyoom",
         differs=f"{BOUNDED}; with `OVERFLOW SAT`, `SET` to a number near -2^63 leaves the least one, in Redis the greatest",
     ),
-    machine_spec("bitfield_ro", -2, _parse_read, "Get integers of any width in the value of a key", "bitmap", "readonly fast"),
+    machine_spec(
+        "bitfield_ro", -2, _parse_read, "Get integers of any width in the value of a key", "bitmap", "readonly fast"
+    ),
 )
 
 COMMANDS: Final = (ReadFields, ChangeFields)

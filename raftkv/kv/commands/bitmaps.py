@@ -34,7 +34,11 @@ _WORD_BYTES: Final = 21
 
 _Operation = Literal["and", "or", "xor", "not"]
 _NAMES: Final[dict[bytes, _Operation]] = {b"and": "and", b"or": "or", b"xor": "xor", b"not": "not"}
-_COMBINE: Final[dict[_Operation, Callable[[int, int], int]]] = {"and": operator.and_, "or": operator.or_, "xor": operator.xor}
+_COMBINE: Final[dict[_Operation, Callable[[int, int], int]]] = {
+    "and": operator.and_,
+    "or": operator.or_,
+    "xor": operator.xor,
+}
 
 
 class GetBit(Read, frozen=True, array_like=True, gc=False, tag=43):
@@ -227,9 +231,25 @@ def _parse_bitop(args: Sequence[bytes]) -> Command:
 
 
 SPECS: Final = (
-    machine_spec("getbit", 3, lambda args: GetBit(args[1], _offset(args[2])), "Get a bit of the value of a key", "bitmap", "readonly fast"),
-    machine_spec("setbit", 4, _parse_setbit, "Set a bit of the value of a key", "bitmap", "write denyoom", differs=BOUNDED),
-    machine_spec("bitcount", -2, lambda args: CountBits(args[1], _words(args[2:])), "Count the bits that are set", "bitmap", "readonly"),
+    machine_spec(
+        "getbit",
+        3,
+        lambda args: GetBit(args[1], _offset(args[2])),
+        "Get a bit of the value of a key",
+        "bitmap",
+        "readonly fast",
+    ),
+    machine_spec(
+        "setbit", 4, _parse_setbit, "Set a bit of the value of a key", "bitmap", "write denyoom", differs=BOUNDED
+    ),
+    machine_spec(
+        "bitcount",
+        -2,
+        lambda args: CountBits(args[1], _words(args[2:])),
+        "Count the bits that are set",
+        "bitmap",
+        "readonly",
+    ),
     machine_spec("bitpos", -3, _parse_bitpos, "Find the first bit that is set, or is not", "bitmap", "readonly"),
     machine_spec(
         "bitop",

@@ -28,7 +28,9 @@ NOT_A_TIMEOUT: Final = "timeout is not a float or out of range"
 _MAX_BYTES: Final = 5 * 1024 - 1
 """Redis reads no longer number."""
 _DECIMAL: Final = re.compile(rb"[+-]?(?:[0-9]++(?:\.[0-9]*+)?|\.[0-9]++)(?:e[+-]?[0-9]++)?", re.IGNORECASE)
-_HEXADECIMAL: Final = re.compile(rb"[+-]?0x(?:[0-9a-f]++(?:\.[0-9a-f]*+)?|\.[0-9a-f]++)(?:p[+-]?[0-9]++)?", re.IGNORECASE)
+_HEXADECIMAL: Final = re.compile(
+    rb"[+-]?0x(?:[0-9a-f]++(?:\.[0-9a-f]*+)?|\.[0-9a-f]++)(?:p[+-]?[0-9]++)?", re.IGNORECASE
+)
 _INFINITY: Final = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
 
 

@@ -18,7 +18,17 @@ from raftkv.kv.commands.local_specs import NONDETERMINISTIC
 from raftkv.kv.commands.streams import Place, shown_at
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, CommandError, Reply, fail, reply_bytes
-from raftkv.kv.types.stream import GREATEST_ID, LEAST_ID, MOST, Id, following_id, parse_bound, parse_id, preceding_id, spell_id
+from raftkv.kv.types.stream import (
+    GREATEST_ID,
+    LEAST_ID,
+    MOST,
+    Id,
+    following_id,
+    parse_bound,
+    parse_id,
+    preceding_id,
+    spell_id,
+)
 from raftkv.kv.types.stream_groups import (
     Consumer,
     Pending,
@@ -53,7 +63,9 @@ class Summary(Read, frozen=True, array_like=True, gc=False, tag=216):
         group = group_of(keys, self.key, self.group)
         if not group.pending:
             return [0, None, None, NO_ARRAY]
-        ends = [next(pending(keys, group, LEAST_ID, GREATEST_ID, backwards=backwards))[0] for backwards in (False, True)]
+        ends = [
+            next(pending(keys, group, LEAST_ID, GREATEST_ID, backwards=backwards))[0] for backwards in (False, True)
+        ]
         owners: list[Reply] = [[each.name, b"%d" % each.pending] for each in all_consumers(keys, group) if each.pending]
         return [group.pending, *map(spell_id, ends), owners]
 
@@ -257,7 +269,20 @@ def _parse_claim(args: Sequence[bytes]) -> Command:
         at += 1
     idle_ms, delivered_ms, deliveries = (numbers.get(name) for name in (b"IDLE", b"TIME", b"RETRYCOUNT"))
     force, only_ids = (name in flags for name in (b"FORCE", b"JUSTID"))
-    return Claim(args[1], args[2], args[3], least_idle_ms, tuple(places), idle_ms, delivered_ms, deliveries, force, only_ids, last, "")
+    return Claim(
+        args[1],
+        args[2],
+        args[3],
+        least_idle_ms,
+        tuple(places),
+        idle_ms,
+        delivered_ms,
+        deliveries,
+        force,
+        only_ids,
+        last,
+        "",
+    )
 
 
 def _refused_claim(args: Sequence[bytes], refusal: str) -> Command:

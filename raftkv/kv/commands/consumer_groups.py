@@ -15,14 +15,37 @@ from typing import Annotated, ClassVar, Final
 from msgspec import Meta, Struct
 
 from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, integer, nameable
-from raftkv.kv.command import HELP, MAX_KEY_BYTES, MAX_REPLY_BYTES, NO_KEYS, Command, Kind, Spec, Write, machine_spec, subcommand
+from raftkv.kv.command import (
+    HELP,
+    MAX_KEY_BYTES,
+    MAX_REPLY_BYTES,
+    NO_KEYS,
+    Command,
+    Kind,
+    Spec,
+    Write,
+    machine_spec,
+    subcommand,
+)
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.local_specs import parse_unchanged
 from raftkv.kv.commands.streams import AFTER_WAITING, STEPS_PER_STREAM, Place, block_timeout, shown, shown_at
 from raftkv.kv.encoding import STREAM
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Named, Reply, fail, reply_bytes
-from raftkv.kv.types.stream import GREATEST_ID, LEAST_ID, Id, Stream, entries, find, following_id, open_stream, parse_id, save, spell_id
+from raftkv.kv.types.stream import (
+    GREATEST_ID,
+    LEAST_ID,
+    Id,
+    Stream,
+    entries,
+    find,
+    following_id,
+    open_stream,
+    parse_id,
+    save,
+    spell_id,
+)
 from raftkv.kv.types.stream_groups import (
     UNKNOWN,
     Consumer,
@@ -432,7 +455,9 @@ def _parse_read(args: Sequence[bytes]) -> Command:
     return fail(SYNTAX_ERROR)
 
 
-def _parse_streams(args: Sequence[bytes], member: tuple[bytes, bytes] | None, count: int, unacknowledged: bool) -> Share:
+def _parse_streams(
+    args: Sequence[bytes], member: tuple[bytes, bytes] | None, count: int, unacknowledged: bool
+) -> Share:
     """Keys, and as many IDs."""
     if len(args) % 2:
         fail("Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.")
@@ -485,8 +510,16 @@ SPECS: Final = (
                 "write denyoom",
                 keys=_KEY,
             ),
-            subcommand("CREATECONSUMER <key> <group> <consumer>", 5, "Create a consumer in a group", "write denyoom", keys=_KEY),
-            subcommand("DELCONSUMER <key> <group> <consumer>", 5, "Remove a consumer and what is pending for it", "write", keys=_KEY),
+            subcommand(
+                "CREATECONSUMER <key> <group> <consumer>", 5, "Create a consumer in a group", "write denyoom", keys=_KEY
+            ),
+            subcommand(
+                "DELCONSUMER <key> <group> <consumer>",
+                5,
+                "Remove a consumer and what is pending for it",
+                "write",
+                keys=_KEY,
+            ),
             subcommand("DESTROY <key> <group>", 4, "Remove a consumer group", "write", keys=_KEY),
             subcommand(
                 "SETID <key> <group> <id|$> [ENTRIESREAD <entries-read>]",
@@ -509,7 +542,9 @@ SPECS: Final = (
         differs=f"with BLOCK as `BLPOP`; gives at most {MOST_GIVEN:,} entries at once, fewer if they are long; COMMAND GETKEYS does not "
         "know its keys",
     ),
-    machine_spec("xack", -4, _parse_acknowledge, "Acknowledge entries, which are pending no longer", _GROUP, "write fast"),
+    machine_spec(
+        "xack", -4, _parse_acknowledge, "Acknowledge entries, which are pending no longer", _GROUP, "write fast"
+    ),
 )
 
 COMMANDS: Final = (

@@ -167,7 +167,11 @@ def _write_hash(changes: Changes, key: bytes, content: Content) -> None:
         return
     changes.budget.step(STEPS_PER_FIELD * sum(map(bool, content.due_ms)))
     times = [wall_ms and changes.to_log_time(wall_ms) for wall_ms in content.due_ms]
-    made = [field for field in zip(elements[::2], elements[1::2], times, strict=True) if not 0 < field[2] <= changes.clock_ms]
+    made = [
+        field
+        for field in zip(elements[::2], elements[1::2], times, strict=True)
+        if not 0 < field[2] <= changes.clock_ms
+    ]
     if not made:
         return
     SetFields(key, tuple(part for name, value, _ in made for part in (name, value)), counted=False).apply(changes)

@@ -145,7 +145,9 @@ def _parse_expire_at(name: str, unit_ms: int) -> Callable[[Sequence[bytes]], Com
     return parse
 
 
-def _spec(name: str, arity: int, parse: Callable[[Sequence[bytes]], Command], summary: str, flags: str, *tips: str) -> Spec:
+def _spec(
+    name: str, arity: int, parse: Callable[[Sequence[bytes]], Command], summary: str, flags: str, *tips: str
+) -> Spec:
     return machine_spec(name, arity, parse, summary, "generic", flags, tips=tips)
 
 
@@ -156,12 +158,41 @@ _AGAIN: Final = "nondeterministic_output"
 SPECS: Final = (
     _spec("expire", -3, _parse_expire("expire", 1000), "Set a key's time to live in seconds", _WRITE),
     _spec("pexpire", -3, _parse_expire("pexpire", 1), "Set a key's time to live in milliseconds", _WRITE),
-    _spec("expireat", -3, _parse_expire_at("expireat", 1000), "Set when a key expires, in seconds since the epoch", _WRITE),
-    _spec("pexpireat", -3, _parse_expire_at("pexpireat", 1), "Set when a key expires, in milliseconds since the epoch", _WRITE),
-    _spec("ttl", 2, lambda args: TimeToLive(args[1], False), "Get the time to live for a key in seconds", _READ, _AGAIN),
-    _spec("pttl", 2, lambda args: TimeToLive(args[1], True), "Get the time to live for a key in milliseconds", _READ, _AGAIN),
-    _spec("expiretime", 2, lambda args: ExpiryTime(args[1], False), "Get when a key expires, in seconds since the epoch", _READ),
-    _spec("pexpiretime", 2, lambda args: ExpiryTime(args[1], True), "Get when a key expires, in milliseconds since the epoch", _READ),
+    _spec(
+        "expireat", -3, _parse_expire_at("expireat", 1000), "Set when a key expires, in seconds since the epoch", _WRITE
+    ),
+    _spec(
+        "pexpireat",
+        -3,
+        _parse_expire_at("pexpireat", 1),
+        "Set when a key expires, in milliseconds since the epoch",
+        _WRITE,
+    ),
+    _spec(
+        "ttl", 2, lambda args: TimeToLive(args[1], False), "Get the time to live for a key in seconds", _READ, _AGAIN
+    ),
+    _spec(
+        "pttl",
+        2,
+        lambda args: TimeToLive(args[1], True),
+        "Get the time to live for a key in milliseconds",
+        _READ,
+        _AGAIN,
+    ),
+    _spec(
+        "expiretime",
+        2,
+        lambda args: ExpiryTime(args[1], False),
+        "Get when a key expires, in seconds since the epoch",
+        _READ,
+    ),
+    _spec(
+        "pexpiretime",
+        2,
+        lambda args: ExpiryTime(args[1], True),
+        "Get when a key expires, in milliseconds since the epoch",
+        _READ,
+    ),
     _spec("persist", 2, lambda args: Persist(args[1]), "Let a key live for ever", _WRITE),
 )
 

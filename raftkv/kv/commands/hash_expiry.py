@@ -130,7 +130,9 @@ def _present(keys: Keyspace, collection: Collection, fields: Sequence[bytes]) ->
     return there
 
 
-def _fields(args: Sequence[bytes], at: int, not_counted: str = "Number of fields must be a positive integer") -> tuple[bytes, ...]:
+def _fields(
+    args: Sequence[bytes], at: int, not_counted: str = "Number of fields must be a positive integer"
+) -> tuple[bytes, ...]:
     """The fields that ``FIELDS count field …`` names, which begins at `at` and ends with the request. `not_counted` is what is said of a
     count that is none."""
     if len(args) < at + 3 or args[at].upper() != b"FIELDS":
@@ -145,7 +147,11 @@ def _fields(args: Sequence[bytes], at: int, not_counted: str = "Number of fields
 
 def _not_too_many(fields: tuple[bytes, ...]) -> tuple[bytes, ...]:
     """`fields`, which a write changes: it would be refused when it had done most of its work if there were too many."""
-    return fields if len(fields) <= MOST_FIELDS else fail(f"one command changes when at most {MOST_FIELDS} fields expire; send several")
+    return (
+        fields
+        if len(fields) <= MOST_FIELDS
+        else fail(f"one command changes when at most {MOST_FIELDS} fields expire; send several")
+    )
 
 
 def _parse_expire(name: str, unit_ms: int, *, from_now: bool) -> Callable[[Sequence[bytes]], Command]:
@@ -168,7 +174,15 @@ def _parse_times(*, from_now: bool, milliseconds: bool) -> Callable[[Sequence[by
 
 
 def _writes(name: str, unit_ms: int, summary: str, *, from_now: bool) -> Spec:
-    return machine_spec(name, -6, _parse_expire(name, unit_ms, from_now=from_now), summary, "hash", "write denyoom fast", differs=_BOUNDED)
+    return machine_spec(
+        name,
+        -6,
+        _parse_expire(name, unit_ms, from_now=from_now),
+        summary,
+        "hash",
+        "write denyoom fast",
+        differs=_BOUNDED,
+    )
 
 
 def _reads(name: str, summary: str, *, from_now: bool, milliseconds: bool) -> Spec:
@@ -188,7 +202,9 @@ SPECS: Final = (
     _reads("httl", "Get the time to live of fields in seconds", from_now=True, milliseconds=False),
     _reads("hpttl", "Get the time to live of fields in milliseconds", from_now=True, milliseconds=True),
     _reads("hexpiretime", "Get when fields expire, in seconds since the epoch", from_now=False, milliseconds=False),
-    _reads("hpexpiretime", "Get when fields expire, in milliseconds since the epoch", from_now=False, milliseconds=True),
+    _reads(
+        "hpexpiretime", "Get when fields expire, in milliseconds since the epoch", from_now=False, milliseconds=True
+    ),
     machine_spec(
         "hpersist",
         -5,

@@ -19,7 +19,17 @@ from msgspec import Struct
 
 from raftkv.errors import InvariantBroken
 from raftkv.kv.command import MAX_KEY_BYTES, Command, Read, Spec, Write
-from raftkv.kv.commands import expiry, generic, hashes, lists, sets, sorted_set_ranges, sorted_sets, string_counters, strings
+from raftkv.kv.commands import (
+    expiry,
+    generic,
+    hashes,
+    lists,
+    sets,
+    sorted_set_ranges,
+    sorted_sets,
+    string_counters,
+    strings,
+)
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import CommandError, Pairs, Reply, fail, reply_bytes
 
@@ -61,7 +71,12 @@ class RunScript(Write, frozen=True, array_like=True, gc=False, tag=183):
     def loops(self) -> bool:
         """Whether the script uses its arguments again for each element that it finds."""
         program = PROGRAMS.get(self.script)
-        return program is not None and program.run in (_promote, _release_and_promote, _release_stale_and_promote, _sweep_bindings)
+        return program is not None and program.run in (
+            _promote,
+            _release_and_promote,
+            _release_stale_and_promote,
+            _sweep_bindings,
+        )
 
     def apply(self, changes: Changes) -> Reply:
         program = PROGRAMS.get(self.script)
@@ -334,7 +349,9 @@ def _refresh_binding(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[by
 
 def _sweep_bindings(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
     table, permanent, most = arguments
-    overdue = calls.call(4, "zrangebyscore", keys[0], b"-inf", b"%d" % calls.clock_ms, b"LIMIT", b"0", _spelled(_number(most)))
+    overdue = calls.call(
+        4, "zrangebyscore", keys[0], b"-inf", b"%d" % calls.clock_ms, b"LIMIT", b"0", _spelled(_number(most))
+    )
     exchanges = [each for each in overdue if isinstance(each, bytes)] if isinstance(overdue, list) else []
     for exchange in exchanges:
         if calls.call(7, "exists", permanent + exchange) == 0:
@@ -457,10 +474,20 @@ _MOST_ENTRIES: Final = 5000
 def _look_at_sliding_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
     before, now = keys
     width_ms = _number(arguments[0]) * 1000
-    counts = [calls.call(2, "get", before), calls.call(3, "pttl", before), calls.call(4, "get", now), calls.call(5, "pttl", now)]
+    counts = [
+        calls.call(2, "get", before),
+        calls.call(3, "pttl", before),
+        calls.call(4, "get", now),
+        calls.call(5, "pttl", now),
+    ]
     if not _shift_window(calls, keys, width_ms, calls.count(5, "pttl", now), 9):
         return counts
-    return [calls.call(11, "get", before), calls.call(12, "pttl", before), calls.call(13, "get", now), calls.call(14, "pttl", now)]
+    return [
+        calls.call(11, "get", before),
+        calls.call(12, "pttl", before),
+        calls.call(13, "get", now),
+        calls.call(14, "pttl", now),
+    ]
 
 
 def _enter_sliding_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
@@ -474,7 +501,9 @@ def _enter_sliding_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tup
     count_before = _moment(calls.text(19, "get", before)) or 0.0
     left_ms = max(calls.count(20, "pttl", before), 0)
     count = _moment(calls.text(21, "get", now)) or 0.0
-    weighted = count_before * left_ms / width_ms  # which is beyond any number for what another program has written there
+    weighted = (
+        count_before * left_ms / width_ms
+    )  # which is beyond any number for what another program has written there
     if (math.floor(weighted) if math.isfinite(weighted) else weighted) + count + amount > most:
         return None
     if calls.call(38, "exists", now) == 1:

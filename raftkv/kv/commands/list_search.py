@@ -134,7 +134,9 @@ def _parse_find(args: Sequence[bytes]) -> Command:
     return ListFind(args[1], args[2], rank, count, most)
 
 
-_BOUNDED: Final = f"at most {MOST_STEPS} elements are searched, and {MOST_STEPS // MOVE_STEPS} moved; fewer if they are long"
+_BOUNDED: Final = (
+    f"at most {MOST_STEPS} elements are searched, and {MOST_STEPS // MOVE_STEPS} moved; fewer if they are long"
+)
 
 SPECS: Final = (
     machine_spec(

@@ -241,16 +241,46 @@ def parse_pop_first(args: Sequence[bytes]) -> ListPopFirst:
 _TWO_KEYS: Final = (1, 2, 1)
 
 SPECS: Final = (
-    machine_spec("lpush", -3, _parse_push(True), "Prepend one or multiple elements to a list", "list", "write denyoom fast"),
-    machine_spec("rpush", -3, _parse_push(False), "Append one or multiple elements to a list", "list", "write denyoom fast"),
     machine_spec(
-        "lpushx", -3, _parse_push(True, True), "Prepend an element to a list, only if the list exists", "list", "write denyoom fast"
+        "lpush", -3, _parse_push(True), "Prepend one or multiple elements to a list", "list", "write denyoom fast"
     ),
     machine_spec(
-        "rpushx", -3, _parse_push(False, True), "Append an element to a list, only if the list exists", "list", "write denyoom fast"
+        "rpush", -3, _parse_push(False), "Append one or multiple elements to a list", "list", "write denyoom fast"
     ),
-    machine_spec("lpop", -2, _parse_pop(True), "Remove and get the first elements in a list", "list", "write fast", differs=_BOUNDED),
-    machine_spec("rpop", -2, _parse_pop(False), "Remove and get the last elements in a list", "list", "write fast", differs=_BOUNDED),
+    machine_spec(
+        "lpushx",
+        -3,
+        _parse_push(True, True),
+        "Prepend an element to a list, only if the list exists",
+        "list",
+        "write denyoom fast",
+    ),
+    machine_spec(
+        "rpushx",
+        -3,
+        _parse_push(False, True),
+        "Append an element to a list, only if the list exists",
+        "list",
+        "write denyoom fast",
+    ),
+    machine_spec(
+        "lpop",
+        -2,
+        _parse_pop(True),
+        "Remove and get the first elements in a list",
+        "list",
+        "write fast",
+        differs=_BOUNDED,
+    ),
+    machine_spec(
+        "rpop",
+        -2,
+        _parse_pop(False),
+        "Remove and get the last elements in a list",
+        "list",
+        "write fast",
+        differs=_BOUNDED,
+    ),
     machine_spec(
         "lmpop",
         -4,

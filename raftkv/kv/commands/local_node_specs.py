@@ -22,7 +22,13 @@ _ACL: Final = (
 
 _CLUSTER: Final = (
     subcommand("COUNTKEYSINSLOT <slot>", 3, "Count the keys of a slot, which is not possible", "stale"),
-    subcommand("GETKEYSINSLOT <slot> <count>", 4, "Return keys of a slot, which is not possible", "stale", tips=NONDETERMINISTIC),
+    subcommand(
+        "GETKEYSINSLOT <slot> <count>",
+        4,
+        "Return keys of a slot, which is not possible",
+        "stale",
+        tips=NONDETERMINISTIC,
+    ),
     subcommand("INFO", 2, "Describe the cluster", "stale", tips=NONDETERMINISTIC),
     subcommand("KEYSLOT <key>", 3, "Return the slot of a key", "stale"),
     subcommand("MYID", 2, "Return the id of this node", "stale"),
@@ -30,7 +36,13 @@ _CLUSTER: Final = (
     subcommand("REPLICAS <node-id>", 3, "Describe the replicas of a node", "admin stale", tips=NONDETERMINISTIC),
     subcommand("SHARDS", 2, "Return the slots and the nodes that have them", "stale", tips=NONDETERMINISTIC),
     subcommand("SLAVES <node-id>", 3, "Describe the replicas of a node", "admin stale", tips=NONDETERMINISTIC),
-    subcommand("SLOTS", 2, "Return the slots and the nodes that have them, as older clients expect it", "stale", tips=NONDETERMINISTIC),
+    subcommand(
+        "SLOTS",
+        2,
+        "Return the slots and the nodes that have them, as older clients expect it",
+        "stale",
+        tips=NONDETERMINISTIC,
+    ),
 )
 
 _COMMAND: Final = (
@@ -39,7 +51,11 @@ _COMMAND: Final = (
     subcommand("GETKEYS <command> [<argument> ...]", -4, "Return the keys in a command", _FLAGS),
     subcommand("INFO [<name> ...]", -2, "Describe commands", _FLAGS, tips=("nondeterministic_output_order",)),
     subcommand(
-        "LIST [FILTERBY <MODULE|ACLCAT|PATTERN> <value>]", -2, "List the names of commands", _FLAGS, tips=("nondeterministic_output_order",)
+        "LIST [FILTERBY <MODULE|ACLCAT|PATTERN> <value>]",
+        -2,
+        "List the names of commands",
+        _FLAGS,
+        tips=("nondeterministic_output_order",),
     ),
 )
 
@@ -62,7 +78,9 @@ _LATENCY: Final = (
     subcommand("RESET [<event> ...]", -2, "Forget the events", _ADMIN, tips=_AT_ALL_NODES),
 )
 
-_MODULE: Final = (subcommand("LIST", 2, "Tell of the modules: none", "admin noscript", tips=("nondeterministic_output_order",)),)
+_MODULE: Final = (
+    subcommand("LIST", 2, "Tell of the modules: none", "admin noscript", tips=("nondeterministic_output_order",)),
+)
 
 _SLOWLOG: Final = (
     subcommand(
@@ -86,14 +104,22 @@ _REPLICA: Final = "Refused, as by a node of a Redis cluster."
 _SAVES: Final = "Answers an error: every acknowledged write is on disk already, and nothing would be started."
 
 
-def _container(name: str, summary: str, subcommands: tuple[Subcommand, ...], group: str = "server", differs: str = "") -> Spec:
+def _container(
+    name: str, summary: str, subcommands: tuple[Subcommand, ...], group: str = "server", differs: str = ""
+) -> Spec:
     return node_spec(name, -2, summary, "", group, differs=differs, subcommands=subcommands)
 
 
 SPECS: Final = (
-    _container("acl", "A container for commands on users", _ACL, differs="There is one user, `default`, who may do everything."),
-    node_spec("bgrewriteaof", 1, "Rewrite the append-only file", "admin noscript no_async_loading", "server", differs=_SAVES),
-    node_spec("bgsave", -1, "Save the state in the background", "admin noscript no_async_loading", "server", differs=_SAVES),
+    _container(
+        "acl", "A container for commands on users", _ACL, differs="There is one user, `default`, who may do everything."
+    ),
+    node_spec(
+        "bgrewriteaof", 1, "Rewrite the append-only file", "admin noscript no_async_loading", "server", differs=_SAVES
+    ),
+    node_spec(
+        "bgsave", -1, "Save the state in the background", "admin noscript no_async_loading", "server", differs=_SAVES
+    ),
     _container(
         "cluster",
         "A container for commands on the cluster",
@@ -141,15 +167,43 @@ SPECS: Final = (
         "queued. The keys in `keyspace` are counted when somebody asks and the last count is old, which is at most 20 times as long as "
         "counting takes, and some milliseconds; a count that takes more than 0.1 s is told the next time.",
     ),
-    node_spec("lastsave", 1, "Tell when the state was saved last", "loading stale fast", "server", tips=NONDETERMINISTIC, differs=_SAVES),
+    node_spec(
+        "lastsave",
+        1,
+        "Tell when the state was saved last",
+        "loading stale fast",
+        "server",
+        tips=NONDETERMINISTIC,
+        differs=_SAVES,
+    ),
     _container("latency", "A container for commands on latency", _LATENCY, differs="Latency is not recorded."),
-    node_spec("raftkv.status", 1, "Describe the cluster as this node sees it, in JSON", "loading stale", "server", tips=NONDETERMINISTIC),
+    node_spec(
+        "raftkv.status",
+        1,
+        "Describe the cluster as this node sees it, in JSON",
+        "loading stale",
+        "server",
+        tips=NONDETERMINISTIC,
+    ),
     node_spec("raftkv.ack", -1, "Say how many nodes must have a write before it is acknowledged", _FAST, "connection"),
-    node_spec("raftkv.index", 1, "Tell up to which entry the log holds what this connection has written and read", _FAST, "connection"),
+    node_spec(
+        "raftkv.index",
+        1,
+        "Tell up to which entry the log holds what this connection has written and read",
+        _FAST,
+        "connection",
+    ),
     node_spec("raftkv.read", -1, "Say how new the state must be that this connection reads", _FAST, "connection"),
     node_spec("raftkv.change", -4, "Change the members of the cluster", "admin noscript", "server"),
     node_spec("raftkv.transfer", -1, "Hand the leadership to another node", "admin noscript", "server"),
-    node_spec("replicaof", 3, "Make the node a replica of another", "admin noscript no_async_loading stale", "server", differs=_REPLICA),
+    node_spec(
+        "replicaof",
+        3,
+        "Make the node a replica of another",
+        "admin noscript no_async_loading stale",
+        "server",
+        differs=_REPLICA,
+    ),
     node_spec("role", 1, "Return the role of the node", "noscript loading stale fast", "server"),
     node_spec("save", 1, "Save the state", "admin noscript no_async_loading no_multi", "server", differs=_SAVES),
     node_spec(
@@ -160,9 +214,20 @@ SPECS: Final = (
         "server",
         differs="Refused: a node is stopped by a signal to its process.",
     ),
-    node_spec("slaveof", 3, "Make the node a replica of another", "admin noscript no_async_loading stale", "server", differs=_REPLICA),
-    _container("slowlog", "A container for commands on slow commands", _SLOWLOG, differs="Slow commands are not recorded."),
-    _container("module", "A container for commands on modules", _MODULE, differs="There are no modules: LIST tells of none."),
+    node_spec(
+        "slaveof",
+        3,
+        "Make the node a replica of another",
+        "admin noscript no_async_loading stale",
+        "server",
+        differs=_REPLICA,
+    ),
+    _container(
+        "slowlog", "A container for commands on slow commands", _SLOWLOG, differs="Slow commands are not recorded."
+    ),
+    _container(
+        "module", "A container for commands on modules", _MODULE, differs="There are no modules: LIST tells of none."
+    ),
     node_spec(
         "monitor",
         1,

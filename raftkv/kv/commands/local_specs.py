@@ -59,8 +59,12 @@ _CLIENT: Final = (
     subcommand("GETREDIR", 2, "Return the connection that messages of tracking go to: none", _FLAGS),
     subcommand("ID", 2, "Return the number of this connection", _FLAGS),
     subcommand("INFO", 2, "Describe this connection", _FLAGS, tips=NONDETERMINISTIC),
-    subcommand("KILL <ip:port> | [ID <id>] [TYPE <type>] [ADDR <ip:port>] ...", -3, "Disconnect clients of this node", _ADMIN),
-    subcommand("LIST [TYPE <type> | ID <id> ...]", -2, "Describe the connections of this node", _ADMIN, tips=NONDETERMINISTIC),
+    subcommand(
+        "KILL <ip:port> | [ID <id>] [TYPE <type>] [ADDR <ip:port>] ...", -3, "Disconnect clients of this node", _ADMIN
+    ),
+    subcommand(
+        "LIST [TYPE <type> | ID <id> ...]", -2, "Describe the connections of this node", _ADMIN, tips=NONDETERMINISTIC
+    ),
     subcommand("NO-EVICT <ON|OFF>", 3, "Keep this connection when memory is short, as all are kept", _ADMIN),
     subcommand("NO-TOUCH <ON|OFF>", 3, "Leave no trace of use on keys, as none is left", _FLAGS),
     subcommand("REPLY <ON|OFF|SKIP>", 3, "Say whether replies are wanted", _FLAGS),
@@ -77,20 +81,30 @@ _AT_ONE: Final = ("request_policy:all_shards", "response_policy:one_succeeded")
 _OF_ALL: Final = ("request_policy:all_shards", "response_policy:agg_logical_and")
 
 _FUNCTION: Final = (
-    subcommand("DELETE <library>", 3, "Delete a library, of which there is none", "write noscript", tips=_AT_ALL_SHARDS),
+    subcommand(
+        "DELETE <library>", 3, "Delete a library, of which there is none", "write noscript", tips=_AT_ALL_SHARDS
+    ),
     subcommand("FLUSH [ASYNC|SYNC]", -2, "Delete all libraries: there is none", "write noscript", tips=_AT_ALL_SHARDS),
     subcommand("KILL", 2, "Kill the function that is being run: there is none", "noscript allow_busy", tips=_AT_ONE),
     subcommand(
-        "LIST [LIBRARYNAME <pattern>] [WITHCODE]", -2, "Tell of the libraries: none", "noscript", tips=("nondeterministic_output_order",)
+        "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
+        -2,
+        "Tell of the libraries: none",
+        "noscript",
+        tips=("nondeterministic_output_order",),
     ),
-    subcommand("LOAD [REPLACE] <code>", -3, "Load a library, which is refused", "write denyoom noscript", tips=_AT_ALL_SHARDS),
+    subcommand(
+        "LOAD [REPLACE] <code>", -3, "Load a library, which is refused", "write denyoom noscript", tips=_AT_ALL_SHARDS
+    ),
 )
 
 _PUBSUB_COMMANDS: Final = (
     subcommand("CHANNELS [<pattern>]", -2, "Return the channels that somebody listens to", "pubsub loading stale"),
     subcommand("NUMPAT", 2, "Count the patterns that somebody listens to", "pubsub loading stale"),
     subcommand("NUMSUB [<channel> ...]", -2, "Count who listens to channels", "pubsub loading stale"),
-    subcommand("SHARDCHANNELS [<pattern>]", -2, "Return the shard channels that somebody listens to", "pubsub loading stale"),
+    subcommand(
+        "SHARDCHANNELS [<pattern>]", -2, "Return the shard channels that somebody listens to", "pubsub loading stale"
+    ),
     subcommand("SHARDNUMSUB [<channel> ...]", -2, "Count who listens to shard channels", "pubsub loading stale"),
 )
 
@@ -149,7 +163,9 @@ SPECS: Final = (
     ),
     node_spec("punsubscribe", -1, "Listen no longer to the channels that match patterns", _PUBSUB, "pubsub"),
     node_spec("quit", -1, "Close the connection", "noscript loading stale fast no_auth allow_busy"),
-    node_spec("readonly", 1, "Let this connection read the local, possibly stale state", "loading stale fast", "cluster"),
+    node_spec(
+        "readonly", 1, "Let this connection read the local, possibly stale state", "loading stale fast", "cluster"
+    ),
     node_spec("readwrite", 1, "Let this connection read the newest state again", "loading stale fast", "cluster"),
     node_spec("reset", 1, "Set the connection back to how it began", "noscript loading stale fast no_auth allow_busy"),
     node_spec(
@@ -162,7 +178,15 @@ SPECS: Final = (
         subcommands=_SCRIPT,
     ),
     node_spec("select", 2, "Change the selected database", "loading stale fast", differs="There is one database, 0."),
-    node_spec("spublish", 3, "Send a message to those who listen to a shard channel", _PUBLISH, "pubsub", keys=(1, 1, 1), differs=_HERE),
+    node_spec(
+        "spublish",
+        3,
+        "Send a message to those who listen to a shard channel",
+        _PUBLISH,
+        "pubsub",
+        keys=(1, 1, 1),
+        differs=_HERE,
+    ),
     node_spec("ssubscribe", -2, "Listen to shard channels", _PUBSUB, "pubsub", keys=(1, -1, 1)),
     node_spec("subscribe", -2, "Listen to channels", _PUBSUB, "pubsub"),
     node_spec("sunsubscribe", -1, "Listen no longer to shard channels", _PUBSUB, "pubsub", keys=(1, -1, 1)),

@@ -34,7 +34,13 @@ _NO_FREQUENCY: Final = (
 )
 _ENDLESS: Final = 2**31 - 1
 
-_ENCODINGS: Final = {HASH: b"hashtable", LIST: b"quicklist", SET: b"hashtable", SORTED_SET: b"skiplist", STREAM: b"stream"}
+_ENCODINGS: Final = {
+    HASH: b"hashtable",
+    LIST: b"quicklist",
+    SET: b"hashtable",
+    SORTED_SET: b"skiplist",
+    STREAM: b"stream",
+}
 
 
 class Question(enum.IntEnum):
@@ -135,7 +141,13 @@ SPECS: Final = (
         group="server",
         differs="There is USAGE alone, and it tells the bytes of the rows of a key in the store, before compression.",
         subcommands=(
-            subcommand("USAGE <key> [SAMPLES <count>]", -3, "Tell about how many bytes a key and its value take", "readonly", keys=_KEY),
+            subcommand(
+                "USAGE <key> [SAMPLES <count>]",
+                -3,
+                "Tell about how many bytes a key and its value take",
+                "readonly",
+                keys=_KEY,
+            ),
             HELP,
         ),
     ),
@@ -149,10 +161,28 @@ SPECS: Final = (
         differs="ENCODING tells what Redis would use for a value written in one piece, and for a collection of any size what it uses for "
         "large ones. IDLETIME is refused: idle times are not kept.",
         subcommands=(
-            subcommand("ENCODING <key>", 3, "Return how the value is kept", "readonly", keys=_KEY, tips=NONDETERMINISTIC),
-            subcommand("FREQ <key>", 3, "Return how often the key is used", "readonly", keys=_KEY, tips=NONDETERMINISTIC),
-            subcommand("IDLETIME <key>", 3, "Return how long the key was not used", "readonly", keys=_KEY, tips=NONDETERMINISTIC),
-            subcommand("REFCOUNT <key>", 3, "Return how many references the value has", "readonly", keys=_KEY, tips=NONDETERMINISTIC),
+            subcommand(
+                "ENCODING <key>", 3, "Return how the value is kept", "readonly", keys=_KEY, tips=NONDETERMINISTIC
+            ),
+            subcommand(
+                "FREQ <key>", 3, "Return how often the key is used", "readonly", keys=_KEY, tips=NONDETERMINISTIC
+            ),
+            subcommand(
+                "IDLETIME <key>",
+                3,
+                "Return how long the key was not used",
+                "readonly",
+                keys=_KEY,
+                tips=NONDETERMINISTIC,
+            ),
+            subcommand(
+                "REFCOUNT <key>",
+                3,
+                "Return how many references the value has",
+                "readonly",
+                keys=_KEY,
+                tips=NONDETERMINISTIC,
+            ),
             HELP,
         ),
     ),

@@ -63,7 +63,11 @@ def _call(script: str, args: Sequence[bytes], count: int) -> Command:
     if any(len(key) > MAX_KEY_BYTES for key in keys):
         fail(f"key is longer than {MAX_KEY_BYTES} bytes")
     of_lock = lock_scripts.SCRIPTS.get(script)
-    return known_scripts.PROGRAMS[script].command(script, keys, arguments) if of_lock is None else of_lock(script, keys, arguments)
+    return (
+        known_scripts.PROGRAMS[script].command(script, keys, arguments)
+        if of_lock is None
+        else of_lock(script, keys, arguments)
+    )
 
 
 def _spec(name: str, parse: Callable[[Sequence[bytes]], Command], summary: str) -> Spec:

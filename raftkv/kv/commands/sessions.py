@@ -99,7 +99,9 @@ class Once(OfSession, frozen=True, array_like=True, gc=False, tag=191):
         if missing != 1:
             return GAP
         [reply] = sessions.kept(self.session, self.sequence, 1)
-        if isinstance(reply, Failure) and reply.code == FORGOTTEN.code:  # its text depends on the version that stored it
+        if (
+            isinstance(reply, Failure) and reply.code == FORGOTTEN.code
+        ):  # its text depends on the version that stored it
             return REPLY_LOST
         return ENDED if self.leaves_free(reply) else reply
 
@@ -138,7 +140,11 @@ def specs(
             if args[4].lower() == b"raftkv.once":  # before parsing it, which would recurse to any depth
                 fail("RAFTKV.ONCE is for commands that write")
             command = parse(args[4:], draw)
-            if command.kind is not Kind.WRITE or isinstance(command, OfSession) or (isinstance(command, Blocking) and command.shares):
+            if (
+                command.kind is not Kind.WRITE
+                or isinstance(command, OfSession)
+                or (isinstance(command, Blocking) and command.shares)
+            ):
                 fail("RAFTKV.ONCE is for commands that write")
         except CommandError as error:
             return Once(session, sequence, floor, b"", _as_text(error.failure))

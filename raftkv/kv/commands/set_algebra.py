@@ -89,7 +89,9 @@ def _all_combined(keys: Keyspace, operation: int, names: Sequence[bytes]) -> Ite
     """What `_combined` finds of the sets at `names`, for who wants all of it."""
     sets = _sets(keys, names)
     counts = [0 if each is None else each.count for each in sets]
-    keys.expect(sum(counts) + _charge(sets) if operation == _UNION else min(counts) if operation == _INTERSECTION else counts[0])
+    keys.expect(
+        sum(counts) + _charge(sets) if operation == _UNION else min(counts) if operation == _INTERSECTION else counts[0]
+    )
     return _combined(keys, operation, sets)
 
 
@@ -185,12 +187,24 @@ _ANY_ORDER: Final = ("nondeterministic_output_order",)
 _BOUNDED: Final = f"visits and stores at most {ELEMENTS_PER_COMMAND:,} members; each of many sets of a union counts as {VISITS_PER_SET}"
 
 SPECS: Final = (
-    machine_spec("smembers", 2, _parse_combine(_INTERSECTION), "Get all members of a set", "set", "readonly", tips=_ANY_ORDER),
-    machine_spec("sinter", -2, _parse_combine(_INTERSECTION), "Intersect sets", "set", "readonly", keys=_EACH, tips=_ANY_ORDER),
-    machine_spec("sunion", -2, _parse_combine(_UNION), "Unite sets", "set", "readonly", keys=_EACH, tips=_ANY_ORDER),
-    machine_spec("sdiff", -2, _parse_combine(_DIFFERENCE), "Subtract sets", "set", "readonly", keys=_EACH, tips=_ANY_ORDER),
     machine_spec(
-        "sintercard", -3, _parse_sintercard, "Count the members of an intersection", "set", "readonly movablekeys", keys=NO_KEYS,
+        "smembers", 2, _parse_combine(_INTERSECTION), "Get all members of a set", "set", "readonly", tips=_ANY_ORDER
+    ),
+    machine_spec(
+        "sinter", -2, _parse_combine(_INTERSECTION), "Intersect sets", "set", "readonly", keys=_EACH, tips=_ANY_ORDER
+    ),
+    machine_spec("sunion", -2, _parse_combine(_UNION), "Unite sets", "set", "readonly", keys=_EACH, tips=_ANY_ORDER),
+    machine_spec(
+        "sdiff", -2, _parse_combine(_DIFFERENCE), "Subtract sets", "set", "readonly", keys=_EACH, tips=_ANY_ORDER
+    ),
+    machine_spec(
+        "sintercard",
+        -3,
+        _parse_sintercard,
+        "Count the members of an intersection",
+        "set",
+        "readonly movablekeys",
+        keys=NO_KEYS,
         counted_keys=1,
     ),
     *(

@@ -101,7 +101,9 @@ def find_sources(keys: Keyspace, names: Sequence[bytes], weights: Sequence[float
         value = keys.value(name)
         if value is not None and value.type not in (SET, SORTED_SET):
             fail(WRONG_TYPE, "WRONGTYPE")
-        sources.append(_Source(None if value is None else decode_collection(name, value), weights[number] if weights else 1.0))
+        sources.append(
+            _Source(None if value is None else decode_collection(name, value), weights[number] if weights else 1.0)
+        )
     return sources
 
 
@@ -249,7 +251,9 @@ def _parse_keys(name: str, args: Sequence[bytes], count_at: int) -> tuple[tuple[
     return tuple(args[count_at + 1 : behind]), args[behind:]
 
 
-def _parse_options(args: Sequence[bytes], keys: int, operation: int, is_stored: bool) -> tuple[tuple[float, ...], int, bool]:
+def _parse_options(
+    args: Sequence[bytes], keys: int, operation: int, is_stored: bool
+) -> tuple[tuple[float, ...], int, bool]:
     weights: tuple[float, ...] = ()
     aggregate = _SUM
     with_scores = False
@@ -258,7 +262,9 @@ def _parse_options(args: Sequence[bytes], keys: int, operation: int, is_stored: 
         option = args[position].upper()
         left = len(args) - position - 1
         if option == b"WEIGHTS" and operation != DIFFERENCE and left >= keys:
-            weights = tuple(score(data, "weight value is not a float") for data in args[position + 1 : position + 1 + keys])
+            weights = tuple(
+                score(data, "weight value is not a float") for data in args[position + 1 : position + 1 + keys]
+            )
             position += keys
         elif option == b"AGGREGATE" and operation != DIFFERENCE and left:
             name = args[position + 1].upper()
@@ -309,7 +315,14 @@ SPECS: Final = (
         )
     ),
     machine_spec(
-        "zintercard", -3, _parse_zintercard, "Count the members of all of several sorted sets", GROUP, _READS, keys=NO_KEYS, counted_keys=1
+        "zintercard",
+        -3,
+        _parse_zintercard,
+        "Count the members of all of several sorted sets",
+        GROUP,
+        _READS,
+        keys=NO_KEYS,
+        counted_keys=1,
     ),
 )
 

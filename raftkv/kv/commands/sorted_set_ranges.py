@@ -125,7 +125,9 @@ def _parse_range(args: Sequence[bytes], by: bytes | None, backwards: bool | None
         fail("syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
     if with_scores and chosen == b"BYLEX":
         fail("syntax error, WITHSCORES not supported in combination with BYLEX")
-    return GetRange(args[1], _span(args[2], args[3], chosen, bool(is_backwards)), bool(is_backwards), with_scores, offset, limit)
+    return GetRange(
+        args[1], _span(args[2], args[3], chosen, bool(is_backwards)), bool(is_backwards), with_scores, offset, limit
+    )
 
 
 def _span(first: bytes, second: bytes, by: bytes | None, backwards: bool) -> Span:

@@ -43,7 +43,14 @@ _LESS: Final = 8
 _COUNT_CHANGED: Final = 16
 _INCREMENT: Final = 32
 
-_OPTIONS: Final = {b"NX": _NEW, b"XX": _KNOWN, b"GT": _GREATER, b"LT": _LESS, b"CH": _COUNT_CHANGED, b"INCR": _INCREMENT}
+_OPTIONS: Final = {
+    b"NX": _NEW,
+    b"XX": _KNOWN,
+    b"GT": _GREATER,
+    b"LT": _LESS,
+    b"CH": _COUNT_CHANGED,
+    b"INCR": _INCREMENT,
+}
 
 _Count = Annotated[int, Meta(ge=INT64_MIN, le=INT64_MAX)]
 

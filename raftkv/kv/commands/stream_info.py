@@ -18,7 +18,17 @@ from raftkv.kv.commands.streams import shown
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import CommandError, Reply, fail
 from raftkv.kv.types.stream import GREATEST_ID, LEAST_ID, Stream, entries, find, spell_id
-from raftkv.kv.types.stream_groups import UNKNOWN, Consumer, Group, all_consumers, all_groups, find_group, lag, owned, pending
+from raftkv.kv.types.stream_groups import (
+    UNKNOWN,
+    Consumer,
+    Group,
+    all_consumers,
+    all_groups,
+    find_group,
+    lag,
+    owned,
+    pending,
+)
 
 _DEFAULT_COUNT: Final = 10
 _ENTRIES_PER_NODE: Final = 100
@@ -86,7 +96,9 @@ class DescribeConsumers(Read, frozen=True, array_like=True, gc=False, tag=222):
     def read(self, keys: Keyspace) -> Reply:
         group = find_group(keys, _stream(keys, self.key), self.group)
         if group is None:
-            return fail(f"No such consumer group '{nameable(self.group)}' for key name '{nameable(self.key)}'", "NOGROUP")
+            return fail(
+                f"No such consumer group '{nameable(self.group)}' for key name '{nameable(self.key)}'", "NOGROUP"
+            )
         return [
             {b"name": each.name, b"pending": each.pending, b"idle": max(keys.now_ms - each.seen_ms, 0)}
             for each in all_consumers(keys, group)
@@ -177,9 +189,22 @@ SPECS: Final = (
         group="stream",
         differs="radix-tree-keys and radix-tree-nodes are those of a stream that was written in one piece",
         subcommands=(
-            subcommand("CONSUMERS <key> <group>", 4, "Tell of the consumers of a group", "readonly", keys=_KEY, tips=NONDETERMINISTIC),
+            subcommand(
+                "CONSUMERS <key> <group>",
+                4,
+                "Tell of the consumers of a group",
+                "readonly",
+                keys=_KEY,
+                tips=NONDETERMINISTIC,
+            ),
             subcommand("GROUPS <key>", 3, "Tell of the consumer groups of a stream", "readonly", keys=_KEY),
-            subcommand("STREAM <key> [FULL [COUNT <count>]]", -3, "Tell of a stream; with FULL, also what is in it", "readonly", keys=_KEY),
+            subcommand(
+                "STREAM <key> [FULL [COUNT <count>]]",
+                -3,
+                "Tell of a stream; with FULL, also what is in it",
+                "readonly",
+                keys=_KEY,
+            ),
             HELP,
         ),
     ),

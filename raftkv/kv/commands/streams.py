@@ -87,7 +87,11 @@ def _id_time_ms(changes: Changes, last_ms: int) -> int:
     up, and `Machine.now` would stand still with it. Such a stream keeps following the log's clock, which ran ahead too.
     """
     wall_ms = changes.to_wall_time(changes.clock_ms)
-    return changes.clock_ms if last_ms - wall_ms > max(_FAR_AHEAD_MS, changes.clock_ms - last_ms) and changes.offset_ms < 0 else wall_ms
+    return (
+        changes.clock_ms
+        if last_ms - wall_ms > max(_FAR_AHEAD_MS, changes.clock_ms - last_ms) and changes.offset_ms < 0
+        else wall_ms
+    )
 
 
 class Append(Write, frozen=True, array_like=True, gc=False, tag=200):
@@ -518,7 +522,9 @@ SPECS: Final = (
         tips=("nondeterministic_output",),
         differs=f"{_EXACT}; {_VISITS}",
     ),
-    machine_spec("xlen", 2, lambda args: Length(args[1]), "Return the number of entries of a stream", _GROUP, "readonly fast"),
+    machine_spec(
+        "xlen", 2, lambda args: Length(args[1]), "Return the number of entries of a stream", _GROUP, "readonly fast"
+    ),
     machine_spec(
         "xrange",
         -4,

@@ -8,7 +8,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftkv.kv.algorithms.decimals import DIGITS_SHIFT, MAX_DECIMAL_BYTES, NOT_A_FLOAT, UNLIKE_REDIS, add_decimals, parse_decimal
+from raftkv.kv.algorithms.decimals import (
+    DIGITS_SHIFT,
+    MAX_DECIMAL_BYTES,
+    NOT_A_FLOAT,
+    UNLIKE_REDIS,
+    add_decimals,
+    parse_decimal,
+)
 from raftkv.kv.arguments import INT64_MAX, INT64_MIN, NOT_AN_INTEGER, integer, parse_integer
 from raftkv.kv.command import Command, Write, machine_spec
 from raftkv.kv.encoding import STRING
@@ -67,14 +74,34 @@ def _parse_incrbyfloat(args: Sequence[bytes]) -> Command:
 _FLAGS: Final = "write denyoom fast"
 
 SPECS: Final = (
-    machine_spec("incr", 2, lambda args: IncrementBy(args[1], 1), "Increment the integer value of a key by one", "string", _FLAGS),
     machine_spec(
-        "incrby", 3, lambda args: IncrementBy(args[1], integer(args[2])), "Increment the integer value of a key", "string", _FLAGS
+        "incr", 2, lambda args: IncrementBy(args[1], 1), "Increment the integer value of a key by one", "string", _FLAGS
     ),
-    machine_spec("decr", 2, lambda args: IncrementBy(args[1], -1), "Decrement the integer value of a key by one", "string", _FLAGS),
+    machine_spec(
+        "incrby",
+        3,
+        lambda args: IncrementBy(args[1], integer(args[2])),
+        "Increment the integer value of a key",
+        "string",
+        _FLAGS,
+    ),
+    machine_spec(
+        "decr",
+        2,
+        lambda args: IncrementBy(args[1], -1),
+        "Decrement the integer value of a key by one",
+        "string",
+        _FLAGS,
+    ),
     machine_spec("decrby", 3, _parse_decrby, "Decrement the integer value of a key", "string", _FLAGS),
     machine_spec(
-        "incrbyfloat", 3, _parse_incrbyfloat, "Increment the decimal value of a key", "string", _FLAGS, differs=UNLIKE_REDIS
+        "incrbyfloat",
+        3,
+        _parse_incrbyfloat,
+        "Increment the decimal value of a key",
+        "string",
+        _FLAGS,
+        differs=UNLIKE_REDIS,
     ),
 )
 

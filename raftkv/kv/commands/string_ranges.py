@@ -124,10 +124,20 @@ SPECS: Final = (
         "write denyoom fast",
         differs=BOUNDED,
     ),
-    machine_spec("strlen", 2, lambda args: Length(args[1]), "Get the length of the value of a key", "string", "readonly fast"),
+    machine_spec(
+        "strlen", 2, lambda args: Length(args[1]), "Get the length of the value of a key", "string", "readonly fast"
+    ),
     machine_spec("getrange", 4, _parse_getrange, "Get a part of the value of a key", "string", "readonly"),
     machine_spec("substr", 4, _parse_getrange, "Get a part of the value of a key, as GETRANGE", "string", "readonly"),
-    machine_spec("setrange", 4, _parse_setrange, "Overwrite a part of the value of a key", "string", "write denyoom", differs=BOUNDED),
+    machine_spec(
+        "setrange",
+        4,
+        _parse_setrange,
+        "Overwrite a part of the value of a key",
+        "string",
+        "write denyoom",
+        differs=BOUNDED,
+    ),
 )
 
 COMMANDS: Final = (Append, Length, GetRange, SetRange)

@@ -307,7 +307,9 @@ def _parse_set(args: Sequence[bytes]) -> Command:
     ttl_ms, due_ms = _lifetime(options.expiry, options.amount, "set") if options.expiry else (0, 0)
     if options.comparison:
         compared = operand(options.comparison, options.compared)
-        return SetIf(args[1], args[2], options.comparison, compared, options.answer_old, options.keep_ttl, ttl_ms, due_ms)
+        return SetIf(
+            args[1], args[2], options.comparison, compared, options.answer_old, options.keep_ttl, ttl_ms, due_ms
+        )
     return SetWith(args[1], args[2], options.condition, options.answer_old, options.keep_ttl, ttl_ms, due_ms)
 
 
@@ -315,7 +317,9 @@ def _parse_set_for(name: str, option: bytes) -> Callable[[Sequence[bytes]], Comm
     return lambda args: SetFor(args[1], args[3], _lifetime(option, args[2], name)[0], option == b"PX")
 
 
-def _parse_pairs(name: str, command: Callable[[tuple[tuple[bytes, bytes], ...]], Command]) -> Callable[[Sequence[bytes]], Command]:
+def _parse_pairs(
+    name: str, command: Callable[[tuple[tuple[bytes, bytes], ...]], Command]
+) -> Callable[[Sequence[bytes]], Command]:
     def parse(args: Sequence[bytes]) -> Command:
         if len(args) % 2 == 0:
             fail(f"wrong number of arguments for '{name}' command")
@@ -367,7 +371,9 @@ SPECS: Final = (
         "write denyoom fast",
     ),
     machine_spec("setex", 4, _parse_set_for("setex", b"EX"), "Set a key for some seconds", "string", "write denyoom"),
-    machine_spec("psetex", 4, _parse_set_for("psetex", b"PX"), "Set a key for some milliseconds", "string", "write denyoom"),
+    machine_spec(
+        "psetex", 4, _parse_set_for("psetex", b"PX"), "Set a key for some milliseconds", "string", "write denyoom"
+    ),
     machine_spec("get", 2, lambda args: Get(args[1]), "Get the value of a key", "string", "readonly fast"),
     machine_spec(
         "getset",
@@ -377,7 +383,14 @@ SPECS: Final = (
         "string",
         "write denyoom fast",
     ),
-    machine_spec("getdel", 2, lambda args: GetAndDelete(args[1]), "Get the value of a key and delete the key", "string", "write fast"),
+    machine_spec(
+        "getdel",
+        2,
+        lambda args: GetAndDelete(args[1]),
+        "Get the value of a key and delete the key",
+        "string",
+        "write fast",
+    ),
     machine_spec("getex", -2, _parse_getex, "Get the value of a key and set when it expires", "string", "write fast"),
     machine_spec(
         "mget",
@@ -410,8 +423,12 @@ SPECS: Final = (
         keys=_PAIRS,
         tips=(_SHARDS, "response_policy:agg_min"),
     ),
-    machine_spec("delex", -2, _parse_delex, "Delete a key if its value, or the digest of it, compares so", "string", "write fast"),
-    machine_spec("digest", 2, lambda args: Digest(args[1]), "Get the digest of the value of a key", "string", "readonly fast"),
+    machine_spec(
+        "delex", -2, _parse_delex, "Delete a key if its value, or the digest of it, compares so", "string", "write fast"
+    ),
+    machine_spec(
+        "digest", 2, lambda args: Digest(args[1]), "Get the digest of the value of a key", "string", "readonly fast"
+    ),
 )
 
 COMMANDS: Final = (

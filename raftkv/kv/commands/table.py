@@ -18,7 +18,14 @@ from raftkv.errors import ProtocolError
 from raftkv.kv.arguments import parse_integer, printable
 from raftkv.kv.command import MAX_KEY_BYTES, Command, ConnectionCommand, Kind, Read, Spec, Subcommand, Write
 from raftkv.kv.command_codec import decoders_by_version, stop_at_unknown, unknown_tag
-from raftkv.kv.commands import families, local_node_specs, local_specs, sessions, single_request_transactions, transactions
+from raftkv.kv.commands import (
+    families,
+    local_node_specs,
+    local_specs,
+    sessions,
+    single_request_transactions,
+    transactions,
+)
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.unsupported import ABSENT
 from raftkv.kv.msgpack_depth import nested_deeper
@@ -62,7 +69,9 @@ SPECS: Final[dict[str, Spec]] = {
             *families.SPECS,
             *transactions.SPECS,
             *sessions.specs(lambda args, draw: parse_request(args, draw), lambda commands: encode_commands(commands)),
-            *single_request_transactions.specs(lambda args, draw: _parse_member(args, draw), lambda commands: encode_commands(commands)),
+            *single_request_transactions.specs(
+                lambda args, draw: _parse_member(args, draw), lambda commands: encode_commands(commands)
+            ),
             *local_specs.SPECS,
             *local_node_specs.SPECS,
         ),
@@ -274,7 +283,9 @@ def _may_hold(command: Command) -> bool:
                 held = decode_logged(data) if data else []
             except ProtocolError:
                 return unknown_tag(data, _CLASSES) is None  # any other fault every replica finds alike
-            return all(_may_be_transaction(each.commands) for each in held if isinstance(each, transactions.Transaction))
+            return all(
+                _may_be_transaction(each.commands) for each in held if isinstance(each, transactions.Transaction)
+            )
     return True
 
 

@@ -27,7 +27,8 @@ MAX_REPLY_BYTES: Final = 64 << 20
 """About how many bytes the replies to one transaction take together, in the memory of every node. A rule of the machine."""
 
 LEFT_OUT: Final = Failure(
-    "ERR", f"the command was executed, but not answered: the replies to one transaction have {MAX_REPLY_BYTES} bytes at most"
+    "ERR",
+    f"the command was executed, but not answered: the replies to one transaction have {MAX_REPLY_BYTES} bytes at most",
 )
 
 _MOST_FOUND: Final = 4

@@ -104,7 +104,9 @@ def uncounted(steps: int) -> None:
     """The `Counter` of a caller without a budget."""
 
 
-def restored(data: bytes, most_bytes: int, most_elements: int, step: Counter = uncounted, work: Counter = uncounted) -> Content:
+def restored(
+    data: bytes, most_bytes: int, most_elements: int, step: Counter = uncounted, work: Counter = uncounted
+) -> Content:
     """The value that `data` was made of.
 
     Args:
@@ -314,7 +316,9 @@ def of_listpack(data: bytes) -> Iterator[bytes]:
             at += 1
         elif head < 0xF1:
             width = 1 if head < 0xF0 else 4
-            size = (head & 0xF) << 8 | _cut(data, at, 1)[0] if width == 1 else int.from_bytes(_cut(data, at, 4), "little")
+            size = (
+                (head & 0xF) << 8 | _cut(data, at, 1)[0] if width == 1 else int.from_bytes(_cut(data, at, 4), "little")
+            )
             yield _cut(data, at + width, size)
             at += width + size
         elif head < 0xF5:

@@ -55,7 +55,10 @@ def _group(keys: Keyspace, group: Group) -> GroupContent:
     for place, each in pending(keys, group, LEAST_ID, GREATEST_ID):
         places.setdefault(each.consumer, []).append(place)
         delivered[place] = Delivered(keys.to_wall_time(each.delivered_ms), each.deliveries)
-    members = [Member(each.name, keys.to_wall_time(each.seen_ms), places.get(each.number, [])) for each in all_consumers(keys, group)]
+    members = [
+        Member(each.name, keys.to_wall_time(each.seen_ms), places.get(each.number, []))
+        for each in all_consumers(keys, group)
+    ]
     return GroupContent(group.name, group.last, group.read, delivered, members)
 
 
@@ -85,5 +88,12 @@ def _write_group(changes: Changes, stream: Stream, content: GroupContent) -> Non
         consumer.seen_ms = changes.to_log_time(member.seen_ms)
         for place in member.places:
             known = content.pending[place]
-            deliver(changes, group, consumer, place, None, Pending(consumer.number, changes.to_log_time(known.ms), known.deliveries))
+            deliver(
+                changes,
+                group,
+                consumer,
+                place,
+                None,
+                Pending(consumer.number, changes.to_log_time(known.ms), known.deliveries),
+            )
     save_group(changes, group)

@@ -16,7 +16,18 @@ from typing import Final
 from msgspec import Struct
 
 from raftkv.kv.arguments import INT64_MAX
-from raftkv.kv.rdb.format import Counter, Reader, bytes_of_size, length, of_listpack, opened, refuse, sealed, string_of, uncounted
+from raftkv.kv.rdb.format import (
+    Counter,
+    Reader,
+    bytes_of_size,
+    length,
+    of_listpack,
+    opened,
+    refuse,
+    sealed,
+    string_of,
+    uncounted,
+)
 from raftkv.kv.types.stream import LEAST_ID, MOST, Fields, Id
 
 FORMS: Final = (b"\x0f", b"\x13", b"\x15")
@@ -124,7 +135,9 @@ def _spelled(word: int | bytes) -> bytes:
     elif len(word) < 1 << 6:
         data = bytes([0x80 | len(word)]) + word
     else:
-        data = ((0xE << 12 | len(word)).to_bytes(2) if len(word) < 1 << 12 else b"\xf0" + len(word).to_bytes(4, "little")) + word
+        data = (
+            (0xE << 12 | len(word)).to_bytes(2) if len(word) < 1 << 12 else b"\xf0" + len(word).to_bytes(4, "little")
+        ) + word
     size = len(data)
     if size < 1 << 7:
         return data + bytes([size])

@@ -89,7 +89,10 @@ def bounded(
     """
     changes.budget.step(0)
     left = MOST_STEPS
-    walks = ((changes.walk(row_at(elements, start), row_at(elements, stop), backwards=backwards), start, stop) for start, stop in spans)
+    walks = (
+        (changes.walk(row_at(elements, start), row_at(elements, stop), backwards=backwards), start, stop)
+        for start, stop in spans
+    )
     for value in chain.from_iterable(_values(*walk) for walk in walks):
         steps = each * (1 + (len(value) >> _STEP_SHIFT))
         left -= steps
@@ -195,7 +198,9 @@ def _missing() -> NoReturn:
 def _write(changes: Changes, elements: Collection, index: int, values: Sequence[bytes]) -> None:
     """Make `values` the elements from `index` on."""
     pack, prefix = _POSITION.pack, elements.prefix
-    changes.put_elements(elements, [(prefix + pack(position), value) for position, value in enumerate(values, elements.first + index)])
+    changes.put_elements(
+        elements, [(prefix + pack(position), value) for position, value in enumerate(values, elements.first + index)]
+    )
 
 
 def _drop(changes: Changes, elements: Collection, start: int, stop: int) -> None:

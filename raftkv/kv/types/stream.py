@@ -178,7 +178,9 @@ def find(keys: Keyspace, key: bytes) -> Stream | None:
         return None
     row = keys.row(found.prefix + _MEMORY_ROW)
     if row is None:
-        raise StateDamaged("a stream does not say what it remembers; restart the node, and another one that has it sends it")
+        raise StateDamaged(
+            "a stream does not say what it remembers; restart the node, and another one that has it sends it"
+        )
     return Stream(found, row)
 
 
@@ -229,7 +231,9 @@ def append(changes: Changes, stream: Stream, place: Id, fields: Sequence[bytes])
     changes.pushed[stream.collection.key] = None
 
 
-def entries(keys: Keyspace, stream: Stream, start: Id, end: Id, *, backwards: bool = False) -> Iterator[tuple[Id, Fields]]:
+def entries(
+    keys: Keyspace, stream: Stream, start: Id, end: Id, *, backwards: bool = False
+) -> Iterator[tuple[Id, Fields]]:
     """The entries start <= ID <= end, in order or backwards."""
     for name, value in _rows(keys, stream, start, end, backwards=backwards):
         yield _id_at(name), _fields(keys, value)
@@ -326,7 +330,9 @@ def _row(stream: Stream, place: Id) -> bytes:
     return stream.collection.prefix + _ENTRIES + _id.pack(*place)
 
 
-def _rows(keys: Keyspace, stream: Stream, start: Id, end: Id, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
+def _rows(
+    keys: Keyspace, stream: Stream, start: Id, end: Id, *, backwards: bool = False
+) -> Iterator[tuple[bytes, bytes]]:
     start, end = max(start, stream.first), min(end, stream.last)
     if not stream.length or start > end:
         return iter(())

@@ -81,7 +81,20 @@ class Group:
         row: what is kept of it.
     """
 
-    __slots__ = ("changed", "consumers", "counted", "first", "gone", "last", "name", "number", "pending", "prefix", "read", "stream")
+    __slots__ = (
+        "changed",
+        "consumers",
+        "counted",
+        "first",
+        "gone",
+        "last",
+        "name",
+        "number",
+        "pending",
+        "prefix",
+        "read",
+        "stream",
+    )
 
     def __init__(self, stream: Stream, name: bytes, row: bytes) -> None:
         if len(row) != _group.size:
@@ -262,7 +275,9 @@ def find_pending(keys: Keyspace, group: Group, place: Id) -> Pending | None:
     return None if row is None else _decode(row)
 
 
-def pending(keys: Keyspace, group: Group, start: Id, end: Id, *, backwards: bool = False) -> Iterator[tuple[Id, Pending]]:
+def pending(
+    keys: Keyspace, group: Group, start: Id, end: Id, *, backwards: bool = False
+) -> Iterator[tuple[Id, Pending]]:
     """What is pending in a group with start <= ID <= end, in order or backwards. No row is asked for behind as many as there are: the way
     to the next may lead past very many that were acknowledged."""
     start = max(start, group.first)
@@ -284,7 +299,9 @@ def owned(keys: Keyspace, group: Group, consumer: Consumer, start: Id, end: Id) 
         yield place, _decode(keys.row(_pending_row(group, place)) or b"")
 
 
-def deliver(changes: Changes, group: Group, consumer: Consumer, place: Id, before: Pending | None, now: Pending) -> None:
+def deliver(
+    changes: Changes, group: Group, consumer: Consumer, place: Id, before: Pending | None, now: Pending
+) -> None:
     """The entry at `place`, of which `before` was known, is pending for `consumer` now, as `now` says. The group is to be saved."""
     if before is not None and before.consumer != consumer.number:
         release(changes, group, place, before)

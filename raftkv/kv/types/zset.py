@@ -236,7 +236,9 @@ def store(changes: Changes, key: bytes, elements: Iterable[Element]) -> int:
 # Ways through the order.
 
 
-def part(keys: Keyspace, found: Collection, span: Span, backwards: bool, offset: int = 0, limit: int = -1) -> Iterator[Element]:
+def part(
+    keys: Keyspace, found: Collection, span: Span, backwards: bool, offset: int = 0, limit: int = -1
+) -> Iterator[Element]:
     """What of a sorted set is in `span`, in order or backwards; ranks count from where it begins. Of that, `limit` elements from the
     `offset`th, for ranges that are not of ranks; all if `limit` is negative, and none if `offset` is."""
     if isinstance(span, ByRank):
@@ -246,7 +248,9 @@ def part(keys: Keyspace, found: Collection, span: Span, backwards: bool, offset:
     count = found.count
     if isinstance(span, ByMember):
         return islice(_members(keys, found, span, backwards, offset), count if limit < 0 else min(limit, count))
-    return islice(_scores(keys, found, span, backwards), min(offset, count), count if limit < 0 else min(offset + limit, count))
+    return islice(
+        _scores(keys, found, span, backwards), min(offset, count), count if limit < 0 else min(offset + limit, count)
+    )
 
 
 def is_whole(keys: Keyspace, found: Collection, span: Span) -> bool:

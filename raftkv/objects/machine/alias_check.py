@@ -57,14 +57,20 @@ def check_places(machine: Machine) -> None:
         kinds = set(map(type, found))
         changing, holding = set(filter(_changes, kinds)), set(filter(_holds, kinds))
         foreign = {kind for kind in kinds if kind in holding or issubclass(kind, _SPELLED)} - restored
-        zones = {id(one.tzinfo): one.tzinfo for one in found if type(one) is datetime}.values() if datetime in kinds else ()
+        zones = (
+            {id(one.tzinfo): one.tzinfo for one in found if type(one) is datetime}.values() if datetime in kinds else ()
+        )
         if None not in zones:
             foreign.discard(datetime)  # MessagePack has a type for aware datetimes; only naive ones become strings
         if foreign:
             kind = min(foreign, key=str)
-            raise ValueError(f"a {kind.__name__} is in the state, and would come back as something else: no annotation of a field names it")
+            raise ValueError(
+                f"a {kind.__name__} is in the state, and would come back as something else: no annotation of a field names it"
+            )
         if away := [zone for zone in zones if zone is not None and zone.utcoffset(None) != timedelta(0)]:
-            raise ValueError(f"a time of the zone {away[0]} is in the state, and would come back in UTC; convert it when it is read")
+            raise ValueError(
+                f"a time of the zone {away[0]} is in the state, and would come back in UTC; convert it when it is read"
+            )
         objects = [one for one in found if type(one) in changing]
         places = set(map(id, objects))
         if len(places) < len(objects) or not seen.isdisjoint(places):

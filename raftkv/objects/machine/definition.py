@@ -155,7 +155,9 @@ class Machine:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self.close()
 
     def snapshot(self) -> bytes:
@@ -204,8 +206,14 @@ class Method:
         if unclear := [name for name in [*self.parameters, "return"] if name not in hints]:
             raise InvalidSettings(f"{self.name} has no annotation for {', '.join(unclear)}")
         named = {Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY}
-        if loose := [str(self.signature.parameters[name]) for name in self.parameters if self.signature.parameters[name].kind not in named]:
-            raise InvalidSettings(f"{self.name} takes {loose[0]}, which has no name for callers; each parameter needs one")
+        if loose := [
+            str(self.signature.parameters[name])
+            for name in self.parameters
+            if self.signature.parameters[name].kind not in named
+        ]:
+            raise InvalidSettings(
+                f"{self.name} takes {loose[0]}, which has no name for callers; each parameter needs one"
+            )
         self.arguments_type: Any = GenericAlias(tuple, tuple(hints[name] for name in self.parameters))
         self._arguments: msgspec.msgpack.Decoder[tuple[Any, ...]] = _decoder(self.arguments_type, self.name)
         self._result: msgspec.msgpack.Decoder[Any] = _decoder(hints["return"], self.name)
@@ -280,17 +288,23 @@ class Definition:
                 raise InvalidSettings(f"{kind.__name__} has version {mark.version} of the command {mark.name} twice")
         for name, versions in self.commands.items():
             if versions[max(versions)].function.__name__ != name:
-                raise InvalidSettings(f"the newest version of the command {name} of {kind.__name__} must be the method {name}")
+                raise InvalidSettings(
+                    f"the newest version of the command {name} of {kind.__name__} must be the method {name}"
+                )
         hints = _hints(kind, kind.__name__)
         self.fields: list[str] = []
         for name, declared in getattr(kind, "__dataclass_fields__", {}).items():
             if name in hints and not _is_constant(hints[name]):
                 self.fields.append(name)
             elif name in hints and declared.default_factory is not MISSING:
-                raise InvalidSettings(f"{kind.__name__}.{name} is Final, so no part of the state, and can change: declare it without that")
+                raise InvalidSettings(
+                    f"{kind.__name__}.{name} is Final, so no part of the state, and can change: declare it without that"
+                )
         for name in [*self.fields, *self.commands, *self.queries]:
             if hasattr(Machine, name) or name == "_replica":
-                raise InvalidSettings(f"{kind.__name__}.{name} needs another name: every machine has something that is called so")
+                raise InvalidSettings(
+                    f"{kind.__name__}.{name} needs another name: every machine has something that is called so"
+                )
         columns = [(name, _keeping_ints(hints[name]) | UnsetType, UNSET) for name in self.fields]
         self.state: msgspec.msgpack.Decoder[Any] = _decoder(msgspec.defstruct(kind.__name__, columns), kind.__name__)
 
@@ -341,7 +355,9 @@ def _with_int(hint: Any) -> Any:
         return int | float
     origin, parts = get_origin(hint), get_args(hint)
     if origin is Annotated:
-        return Annotated[(int, *parts[1:])] | hint if parts[0] is float else Annotated[(_with_int(parts[0]), *parts[1:])]
+        return (
+            Annotated[(int, *parts[1:])] | hint if parts[0] is float else Annotated[(_with_int(parts[0]), *parts[1:])]
+        )
     if origin in (Union, UnionType):
         return Union[tuple(map(_with_int, parts))]  # noqa: UP007 # dynamic union
     if origin in (None, Literal):

@@ -181,7 +181,9 @@ class Journal:
             try:
                 found |= _records.decode(record) if name == _TOGETHER else {name.decode(): record}
             except ValueError as error:  # includes msgspec's errors
-                raise Corrupt(f"the journal {self.name} has an entry that is none ({error}); something else has written it") from error
+                raise Corrupt(
+                    f"the journal {self.name} has an entry that is none ({error}); something else has written it"
+                ) from error
         return found
 
     def _saved(self, client: Client[bytes]) -> Place:
@@ -223,7 +225,9 @@ class Journal:
             known = None if stored is None else self._decode(stored)
             newer = known is None or known.place < place
             if newer and transaction.now.llen(key) != len(pieces):
-                raise Unavailable(f"to save the state of {self.name} took more than {_ORPHAN_SECONDS} s; it was not saved")
+                raise Unavailable(
+                    f"to save the state of {self.name} took more than {_ORPHAN_SECONDS} s; it was not saved"
+                )
             if newer:
                 transaction.persist(key)
                 transaction.set(self._pointer, msgspec.json.encode(Checkpoint(place, key, len(pieces))))
@@ -238,7 +242,9 @@ class Journal:
         try:
             return msgspec.json.decode(stored, type=Checkpoint)
         except msgspec.DecodeError as error:
-            raise Corrupt(f"the key {self._pointer} does not name a checkpoint ({error}); something else has written it") from error
+            raise Corrupt(
+                f"the key {self._pointer} does not name a checkpoint ({error}); something else has written it"
+            ) from error
 
 
 def _place(entry: bytes) -> Place:

@@ -132,7 +132,9 @@ class Host:
         with self._changed:
             self._check()
             if len(self._queue) >= self.most_queued:
-                raise Busy(f"{self.most_queued} records of {self._journal.name} wait to be sent; wait until some are answered")
+                raise Busy(
+                    f"{self.most_queued} records of {self._journal.name} wait to be sent; wait until some are answered"
+                )
             name = f"{self._origin}:{next(self._numbers)}"
             self._records[name] = _Record(record, done)
             self._queue.append(name)
@@ -224,8 +226,7 @@ class Host:
         self._give_up_skipped()
 
     def save(self) -> bool:
-        """Upload the pending snapshot, which may take seconds. Return whether there was one. Call from one thread only.
-        """
+        """Upload the pending snapshot, which may take seconds. Return whether there was one. Call from one thread only."""
         unsaved = self._unsaved
         if unsaved is None:
             return False
@@ -362,9 +363,18 @@ class Host:
     def _give_up_skipped(self) -> None:
         """Fail pending records that a loaded snapshot covers. They were applied, but their outcomes are unknown."""
         with self._changed:
-            skipped = [name for name, record in self._records.items() if record.place is not None and record.place <= self._skipped]
+            skipped = [
+                name
+                for name, record in self._records.items()
+                if record.place is not None and record.place <= self._skipped
+            ]
         for name in skipped:
-            self._tell(name, Uncertain("it has happened, but this process was so far behind that nobody knows any more what it came to"))
+            self._tell(
+                name,
+                Uncertain(
+                    "it has happened, but this process was so far behind that nobody knows any more what it came to"
+                ),
+            )
 
     def catch_up(self, timeout_s: float) -> None:
         """Wait until the state includes every entry acknowledged before this call.
@@ -376,7 +386,9 @@ class Host:
         last = self._journal.last(timeout_s)
         with self._changed:
             if not self._changed.wait_for(lambda: self._closed or self.place >= last, end_s - time.monotonic()):
-                raise Unavailable(f"the state of {self._journal.name} was behind for {timeout_s:g} s{self._reason and f': {self._reason}'}")
+                raise Unavailable(
+                    f"the state of {self._journal.name} was behind for {timeout_s:g} s{self._reason and f': {self._reason}'}"
+                )
             self._check()
 
     # Background threads and shutdown.
@@ -387,8 +399,7 @@ class Host:
             threading.Thread(target=work, name=f"{self._journal.name}-{name}", daemon=True).start()
 
     def close(self) -> None:
-        """Stop. Queued records fail with `Unavailable` and sent ones with `Uncertain`. Does nothing in a forked child.
-        """
+        """Stop. Queued records fail with `Unavailable` and sent ones with `Uncertain`. Does nothing in a forked child."""
         if self._process != os.getpid():
             return
         with self._changed:
@@ -401,12 +412,18 @@ class Host:
         why = self._failure or "it was closed"
         for name in names:
             never = name in queued
-            self._tell(name, Unavailable(f"{why}; it did not happen") if never else Uncertain(f"{why}; it may have happened"))
+            self._tell(
+                name, Unavailable(f"{why}; it did not happen") if never else Uncertain(f"{why}; it may have happened")
+            )
 
     def fail(self, error: BaseException) -> None:
         """Stop because of `error`, which later calls report as the cause."""
         if not self._closed:
-            self._failure = error if isinstance(error, RaftkvError) else InvariantBroken(f"a record could not be applied: {error!r}")
+            self._failure = (
+                error
+                if isinstance(error, RaftkvError)
+                else InvariantBroken(f"a record could not be applied: {error!r}")
+            )
             _events.error("following_ended", journal=self._journal.name, reason=str(self._failure), exc_info=error)
             self.close()
 
@@ -418,12 +435,16 @@ class Host:
             Unavailable: The follower has stopped.
         """
         if self._process != os.getpid():
-            raise InvalidRequest(f"the process that this one was forked from follows {self._journal.name}; open it here, after the fork")
+            raise InvalidRequest(
+                f"the process that this one was forked from follows {self._journal.name}; open it here, after the fork"
+            )
         self._check()
 
     def _check(self) -> None:
         if self._closed or self._failure is not None:
-            raise Unavailable(f"{self._journal.name} is followed no more: {self._failure or 'it was closed'}") from self._failure
+            raise Unavailable(
+                f"{self._journal.name} is followed no more: {self._failure or 'it was closed'}"
+            ) from self._failure
 
     def keep_sending(self) -> None:
         """Send queued records until `close`. Run this in a dedicated thread."""

@@ -51,7 +51,9 @@ class Replica:
         """Register the supported versions, catch up and start following. See `Machine.replicated` for errors."""
         end_s = time.monotonic() + timeout_s
         if isinstance(self._where, Node):
-            self._where.client.within(timeout_s).hset(self._programs_key, self._where.name, msgspec.json.encode(self._known))
+            self._where.client.within(timeout_s).hset(
+                self._programs_key, self._where.name, msgspec.json.encode(self._known)
+            )
         # Replay in a daemon thread. In the main thread, an exception from a signal handler would look as if the running
         # command had raised it. With a thread pool, the interpreter would wait for the replay when such a handler exits
         # the program.
@@ -120,7 +122,9 @@ class Replica:
             self._where._pool.check()  # a closed client receives no more updates
         self._host.check()
         if (outer := running()) is not None:
-            raise InvalidRequest(f"{outer} asks for {name} of the replicated {self._name}; it may only use its own state: self.{name}(…)")
+            raise InvalidRequest(
+                f"{outer} asks for {name} of the replicated {self._name}; it may only use its own state: self.{name}(…)"
+            )
 
     @property
     def now(self) -> datetime:
@@ -154,8 +158,12 @@ class Replica:
         try:
             programs = [self._known, *map(_programs.decode, stored.values())]
         except msgspec.DecodeError as error:
-            raise Corrupt(f"the key {self._programs_key} does not say what programs know ({error}); something else wrote it") from error
-        newer = {name: version for name, version in common_versions(programs).items() if version > self._state.version(name)}
+            raise Corrupt(
+                f"the key {self._programs_key} does not say what programs know ({error}); something else wrote it"
+            ) from error
+        newer = {
+            name: version for name, version in common_versions(programs).items() if version > self._state.version(name)
+        }
         if newer:
             self._host.call(self._state.agreement(newer), _left_s(end_s))
             self._host.checkpoint()  # so that later programs do not need the older versions for replay
@@ -164,7 +172,9 @@ class Replica:
 
 def common_versions(programs: Sequence[dict[str, list[int]]]) -> dict[str, int]:
     """Return the newest version of each command that all `programs` support, omitting commands without one."""
-    common = {name: set[int].intersection(*(set(program.get(name, ())) for program in programs)) for name in programs[0]}
+    common = {
+        name: set[int].intersection(*(set(program.get(name, ())) for program in programs)) for name in programs[0]
+    }
     return {name: max(versions) for name, versions in common.items() if versions}
 
 
@@ -215,7 +225,9 @@ def replicate(
 ) -> AnyMachine:
     """See `Machine.replicated`."""
     if not isinstance(where, Node | Client):
-        raise InvalidSettings(f"a machine is kept by a raftkv.Node, or by what raftkv.connect returns, not by a {type(where).__name__}")
+        raise InvalidSettings(
+            f"a machine is kept by a raftkv.Node, or by what raftkv.connect returns, not by a {type(where).__name__}"
+        )
     replica = Replica(kind, where, name, sys.flags.dev_mode if check is None else check)
     replica.start(check_timeout(timeout_s))
     asking = object.__new__(_asking(kind))
@@ -232,7 +244,9 @@ def _asking(kind: type[Machine]) -> type[Asking]:
     return type(kind.__name__, (Asking, kind), {"__module__": kind.__module__, "__doc__": kind.__doc__, **members})
 
 
-def _method(function: Callable[..., Any], ask: Callable[[Replica, str, tuple[object, ...], dict[str, object]], Any]) -> Callable[..., Any]:
+def _method(
+    function: Callable[..., Any], ask: Callable[[Replica, str, tuple[object, ...], dict[str, object]], Any]
+) -> Callable[..., Any]:
     @wraps(function)
     def method(self: Asking, *args: object, **named: object) -> Any:
         return ask(self._replica, function.__name__, args, named)
@@ -242,6 +256,8 @@ def _method(function: Callable[..., Any], ask: Callable[[Replica, str, tuple[obj
 
 def _hidden(kind: type[Machine], name: str) -> property:
     def refuse(*_: object) -> None:
-        raise AttributeError(f"{name} is a part of the state of a replicated {kind.__name__}; read it by a query, change it by a command")
+        raise AttributeError(
+            f"{name} is a part of the state of a replicated {kind.__name__}; read it by a query, change it by a command"
+        )
 
     return property(refuse, refuse)

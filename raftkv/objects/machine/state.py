@@ -106,7 +106,9 @@ class MachineState:
             self._saved = kind().snapshot()
             self.machine = self._restored(self._saved)
         except Exception as error:
-            raise InvalidSettings(f"{kind.__name__}() is not a state to begin with, which can be saved and comes back: {error}") from error
+            raise InvalidSettings(
+                f"{kind.__name__}() is not a state to begin with, which can be saved and comes back: {error}"
+            ) from error
         self._since: list[tuple[Call, int]] = []
         """The commands applied after `_saved`, with their log times."""
         self._since_bytes = 0
@@ -123,7 +125,9 @@ class MachineState:
         try:
             what = _records.decode(record)
         except msgspec.DecodeError as error:
-            raise Corrupt(f"the journal of a {self._kind.__name__} has a record that is none ({error}); something else wrote it") from error
+            raise Corrupt(
+                f"the journal of a {self._kind.__name__} has a record that is none ({error}); something else wrote it"
+            ) from error
         if isinstance(what, Agreed):
             self._use({name: used for name, used in what.commands.items() if used.version > self.version(name)})
             return None
@@ -267,7 +271,9 @@ class MachineState:
             try:
                 _run(method, machine, call, time_ms)
             except RAISED as error:
-                raise InvariantBroken(f"{method.name} is not deterministic: run again on the same state, it raised {error!r}") from error
+                raise InvariantBroken(
+                    f"{method.name} is not deterministic: run again on the same state, it raised {error!r}"
+                ) from error
         self.machine = machine
         self.machine.now = _time(self._time_ms)
         if len(self._since) > _FEW:
@@ -290,7 +296,9 @@ class MachineState:
                 self._check_comes_back(machines[0])
             differing = [pair for pair in zip(*results, strict=True) if spelled(pair[0]) != spelled(pair[1])]
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
-            raise InvalidRequest(f"{method.name} was not sent, for the state behind it could not be saved: {error}") from error
+            raise InvalidRequest(
+                f"{method.name} was not sent, for the state behind it could not be saved: {error}"
+            ) from error
         if differing:
             one, other = differing[0]
             raise InvalidRequest(
@@ -339,7 +347,11 @@ def _without_padding(error: BaseException) -> BaseException:
 
 def spelled(value: object) -> bytes:
     """Return `comparable` bytes for `value`. A machine with a custom `snapshot` is compared by its snapshot."""
-    return value.snapshot() if isinstance(value, Machine) and type(value).snapshot is not Machine.snapshot else comparable(value)
+    return (
+        value.snapshot()
+        if isinstance(value, Machine) and type(value).snapshot is not Machine.snapshot
+        else comparable(value)
+    )
 
 
 def _time(time_ms: int) -> datetime:

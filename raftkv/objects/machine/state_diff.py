@@ -38,7 +38,10 @@ def _spelled(value: object) -> object:
         return ["set", sorted(comparable(part) for part in value)]
     names = field_names(value)
     if names is not None:
-        return [type(value).__name__, [[name, _spelled(getattr(value, name))] for name in names if hasattr(value, name)]]
+        return [
+            type(value).__name__,
+            [[name, _spelled(getattr(value, name))] for name in names if hasattr(value, name)],
+        ]
     if isinstance(value, list | tuple | dict):
         return [type(value).__name__, [_spelled(part) for part in _parts(value)]]
     return value

@@ -60,7 +60,9 @@ class Admin:
             ProtocolError: it could not be read.
         """
         if self._password is not None and self._cipher is None:
-            raise ProtocolError("syncobj_admin asked, and the package cryptography is not installed here, which reads what it encrypts")
+            raise ProtocolError(
+                "syncobj_admin asked, and the package cryptography is not installed here, which reads what it encrypts"
+            )
         return Request(self._cipher)
 
     def ask(self, visitor: _Visitor, words: Words) -> None:
@@ -71,7 +73,9 @@ class Admin:
         """
         if len(self._asked) >= MOST_REQUESTS:
             raise ProtocolError(f"{MOST_REQUESTS} requests of syncobj_admin are under way")
-        threading.Thread(target=self._perform, args=(words, visitor.answer_soon), name="syncobj-admin", daemon=True).start()
+        threading.Thread(
+            target=self._perform, args=(words, visitor.answer_soon), name="syncobj-admin", daemon=True
+        ).start()
         self._asked.add(visitor)
 
     def over(self, visitor: _Visitor) -> None:
@@ -166,7 +170,11 @@ def perform(node: Any, words: Words, answer: Answer) -> None:
     command, *arguments = words
 
     def done(result: object, reason: object) -> None:
-        answer(" ".join(map(str, ("SUCCESS" if reason == FAIL_REASON.SUCCESS else "FAIL", str(command).upper(), *arguments))))
+        answer(
+            " ".join(
+                map(str, ("SUCCESS" if reason == FAIL_REASON.SUCCESS else "FAIL", str(command).upper(), *arguments))
+            )
+        )
 
     try:
         match words:

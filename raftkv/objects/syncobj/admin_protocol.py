@@ -67,7 +67,9 @@ class Request:
             return b""
         [length] = _LENGTH.unpack_from(self._pending)
         if not 0 < length <= MOST_BYTES or len(self._pending) > _LENGTH.size + length:
-            raise ProtocolError(f"a request of syncobj_admin has {length} bytes, or something behind it; at most {MOST_BYTES} are allowed")
+            raise ProtocolError(
+                f"a request of syncobj_admin has {length} bytes, or something behind it; at most {MOST_BYTES} are allowed"
+            )
         if len(self._pending) < _LENGTH.size + length:
             return b""
         message, self._pending = self._pending[_LENGTH.size :], b""
@@ -140,5 +142,7 @@ def _unpacked(data: bytes) -> bytes:
     except zlib.error as error:
         raise ProtocolError(f"a request of syncobj_admin cannot be unpacked: {error}") from error
     if not unpacking.eof or unpacking.unused_data:
-        raise ProtocolError(f"a request of syncobj_admin is cut off, or has more than {MOST_BYTES} bytes when it is unpacked")
+        raise ProtocolError(
+            f"a request of syncobj_admin is cut off, or has more than {MOST_BYTES} bytes when it is unpacked"
+        )
     return unpacked

@@ -26,7 +26,16 @@ import structlog
 from pysyncobj import FAIL_REASON, SyncObjException
 from pysyncobj.syncobj import AsyncResult
 
-from raftkv.errors import CannotListen, DirectoryInUse, InvalidRequest, NotLeader, RaftkvError, Refused, Unavailable, Uncertain
+from raftkv.errors import (
+    CannotListen,
+    DirectoryInUse,
+    InvalidRequest,
+    NotLeader,
+    RaftkvError,
+    Refused,
+    Unavailable,
+    Uncertain,
+)
 from raftkv.objects.machine.journal import Journal
 from raftkv.objects.machine.journal_follower import Host
 from raftkv.objects.syncobj.calls import Callback, Waiting, reason_of
@@ -129,7 +138,9 @@ class Engine:
                 return
             else:
                 self._caught_up = True
-                threading.Thread(target=self.host.keep_saving, name=f"syncobj-{self.member.name}-save", daemon=True).start()
+                threading.Thread(
+                    target=self.host.keep_saving, name=f"syncobj-{self.member.name}-save", daemon=True
+                ).start()
                 self.host.keep_sending()
 
     def _bind(self) -> bool:
@@ -143,7 +154,9 @@ class Engine:
                 return True
             except Exception as error:
                 attempts += 1
-                in_use = isinstance(error, CannotListen | DirectoryInUse)  # as by one that was destroyed, and still ends
+                in_use = isinstance(
+                    error, CannotListen | DirectoryInUse
+                )  # as by one that was destroyed, and still ends
                 if not in_use or attempts == self.conf.maxBindRetries:
                     self.failure = error
                     if in_use:
@@ -166,7 +179,9 @@ class Engine:
             self.state.begin()
             self._begun = True
         if self.conf.autoTick:
-            self._thread = threading.Thread(target=self._keep_ticking, name=f"syncobj-{self.member.name}-tick", daemon=True)
+            self._thread = threading.Thread(
+                target=self._keep_ticking, name=f"syncobj-{self.member.name}-tick", daemon=True
+            )
             self._thread.start()
 
     def close(self) -> None:
@@ -209,7 +224,9 @@ class Engine:
             done(self.state.call(own(command)))
             return
         if waiting is not None and self._ticking == threading.get_ident():
-            raise SyncObjException("a callback waits for a call that can only be applied when it has returned; give the call a callback")
+            raise SyncObjException(
+                "a callback waits for a call that can only be applied when it has returned; give the call a callback"
+            )
         own(command)  # what cannot be read here would stop all others too
         if waiting is not None:
             self.begin()

@@ -53,10 +53,16 @@ def read_files(journal: Path | None, dump: Path | None, methods: Sequence[str], 
     except (InvalidRequest, OSError):
         raise
     except Exception as error:  # a file that is cut off, or a pickle, may raise anything
-        hint = "; what belongs to a script, and to no module, is found by takeOver in that script alone" if "__main__" in str(error) else ""
+        hint = (
+            "; what belongs to a script, and to no module, is found by takeOver in that script alone"
+            if "__main__" in str(error)
+            else ""
+        )
         raise InvalidRequest(f"what PySyncObj has left cannot be read: {error!r}{hint}") from error
     if dump is not None and len(left.parts) != consumers:
-        raise InvalidRequest(f"the dump has the state of {len(left.parts)} consumers, and there are {consumers}; are they as they were?")
+        raise InvalidRequest(
+            f"the dump has the state of {len(left.parts)} consumers, and there are {consumers}; are they as they were?"
+        )
     return left
 
 
@@ -74,7 +80,9 @@ def _read(journal: Path | None, dump: Path | None, methods: Sequence[str], newes
             said = own(command[1:])
             number, *arguments = said if isinstance(said, tuple) else (said,)
             if number >= len(methods):
-                raise InvalidRequest(f"entry {index} calls method {number}, and there are {len(methods)}; are the classes as they were?")
+                raise InvalidRequest(
+                    f"entry {index} calls method {number}, and there are {len(methods)}; are the classes as they were?"
+                )
             calls.append((Kind.CALL, (methods[number], *arguments)))
         elif command[0] == Kind.VERSION:
             version = own(command[1:])
@@ -82,7 +90,9 @@ def _read(journal: Path | None, dump: Path | None, methods: Sequence[str], newes
         else:
             calls.append((Kind.VERSION, version))  # changes nothing, and keeps the later calls at their indexes
     if version > newest:
-        raise InvalidRequest(f"version {version} of the code was in use, and there is {newest}; are the classes as they were?")
+        raise InvalidRequest(
+            f"version {version} of the code was in use, and there is {newest}; are the classes as they were?"
+        )
     return Left(members, parts, calls, last)
 
 

@@ -168,7 +168,9 @@ class Member:
         """The node, as a member of a new cluster or as one that joins that of `join`."""
         members = {name_of(str(address)): str(address) for address in self._others} | {self.name: str(self._address)}
         if len({name_of(str(address)) for address in (self._address, *self._others)}) <= len(self._others):
-            raise InvalidSettings(f"otherNodes has addresses that cannot be told apart: {', '.join(map(str, self._others))}")
+            raise InvalidSettings(
+                f"otherNodes has addresses that cannot be told apart: {', '.join(map(str, self._others))}"
+            )
         bound = self._bound or (str(self._address) if self._address.is_loopback else f"{_everywhere(self._address)}")
         election_ms = int((self._conf.raftMinTimeout + self._conf.raftMaxTimeout) * 500)
         node = Node(
@@ -303,7 +305,11 @@ class Member:
     def give_way(self, tries: int) -> None:
         """Have another one lead: with each of the `tries` that it takes the next voter in a circle, for that may be no better. Raises what
         `transfer` does."""
-        others = [node for node in sorted(self.cluster().nodes, key=lambda node: node.name) if node.votes and node.name != self.name]
+        others = [
+            node
+            for node in sorted(self.cluster().nodes, key=lambda node: node.name)
+            if node.votes and node.name != self.name
+        ]
         behind = sum(node.name < self.name for node in others)
         if others and (to := others[(behind + tries - 1) % len(others)].peer) is not None:
             self.transfer(to)
@@ -337,7 +343,9 @@ class Member:
                 continue
             try:
                 if seen.leader == self.name:
-                    self._ask("RAFTKV.CHANGE", str(seen.configuration), verb, f"{name}={address}" if verb == "add" else name)
+                    self._ask(
+                        "RAFTKV.CHANGE", str(seen.configuration), verb, f"{name}={address}" if verb == "add" else name
+                    )
                 elif seen.leader is not None:
                     self._ask("RAFTKV.TRANSFER", self.name)
             except ReplyError as refusal:
@@ -357,7 +365,9 @@ class Member:
         seen, name = self.cluster(), name_of(address)
         known, named = seen.at(address), seen.node(name)
         if known is None and named is not None and named.peer is not None and name_of(named.peer) != name:
-            raise InvalidRequest(f"the node that was at {address} is at {named.peer} now; another one needs an address that none has had")
+            raise InvalidRequest(
+                f"the node that was at {address} is at {named.peer} now; another one needs an address that none has had"
+            )
         return name if known is None else known.name
 
     def _ask(self, *command: str) -> None:

@@ -50,7 +50,11 @@ class ObjectState:
     """
 
     def __init__(
-        self, owner: object, consumers: Sequence[SyncObjConsumer], seal: Seal, version_changed: Callable[[int, int], None]
+        self,
+        owner: object,
+        consumers: Sequence[SyncObjConsumer],
+        seal: Seal,
+        version_changed: Callable[[int, int], None],
     ) -> None:
         self.version = 0
         """That of the code that is in use."""
@@ -111,7 +115,9 @@ class ObjectState:
         name = function if isinstance(function, str) else function[1]
         if not versions:
             needed = min(self._versions[function])
-            raise SyncObjException(f"{name} begins with version {needed} of the code, and {self.version} is in use: see setCodeVersion")
+            raise SyncObjException(
+                f"{name} begins with version {needed} of the code, and {self.version} is in use: see setCodeVersion"
+            )
         return f"{name}_v{max(versions)}"
 
     @property
@@ -174,13 +180,17 @@ class ObjectState:
         name, args, kwargs = said + [(), {}][len(said) - 1 :]
         method = self._methods.get(str(name))
         if method is None:
-            raise InvariantBroken(f"another program has called {name}, which this one does not have; run the same code everywhere")
+            raise InvariantBroken(
+                f"another program has called {name}, which this one does not have; run the same code everywhere"
+            )
         before, self._applying = self._applying, threading.get_ident()
         try:
             return Outcome(method(*args, **kwargs, _doApply=True))
         except KeyboardInterrupt:  # somebody has interrupted this program, and no other
             raise
-        except BaseException as error:  # it is what the call came to, everywhere; sys.exit() too would stop one after the other
+        except (
+            BaseException
+        ) as error:  # it is what the call came to, everywhere; sys.exit() too would stop one after the other
             return Outcome(None, error)
         finally:
             self._applying = before
@@ -192,7 +202,9 @@ class ObjectState:
             InvariantBroken: this program does not have it.
         """
         if version > self.newest:
-            raise InvariantBroken(f"the cluster uses version {version} of the code, and this program {self.newest}: bring it up to date")
+            raise InvariantBroken(
+                f"the cluster uses version {version} of the code, and this program {self.newest}: bring it up to date"
+            )
         if version > self.version:
             before, self.version = self.version, version
             self._version_changed(before, version)
@@ -213,7 +225,9 @@ class ObjectState:
         vars(self._owner).update(members)  # at once, for other threads may read meanwhile
         for name in [name for name, value in self._members().items() if name not in members and _may_be_state(value)]:
             del vars(self._owner)[name]
-        for consumer, begun, part in zip(self.consumers, first_parts, [*parts, *first_parts[len(parts) :]], strict=False):
+        for consumer, begun, part in zip(
+            self.consumers, first_parts, [*parts, *first_parts[len(parts) :]], strict=False
+        ):
             if type(consumer)._serialize is SyncObjConsumer._serialize:  # else only the consumer knows what `part` is
                 part = {**begun, **part}
             consumer._deserialize(part)
@@ -237,7 +251,11 @@ def _replicated(part: object) -> Iterator[tuple[str, Any]]:
     """The methods of `part` that records may name: a decorator leaves one for each version of a function."""
     for name in dir(type(part)):
         function = getattr(type(part), name, None)
-        if callable(function) and getattr(function, "replicated", False) and name != getattr(function, "origName", name):
+        if (
+            callable(function)
+            and getattr(function, "replicated", False)
+            and name != getattr(function, "origName", name)
+        ):
             yield name, function
 
 

@@ -64,11 +64,15 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         transportClass: type = TCPTransport,  # noqa: N803
     ) -> None:
         if nodeClass is not TCPNode or transport is not None or transportClass is not TCPTransport:
-            raise InvalidSettings("nodeClass, transport and transportClass have no meaning here: nodes speak raftkv's protocol over TCP")
+            raise InvalidSettings(
+                "nodeClass, transport and transportClass have no meaning here: nodes speak raftkv's protocol over TCP"
+            )
         conf = SyncObjConf() if conf is None else conf
         conf.validate()
         if conf.serializer is not None:
-            raise InvalidSettings("conf.serializer has no meaning here: give the members __getstate__ and __setstate__, or _serialize")
+            raise InvalidSettings(
+                "conf.serializer has no meaning here: give the members __getstate__ and __setstate__, or _serialize"
+            )
         own = None if selfNode is None else _address(selfNode)
         others = dict.fromkeys(_address(other) for other in otherNodes if _address(other) != own)
         parts = [_consumer(one) for one in consumers or ()]
@@ -128,7 +132,11 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         """
         if self.__engine.state.applying and name not in self.__reported:
             self.__reported.add(name)
-            _events.warning("node_local_value_read", value=name, reason="it differs between nodes; keep it out of the replicated state")
+            _events.warning(
+                "node_local_value_read",
+                value=name,
+                reason="it differs between nodes; keep it out of the replicated state",
+            )
 
     # The life of the object.
 
@@ -220,12 +228,16 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         end_s = time.monotonic() + timeout
         engine = self.__engine
         if engine.in_tick:
-            raise SyncObjException("a callback cannot wait for the state to be taken over; do that before or beside the ticks")
+            raise SyncObjException(
+                "a callback cannot wait for the state to be taken over; do that before or beside the ticks"
+            )
         with engine.ticked():
             while not self.isReady():
                 engine.host.check()
                 if time.monotonic() > end_s:
-                    raise SyncObjException("Timeout") from Unavailable("a majority of the nodes has to run, and all if the cluster is new")
+                    raise SyncObjException("Timeout") from Unavailable(
+                        "a majority of the nodes has to run, and all if the cluster is new"
+                    )
                 time.sleep(_PAUSE_SECONDS)
             with engine.host.lock:
                 if engine.host.place != START and not engine.state.is_first:
@@ -233,7 +245,9 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             journal, dump = (None if file is None else Path(file) for file in (journalFile, fullDumpFile))
             state = engine.state
             left = read_files(journal, dump, state.numbered, state.newest, len(state.consumers))
-            calls: int | None = engine.call(pickled(zlib.compress(pickled(left))), Kind.LEFT, max(end_s - time.monotonic(), 0.0))
+            calls: int | None = engine.call(
+                pickled(zlib.compress(pickled(left))), Kind.LEFT, max(end_s - time.monotonic(), 0.0)
+            )
         if calls is None:  # another program was quicker
             raise SyncObjException(_HAS_STATE)
         return calls
@@ -252,7 +266,9 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         """
         state = self.__engine.state
         if not state.version <= newVersion <= state.newest:
-            raise SyncObjException(f"version {newVersion} is not to be had: {state.version} is in use, and this program has {state.newest}")
+            raise SyncObjException(
+                f"version {newVersion} is not to be had: {state.version} is in use, and this program has {state.newest}"
+            )
         self.__engine.submit(pickled(newVersion), callback, Kind.VERSION)
 
     def __version_changed(self, before: int, version: int) -> None:
@@ -300,7 +316,11 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
 
     def __others(self, follow: bool) -> set[TCPNode]:
         own = self.__engine.member.name
-        return {_node(node.peer) for node in self.__seen.nodes if node.name != own and node.only_follows is follow and node.peer}
+        return {
+            _node(node.peer)
+            for node in self.__seen.nodes
+            if node.name != own and node.only_follows is follow and node.peer
+        }
 
     @property
     def selfNode(self) -> TCPNode | None:  # noqa: N802
@@ -389,12 +409,24 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             "raft_term": seen.term,
         }
         leads = leader is own or self._isLeader()
-        known = {_node(node.peer): (node.last or 0) + offset for node in seen.nodes if leads and node.name != own.name and node.peer}
-        status |= {"next_node_idx_count": len(known), **{f"next_node_idx_server_{node}": last + 1 for node, last in known.items()}}
+        known = {
+            _node(node.peer): (node.last or 0) + offset
+            for node in seen.nodes
+            if leads and node.name != own.name and node.peer
+        }
+        status |= {
+            "next_node_idx_count": len(known),
+            **{f"next_node_idx_server_{node}": last + 1 for node, last in known.items()},
+        }
         status |= {"match_idx_count": len(known), **{f"match_idx_server_{node}": last for node, last in known.items()}}
         status["leader_commit_idx"] = None if leader is None or leader.committed is None else leader.committed + offset
         if (call := self.__engine.state.running_call) is not None:
-            status |= {"last_applied": call.index - 1, "commit_idx": call.index, "leader_commit_idx": call.index, "raft_term": call.term}
+            status |= {
+                "last_applied": call.index - 1,
+                "commit_idx": call.index,
+                "leader_commit_idx": call.index,
+                "raft_term": call.term,
+            }
         return status | {
             "uptime": int(time.monotonic() - self.__since),
             "self_code_version": self.__engine.state.newest,

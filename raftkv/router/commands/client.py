@@ -70,7 +70,11 @@ class ClientCommands:
             "client|setinfo": self._set_library,
             "client|setname": self._set_name,
             "client|tracking": self._tracking,
-            "client|trackinginfo": lambda connection, args: {b"flags": SetReply([b"off"]), b"redirect": -1, b"prefixes": []},
+            "client|trackinginfo": lambda connection, args: {
+                b"flags": SetReply([b"off"]),
+                b"redirect": -1,
+                b"prefixes": [],
+            },
             "client|unblock": self._end_waiting,
         }
 
@@ -138,14 +142,18 @@ class ClientCommands:
             numbers = [parse_integer(arg) for arg in args[1:]]
             if None in numbers:
                 fail("Invalid client ID")
-            found = iter([self._connections[number] for number in numbers if number is not None and number in self._connections])
+            found = iter(
+                [self._connections[number] for number in numbers if number is not None and number in self._connections]
+            )
         elif args:
             fail(SYNTAX_ERROR)
         return Verbatim(b"".join(map(self._line, found)))
 
     def _kill(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         if len(args) == 1:
-            if not self._kill_all(connection, [one for one in self._connections.values() if one.address.encode() == args[0]]):
+            if not self._kill_all(
+                connection, [one for one in self._connections.values() if one.address.encode() == args[0]]
+            ):
                 fail("No such client")
             return OK
         skip_me = True

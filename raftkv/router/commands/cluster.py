@@ -167,7 +167,9 @@ class ClusterView:
         return [self._line(member, asked).encode() for member in members if member is not asked]
 
     def _slots(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        nodes: list[Reply] = [[member.host.encode(), member.port, member.id.encode(), {}] for member in self._in_order()]
+        nodes: list[Reply] = [
+            [member.host.encode(), member.port, member.id.encode(), {}] for member in self._in_order()
+        ]
         return [[0, SLOTS - 1, *nodes]]
 
     def _shards(self, connection: Connection, args: Sequence[bytes]) -> Reply:

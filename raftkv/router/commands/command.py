@@ -130,7 +130,9 @@ def _keys(connection: Connection, request: Sequence[bytes]) -> Reply:
 
 def _stored_at(spec: Spec, request: Sequence[bytes]) -> Sequence[bytes]:
     """Where SORT is told to store what it finds: where it is told so last."""
-    names = [name for option, name in pairwise(request[2:]) if option.lower() == b"store"] if spec.name == "sort" else []
+    names = (
+        [name for option, name in pairwise(request[2:]) if option.lower() == b"store"] if spec.name == "sort" else []
+    )
     return names[-1:]
 
 

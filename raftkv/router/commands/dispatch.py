@@ -162,7 +162,9 @@ class Desk:
         return max(connection.newest, self._told_index)
 
     def _info(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        text = info_text(args, self._replica, self._facts(), self._counts(), self._since, self._statistics, self._postponed.keys.text)
+        text = info_text(
+            args, self._replica, self._facts(), self._counts(), self._since, self._statistics, self._postponed.keys.text
+        )
         return Verbatim(text.encode())
 
     def _begin_anew(self) -> None:

@@ -102,7 +102,8 @@ def role_reply(replica: ReplicaPort, facts: NodeFacts) -> Reply:
     offset = replica.applied_index
     if replica.role is Role.LEADER:
         replicas: list[Reply] = [
-            [peer.client_host.encode(), str(peer.client_port).encode(), str(peer.offset).encode()] for peer in connected_peers(facts)
+            [peer.client_host.encode(), str(peer.client_port).encode(), str(peer.offset).encode()]
+            for peer in connected_peers(facts)
         ]
         return [b"master", offset, replicas]
     leader = leader_facts(replica, facts)
@@ -235,7 +236,10 @@ def _replication(replica: ReplicaPort, facts: NodeFacts) -> Fields:
     yield "connected_slaves", len(peers) if leading else 0
     for number, peer in enumerate(peers if leading else ()):
         lag = 0 if peer.offset >= offset else 1
-        yield f"slave{number}", f"ip={peer.client_host},port={peer.client_port},state=online,offset={peer.offset},lag={lag}"
+        yield (
+            f"slave{number}",
+            f"ip={peer.client_host},port={peer.client_port},state=online,offset={peer.offset},lag={lag}",
+        )
     yield "master_failover_state", "no-failover"
     yield "master_replid", (facts.cluster_id + _NO_ID)[:40]
     yield "master_replid2", _NO_ID

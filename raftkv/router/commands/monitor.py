@@ -19,7 +19,9 @@ _SHOWN_BYTES: Final = 1024
 _SHOWN_ARGUMENTS: Final = 64
 """So many are shown of a request with more."""
 _NAMES: Final = {"\\": r"\\", '"': r"\"", "\n": r"\n", "\r": r"\r", "\t": r"\t", "\a": r"\a", "\b": r"\b"}
-_SHOWN: Final = tuple(_NAMES.get(chr(byte), chr(byte) if 0x20 <= byte < 0x7F else f"\\x{byte:02x}") for byte in range(256))
+_SHOWN: Final = tuple(
+    _NAMES.get(chr(byte), chr(byte) if 0x20 <= byte < 0x7F else f"\\x{byte:02x}") for byte in range(256)
+)
 """What is shown of each byte."""
 _REDACTED: Final = b"(redacted)"
 
@@ -73,7 +75,9 @@ def _shown(request: Sequence[bytes]) -> str:
         shown[1:] = [_REDACTED] * (len(shown) - 1)
     elif name == b"hello":
         options = [argument.lower() for argument in shown]
-        shown = [_REDACTED if b"auth" in options[max(at - 2, 2) : at] else argument for at, argument in enumerate(shown)]
+        shown = [
+            _REDACTED if b"auth" in options[max(at - 2, 2) : at] else argument for at, argument in enumerate(shown)
+        ]
     return " ".join(map(_quoted, shown))
 
 

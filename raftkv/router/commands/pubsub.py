@@ -74,7 +74,11 @@ def refusal_in_context(args: Sequence[bytes]) -> Failure | None:
         name += "|" + args[1].lower().decode("utf-8", "surrogateescape")
     allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
     message = f"Can't execute '{name}': {allowed}"
-    return Failure("EXECABORT", f"Transaction discarded because of: {message}") if name == "exec" else Failure("ERR", message)
+    return (
+        Failure("EXECABORT", f"Transaction discarded because of: {message}")
+        if name == "exec"
+        else Failure("ERR", message)
+    )
 
 
 class _Names:
@@ -204,7 +208,9 @@ class Channels:
         if max(map(len, wanted)) > longest:
             fail(f"the name of a channel has at most {MAX_KEY_BYTES} bytes, a pattern {MAX_PATTERN_BYTES}")
         if names is self._patterns and sum(map(len, wanted)) > PATTERNS_AT_ONCE_BYTES:
-            fail(f"the patterns of one request have at most {PATTERNS_AT_ONCE_BYTES} bytes together; subscribe to fewer at a time")
+            fail(
+                f"the patterns of one request have at most {PATTERNS_AT_ONCE_BYTES} bytes together; subscribe to fewer at a time"
+            )
         if not self._is_fair(names, connection, len(wanted), sum(map(len, wanted))):
             fail("the subscriptions of this connection would take more than they leave to all others", "OVERLOADED")
         told: list[list[Reply]] = []
@@ -271,7 +277,9 @@ class Channels:
     # Publishing.
 
     def _publish(self, frame: Publish) -> int:
-        if len(frame.channel) > MAX_KEY_BYTES:  # nobody listens to it by name, and patterns would be compared with all of it
+        if (
+            len(frame.channel) > MAX_KEY_BYTES
+        ):  # nobody listens to it by name, and patterns would be compared with all of it
             fail(f"the name of a channel has at most {MAX_KEY_BYTES} bytes, a pattern {MAX_PATTERN_BYTES}")
         size = len(frame.channel) + len(frame.message)
         if size > self._settings.max_entry_bytes:
@@ -298,7 +306,9 @@ class Channels:
         reached = self._channels.tell(channel, (b"message", channel, message))
         if self._too_costly(channel):
             self.unmatched += 1
-            self._disconnect(sorted(self._patterns.of), "a channel's name was too long to be compared with all patterns")
+            self._disconnect(
+                sorted(self._patterns.of), "a channel's name was too long to be compared with all patterns"
+            )
             return reached
         for name, pattern in self._compiled.items():
             if pattern.matches(channel):

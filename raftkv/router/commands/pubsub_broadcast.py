@@ -197,7 +197,12 @@ class Broadcast:
                 peer.needs_marker = True
         for node, peer in self._connected.items():
             if peer.needs_marker:
-                origins = [origin for member in self._members if member in self._peers for origin in self._peers[member].origins]
+                origins = [
+                    origin
+                    for member in self._members
+                    if member in self._peers
+                    for origin in self._peers[member].origins
+                ]
                 seen = tuple((origin, self._received[origin]) for origin in origins if self._received.get(origin))
                 marker = Publish(MARKER_CHANNEL, b"", True, self._origin, self._number, seen[:MAX_MARKER_ORIGINS])
                 peer.needs_marker = not self._send(node, marker)
@@ -208,7 +213,9 @@ class Broadcast:
         for origin, number in list(self._reported.items()):
             if origin not in live or number <= self._received.get(origin, 0):
                 del self._reported[origin]
-                self._advance(origin, number, "other nodes have received messages from a node that is not connected to this one")
+                self._advance(
+                    origin, number, "other nodes have received messages from a node that is not connected to this one"
+                )
 
     def _check_majority(self, majority: int) -> None:
         if len(self._connected) + 1 >= majority:

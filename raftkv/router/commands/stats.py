@@ -69,7 +69,9 @@ class CommandStatistics:
         self._by_spelling: dict[bytes, Tally] = {}
         for name, spec in SPECS.items():
             if not spec.subcommands and name != _WRAPPER:
-                self._by_spelling[name.encode()] = self._by_spelling[name.upper().encode()] = self._tallies[name] = Tally()
+                self._by_spelling[name.encode()] = self._by_spelling[name.upper().encode()] = self._tallies[name] = (
+                    Tally()
+                )
 
     def asked(self, waiting: deque[Asked], requests: Sequence[Sequence[bytes]], now_ms: int) -> None:
         """Note behind `waiting` where `requests`, which come now, will be counted."""

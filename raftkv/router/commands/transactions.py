@@ -38,7 +38,9 @@ NAMES: Final = frozenset(("discard", "exec", "multi", "unwatch", "watch"))
 
 QUEUED: Final = Simple("QUEUED")
 ABORTED: Final = Failure("EXECABORT", "Transaction discarded because of previous errors.")
-UNWATCHED: Final = Failure("EXECABORT", "Transaction discarded because a WATCH before it was refused; nothing of it is done.")
+UNWATCHED: Final = Failure(
+    "EXECABORT", "Transaction discarded because a WATCH before it was refused; nothing of it is done."
+)
 NOT_INSIDE: Final = Failure("ERR", "Command not allowed inside a transaction")
 
 _NESTED: Final = Failure("ERR", "MULTI calls can not be nested")
@@ -76,7 +78,18 @@ class Account:
 class ClientTransaction:
     """What one connection has watched and queued. `items` is None outside of MULTI; `spoilt` says that EXEC will do nothing."""
 
-    __slots__ = ("_account", "_held_bytes", "_size", "epoch", "items", "local", "sets", "spoilt", "watch_lost", "watched")
+    __slots__ = (
+        "_account",
+        "_held_bytes",
+        "_size",
+        "epoch",
+        "items",
+        "local",
+        "sets",
+        "spoilt",
+        "watch_lost",
+        "watched",
+    )
 
     def __init__(self, account: Account) -> None:
         self._account = account
@@ -192,11 +205,16 @@ class Transactions:
         self._draw = draw
         self._report = report
         limit = settings.max_entry_bytes
-        self._too_large = Failure("ERR", f"the transaction has more than {limit} bytes, which is max_entry_bytes; nothing of it is done")
+        self._too_large = Failure(
+            "ERR", f"the transaction has more than {limit} bytes, which is max_entry_bytes; nothing of it is done"
+        )
         most = f"{settings.transaction_sets} SETs or {settings.transaction_sets // _OTHER_SETS} other commands"
-        self._too_long = Failure("ERR", f"the transaction takes longer than {most}, which is the most; nothing of it is done")
+        self._too_long = Failure(
+            "ERR", f"the transaction takes longer than {most}, which is the most; nothing of it is done"
+        )
         self._too_many_local = Failure(
-            "ERR", f"the transaction has more than {_LOCAL_COMMANDS} commands like PING and INFO, which is the most; nothing of it is done"
+            "ERR",
+            f"the transaction has more than {_LOCAL_COMMANDS} commands like PING and INFO, which is the most; nothing of it is done",
         )
         self._greedy = Failure("OVERLOADED", "the transaction exceeds the per-client memory quota; it was not executed")
 
@@ -263,7 +281,9 @@ class Transactions:
 
     # Between MULTI and EXEC.
 
-    def take_inside(self, client: Connection, args: Sequence[bytes], size: int, deadline_ms: int, refusal: Failure | None) -> bool:
+    def take_inside(
+        self, client: Connection, args: Sequence[bytes], size: int, deadline_ms: int, refusal: Failure | None
+    ) -> bool:
         """Take up a request of `size` bytes; False when it has to wait. With `refusal` nothing of the transaction will be done."""
         transaction = client.transaction
         try:
@@ -285,7 +305,9 @@ class Transactions:
             case name if name in _AT_ONCE:
                 if not client.idle:
                     return False
-                if name == "reset" and not client.delivered:  # replies may be written in another way than those before it
+                if (
+                    name == "reset" and not client.delivered
+                ):  # replies may be written in another way than those before it
                     client.held_back = True
                     return False
                 client.reply(self._execute(client, parse_as(spec, args)))
@@ -293,7 +315,9 @@ class Transactions:
                 client.reply(self._queue(transaction, spec, args, size, refusal))
         return True
 
-    def _queue(self, transaction: ClientTransaction, spec: Spec, args: Sequence[bytes], size: int, refusal: Failure | None) -> Reply:
+    def _queue(
+        self, transaction: ClientTransaction, spec: Spec, args: Sequence[bytes], size: int, refusal: Failure | None
+    ) -> Reply:
         """QUEUED, or why nothing of the transaction will be done."""
         sets = _sets(spec, args)
         if refusal is None and self._stands_alone(spec, args):
@@ -357,7 +381,9 @@ class Transactions:
             return False
         client.settle()  # a local read has been answered at once, and what it watches must not be missed
         if transaction.watch_lost:
-            answer = NO_ARRAY if transaction.watched else UNWATCHED  # who watches nothing expects no nil, and others begin again by it
+            answer = (
+                NO_ARRAY if transaction.watched else UNWATCHED
+            )  # who watches nothing expects no nil, and others begin again by it
             transaction.abandon()
             client.reply(answer)
             return True
@@ -384,7 +410,9 @@ class Transactions:
     def _merge(self, client: Connection, items: Sequence[Item | None], replies: Reply) -> Reply:
         """The reply to EXEC: `replies`, which are those of the reads and writes, and between them what is answered here: `items`, with None
         in the places of those."""
-        if isinstance(replies, Failure) and replies.code == UNDER_REPLICATED:  # it has happened all the same, and so does the rest
+        if (
+            isinstance(replies, Failure) and replies.code == UNDER_REPLICATED
+        ):  # it has happened all the same, and so does the rest
             for item in items:
                 if isinstance(item, ConnectionCommand):
                     self._execute(client, item)

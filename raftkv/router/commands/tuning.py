@@ -15,7 +15,16 @@ from msgspec import Struct
 from raftkv.kv.arguments import INT64_MAX, parse_integer
 
 _MEMORY: Final = re.compile(rb"([0-9]{1,127})(b|k|kb|m|mb|g|gb)?", re.IGNORECASE)
-_UNITS: Final = {b"": 1, b"b": 1, b"k": 1000, b"kb": 1 << 10, b"m": 1000**2, b"mb": 1 << 20, b"g": 1000**3, b"gb": 1 << 30}
+_UNITS: Final = {
+    b"": 1,
+    b"b": 1,
+    b"k": 1000,
+    b"kb": 1 << 10,
+    b"m": 1000**2,
+    b"mb": 1 << 20,
+    b"g": 1000**3,
+    b"gb": 1 << 30,
+}
 
 
 class _Parameter(Struct, frozen=True):

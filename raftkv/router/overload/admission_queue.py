@@ -61,7 +61,9 @@ class Gate:
         self._flow = _Flow(settings.patience_ms)
         self._refused = _Refused()
         self._latest_ms = 0  # the latest deadline of all that have waited
-        self._excused_ms = 0  # what that was when the leader changed last: who has no later one may have waited for the election
+        self._excused_ms = (
+            0  # what that was when the leader changed last: who has no later one may have waited for the election
+        )
         self._moved_ms: int | None = None  # when something was let in last that had waited
         self._look_ms = _UNBOUNDED  # before this there is nothing for `expire` to do
         self.commands = 0
@@ -89,7 +91,9 @@ class Gate:
         queue, refused, flow = self._queue, self._refused, self._flow.weight
         refused.forget(sender)
         refused.expire(deadline_ms - self._patience_ms)
-        if self.senders < self._settings.crowd or queue.ahead_of(sender, weight) <= max(flow // _SHORT_PART, self._settings.bulk_window):
+        if self.senders < self._settings.crowd or queue.ahead_of(sender, weight) <= max(
+            flow // _SHORT_PART, self._settings.bulk_window
+        ):
             return False
         if queue.ahead_of(sender, weight, refused.senders, refused.weight) <= flow:
             return False
@@ -115,7 +119,9 @@ class Gate:
             bulk = self._queue.pop()
             self._waits_no_more(bulk)
             # Who has left is done with by this too: another gate may have it under way.
-            if bulk.run.survives(lambda run: TOO_LATE if self._excused_ms < run.deadline_ms < now_ms + self._patience_ms else None):
+            if bulk.run.survives(
+                lambda run: TOO_LATE if self._excused_ms < run.deadline_ms < now_ms + self._patience_ms else None
+            ):
                 self._enters(bulk)
                 self._moved_ms = now_ms
                 self._flow.add(bulk.weight, now_ms)

@@ -21,7 +21,9 @@ class FairQueue(Generic[_Item]):
 
     def __init__(self) -> None:
         self._by_arrival: OrderedDict[int, tuple[int, int, int, _Item]] = OrderedDict()  # finish, sender, weight, item
-        self._by_finish: list[tuple[int, int]] = []  # a heap of finish and arrival, also of items that have left as the oldest
+        self._by_finish: list[
+            tuple[int, int]
+        ] = []  # a heap of finish and arrival, also of items that have left as the oldest
         self._arrivals = 0
         self._weight = 0
         self._owed = 0
@@ -67,7 +69,9 @@ class FairQueue(Generic[_Item]):
 
     def keep(self, stays: Callable[[_Item], bool]) -> None:
         """Drop all items but those for which `stays` is true. It is asked in the order in which they came."""
-        self._by_arrival = OrderedDict([(arrival, place) for arrival, place in self._by_arrival.items() if stays(place[-1])])
+        self._by_arrival = OrderedDict(
+            [(arrival, place) for arrival, place in self._by_arrival.items() if stays(place[-1])]
+        )
         self._by_finish = sorted([(place[0], arrival) for arrival, place in self._by_arrival.items()])
         self._weight = sum([weight for _, _, weight, _ in self._by_arrival.values()])
         self.senders = {sender: finish for finish, sender, _, _ in self._by_arrival.values()}

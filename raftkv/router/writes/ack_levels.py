@@ -92,7 +92,13 @@ class _Kept:
     __slots__ = ("connection", "deadline_ms", "index", "reads", "replies", "size", "ticket")
 
     def __init__(
-        self, connection: Connection, ticket: int, replies: list[Reply], index: Index, deadline_ms: int, reads: frozenset[int]
+        self,
+        connection: Connection,
+        ticket: int,
+        replies: list[Reply],
+        index: Index,
+        deadline_ms: int,
+        reads: frozenset[int],
     ) -> None:
         self.connection = connection
         self.ticket = ticket
@@ -158,7 +164,9 @@ class Everywhere:
                 self._kept_bytes -= kept.size
                 replies = kept.told(missing) if missing else kept.replies
                 kept.connection.writes_answered(kept.ticket, replies, kept.index)
-                kept.connection.gave_up |= bool(missing)  # what waits behind it has no more time than it had when it came
+                kept.connection.gave_up |= bool(
+                    missing
+                )  # what waits behind it has no more time than it had when it came
         self.kept = later
         self._soonest_ms = min([kept.deadline_ms for kept in later], default=0)
 
@@ -170,7 +178,10 @@ def _under_replicated(reply: Reply, missing: Sequence[str]) -> Reply:
     if told is None:
         return reply
     nodes = ", ".join(missing)
-    return Failure(UNDER_REPLICATED, f"the command answered {told}, and a majority has what it did; not known to have it on disk: {nodes}")
+    return Failure(
+        UNDER_REPLICATED,
+        f"the command answered {told}, and a majority has what it did; not known to have it on disk: {nodes}",
+    )
 
 
 def _spelled(reply: Reply) -> str | None:

@@ -65,12 +65,18 @@ class Dispatch:
         if leading:
             return Failure("OVERLOADED", f"the request was not taken up within {seconds:g} s; it did not happen")
         if leader is not None:
-            return Failure("CLUSTERDOWN", f"the leader {leader} did not answer within {seconds:g} s; the request did not happen")
+            return Failure(
+                "CLUSTERDOWN", f"the leader {leader} did not answer within {seconds:g} s; the request did not happen"
+            )
         return Failure("CLUSTERDOWN", f"there was no leader for {seconds:g} s; the request did not happen")
 
     def _gathering(self) -> bool:
         """Whether the writes that wait are held back until the next turn, because others are likely to join them."""
-        if not self._writes.take_news() or not self._writes.crowded or self._gathered + 1 >= self._settings.gather_flushes:
+        if (
+            not self._writes.take_news()
+            or not self._writes.crowded
+            or self._gathered + 1 >= self._settings.gather_flushes
+        ):
             self._gathered = 0
             return False
         self._gathered += 1

@@ -119,7 +119,9 @@ class Proposals:
                 return "gap"
         reason = self._refusal(size)
         if reason is None and not may_enter_log(group.commands):  # last, because it costs the most
-            reason = f"the commands are nested in more than {MAX_NESTING} levels, or one of them is unknown to this leader"
+            reason = (
+                f"the commands are nested in more than {MAX_NESTING} levels, or one of them is unknown to this leader"
+            )
         if reason is not None:
             if source.expected is None:
                 source.expected = group.first
@@ -136,7 +138,9 @@ class Proposals:
             return f"the group has {size} bytes and an entry holds at most {most}"
         if self.unavailable is not None:
             return self.unavailable
-        if self.waiting_bytes and self.waiting_bytes + size > self._settings.max_forwarded_bytes:  # one is taken, however large
+        if (
+            self.waiting_bytes and self.waiting_bytes + size > self._settings.max_forwarded_bytes
+        ):  # one is taken, however large
             return "too much waits at the leader"
         return None
 
@@ -217,7 +221,9 @@ class Proposals:
             self._blocked = True
             return Outcome.BUSY
         stamp_ms = self._clock.stamp(machine.clock_ms, now_ms)
-        offsets = None if version == FIRST_VERSION else self._clock.new_offsets(self._proposed_offsets or machine.offsets)
+        offsets = (
+            None if version == FIRST_VERSION else self._clock.new_offsets(self._proposed_offsets or machine.offsets)
+        )
         payload = encode_batch(Batch(FORMAT_VERSION, version, stamp_ms, groups, offsets))
         try:
             entry = self._replica.propose(payload)
@@ -281,7 +287,9 @@ class Proposals:
         if not self._clock_runs:
             replica, machine = self._replica, self._replica.machine
             applied = replica.versions.log_is_known
-            self._clock_runs = self._clock.start(replica.term, machine.clock_ms, machine.offsets, now_ms, log_is_applied=applied)
+            self._clock_runs = self._clock.start(
+                replica.term, machine.clock_ms, machine.offsets, now_ms, log_is_applied=applied
+            )
         return self._clock_runs
 
     def clock_ms(self, now_ms: int) -> int:
@@ -296,7 +304,9 @@ class Proposals:
         machine = self._replica.machine
         recorded = self._proposed_offsets or machine.offsets
         self._clock.slew(recorded, now_ms)
-        offsets = None if self._blocked or machine.machine_version == FIRST_VERSION else self._clock.new_offsets(recorded)
+        offsets = (
+            None if self._blocked or machine.machine_version == FIRST_VERSION else self._clock.new_offsets(recorded)
+        )
         # The offsets of single voters only protect expiries, so without any they can wait for the next write.
         if offsets is not None and (offsets.cluster_ms != recorded.cluster_ms or machine.next_expiry_ms is not None):
             self._hand_over([], now_ms)

@@ -65,7 +65,10 @@ class Resubmission:
         if sender is None:
             return
         ends = accumulate(run.count for run in runs)
-        parts = [(run, commands[end - run.count : end], sizes[end - run.count : end]) for run, end in zip(runs, ends, strict=True)]
+        parts = [
+            (run, commands[end - run.count : end], sizes[end - run.count : end])
+            for run, end in zip(runs, ends, strict=True)
+        ]
         parts.sort(key=lambda part: part[0].sender == sender)  # stable, so each connection keeps its order
         runs.clear()
         runs.extend(run for run, _, _ in parts)

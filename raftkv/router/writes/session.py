@@ -213,7 +213,9 @@ class OwnWrites:
         bulk: where bulk writes wait.
     """
 
-    def __init__(self, settings: RouterSettings, session: bytes, new_session: Callable[[], bytes], bulk: BulkWrites) -> None:
+    def __init__(
+        self, settings: RouterSettings, session: bytes, new_session: Callable[[], bytes], bulk: BulkWrites
+    ) -> None:
         self._settings = settings
         self._new_session = new_session
         self.session = session
@@ -519,7 +521,11 @@ class OwnWrites:
         if not self._next:
             return
         overdue_ms = now_ms - max(self._window[0].sent_ms, self._answered_ms) - self._settings.stall_ms
-        if overdue_ms >= 0 and overdue_ms >= sum(len(one.group.commands) for one in islice(self._window, self._next)) // _SLOW_BYTES_PER_MS:
+        if (
+            overdue_ms >= 0
+            and overdue_ms
+            >= sum(len(one.group.commands) for one in islice(self._window, self._next)) // _SLOW_BYTES_PER_MS
+        ):
             self._next = 0
 
     def expire(self, now_ms: int, unsent: Failure) -> None:
@@ -549,7 +555,9 @@ class OwnWrites:
             return
         given, expected = len(replies.replies), self._window[0].group.count
         if given != expected:
-            raise InvariantBroken(f"the machine answered {given} of the {expected} commands from number {replies.first} on")
+            raise InvariantBroken(
+                f"the machine answered {given} of the {expected} commands from number {replies.first} on"
+            )
         self._answer(self._pop(), replies.replies, index, now_ms)
         self._used_ms = self._answered_ms = now_ms
         self._pause_ms = self._settings.retry_ms
@@ -595,7 +603,9 @@ class OwnWrites:
     def _rejected(self, replies: GroupReplies, now_ms: int) -> None:
         """The machine has not seen what comes before the group: that is sent again if it is here, else the session is lost."""
         lowest = self._window[0].group.first
-        if (replies.problem == "gap" and lowest < replies.first) or (replies.problem == "unknown_session" and lowest == 1):
+        if (replies.problem == "gap" and lowest < replies.first) or (
+            replies.problem == "unknown_session" and lowest == 1
+        ):
             self._next = 0
             self.hold(now_ms)
         else:

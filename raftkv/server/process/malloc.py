@@ -23,7 +23,11 @@ def tune_allocator() -> None:
 def _share_one_arena() -> None:
     """Have what one thread has freed used by the others. With an arena each, every thread that a long value passes through keeps room for
     several, and a node takes twice the memory. They hardly wait for each other: most take turns at the interpreter anyway."""
-    if sys.platform != "linux" or "MALLOC_ARENA_MAX" in os.environ or "glibc.malloc.arena_max" in os.environ.get("GLIBC_TUNABLES", ""):
+    if (
+        sys.platform != "linux"
+        or "MALLOC_ARENA_MAX" in os.environ
+        or "glibc.malloc.arena_max" in os.environ.get("GLIBC_TUNABLES", "")
+    ):
         return
     with contextlib.suppress(ImportError, OSError, AttributeError):  # a Python without ctypes, or another C library
         import ctypes

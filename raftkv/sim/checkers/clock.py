@@ -93,8 +93,14 @@ class ClockChecker:
         def recording(payload: bytes) -> EntryId:
             entry = propose(payload)
             walls, majority = voter_clocks()
-            informed = len(walls) >= majority and replica.versions.log_is_known and decode_batch(payload).machine_version > FIRST_VERSION
-            self._proposals[entry.index, entry.term] = _Proposal(entry.term, self._true_ms(), walls if informed else {}, majority)
+            informed = (
+                len(walls) >= majority
+                and replica.versions.log_is_known
+                and decode_batch(payload).machine_version > FIRST_VERSION
+            )
+            self._proposals[entry.index, entry.term] = _Proposal(
+                entry.term, self._true_ms(), walls if informed else {}, majority
+            )
             return entry
 
         replica.propose = recording  # type: ignore[method-assign]
@@ -117,12 +123,17 @@ class ClockChecker:
         if previous is not None:
             elapsed_ms = proposal.true_ms - previous.true_ms
             if advance_ms > elapsed_ms * FASTEST + self._unrecorded_step_ms(previous, term) + SLACK_MS:
-                raise Violation("log's clock", f"entry {index} advances it by {advance_ms} ms, and {elapsed_ms} ms have passed")
+                raise Violation(
+                    "log's clock", f"entry {index} advances it by {advance_ms} ms, and {elapsed_ms} ms have passed"
+                )
         if proposal.walls:
             walls = sorted(proposal.walls.values())
             shown_ms = batch.stamp_ms + self._offset_ms - proposal.true_ms
             if not walls[-proposal.majority] - SLACK_MS <= shown_ms <= walls[proposal.majority - 1] + SLACK_MS:
-                raise Violation("absolute times", f"entry {index} takes the wall clock for {shown_ms}; the voters show {proposal.walls}")
+                raise Violation(
+                    "absolute times",
+                    f"entry {index} takes the wall clock for {shown_ms}; the voters show {proposal.walls}",
+                )
 
     def _unrecorded_step_ms(self, previous: _Proposal, term: Term) -> float:
         """The forward steps that leaders since `previous`, up to that of `term`, could not distinguish from downtime."""
@@ -130,6 +141,9 @@ class ClockChecker:
         for guessed in range(previous.term + 1, term + 1):
             if guessed in self._guessed:
                 walls, majority = self._guessed[guessed]
-                steps = [wall_ms - previous.walls[node] if node in previous.walls else math.inf for node, wall_ms in walls.items()]
+                steps = [
+                    wall_ms - previous.walls[node] if node in previous.walls else math.inf
+                    for node, wall_ms in walls.items()
+                ]
                 most_ms = max(most_ms, sorted(steps)[-majority] if len(steps) >= majority else 0)
         return most_ms

@@ -68,18 +68,24 @@ class Promises:
                 self._votes[name, message.incarnation, message.term] = message.to
         elif isinstance(message, AppendResponse | HeartbeatResponse):
             if doubts and message.counts:
-                raise Violation("doubt", f"{name} may have forgotten what it acknowledged, and says that it counts: {message}")
+                raise Violation(
+                    "doubt", f"{name} may have forgotten what it acknowledged, and says that it counts: {message}"
+                )
             if isinstance(message, AppendResponse):
                 self._acknowledges(node, message)
 
     def _acknowledges(self, node: Promising, message: AppendResponse) -> None:
         leader = self._nodes.get(message.to)
         raft = None if leader is None else leader.replica.raft
-        late = node.wal.hard_state.term > message.term  # what it held then may have been replaced by a newer leader, in the same write
+        late = (
+            node.wal.hard_state.term > message.term
+        )  # what it held then may have been replaced by a newer leader, in the same write
         if raft is not None and raft.role is Role.LEADER and raft.term == message.term and not late:
             held, meant = node.wal.term_at(message.match), raft.log.term_at(message.match)
             if held is not None and meant is not None and held != meant:
-                raise Violation("verified", f"{node.name} acknowledges {message.match}@{held}, {message.to} has {meant} there")
+                raise Violation(
+                    "verified", f"{node.name} acknowledges {message.match}@{held}, {message.to} has {meant} there"
+                )
         key = (node.name, message.incarnation)
         term, match = self._acknowledged.get(key, (0, 0))
         if message.term > term or (message.term == term and message.match > match):
@@ -94,7 +100,12 @@ class Promises:
             self._leading.pop(node.name, None)
             return
         peers = role.peers
-        now = (raft.term, raft.committed, {peer: progress.match for peer, progress in peers.items()}, raft.configuration)
+        now = (
+            raft.term,
+            raft.committed,
+            {peer: progress.match for peer, progress in peers.items()},
+            raft.configuration,
+        )
         known = self._leading.get(node.name)
         if known == now:
             return  # as after most events: what is compared here is the same as it was
@@ -122,8 +133,14 @@ class Promises:
         """In the term in which it was acknowledged nothing can take an entry away."""
         raft = node.replica.raft
         term, match = self._acknowledged.get((node.name, raft.incarnation), (0, 0))
-        if node.wal.last_index < match and max(node.wal.hard_state.term, node.wal.begin.term) == term and raft.suspect is None:
-            raise Violation("kept", f"{node.name} acknowledged {match} in term {term}, and its log ends at {node.wal.last_index}")
+        if (
+            node.wal.last_index < match
+            and max(node.wal.hard_state.term, node.wal.begin.term) == term
+            and raft.suspect is None
+        ):
+            raise Violation(
+                "kept", f"{node.name} acknowledged {match} in term {term}, and its log ends at {node.wal.last_index}"
+            )
 
     def _check_elected(self, node: Promising) -> None:
         """Who begins to lead has the votes of those who decided before its first entry, its own among them and on its disk if it is one of
@@ -134,13 +151,18 @@ class Promises:
             first -= 1
         before = raft.membership.at(max(first - 1, raft.log.begin.index))
         known = {member.id: member.incarnation for member in before.members}
-        givers = {voter for (voter, incarnation, term), to in self._votes.items() if (term, to) == (raft.term, node.name)
-                  and known.get(voter, 0) in (0, incarnation)}
+        givers = {
+            voter
+            for (voter, incarnation, term), to in self._votes.items()
+            if (term, to) == (raft.term, node.name) and known.get(voter, 0) in (0, incarnation)
+        }
         if node.wal.hard_state == HardState(raft.term, node.name):
             givers.add(node.name)
         formed = all(known[voter] for voter in (*before.voters, *before.outgoing))
         if not (decides(givers, before) if formed else givers.issuperset(before.voters)):
-            raise Violation("elected", f"{node.name} leads term {raft.term} by the votes of {sorted(givers)}, and {before} decides")
+            raise Violation(
+                "elected", f"{node.name} leads term {raft.term} by the votes of {sorted(givers)}, and {before} decides"
+            )
 
     def _check_committed(self, node: Promising, raft: Raft, before: Configuration) -> None:
         """A leader commits what a majority has on its disks, by an entry of its own term (paper, section 5.4.2). Who decided was the
@@ -148,7 +170,9 @@ class Promises:
         index = raft.committed
         term = raft.log.term_at(index)
         if term != raft.term:
-            raise Violation("own term", f"{node.name} leads term {raft.term} and commits {index}@{term} by counting copies")
+            raise Violation(
+                "own term", f"{node.name} leads term {raft.term} and commits {index}@{term} by counting copies"
+            )
         deciding = (before, raft.configuration)
         voting = {voter for configuration in deciding for voter in (*configuration.voters, *configuration.outgoing)}
         known = [self._nodes[voter] for voter in sorted(voting) if voter in self._nodes]

@@ -116,14 +116,18 @@ class Watch:
             raise Violation("durable first", f"{name} reveals term {message.term}, durable is {stored}: {message}")
         if isinstance(message, AppendResponse):
             if message.match > node.wal.last_index and message.term == stored.term:
-                raise Violation("durable first", f"{name} acknowledges {message.match}, its log ends at {node.wal.last_index}")
+                raise Violation(
+                    "durable first", f"{name} acknowledges {message.match}, its log ends at {node.wal.last_index}"
+                )
         elif isinstance(message, Vote) or (isinstance(message, VoteResponse) and message.granted):
             candidate = name if isinstance(message, Vote) else message.to
             if stored.term == message.term and stored.vote != candidate:
                 raise Violation("durable first", f"{name} votes for {candidate} in {message.term}, durable is {stored}")
             key = (name, message.incarnation, message.term)
             if self._votes.setdefault(key, candidate) != candidate:
-                raise Violation("one vote", f"{name} votes for {candidate} and {self._votes[key]} in term {message.term}")
+                raise Violation(
+                    "one vote", f"{name} votes for {candidate} and {self._votes[key]} in term {message.term}"
+                )
         self._promises.sends(node, message)
 
     # What it applies.
@@ -143,7 +147,9 @@ class Watch:
             if kind is EntryKind.BATCH and payload is not None:
                 self.clocks.committed(index, term, payload)
         elif known != about:
-            raise Violation("state machine safety", f"{node.name} applies {index}@{term}, and another node applied {known}")
+            raise Violation(
+                "state machine safety", f"{node.name} applies {index}@{term}, and another node applied {known}"
+            )
         if node.wal.term_at(index) != term:
             raise Violation("apply durable", f"{node.name} applies {index}@{term}, which its durable log does not hold")
 
@@ -158,9 +164,13 @@ class Watch:
             known, other_ms = self._digests.setdefault(machine.applied_index, (machine.digest, offset_ms))
             self.probes.compares(abs(offset_ms - other_ms))
             if known != machine.digest:
-                raise Violation("equal states", f"the state of {node.name} at {machine.applied_index} differs from another node's")
+                raise Violation(
+                    "equal states", f"the state of {node.name} at {machine.applied_index} differs from another node's"
+                )
             if machine.applied_index == self.model.index and machine.clock_ms != self.model.clock_ms:
-                raise Violation("log's clock", f"it shows {machine.clock_ms} at {node.name}, and the log says {self.model.clock_ms}")
+                raise Violation(
+                    "log's clock", f"it shows {machine.clock_ms} at {node.name}, and the log says {self.model.clock_ms}"
+                )
 
     def _check_membership(self, name: NodeId, raft: Raft) -> None:
         """A node whose log holds committed configurations follows the newest of them, or one that comes after."""
@@ -169,14 +179,18 @@ class Watch:
             if log.begin.index >= index or log.holds(index, term):
                 found = raft.membership.at(max(index, log.begin.index))
                 if found != configuration:
-                    raise Violation("membership", f"{name} follows {found}; its log holds {configuration}, committed at {index}")
+                    raise Violation(
+                        "membership", f"{name} follows {found}; its log holds {configuration}, committed at {index}"
+                    )
                 return
 
     def dismissed(self, name: NodeId, reason: str) -> None:
         """A node has been told that it is a member no longer."""
         index, configuration = self.decided
         if any(member.id == name for member in configuration.members):
-            raise Violation("membership", f"{name} is told that it has been removed ({reason}), and is a member since {index}")
+            raise Violation(
+                "membership", f"{name} is told that it has been removed ({reason}), and is a member since {index}"
+            )
 
     # How it stands.
 
@@ -192,7 +206,11 @@ class Watch:
             raise Violation("term grows", f"{node.name} went from term {term} back to {raft.term}")
         if raft.term != term or raft.role is not role:
             self._looked[node.name] = (raft.term, raft.role)
-            self._trace.note(node.name, "is now", f"{raft.role} of term {raft.term}, log to {raft.last_index}, committed {raft.committed}")
+            self._trace.note(
+                node.name,
+                "is now",
+                f"{raft.role} of term {raft.term}, log to {raft.last_index}, committed {raft.committed}",
+            )
             if raft.role is Role.LEADER:
                 self._leads(node.name, raft)
                 self.probes.leads(raft, abs(node.wall_offset_ms - self.middle_ms()))
@@ -209,7 +227,9 @@ class Watch:
             raise Violation("election safety", f"{name} and {self.leaders[raft.term]} both lead term {raft.term}")
         index, term, seen = self.newest
         if seen < raft.term and index > raft.log.begin.index and not raft.log.holds(index, term):
-            raise Violation("leader completeness", f"{name} leads term {raft.term} without the committed entry {index}@{term}")
+            raise Violation(
+                "leader completeness", f"{name} leads term {raft.term} without the committed entry {index}@{term}"
+            )
         self._check_membership(name, raft)
         self._trace.count(name, "elected", raft.term, raft.last_index)
 
@@ -224,11 +244,16 @@ class Watch:
         for index in range(max(before, log.begin.index) + 1, committed + 1):
             term = log.term_at(index)
             if term is None or self._committed.setdefault(index, term) != term:
-                raise Violation("log matching", f"{name} commits {index}@{term}, another committed {self._committed.get(index)} there")
+                raise Violation(
+                    "log matching",
+                    f"{name} commits {index}@{term}, another committed {self._committed.get(index)} there",
+                )
         last = log.term_at(committed)
         if committed > self.newest[0] and last is not None:
             self.newest = (committed, last, raft.term)
-            index, configuration = max(((at, held) for at, held in raft.membership._history if at <= committed), key=itemgetter(0))
+            index, configuration = max(
+                ((at, held) for at, held in raft.membership._history if at <= committed), key=itemgetter(0)
+            )
             if index > self.decided[0] and configuration != self.decided[1]:
                 self.decided = (index, configuration)
                 self.appoints(configuration)

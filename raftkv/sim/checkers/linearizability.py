@@ -202,7 +202,9 @@ class _Search(Generic[State]):
 
     def _finding(self, verdict: Verdict, visited: int) -> Finding:
         calls = self._calls
-        return Finding(verdict, visited, tuple(calls[each] for each in self._best), tuple(calls[each] for each in self._stuck))
+        return Finding(
+            verdict, visited, tuple(calls[each] for each in self._best), tuple(calls[each] for each in self._stuck)
+        )
 
 
 def check(history: Sequence[Call], model: Model[State], max_visited: int = MAX_VISITED) -> Finding:

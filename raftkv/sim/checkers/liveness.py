@@ -103,7 +103,11 @@ def _changing(nodes: Sequence[SimNode]) -> list[str]:
     if raft.leader not in configuration.voters:
         troubles.append(f"{raft.leader} leads, and {configuration.voters} vote")
     joining = set(configuration.learners).difference(configuration.standbys)
-    troubles += [f"{node.name} does not vote yet" for node in nodes if node.name in joining and known[node.name] in (0, node.incarnation)]
+    troubles += [
+        f"{node.name} does not vote yet"
+        for node in nodes
+        if node.name in joining and known[node.name] in (0, node.incarnation)
+    ]
     return troubles
 
 
@@ -122,7 +126,9 @@ def compare_states(nodes: Sequence[SimNode], model: Model) -> None:
     for node in nodes:
         machine = node.replica.machine
         if machine.clock_ms != model.clock_ms:
-            raise Violation("final state", f"the log's clock is {machine.clock_ms} at {node.name}; the log says {model.clock_ms}")
+            raise Violation(
+                "final state", f"the log's clock is {machine.clock_ms} at {node.name}; the log says {model.clock_ms}"
+            )
         for key in sorted(model.versions):
             found, expected = _told(machine, key, model.value(key))
             if found != expected:

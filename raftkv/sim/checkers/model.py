@@ -56,8 +56,12 @@ class _Session:
 class Model:
     """The state after the newest entry that any node has applied, with its history."""
 
-    def __init__(self, command_failed: Callable[[bool], None] = lambda followed: None, entry_load: int = ENTRY_LOAD) -> None:
-        self._deferrals = Deferrals(entry_load) if entry_load < ENTRY_LOAD else None  # the workload never fills an ordinary entry
+    def __init__(
+        self, command_failed: Callable[[bool], None] = lambda followed: None, entry_load: int = ENTRY_LOAD
+    ) -> None:
+        self._deferrals = (
+            Deferrals(entry_load) if entry_load < ENTRY_LOAD else None
+        )  # the workload never fills an ordinary entry
         self.index = 0
         self.clock_ms = 0
         self._sessions_ms = 0
@@ -141,7 +145,9 @@ class Model:
         for key, fields in list(self._fields_due.items()):
             gone = [field for field, due_ms in fields.items() if due_ms < self.clock_ms]
             if gone:
-                self._put_fields(key, frozenset(item for item in elements_of(self.value(key)) if item[0] not in gone), gone)
+                self._put_fields(
+                    key, frozenset(item for item in elements_of(self.value(key)) if item[0] not in gone), gone
+                )
         for number, group in enumerate(batch.groups):
             self._apply_group(group, group.count if applied is None else applied[number])
         limit_ms = self._sessions_ms - LIMITS.age_ms
@@ -250,7 +256,13 @@ class Model:
     def _change_elements(self, key: bytes, write: Write) -> None:
         after, reply, tag = WRITES[type(write)](elements_of(self.value(key)), write)
         if reply or type(write) is SetFields:
-            touched = write.fields[::2] if isinstance(write, SetFields) else write.fields if isinstance(write, DeleteFields) else ()
+            touched = (
+                write.fields[::2]
+                if isinstance(write, SetFields)
+                else write.fields
+                if isinstance(write, DeleteFields)
+                else ()
+            )
             self._put_fields(key, after, touched)
         self._took_effect(tag, reply)
 
@@ -309,7 +321,9 @@ class Model:
             case Delete(keys=(tag,)) if self.value(tag) is None:
                 return 0
             case _:
-                raise Violation("log content", f"entry {self.index} holds {member} in a transaction, which no client asked for")
+                raise Violation(
+                    "log content", f"entry {self.index} holds {member} in a transaction, which no client asked for"
+                )
 
     def _pop_for_waiter(self, key: bytes) -> None:
         elements = self._list(key)
@@ -333,7 +347,9 @@ class Model:
         if tag in self.effects:
             raise Violation("exactly once", f"{tag!r} took effect at {self.effects[tag][0]} and again at {self.index}")
         if tag in self.refused:
-            raise Violation("definite refusal", f"{tag!r} took effect at {self.index}; its client was told that it did not happen")
+            raise Violation(
+                "definite refusal", f"{tag!r} took effect at {self.index}; its client was told that it did not happen"
+            )
         self.effects[tag] = (self.index, reply)
 
     def _put(self, key: bytes, value: Value, due_ms: int = 0) -> None:

@@ -27,6 +27,8 @@ def value_told(reply: Reply) -> Value:
     if isinstance(reply, list):
         return tuple(each for each in reply if isinstance(each, bytes)) or None
     if isinstance(reply, Pairs):
-        told = [(member, score) for member, score in reply.pairs if isinstance(member, bytes) and isinstance(score, float)]
+        told = [
+            (member, score) for member, score in reply.pairs if isinstance(member, bytes) and isinstance(score, float)
+        ]
         return SortedSet(tuple(told)) if told else None
     return reply if isinstance(reply, bytes) or reply is None else b""

@@ -30,7 +30,9 @@ class WatchedMachine(KvMachine):
         self._slip: Callable[[Index], None] | None = None
         """It has miscalculated the entry that it is about to write; told which."""
         entry_load = node.world.tuning.entry_load
-        super().__init__(store, supported_version=node.supported_version, steps_per_turn=_STEPS_PER_TURN, entry_load=entry_load)
+        super().__init__(
+            store, supported_version=node.supported_version, steps_per_turn=_STEPS_PER_TURN, entry_load=entry_load
+        )
 
     def apply_in_turns(self, index: int, term: int, payload: bytes) -> Turns:
         self._node.world.watch.applies(self._node, index, term, EntryKind.BATCH, payload)

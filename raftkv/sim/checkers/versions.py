@@ -30,13 +30,17 @@ class VersionChecker:
     def check_batch(self, index: Index, version: int) -> None:
         """The version never falls, and rises only as far as every member supports and allows."""
         if version < self.version:
-            raise Violation("version order", f"entry {index} has version {version}, after an entry of version {self.version}")
+            raise Violation(
+                "version order", f"entry {index} has version {version}, after an entry of version {self.version}"
+            )
         if version > self.version:
             self.version = version
             self._check_support(index)
             holding = [member.id for member in self.members if self.machines[member.id].max_version < version]
             if holding:
-                raise Violation("version held", f"entry {index} raises the version to {version} while {holding} hold it back")
+                raise Violation(
+                    "version held", f"entry {index} raises the version to {version} while {holding} hold it back"
+                )
 
     def check_configuration(self, index: Index, members: tuple[Member, ...]) -> None:
         """No node becomes a member that cannot apply the log."""
@@ -46,4 +50,6 @@ class VersionChecker:
     def _check_support(self, index: Index) -> None:
         outdated = [member.id for member in self.members if self.machines[member.id].supported_version < self.version]
         if outdated:
-            raise Violation("version supported", f"at entry {index} the members {outdated} do not support version {self.version}")
+            raise Violation(
+                "version supported", f"at entry {index} the members {outdated} do not support version {self.version}"
+            )

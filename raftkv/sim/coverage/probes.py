@@ -112,7 +112,9 @@ class Probes:
         for ready in replica._unpersisted:
             if ready.number > number:
                 break
-            self.hits[7] += any(message.to == replica.node and message.term < replica.term for message in ready.messages_after_persist)
+            self.hits[7] += any(
+                message.to == replica.node and message.term < replica.term for message in ready.messages_after_persist
+            )
 
     # Clients and other nodes.
 
@@ -263,8 +265,10 @@ def _append_response(raft: ProbedRaft, message: AppendResponse, hits: Counter[in
         _count_halves(raft, leader, message, hits)
         term = raft.log.term_at(index)
         if term is not None and term < raft.term:
-            holders = 1 + (index <= raft.persisted_index) + sum(
-                peer.match >= index for name, peer in leader.peers.items() if name != message.sender
+            holders = (
+                1
+                + (index <= raft.persisted_index)
+                + sum(peer.match >= index for name, peer in leader.peers.items() if name != message.sender)
             )
             hits[9] += 2 * holders > len(leader.peers) + 1
 
@@ -336,7 +340,9 @@ class ProbedRaft(Raft):
         if leader is not None:
             oldest = self.log.oldest_write_tick
             self.probes.hits[46] += oldest is not None and self.ticks + 1 - oldest > self.config.election_ticks
-            self.probes.hits[47] += leader._transfer is not None and leader._transfer_ticks + 1 >= self.config.election_ticks
+            self.probes.hits[47] += (
+                leader._transfer is not None and leader._transfer_ticks + 1 >= self.config.election_ticks
+            )
         super().tick()
 
     def fetched(self, peer: NodeId, entries: Sequence[Entry]) -> None:
@@ -369,4 +375,3 @@ class ProbedRaft(Raft):
         self.probes.hits[29] += known is not None and known != meta.term
         self.probes.hits[33] += meta.configuration not in (self.configuration, Configuration())
         super().take_snapshot(meta)
-

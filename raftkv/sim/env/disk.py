@@ -61,7 +61,11 @@ class _File:
 
     def blocks(self, offset: int, length: int) -> set[int]:
         """The spoiled blocks of a stretch."""
-        return self.spoiled.intersection(range(offset // BLOCK_BYTES, -(-(offset + length) // BLOCK_BYTES))) if self.spoiled else set()
+        return (
+            self.spoiled.intersection(range(offset // BLOCK_BYTES, -(-(offset + length) // BLOCK_BYTES)))
+            if self.spoiled
+            else set()
+        )
 
     def see(self, change: _Change) -> None:
         """Let the running program see a change. Only whole blocks are written where one cannot be read."""
@@ -160,7 +164,9 @@ class SimFile:
         self._check()
         grown = max(0, offset + len(data) - len(self._file.seen))
         spoiled = self._file.blocks(offset, len(data))
-        if any(not offset <= block * BLOCK_BYTES < (block + 1) * BLOCK_BYTES <= offset + len(data) for block in spoiled):
+        if any(
+            not offset <= block * BLOCK_BYTES < (block + 1) * BLOCK_BYTES <= offset + len(data) for block in spoiled
+        ):
             raise StorageError(f"cannot write {self._path}: Input/output error")
         change = _Change(offset, bytes(data))
         self._disk.operate("write", self._path, grown, lambda: self._disk.change_file(self._file, change), offset)
@@ -180,7 +186,9 @@ class SimFile:
         self._check()
         grown = size - len(self._file.seen)
         if grown > 0:
-            self._disk.operate("preallocate", self._path, grown, lambda: self._disk.change_file(self._file, _Change(size, None)))
+            self._disk.operate(
+                "preallocate", self._path, grown, lambda: self._disk.change_file(self._file, _Change(size, None))
+            )
 
     def truncate(self, size: int) -> None:
         self._check()

@@ -101,7 +101,9 @@ class _Process:
 class SimNetwork:
     """Carries bytes between the nodes `names`."""
 
-    def __init__(self, schedule: Schedule, rng: random.Random, names: tuple[NodeId, ...], faults: NetworkFaults = CALM) -> None:
+    def __init__(
+        self, schedule: Schedule, rng: random.Random, names: tuple[NodeId, ...], faults: NetworkFaults = CALM
+    ) -> None:
         self.faults = faults
         self.fired: Counter[str] = Counter()
         self.overtakes: Callable[[], None] = lambda: None
@@ -168,7 +170,9 @@ class SimNetwork:
         self.fired["cut"] += 1
         for one, other in ((sender, receiver), (receiver, sender)):
             delay = self._delay() if reset else self._rng.randint(*SILENCE_US)
-            self._schedule.after(delay, lambda one=one, other=other: self._give_up(sender, receiver, number, one, other))  # type: ignore[misc]
+            self._schedule.after(
+                delay, lambda one=one, other=other: self._give_up(sender, receiver, number, one, other)
+            )  # type: ignore[misc]
 
     def _give_up(self, sender: NodeId, receiver: NodeId, number: int, one: NodeId, other: NodeId) -> None:
         if self._cut.get((sender, receiver)) == number:
@@ -185,7 +189,11 @@ class SimNetwork:
 
     def _release(self, connection: _Connection) -> None:
         """What waited at a cut arrives, in order."""
-        while connection.held and self._may_arrive(connection) and not self.is_cut(connection.dialer.node, connection.acceptor.node):
+        while (
+            connection.held
+            and self._may_arrive(connection)
+            and not self.is_cut(connection.dialer.node, connection.acceptor.node)
+        ):
             connection.acceptor.endpoint.deliver(connection.dialer.node, connection.held.pop(0))
 
     def heal(self) -> None:
@@ -234,7 +242,11 @@ class SimNetwork:
         dialer, acceptor = connection.dialer, connection.acceptor
         link = dialer.links[acceptor.node]
         here = acceptor.links[dialer.node]
-        newer = here.met is not None and dialer.boot < here.met.boot and (here.outgoing is not None or here.incoming is not None)
+        newer = (
+            here.met is not None
+            and dialer.boot < here.met.boot
+            and (here.outgoing is not None or here.incoming is not None)
+        )
         cut = self.is_cut(dialer.node, acceptor.node) or self.is_cut(acceptor.node, dialer.node)
         if not self._runs(dialer) or not self._runs(acceptor) or newer or cut:
             link.dialing = False

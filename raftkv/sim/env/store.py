@@ -84,7 +84,9 @@ class ModelStore(ModelView):
         self._rng = rng
         self._refusals = refusals
         disk.mkdir(path)
-        disk.sync_directory(path)  # RocksDB does that, too, when it begins a manifest at each start: a name may not be durable yet
+        disk.sync_directory(
+            path
+        )  # RocksDB does that, too, when it begins a manifest at each start: a name may not be durable yet
         self._flushed = _load(disk, f"{path}/{ROWS_FILE}")
         self._unflushed: list[tuple[Writes, tuple[tuple[bytes, bytes], ...]]] = []
         super().__init__(dict(self._flushed), sorted(self._flushed))
@@ -100,7 +102,9 @@ class ModelStore(ModelView):
             self.flush()
 
     def prepare(self, writes: Writes, clear: Ranges = ()) -> Callable[[], None]:
-        return partial(self.write, dict(writes), tuple(clear))  # as they are now: RocksDB has made its batch of them, too
+        return partial(
+            self.write, dict(writes), tuple(clear)
+        )  # as they are now: RocksDB has made its batch of them, too
 
     def view(self) -> ModelView:
         self._check()

@@ -30,7 +30,14 @@ class Storm:
     """The surroundings of the faults of one cluster. Each fault brings the random stream `rng` of its firing."""
 
     def __init__(
-        self, seed: int, swarm: Swarm, schedule: Schedule, network: SimNetwork, machines: list[SimNode], trace: Trace, probes: Probes
+        self,
+        seed: int,
+        swarm: Swarm,
+        schedule: Schedule,
+        network: SimNetwork,
+        machines: list[SimNode],
+        trace: Trace,
+        probes: Probes,
     ) -> None:
         self.swarm = swarm
         self.schedule = schedule

@@ -44,7 +44,14 @@ class Members:
     def core(self, rng: random.Random) -> list[SimNode]:
         """Nodes that can do without all others, and none of which could be missed."""
         configurations = list(self.configurations())
-        core = sorted({member.id for configuration in configurations for member in configuration.members if self._is_whole(member)})
+        core = sorted(
+            {
+                member.id
+                for configuration in configurations
+                for member in configuration.members
+                if self._is_whole(member)
+            }
+        )
         for name in rng.sample(core, len(core)):
             fewer = {other for other in core if other != name}
             if all(self._can_do_with(fewer, configuration) for configuration in configurations):
@@ -54,7 +61,9 @@ class Members:
     def _can_do_with(self, nodes: set[NodeId], configuration: Configuration) -> bool:
         whole = {member.id for member in configuration.members if member.id in nodes and self._is_whole(member)}
         late = set(configuration.learners) - set(configuration.standbys) - whole
-        return decides(whole, configuration) and decides(whole, replace(configuration, voters=(*configuration.voters, *sorted(late))))
+        return decides(whole, configuration) and decides(
+            whole, replace(configuration, voters=(*configuration.voters, *sorted(late)))
+        )
 
     def _is_whole(self, member: Member) -> bool:
         """Whether the node that `member` means is there, with all that it was trusted to keep."""

@@ -31,7 +31,9 @@ def stretches_of_records(disk: SimDisk) -> list[tuple[str, int, int]]:
     stretches: list[tuple[str, int, int]] = []
     for path, group, durable in groups_of_log(disk):
         records = [located.record for located in group.records]
-        row = all(record.type == RecordType.ENTRY and record.index == records[0].index + n for n, record in enumerate(records))
+        row = all(
+            record.type == RecordType.ENTRY and record.index == records[0].index + n for n, record in enumerate(records)
+        )
         if durable and row:
             last = group.records[-1]
             stretches.append((path, group.records[0].offset, last.offset + RECORD_BYTES + len(last.record.payload)))

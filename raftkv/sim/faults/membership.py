@@ -83,7 +83,9 @@ def reshape(storm: Storm, rng: random.Random) -> None:
         roles: dict[str, list[Member]] = {"voters": [], "joining": [], "standbys": [], "removed": []}
         for name in raft.view.nodes:
             if rng.random() < 0.5:
-                roles[rng.choice(("voters", "joining", "joining", "standbys", "removed"))].append(named.get(name, Member(name)))
+                roles[rng.choice(("voters", "joining", "joining", "standbys", "removed"))].append(
+                    named.get(name, Member(name))
+                )
         return Change(
             voters=tuple(roles["voters"]),
             joining=tuple(roles["joining"]),

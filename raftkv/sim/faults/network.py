@@ -39,7 +39,9 @@ def partial(storm: Storm, rng: random.Random) -> None:
         one = storm.victim(rng).name
         other = rng.choice([node.name for node in storm.nodes if node.name != one])
         storm.fired(one, "partial", "to and from", other)
-        storm.probes.loses_one(any(node.serves and node.replica.role == "leader" for node in storm.nodes if node.name in (one, other)))
+        storm.probes.loses_one(
+            any(node.serves and node.replica.role == "leader" for node in storm.nodes if node.name in (one, other))
+        )
         _cut(storm, rng, [(one, other), (other, one)], rng.random() < 0.3)
 
 

@@ -34,7 +34,11 @@ def roll_back(storm: Storm, rng: random.Random) -> None:
     """A member that holds the version back is restarted with the old release."""
     checker = storm.machines[0].world.watch.versions
     members = {(member.id, member.incarnation) for member in checker.members}
-    holding = [node for node in storm.nodes if node.max_version < node.supported_version and (node.name, node.incarnation) in members]
+    holding = [
+        node
+        for node in storm.nodes
+        if node.max_version < node.supported_version and (node.name, node.incarnation) in members
+    ]
     if holding and checker.version == FIRST_VERSION:
         node = rng.choice(holding)
         storm.fired(node, "roll_back")
@@ -59,12 +63,17 @@ def finish_upgrade(storm: Storm) -> None:
             _install(node, MACHINE_VERSION, MACHINE_VERSION)
             node.start()
     checker, schedule = storm.machines[0].world.watch.versions, storm.schedule
-    if {(member.id, member.incarnation) for member in checker.members} - {(node.name, node.incarnation) for node in storm.nodes}:
+    if {(member.id, member.incarnation) for member in checker.members} - {
+        (node.name, node.incarnation) for node in storm.nodes
+    }:
         return
     deadline_us = schedule.now_us + RAISE_MS * 1_000
     while checker.version < MACHINE_VERSION:
         if schedule.now_us > deadline_us:
-            raise Violation("version raised", f"every member is upgraded, and after {RAISE_MS} ms the version is still {checker.version}")
+            raise Violation(
+                "version raised",
+                f"every member is upgraded, and after {RAISE_MS} ms the version is still {checker.version}",
+            )
         schedule.run_until(schedule.now_us + 50_000)
 
 

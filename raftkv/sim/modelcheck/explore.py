@@ -100,7 +100,15 @@ STARTS: dict[str, tuple[str, ...]] = {
     "start": (),
     "late vote": ("n1 timeout", "n1>n2 PreVote", "n2>n1 PreVoteResponse", "n1>n2 Vote"),
     "leader": ("elect n1 n2 n3", "settle n1 n2 n3"),
-    "old leader": ("elect n1 n2 n3", "settle n1 n2 n3", "lose", "n1 propose", "n3 timeout", "elect n2 n3", "settle n2 n3"),
+    "old leader": (
+        "elect n1 n2 n3",
+        "settle n1 n2 n3",
+        "lose",
+        "n1 propose",
+        "n3 timeout",
+        "elect n2 n3",
+        "settle n2 n3",
+    ),
     "figure 8": ("elect n1 n2", "n1 propose", "n1 crash", "lose", "elect n3 n2", "n3 crash", "lose", "elect n1 n2"),
 }
 """Where an exploration may begin: before anything; with a vote under way for an election that its candidate may give up; with a leader;
@@ -128,7 +136,14 @@ class Explorer:
         self.bounds = bounds
         self.tables = tables = Tables()
         one, two, three = map(tables.first, range(_COUNT))
-        counts = (bounds.crashes, bounds.timeouts, bounds.heartbeats, bounds.proposals, bounds.changes, bounds.slow_writes)
+        counts = (
+            bounds.crashes,
+            bounds.timeouts,
+            bounds.heartbeats,
+            bounds.proposals,
+            bounds.changes,
+            bounds.slow_writes,
+        )
         if not all(0 <= count < _DIGIT for count in counts):
             raise InvalidSettings(f"bounds on what happens on a path are from 0 to {_DIGIT - 1}: {bounds}")
         left = sum(count * cost for count, cost in zip(counts, (*_COSTS[1:], _SLOW), strict=True))
@@ -179,7 +194,11 @@ class Explorer:
         if verb in NODES and words and words[0].upper() in Event.__members__:
             return self._follow(state, NODES.index(verb), Event[words[0].upper()], False) or state
         for number, message in reversed(list(enumerate(self.tables.messages))):
-            if f"{message.sender}>{message.to}" == verb and [type(message).__name__] == words and state[5] >> number & 1:
+            if (
+                f"{message.sender}>{message.to}" == verb
+                and [type(message).__name__] == words
+                and state[5] >> number & 1
+            ):
                 return self._follow(state, NODES.index(message.to), -1 - number, False) or state
         raise InvalidRequest(f"no exploration can begin with {line!r}")
 

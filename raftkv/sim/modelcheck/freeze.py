@@ -34,7 +34,9 @@ from raftkv.raft.types import Configuration, Entry, EntryId, HardState, Snapshot
 
 ELECTION_TICKS = 7
 HEARTBEAT_TICKS = 2
-CONFIG = Config(election_ticks=ELECTION_TICKS, heartbeat_ticks=HEARTBEAT_TICKS, lease_ticks=ELECTION_TICKS - 1, max_append_bytes=1)
+CONFIG = Config(
+    election_ticks=ELECTION_TICKS, heartbeat_ticks=HEARTBEAT_TICKS, lease_ticks=ELECTION_TICKS - 1, max_append_bytes=1
+)
 """Entries with a payload travel alone, so that they can overtake one another."""
 
 
@@ -75,7 +77,9 @@ _FORGOTTEN: dict[type, dict[str, Callable[[], object]]] = {
 
 _CLASSES = (Raft, Log, _Write, Membership, Follower, PreCandidate, Candidate, Leader, Progress, Reads)
 _ATOMS = (int, str, bytes, type(None), enum.Enum, Struct, tuple)
-_COMMON = frozenset({int, bool, str, bytes, type(None), tuple, HardState, EntryId, Entry, RoleChange, SnapshotMeta, Configuration})
+_COMMON = frozenset(
+    {int, bool, str, bytes, type(None), tuple, HardState, EntryId, Entry, RoleChange, SnapshotMeta, Configuration}
+)
 """Types of `_ATOMS` that are met most: looking one up is faster than asking for its bases."""
 _CORE = "its core"
 
@@ -124,7 +128,9 @@ def _freeze(value: object, raft: Raft) -> Hashable:
         return value
     if kind not in _CLASSES:
         raise InvariantBroken(f"a core holds a {kind.__name__}, of which nobody has said how it is frozen")
-    names, get = _names(kind, tuple(vars(value)) if hasattr(value, "__dict__") else tuple(getattr(kind, "__slots__", ())))
+    names, get = _names(
+        kind, tuple(vars(value)) if hasattr(value, "__dict__") else tuple(getattr(kind, "__slots__", ()))
+    )
     parts = [part if type(part) in _COMMON else _CORE if part is raft else _freeze(part, raft) for part in get(value)]
     return (kind, names, *parts)
 
@@ -150,6 +156,10 @@ def _thaw(frozen: Hashable, raft: Raft) -> object:
 def _fill(thawed: object, frozen: Frozen, raft: Raft) -> None:
     names: tuple[str, ...] = frozen[1]  # type: ignore[assignment]
     for name, part in zip(names, frozen[2:], strict=True):
-        setattr(thawed, name, part if type(part) is not tuple and part != _CORE else raft if part == _CORE else _thaw(part, raft))
+        setattr(
+            thawed,
+            name,
+            part if type(part) is not tuple and part != _CORE else raft if part == _CORE else _thaw(part, raft),
+        )
     for name, make in _FORGOTTEN.get(type(thawed), {}).items():
         setattr(thawed, name, make())

@@ -69,7 +69,8 @@ def _check_complete(reign: Reign, fixed: Fixed) -> None:
     entry = fixed.entry
     if fixed.seen < reign.term and reign.log[entry.index - 1 : entry.index] != (entry,):
         raise Violation(
-            "leader completeness", f"{reign.node} was elected in term {reign.term} without {entry.id}, committed in term {fixed.seen}"
+            "leader completeness",
+            f"{reign.node} was elected in term {reign.term} without {entry.id}, committed in term {fixed.seen}",
         )
 
 
@@ -84,9 +85,16 @@ def check_together(nodes: Sequence[NodeId], facts: Sequence[Facts]) -> None:
             _check_matching(nodes[at], one.log, nodes[other_at], facts[other_at].log)
         if one.committed:
             entry = one.log[one.committed - 1]
-            copies = {node: 1 for node, other in zip(nodes, facts, strict=True) if other.durable[entry.index - 1 : entry.index] == (entry,)}
+            copies = {
+                node: 1
+                for node, other in zip(nodes, facts, strict=True)
+                if other.durable[entry.index - 1 : entry.index] == (entry,)
+            }
             if not any(view.agreed(copies) for view in _views(nodes, one.log)):
-                raise Violation("commit has a quorum", f"{nodes[at]} takes {entry.id} for committed; it is durable at {len(copies)} nodes")
+                raise Violation(
+                    "commit has a quorum",
+                    f"{nodes[at]} takes {entry.id} for committed; it is durable at {len(copies)} nodes",
+                )
 
 
 def _views(nodes: Sequence[NodeId], log: tuple[Entry, ...]) -> Iterator[View]:

@@ -20,7 +20,19 @@ from raftkv.raft.membership import decode_configuration
 from raftkv.raft.messages import Message, Vote, VoteResponse
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Ready, Role
-from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Index, Member, NodeId, SnapshotMeta, Stored, Term
+from raftkv.raft.types import (
+    Configuration,
+    Entry,
+    EntryId,
+    EntryKind,
+    HardState,
+    Index,
+    Member,
+    NodeId,
+    SnapshotMeta,
+    Stored,
+    Term,
+)
 from raftkv.sim.modelcheck.freeze import CONFIG, EARLIEST, ELECTION_TICKS, HEARTBEAT_TICKS, Frozen, freeze, thaw
 from raftkv.sim.trace import Violation
 
@@ -119,7 +131,11 @@ def first_state(node: NodeId, configuration: Configuration) -> NodeState:
 
 def _restarted(node: NodeId, configuration: Configuration, disk: Disk) -> Raft:
     entries = disk.entries
-    runs = [entry.id for before, entry in zip((None, *entries), entries, strict=False) if before is None or before.term != entry.term]
+    runs = [
+        entry.id
+        for before, entry in zip((None, *entries), entries, strict=False)
+        if before is None or before.term != entry.term
+    ]
     stored = Stored(
         node,
         next(member.incarnation for member in configuration.members if member.id == node),
@@ -129,7 +145,9 @@ def _restarted(node: NodeId, configuration: Configuration, disk: Disk) -> Raft:
         entries,
         entries[-1].id if entries else EntryId(0, 0),
         configurations=tuple(
-            (entry.index, decode_configuration(entry.payload)) for entry in entries if entry.kind is EntryKind.CONFIGURATION
+            (entry.index, decode_configuration(entry.payload))
+            for entry in entries
+            if entry.kind is EntryKind.CONFIGURATION
         ),
         committed=min(disk.commit, len(entries)),
     )
@@ -215,7 +233,9 @@ class CoreNode:
             ready = self.raft.ready()
             self._send(ready.messages)
             if ready.must_persist:
-                self.pending.append(Write(ready.number, ready.hard_state, ready.entries, ready.commit, ready.messages_after_persist))
+                self.pending.append(
+                    Write(ready.number, ready.hard_state, ready.entries, ready.commit, ready.messages_after_persist)
+                )
             elif self.pending:
                 self._wait_with(self.pending.pop(), ready)
             else:
@@ -231,7 +251,9 @@ class CoreNode:
         messages = {*write.messages, *ready.messages_after_persist}
         own = [message for message in (*write.messages, *ready.messages_after_persist) if message.to == self.raft.node]
         others = sorted(messages.difference(own), key=repr)
-        self.pending.append(Write(ready.number, write.hard_state, write.entries, write.commit, (*dict.fromkeys(own), *others)))
+        self.pending.append(
+            Write(ready.number, write.hard_state, write.entries, write.commit, (*dict.fromkeys(own), *others))
+        )
 
     def _apply(self, entries: tuple[Entry, ...]) -> None:
         for entry in entries:
@@ -259,7 +281,10 @@ class CoreNode:
             return
         durable = self.disk.hard_state
         if durable != HardState(message.term, candidate) and durable.term <= message.term:
-            raise Violation("one vote a term", f"{self.raft.node} votes for {candidate} in term {message.term}; durable is {durable}")
+            raise Violation(
+                "one vote a term",
+                f"{self.raft.node} votes for {candidate} in term {message.term}; durable is {durable}",
+            )
 
     def _check_progress(self, term: Term, role: Role, committed: Index, log: tuple[Entry, ...]) -> None:
         raft = self.raft
@@ -267,7 +292,12 @@ class CoreNode:
             raise Violation("term grows", f"{raft.node} went from term {term} back to {raft.term}")
         if raft.committed < committed:
             raise Violation("commit grows", f"{raft.node} went from commit {committed} back to {raft.committed}")
-        if role is Role.LEADER and raft.role is Role.LEADER and raft.term == term and entries_of(raft)[: len(log)] != log:
+        if (
+            role is Role.LEADER
+            and raft.role is Role.LEADER
+            and raft.term == term
+            and entries_of(raft)[: len(log)] != log
+        ):
             raise Violation("leader append-only", f"{raft.node} leads term {term} and changed its log")
 
     def _check_disk(self, before: Disk) -> None:
@@ -276,7 +306,9 @@ class CoreNode:
             raise Violation("one vote a term", f"{self.raft.node} has {old} on disk and replaces it by {new}")
         persisted = self.raft.persisted_index
         if self.disk.entries[:persisted] != entries_of(self.raft)[:persisted] or len(self.disk.entries) < persisted:
-            raise Violation("marks", f"{self.raft.node} takes entries up to {persisted} for durable, and its disk holds others")
+            raise Violation(
+                "marks", f"{self.raft.node} takes entries up to {persisted} for durable, and its disk holds others"
+            )
 
 
 def entries_of(raft: Raft) -> tuple[Entry, ...]:
@@ -312,7 +344,10 @@ def value_of(node: CoreNode) -> NodeState:
         for number, write in enumerate(node.pending, 1)
     ]
     if len(raft.log._writes) != newest:
-        raise Violation("no error", f"{raft.node} believes that {len(raft.log._writes)} writes are under way, and there are {newest}")
+        raise Violation(
+            "no error",
+            f"{raft.node} believes that {len(raft.log._writes)} writes are under way, and there are {newest}",
+        )
     for number, under_way in enumerate(raft.log._writes, 1):
         under_way.number = number - newest
     raft._number = 0

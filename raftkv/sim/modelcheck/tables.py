@@ -104,7 +104,9 @@ class Tables:
             self.steps += 1
             after = step(self.nodes[node], Event(event) if event >= 0 else self.messages[-1 - event], prompt=not slow)
             number = self.node(after.state, after.facts)
-            known = outcomes[node, event] = Outcome(number, sum({1 << self.message(one) for one in after.sent}), after.news)
+            known = outcomes[node, event] = Outcome(
+                number, sum({1 << self.message(one) for one in after.sent}), after.news
+            )
             if event < 0 and covers(after.state, self.nodes[node]):
                 self.harmless[node] |= 1 << (-1 - event)
                 if number == node and not known.sent:
@@ -137,7 +139,6 @@ def _enabled(state: NodeState, facts: Facts) -> tuple[Event, ...]:
     return (*events, Event.CRASH, *((Event.PROPOSE, Event.HEARTBEAT, Event.CHANGE) if leads else (Event.TIMEOUT,)))
 
 
-
 # In words.
 
 
@@ -151,7 +152,9 @@ def shown_message(message: Message) -> str:
     facts = {name: value for name, value in asdict(message).items() if name not in ("sender", "to", "incarnation")}
     if isinstance(message, Append):
         facts["entries"] = f"[{shown_entries(message.entries)}]"
-    return f"{message.sender}>{message.to} {type(message).__name__} " + " ".join(f"{name}={value}" for name, value in facts.items())
+    return f"{message.sender}>{message.to} {type(message).__name__} " + " ".join(
+        f"{name}={value}" for name, value in facts.items()
+    )
 
 
 def shown_facts(facts: Facts) -> str:

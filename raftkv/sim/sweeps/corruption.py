@@ -122,7 +122,9 @@ class Grid:
     def _written(self, name: NodeId, number: int, entries: Sequence[Entry], sealed: bool) -> SimDisk:
         disk = SimDisk(random.Random(number))
         wal = Wal.open(disk, TUNING.wal)
-        create_identity(disk, Identity(cluster_id(CLUSTER_NAME, self.members), CLUSTER_NAME, name, number + 1, 0, self.members))
+        create_identity(
+            disk, Identity(cluster_id(CLUSTER_NAME, self.members), CLUSTER_NAME, name, number + 1, 0, self.members)
+        )
         wal.write([LogWrite(1, HardState(TERM, "n1"))])
         for entry in entries:
             wal.write([LogWrite(1, None, None, (entry,), entry.index - 1)])
@@ -229,7 +231,11 @@ class Trial:
             return False
         rafts = [node.replica.raft for node in self.nodes]
         indices = {index for raft in rafts for index in (raft.applied_index, raft.last_index, raft.persisted_index)}
-        return len(indices) == 1 and rafts[0].last_index > self._grid.committed and all(raft.suspect is None for raft in rafts)
+        return (
+            len(indices) == 1
+            and rafts[0].last_index > self._grid.committed
+            and all(raft.suspect is None for raft in rafts)
+        )
 
     def _leaders(self) -> list[GridNode]:
         return [node for node in self.nodes if node.serves and node.replica.raft.role is Role.LEADER]

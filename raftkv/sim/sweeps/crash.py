@@ -116,7 +116,9 @@ class Sweeper:
         begin = time.perf_counter()
         bench = self._run(workload, None)
         history = bench.swept.disk.history
-        operations = [number for number in range(bench.first + 1, len(history) + 1) if self._only in history[number - 1]]
+        operations = [
+            number for number in range(bench.first + 1, len(history) + 1) if self._only in history[number - 1]
+        ]
         report = WorkloadReport(workload=workload.name, swept=workload.swept, operations=len(operations))
         self._reports.append(report)
         for operation in operations:
@@ -180,7 +182,8 @@ class Sweeper:
                     bench.settle()
             except Violation as violation:
                 raise Violation(
-                    violation.rule, f"{str(violation).removeprefix(violation.rule + ': ')}\nafter these events:\n{bench.trace.text()}"
+                    violation.rule,
+                    f"{str(violation).removeprefix(violation.rule + ': ')}\nafter these events:\n{bench.trace.text()}",
                 ) from violation
         if fault is not None and fault.survival is not None and not bench.crashes:
             raise Violation("the sweep", f"operation {fault.operation} did not happen again")
@@ -202,4 +205,6 @@ def file_class(path: str) -> str:
             if rest.startswith(prefix):
                 return name
         return "directory of states"
-    return "identity" if top.startswith("identity") else "hard state" if top.startswith("hard_state") else "data directory"
+    return (
+        "identity" if top.startswith("identity") else "hard state" if top.startswith("hard_state") else "data directory"
+    )

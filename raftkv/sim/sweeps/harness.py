@@ -78,7 +78,9 @@ class Bench:
         node_class: instead of `SweptNode`: for tests that break a node on purpose.
     """
 
-    def __init__(self, swept: NodeId, fault: Fault | None, tuning: Tuning = TUNING, node_class: type[SweptNode] = SweptNode) -> None:
+    def __init__(
+        self, swept: NodeId, fault: Fault | None, tuning: Tuning = TUNING, node_class: type[SweptNode] = SweptNode
+    ) -> None:
         rng = random.Random(1)
         self.schedule = Schedule()
         self.trace = Trace(self.schedule)
@@ -86,7 +88,9 @@ class Bench:
         names = ("n1", "n2", "n3")
         self.world = World(
             schedule=self.schedule,
-            network=SimNetwork(self.schedule, random.Random(rng.getrandbits(64)), names, NetworkFaults(delay_us=(50, 300))),
+            network=SimNetwork(
+                self.schedule, random.Random(rng.getrandbits(64)), names, NetworkFaults(delay_us=(50, 300))
+            ),
             trace=self.trace,
             watch=self.watch,
             tuning=tuning,
@@ -223,7 +227,9 @@ class Bench:
         """Let time pass."""
         self.schedule.run_until(self.schedule.now_us + duration_ms * 1_000)
 
-    def until(self, what: str, condition: Callable[[], bool], patience_ms: int = PATIENCE_MS, must: bool = True) -> bool:
+    def until(
+        self, what: str, condition: Callable[[], bool], patience_ms: int = PATIENCE_MS, must: bool = True
+    ) -> bool:
         """Let time pass until `condition` holds; it must within `patience_ms`, unless `must` is not set."""
         end_us = self.schedule.now_us + patience_ms * 1_000
         while self.schedule.now_us < end_us:
@@ -231,7 +237,10 @@ class Bench:
                 return True
             self.schedule.run_until(self.schedule.now_us + 10_000)
         if must:
-            raise Violation("liveness", f"after {patience_ms} ms: {what} is not so; {'; '.join(unsettled(self.nodes)) or 'all is well'}")
+            raise Violation(
+                "liveness",
+                f"after {patience_ms} ms: {what} is not so; {'; '.join(unsettled(self.nodes)) or 'all is well'}",
+            )
         return False
 
     # The end.
@@ -248,7 +257,9 @@ class Bench:
             for node in self.nodes:
                 found = node.replica.machine.read(Get(key))
                 if found != value:
-                    raise Violation("acknowledged writes", f"{key!r} is {found!r} at {node.name}; it was acknowledged as {value!r}")
+                    raise Violation(
+                        "acknowledged writes", f"{key!r} is {found!r} at {node.name}; it was acknowledged as {value!r}"
+                    )
 
     # Replies.
 
@@ -274,5 +285,3 @@ class Bench:
 
 
 Script = Callable[[Bench], None]
-
-

@@ -170,7 +170,11 @@ class Library:
         """Count one more in the shared number. Returns no outcomes: what was told is judged here."""
         attempt = Attempt(self._core, self._lane, (SHARED,), TIMEOUT_S)
         begun = yield from attempt.begin()
-        looked = begun if isinstance(begun, RaftkvError) else (yield from attempt.look(read(as_string_or_none, "GET", SHARED)))
+        looked = (
+            begun
+            if isinstance(begun, RaftkvError)
+            else (yield from attempt.look(read(as_string_or_none, "GET", SHARED)))
+        )
         if isinstance(looked, RaftkvError) or isinstance(looked[0], RaftkvError):
             self._judge_step(looked if isinstance(looked, RaftkvError) else looked[0])
             return []
@@ -209,7 +213,9 @@ class Library:
                 self._schedule.after(int(seconds * 1_000_000) + 1, lambda: self._go_on(None))
             case Exchange(data, count, timeout_s):
                 self._answers, self._awaited = [], count
-                self._timer = self._schedule.after(int(timeout_s * 1_000_000) + 1, lambda: self._end_exchange("no answer in time"))
+                self._timer = self._schedule.after(
+                    int(timeout_s * 1_000_000) + 1, lambda: self._end_exchange("no answer in time")
+                )
                 requests = RequestParser(RequestLimits()).feed(data)
                 connection = self._connection
                 self._later(lambda: self._ask(connection, requests))
@@ -289,7 +295,9 @@ class Library:
                 self.counted += 1
             case Refused():
                 if effect is not None or (isinstance(outcomes, WatchFailed) and tag not in self._model.aborted):
-                    raise Violation("definite refusal", f"the library tells {outcomes!r} of {tag!r}; in the log it is {effect}")
+                    raise Violation(
+                        "definite refusal", f"the library tells {outcomes!r} of {tag!r}; in the log it is {effect}"
+                    )
                 self._model.refused.add(tag)
                 self.possible -= 1
             case RaftkvError() if not isinstance(outcomes, ReplyError):
@@ -345,7 +353,9 @@ class Library:
         value = int(self._model.string(self.key) or 0)
         possible = self._possible + sum(command.name == "INCR" for command in self._commands)
         if not self._highest <= value <= possible:
-            raise Violation("counters", f"{self.key!r} is {value}; {self._highest} were told and {possible} may have happened")
+            raise Violation(
+                "counters", f"{self.key!r} is {value}; {self._highest} were told and {possible} may have happened"
+            )
 
 
 def check_shared(libraries: Sequence[Library], model: Model) -> None:
@@ -353,12 +363,16 @@ def check_shared(libraries: Sequence[Library], model: Model) -> None:
     value = int(model.string(SHARED) or 0)
     counted, possible = sum(library.counted for library in libraries), sum(library.possible for library in libraries)
     if not counted <= value <= possible:
-        raise Violation("counters", f"{SHARED!r} is {value}; {counted} transactions were told and {possible} may have happened")
+        raise Violation(
+            "counters", f"{SHARED!r} is {value}; {counted} transactions were told and {possible} may have happened"
+        )
     popped = [element for library in libraries for element in library.popped]
     taken = sum(tag.startswith(POPPED) for tag in model.effects)
     lost = sum(library.lost for library in libraries)
     if len(set(popped)) != len(popped) or taken > len(popped) + lost:
-        raise Violation("blocking pops", f"{taken} elements were popped, and {sorted(popped)} told; {lost} may have been lost")
+        raise Violation(
+            "blocking pops", f"{taken} elements were popped, and {sorted(popped)} told; {lost} may have been lost"
+        )
 
 
 def new_core(names: tuple[str, ...], schedule: Schedule, rng: random.Random) -> Core:

@@ -153,7 +153,16 @@ class Workload:
             rng = random.Random(self._rng.getrandbits(64))
             core = new_core(names, self._schedule, rng)
             for number in range(self.load.libraries):
-                library = Library(number, core, self._schedule, self._trace, rng, self._model, lambda: self.nodes, self._connect_library)
+                library = Library(
+                    number,
+                    core,
+                    self._schedule,
+                    self._trace,
+                    rng,
+                    self._model,
+                    lambda: self.nodes,
+                    self._connect_library,
+                )
                 self.libraries.append(library)
                 library.begin()
 
@@ -303,7 +312,9 @@ class Workload:
         if choice < 0.82:
             return Request("setnx", [b"SET", key, value, b"NX"], key, value, self.floor)
         if choice < 0.86:
-            return Request("setpx", [b"SET", key, value, b"PX", b"%d" % rng.randint(*load.ttl_ms)], key, value, self.floor)
+            return Request(
+                "setpx", [b"SET", key, value, b"PX", b"%d" % rng.randint(*load.ttl_ms)], key, value, self.floor
+            )
         return Request("set", [b"SET", key, value], key, value, self.floor)
 
     def _about_a_list(self, rng: random.Random, tag: bytes) -> Request:
@@ -394,7 +405,10 @@ class Workload:
             self._watch.probes.reply_for_nobody()
             return  # the client has left, and does not read them
         if len(replies) > len(client.waiting):
-            raise Violation("one reply each", f"{node.name} answers {client.name} {len(replies)} times; {len(client.waiting)} were asked")
+            raise Violation(
+                "one reply each",
+                f"{node.name} answers {client.name} {len(replies)} times; {len(client.waiting)} were asked",
+            )
         answered, client.waiting = client.waiting[: len(replies)], client.waiting[len(replies) :]
         pairs = list(zip(answered, replies, strict=True))
         told = ", ".join([f"{request.kind} {request.key.decode()} {str(reply)[:40]}" for request, reply in pairs])
@@ -433,7 +447,9 @@ class Workload:
                 if not isinstance(reply, (int, Failure)):
                     raise Violation("order of replies", about)
             case "echo" | "readonly" | "ok" | "queued":
-                expected = request.tag if request.kind == "echo" else Simple("QUEUED") if request.kind == "queued" else OK
+                expected = (
+                    request.tag if request.kind == "echo" else Simple("QUEUED") if request.kind == "queued" else OK
+                )
                 if reply != expected:
                     raise Violation("order of replies", about)
             case _:
@@ -503,9 +519,14 @@ class Workload:
 
     def _written(self, client: Client, request: Request, index: int, about: str) -> None:
         if index <= request.floor:
-            raise Violation("real-time order", f"{about}; it took effect at {index}, and {request.floor} was finished when it was asked")
+            raise Violation(
+                "real-time order",
+                f"{about}; it took effect at {index}, and {request.floor} was finished when it was asked",
+            )
         if index < client.seen:
-            raise Violation("order on a connection", f"{about}; it took effect at {index}, the connection had seen {client.seen}")
+            raise Violation(
+                "order on a connection", f"{about}; it took effect at {index}, the connection had seen {client.seen}"
+            )
         client.seen = index
         self.floor = max(self.floor, index)
         self.outcomes["acknowledged writes"] += 1
@@ -517,14 +538,19 @@ class Workload:
             self._unknown(request)
             return
         if failure.code not in _DEFINITE and not (request.arguments == [b"EXEC"] and failure.code == "EXECABORT"):
-            raise Violation("known errors", f"{node.name} answers {client.name}'s {request.arguments[:3]} with {failure}")
+            raise Violation(
+                "known errors", f"{node.name} answers {client.name}'s {request.arguments[:3]} with {failure}"
+            )
         self.outcomes["refused"] += 1
         if request.kind == "incr":
             self._counted[request.key][1] -= 1
         elif request.tag and request.kind != "echo":
             if request.tag in self._model.effects:
                 index = self._model.effects[request.tag][0]
-                raise Violation("definite refusal", f"{node.name} says {failure} of {request.arguments[:3]}, which happened at {index}")
+                raise Violation(
+                    "definite refusal",
+                    f"{node.name} says {failure} of {request.arguments[:3]}, which happened at {index}",
+                )
             self._model.refused.add(request.tag)
 
     def _unknown(self, request: Request) -> None:
@@ -543,7 +569,10 @@ class Workload:
         for counter, (acknowledged, possible) in sorted(self._counted.items()):
             value = int(self._model.string(counter) or 0)
             if not acknowledged <= value <= possible:
-                raise Violation("counters", f"{counter!r} is {value}; {acknowledged} were acknowledged and {possible} may have happened")
+                raise Violation(
+                    "counters",
+                    f"{counter!r} is {value}; {acknowledged} were acknowledged and {possible} may have happened",
+                )
 
     def probe(self, node: SimNode) -> None:
         """Ask `node` for a write and a read, as a new client."""
@@ -562,4 +591,3 @@ class Workload:
             Request("get", [b"GET", key], key, b"", self.floor),
         ]
         node.submit(client.connection, [request.arguments for request in client.waiting])
-

@@ -97,7 +97,9 @@ class Subscribers:
                 process = name, int(life)
                 expected = subscriber.expected.get(process, 0)
                 if int(number) > expected + 1:
-                    raise Violation("subscribers", f"a subscriber at {node.name} got message {number} of {process} after {expected}")
+                    raise Violation(
+                        "subscribers", f"a subscriber at {node.name} got message {number} of {process} after {expected}"
+                    )
                 subscriber.expected[process] = max(expected, int(number))
         if close:
             del self._subscribers[node.name]
@@ -123,5 +125,12 @@ class Subscribers:
         alive = {(node.name, node.lives) for node in self._nodes if node.serves}
         for name, subscriber in self._subscribers.items():
             for process, published in self._published.items():
-                if process in alive and subscriber.expected is not None and subscriber.expected.get(process, 0) < published:
-                    raise Violation("subscribers", f"a subscriber at {name} missed message {published} of {process} and was not closed")
+                if (
+                    process in alive
+                    and subscriber.expected is not None
+                    and subscriber.expected.get(process, 0) < published
+                ):
+                    raise Violation(
+                        "subscribers",
+                        f"a subscriber at {name} missed message {published} of {process} and was not closed",
+                    )

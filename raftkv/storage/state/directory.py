@@ -38,7 +38,17 @@ from msgspec import Struct
 
 from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
 from raftkv.codec.peer_messages import FileInfo
-from raftkv.errors import Busy, Corrupt, DirectoryInUse, DiskFull, InvariantBroken, StateDamaged, StorageError, UnknownFormat, Unreadable
+from raftkv.errors import (
+    Busy,
+    Corrupt,
+    DirectoryInUse,
+    DiskFull,
+    InvariantBroken,
+    StateDamaged,
+    StorageError,
+    UnknownFormat,
+    Unreadable,
+)
 from raftkv.kv.store import Rows, Store
 from raftkv.raft.types import Index, SnapshotMeta
 from raftkv.storage.disk import Disk, read_file, replace_file
@@ -239,7 +249,9 @@ class StateDirectory:
         needed = sum(size for _, _, size in staging.missing())
         if needed + SPARE_BYTES > self._disk.free_space():
             needed += SPARE_BYTES
-            raise DiskFull(f"a snapshot that needs {needed} more bytes does not fit into {self._path}: free some space on this disk")
+            raise DiskFull(
+                f"a snapshot that needs {needed} more bytes does not fit into {self._path}: free some space on this disk"
+            )
         return staging
 
     def install(self, staging: Staging) -> Store:
@@ -365,7 +377,9 @@ class StateDirectory:
             self._switch(Current("gen-00000001"))
             return self._current
         try:
-            current = _decoder.decode(unwrap(CURRENT_MAGIC, FORMAT_VERSION, read_file(self._disk, path, MAX_CURRENT_BYTES)))
+            current = _decoder.decode(
+                unwrap(CURRENT_MAGIC, FORMAT_VERSION, read_file(self._disk, path, MAX_CURRENT_BYTES))
+            )
             if not _GENERATION.fullmatch(current.generation):
                 raise Damaged(f"it names the generation {current.generation[:40]!r}")
             return current

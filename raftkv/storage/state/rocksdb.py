@@ -281,7 +281,9 @@ def _is_missing(path: Path) -> bool:
 
 
 def _damaged(path: Path, how: str) -> StateDamaged:
-    return StateDamaged(f"the state in {path} is damaged ({how}): restart the node, and another one that has it sends it")
+    return StateDamaged(
+        f"the state in {path} is damaged ({how}): restart the node, and another one that has it sends it"
+    )
 
 
 def _open(path: Path, settings: StoreSettings, *, read_only: bool = False) -> rocksdict.Rdict:
@@ -344,7 +346,9 @@ def _open(path: Path, settings: StoreSettings, *, read_only: bool = False) -> ro
         raise storage_error("open", path, error) from error
 
 
-def _walk(iterator: rocksdict.RdictIter, start: bytes, end: bytes, limit: int | None, path: Path) -> Iterator[tuple[bytes, bytes]]:
+def _walk(
+    iterator: rocksdict.RdictIter, start: bytes, end: bytes, limit: int | None, path: Path
+) -> Iterator[tuple[bytes, bytes]]:
     left = -1 if limit is None else limit
     try:
         iterator.seek(start)

@@ -100,8 +100,13 @@ class Staging:
             Unavailable: the staging area is closed.
             StorageError: the disk failed. The staged data will not be reused.
         """
-        if not 0 <= file < len(self.offer.files) or not 0 <= offset <= offset + len(data) <= self.offer.files[file].size:
-            raise ProtocolError(f"a chunk for file {file} at {offset} does not belong to the snapshot {self.offer.name}")
+        if (
+            not 0 <= file < len(self.offer.files)
+            or not 0 <= offset <= offset + len(data) <= self.offer.files[file].size
+        ):
+            raise ProtocolError(
+                f"a chunk for file {file} at {offset} does not belong to the snapshot {self.offer.name}"
+            )
         with self._lock:
             self._check_open()
             with condemning(self._disk, self.path):
@@ -199,7 +204,11 @@ class Staging:
             noted = b""
         whole = len(noted) - len(noted) % _PROGRESS.size
         for file, offset, size, crc in _PROGRESS.iter_unpack(noted[:whole]):
-            if file < len(self.offer.files) and offset + size <= self.offer.files[file].size and self._holds(file, offset, size, crc):
+            if (
+                file < len(self.offer.files)
+                and offset + size <= self.offer.files[file].size
+                and self._holds(file, offset, size, crc)
+            ):
                 self._arrived[file] = _merge(self._arrived[file], offset, offset + size)
         self._progress_bytes = whole
 

@@ -30,8 +30,23 @@ from raftkv.storage.disk import BLOCK_BYTES, DirectoryLock, Disk, File, Salvaged
 from raftkv.storage.state.damaged import give_up_aside
 from raftkv.storage.wal.hard_state import open_hard_state
 from raftkv.storage.wal.manifest import Manifest, SegmentEntry, store_manifest
-from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH, RottenGroup, Survey, WalSettings, segment_ids, survey_log
-from raftkv.storage.wal.segment import MIN_SEGMENT_BYTES, Window, create_segment_or_small, giving_up, read_entry, segment_path
+from raftkv.storage.wal.replay import (
+    LOG_DIRECTORY,
+    MANIFEST_PATH,
+    RottenGroup,
+    Survey,
+    WalSettings,
+    segment_ids,
+    survey_log,
+)
+from raftkv.storage.wal.segment import (
+    MIN_SEGMENT_BYTES,
+    Window,
+    create_segment_or_small,
+    giving_up,
+    read_entry,
+    segment_path,
+)
 from raftkv.storage.wal.wal import LOCK_PATH
 
 _READ_BYTES = 256 << 10

@@ -89,7 +89,9 @@ def encode_slot(slot: HardStateSlot) -> bytes:
     """
     payload = _encoder.encode(slot)
     if len(payload) > SLOT_BYTES - ENVELOPE_BYTES:
-        raise InvalidRequest(f"the id of the node voted for is too long: the vote takes {len(payload)} bytes of {SLOT_BYTES}")
+        raise InvalidRequest(
+            f"the id of the node voted for is too long: the vote takes {len(payload)} bytes of {SLOT_BYTES}"
+        )
     return wrap(HARD_STATE_MAGIC, HARD_STATE_VERSION, payload).ljust(SLOT_BYTES, b"\0")
 
 
@@ -157,7 +159,9 @@ def _choose(first: HardStateSlot | str, second: HardStateSlot | str) -> tuple[Ha
     sound = [slot for slot in (first, second) if isinstance(slot, HardStateSlot)]
     newest = max(sound, key=lambda slot: slot.sequence, default=None)
     contradict = len(sound) == 2 and sound[0].sequence == sound[1].sequence and sound[0].state != sound[1].state
-    return newest, decide_slots(isinstance(first, HardStateSlot), isinstance(second, HardStateSlot), contradict=contradict)
+    return newest, decide_slots(
+        isinstance(first, HardStateSlot), isinstance(second, HardStateSlot), contradict=contradict
+    )
 
 
 def _read_slot(file: File, number: int) -> HardStateSlot | str:

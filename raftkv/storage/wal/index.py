@@ -168,7 +168,9 @@ class LogIndex:
                 found.append(Stretch(view.id, following, offsets))
                 following += len(offsets)
         if following != last + 1:
-            raise InvariantBroken(f"entry {following} is in the log ({self.first} to {self.last.index}) and in none of its segments")
+            raise InvariantBroken(
+                f"entry {following} is in the log ({self.first} to {self.last.index}) and in none of its segments"
+            )
         return found
 
     def counts(self, index: Index, segment: int, offset: int) -> bool:
@@ -188,7 +190,9 @@ class LogIndex:
             begin = self.begin
         first = next((view.first for view in self._views if view.offsets), None)
         if self.last.index < begin.index:
-            raise Hole(f"the log ends at entry {self.last.index}, and it was durable up to entry {begin.index} at least")
+            raise Hole(
+                f"the log ends at entry {self.last.index}, and it was durable up to entry {begin.index} at least"
+            )
         if first is None:
             if self.last != EntryId(begin.index, begin.term):
                 raise Hole(f"the entries {begin.index + 1} to {self.last.index} are missing")

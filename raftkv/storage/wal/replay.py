@@ -181,7 +181,10 @@ def open_log(disk: Disk, settings: WalSettings) -> OpenedLog:
         StorageError: a newer release wrote the log, or the disk failed.
     """
     action = decide_directory(
-        identity=identity_exists(disk), manifest=_manifest_copy(disk), hard_state=_hard_state_copy(disk), used=_is_used(disk)
+        identity=identity_exists(disk),
+        manifest=_manifest_copy(disk),
+        hard_state=_hard_state_copy(disk),
+        used=_is_used(disk),
     )
     if action is DirectoryAction.CREATE:
         return _create(disk, settings)
@@ -265,9 +268,13 @@ def segment_ids(disk: Disk) -> list[int]:
 def _refuse_directory(disk: Disk, action: DirectoryAction) -> None:
     match action:
         case DirectoryAction.IDENTITY_LOST:
-            raise Corrupt(f"{' and '.join(IDENTITY_PATHS)} are missing, and the log of this directory has been used. {WAY_BACK}")
+            raise Corrupt(
+                f"{' and '.join(IDENTITY_PATHS)} are missing, and the log of this directory has been used. {WAY_BACK}"
+            )
         case DirectoryAction.MANIFEST_LOST:
-            raise Corrupt(f"{MANIFEST_PATH} is missing, and this directory belongs to a node: its log is lost. {WAY_BACK}")
+            raise Corrupt(
+                f"{MANIFEST_PATH} is missing, and this directory belongs to a node: its log is lost. {WAY_BACK}"
+            )
         case DirectoryAction.HARD_STATE_LOST:
             raise Corrupt(f"{HARD_STATE_PATH} is missing: the node's term and vote are lost. {WAY_BACK}")
         case DirectoryAction.HARD_STATE_BAD:
@@ -323,7 +330,9 @@ class _Replay:
         position = self._continue(read.scan, read.tail, read.action, read.last_group)
         damages = [(segment_path(LOG_DIRECTORY, bad.segment), bad.rot.damage) for bad in self._rot]
         passed = tuple([f"{path} at offset {damage.offset}: {damage.what}" for path, damage in damages])
-        return OpenedLog(hard_state, self._manifest, self._files, self._index, position, tuple(self._window), self._created, passed)
+        return OpenedLog(
+            hard_state, self._manifest, self._files, self._index, position, tuple(self._window), self._created, passed
+        )
 
     def survey(self) -> Survey:
         """Read the log without modifying it."""
@@ -353,7 +362,9 @@ class _Replay:
             raise Corrupt(f"{MANIFEST_PATH} lists no segment. {WAY_BACK}")
         tail = scan.tail()
         action = decide_tail(
-            TailFacts(tail.next, tail.beyond, tail.missing_piece, scan.sealed, scan.last.index < self._manifest.begin.index)
+            TailFacts(
+                tail.next, tail.beyond, tail.missing_piece, scan.sealed, scan.last.index < self._manifest.begin.index
+            )
         )
         if action is TailAction.CORRUPT:
             raise self._corrupt_tail(scan, tail)
@@ -365,14 +376,17 @@ class _Replay:
         rotten: list[RottenGroup] = []
         for bad in self._rot:
             counts = any(
-                found.record is None and self._index.counts(found.index, bad.segment, found.offset) for found in bad.rot.records
+                found.record is None and self._index.counts(found.index, bad.segment, found.offset)
+                for found in bad.rot.records
             )
             if decide_rot(RotFacts(True, True, False, counts)) is RotAction.REPAIR:
                 rotten.append(bad)
         return rotten
 
     def _refuse_rot(self, bad: RottenGroup) -> Rotten:
-        return Rotten(_describe_rot(segment_path(LOG_DIRECTORY, bad.segment), bad.rot.damage, bad.group.before, bad.group.head))
+        return Rotten(
+            _describe_rot(segment_path(LOG_DIRECTORY, bad.segment), bad.rot.damage, bad.group.before, bad.group.head)
+        )
 
     def _open_segment(self, entry: SegmentEntry, before: Scan | None) -> Scan:
         """Open a listed segment and check it against the manifest and the preceding segment."""
@@ -381,7 +395,9 @@ class _Replay:
         if exists:
             self._files[entry.id] = file = self._disk.open(path)
             header = read_header(Salvaged(file))
-            number, checksum, last = (before.number + 1, before.checksum, before.last) if before else (0, 0, EntryId(0, 0))
+            number, checksum, last = (
+                (before.number + 1, before.checksum, before.last) if before else (0, 0, EntryId(0, 0))
+            )
             expected = SegmentHeader(self._manifest.group, entry.id, entry.capacity, number, checksum, last)
             found = check_header(header, expected, first=before is None)
             size = file.size()
@@ -390,10 +406,14 @@ class _Replay:
                 if before is None:
                     self._index.last = header.last
                 self._index.add_segment(entry.id)
-                return Scan(file, header, entry.end or entry.capacity, (entry.number, entry.checksum) if entry.end else None)
+                return Scan(
+                    file, header, entry.end or entry.capacity, (entry.number, entry.checksum) if entry.end else None
+                )
             if action is SegmentAction.OTHER_VERSION:
                 version = header.version if header else 0
-                raise StorageError(f"{path} has format version {version}: start the version of raftkv that wrote it, or a newer one")
+                raise StorageError(
+                    f"{path} has format version {version}: start the version of raftkv that wrote it, or a newer one"
+                )
         else:
             action, size = SegmentAction.MISSING, 0
         raise Corrupt(
@@ -530,18 +550,24 @@ class _Replay:
             file.write_at(DATA_OFFSET, group.data)
             file.sync()
             moved = group.offsets
-            position = Position(DATA_OFFSET + len(group.data), copy.head.number, group.checksum, self._committed(), False)
+            position = Position(
+                DATA_OFFSET + len(group.data), copy.head.number, group.checksum, self._committed(), False
+            )
         kept = self._manifest.segments[:-1]
         if end > DATA_OFFSET:
             kept += (SegmentEntry(old.id, old.capacity, end, number, checksum),)
-        manifest = Manifest(self._manifest.group, self._index.begin, (*kept, SegmentEntry(header.id, header.capacity)), suspect)
+        manifest = Manifest(
+            self._manifest.group, self._index.begin, (*kept, SegmentEntry(header.id, header.capacity)), suspect
+        )
         with giving_up(self._disk, segment_path(LOG_DIRECTORY, header.id), file):
             store_manifest(self._disk, MANIFEST_PATH, manifest)
         self._manifest = manifest
         self._files[header.id] = file
         self._index.add_segment(header.id)
         if copy is not None:
-            self._index.move_tail(copy.offset, dict(zip([located.offset for located in copy.records], moved, strict=True)))
+            self._index.move_tail(
+                copy.offset, dict(zip([located.offset for located in copy.records], moved, strict=True))
+            )
         if end == DATA_OFFSET:
             self._index.drop_segments([old.id])
             self._files.pop(old.id).close()

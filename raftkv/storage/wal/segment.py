@@ -81,7 +81,9 @@ def create_segment(disk: Disk, directory: str, header: SegmentHeader) -> File:
     return file
 
 
-def create_segment_or_small(disk: Disk, directory: str, header: SegmentHeader, least_bytes: int) -> tuple[SegmentHeader, File]:
+def create_segment_or_small(
+    disk: Disk, directory: str, header: SegmentHeader, least_bytes: int
+) -> tuple[SegmentHeader, File]:
     """Like `create_segment`, but fall back to a capacity of `least_bytes` if the disk is too full.
 
     A node with a full disk should still start and serve reads, so recovery takes only the space that it needs. The next
@@ -311,7 +313,9 @@ class Scan:
             if not self._belongs(head):
                 self._foreign = True
                 self._stopped_at = head
-                self._damage = Damage(self.position, f"group {head.number} does not follow group {self.number}", after=self.last)
+                self._damage = Damage(
+                    self.position, f"group {head.number} does not follow group {self.number}", after=self.last
+                )
                 return
             if head.seal:
                 self.sealed = True
@@ -350,7 +354,11 @@ class Scan:
         content = Salvaged(self._file)
         missing = is_blank(content, self.position, min(sector_end, self._end))
         if is_blank(content, self.position, min(self.position + GROUP_BYTES, self._end)):
-            damage = None if beyond is Beyond.ZERO else Damage(self.position, "there are zeroes where a group begins", after=self.last)
+            damage = (
+                None
+                if beyond is Beyond.ZERO
+                else Damage(self.position, "there are zeroes where a group begins", after=self.last)
+            )
             return Tail(Next.ZERO, beyond, missing, damage, last=self._largest_index(beyond))
         damage = Damage(self.position, "the record of a group does not match its checksum", after=self.last)
         return Tail(Next.ILLEGIBLE, beyond, missing, damage, last=self._largest_index(beyond))
@@ -358,7 +366,9 @@ class Scan:
     def _largest_index(self, beyond: Beyond) -> Index:
         if beyond is Beyond.ZERO:
             return 0
-        return largest_index(self._id, self.position, Salvaged(self._file).read_at(self.position, self._end - self.position))
+        return largest_index(
+            self._id, self.position, Salvaged(self._file).read_at(self.position, self._end - self.position)
+        )
 
     def _pass(self, head: GroupHead, data: bytes, damage: Damage) -> tuple[Rot, int] | None:
         """Return what is known of the corrupt batch at `position` and its checksum, or None if it cannot be skipped."""

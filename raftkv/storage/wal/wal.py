@@ -47,8 +47,24 @@ from raftkv.storage.wal.hard_state import HardStateSlot, encode_slot
 from raftkv.storage.wal.index import Stretch
 from raftkv.storage.wal.manifest import Manifest, SegmentEntry, store_manifest
 from raftkv.storage.wal.recovery_rules import WAY_BACK
-from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH, SPARE_PATH, OpenedLog, Position, WalSettings, open_log
-from raftkv.storage.wal.segment import Window, adopt_spare, create_segment, create_spare, giving_up, read_entry, segment_path
+from raftkv.storage.wal.replay import (
+    LOG_DIRECTORY,
+    MANIFEST_PATH,
+    SPARE_PATH,
+    OpenedLog,
+    Position,
+    WalSettings,
+    open_log,
+)
+from raftkv.storage.wal.segment import (
+    Window,
+    adopt_spare,
+    create_segment,
+    create_spare,
+    giving_up,
+    read_entry,
+    segment_path,
+)
 from raftkv.storage.wal.write_plan import LogWrite, Plan, plan_group
 
 __all__ = ["LOCK_PATH", "LogWrite", "RecoveredLog", "Wal", "WalSettings"]
@@ -286,7 +302,9 @@ class Wal:
         except BaseException as error:
             self._poison_with(error, "sealing the log")
             raise
-        self._position = Position(position.offset + len(data), position.number, position.checksum, position.commit, True)
+        self._position = Position(
+            position.offset + len(data), position.number, position.checksum, position.commit, True
+        )
 
     def reserve(self) -> None:
         """Preallocate the next segment, unless that is already done.
@@ -357,7 +375,9 @@ class Wal:
                     self._index.append(record.index, record.term, offset)
                 if number in plan.configurations:
                     self._index.configure(record.index, plan.configurations[number])
-            self._position = Position(position.offset + len(group.data), head.number, group.checksum, plan.commit, False)
+            self._position = Position(
+                position.offset + len(group.data), head.number, group.checksum, plan.commit, False
+            )
 
     def _begin_segment(self, size: int) -> None:
         """Start a new segment with room for a batch of `size` bytes and a seal."""
@@ -366,7 +386,9 @@ class Wal:
         position = self._position
         needed = DATA_OFFSET + size + ALIGNMENT
         capacity = max(self._settings.segment_bytes, needed + -needed % DATA_OFFSET)
-        header = SegmentHeader(self._manifest.group, full.id + 1, capacity, position.number + 1, position.checksum, self._index.last)
+        header = SegmentHeader(
+            self._manifest.group, full.id + 1, capacity, position.number + 1, position.checksum, self._index.last
+        )
         with self._reserving("beginning a new segment of the log"):
             file = self._next_file(header)
             kept = segments[:-1]

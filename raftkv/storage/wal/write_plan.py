@@ -68,7 +68,14 @@ def plan_group(index: LogIndex, commit: Index, writes: Sequence[LogWrite], max_e
         if write.entries:
             planner.append(write.entries)
         planner.commit = max(planner.commit, write.commit)
-    return Plan(hard_state, planner.reset, planner.records, planner.configurations, planner.last, min(planner.commit, planner.last.index))
+    return Plan(
+        hard_state,
+        planner.reset,
+        planner.records,
+        planner.configurations,
+        planner.last,
+        min(planner.commit, planner.last.index),
+    )
 
 
 class _Planner(Struct):
@@ -115,7 +122,9 @@ class _Planner(Struct):
             raise InvariantBroken(f"entry {first} comes before the log, which begins at {self.begin + 1}")
         for index, entry in enumerate(entries, first):
             if entry.index != index or entry.term < term:
-                raise InvariantBroken(f"entry {entry.index} (term {entry.term}) follows entry {index - 1} (term {term})")
+                raise InvariantBroken(
+                    f"entry {entry.index} (term {entry.term}) follows entry {index - 1} (term {term})"
+                )
             if len(entry.payload) > self.max_entry_bytes:
                 raise InvalidRequest(
                     f"the payload of entry {index} has {len(entry.payload)} bytes; the log takes at most {self.max_entry_bytes}"

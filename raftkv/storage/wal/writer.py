@@ -364,7 +364,9 @@ class LogThread:
         with self._lock:
             for order in self._queue:
                 meta = order.compact
-                if meta is not None and (meta.index <= self._wal.begin.index or self._wal.term_at(meta.index) == meta.term):
+                if meta is not None and (
+                    meta.index <= self._wal.begin.index or self._wal.term_at(meta.index) == meta.term
+                ):
                     self._queue.remove(order)
                     self._queue.appendleft(order)
                     return True

@@ -16,7 +16,9 @@ SMALL_BUFFER = struct.pack("i", 4096)
 
 def hello(node: str) -> bytes:
     """What the node `node` says first when it dials."""
-    return Handshake(Hello(PROTOCOL_VERSION, b"cluster", node, 1, 1, 0, "", "", bytes(32)), b"", "other", lambda _: None).begin()
+    return Handshake(
+        Hello(PROTOCOL_VERSION, b"cluster", node, 1, 1, 0, "", "", bytes(32)), b"", "other", lambda _: None
+    ).begin()
 
 
 class Peers:
@@ -33,7 +35,9 @@ class Peers:
         self.links.__enter__()
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self.links.__exit__(kind, error, trace)
         for each in (*self._sockets, *self.listeners.values()):
             each.close()
@@ -61,7 +65,9 @@ class Peers:
 
     def wait_until_held(self, sender: str, receiver: str, size: int) -> None:
         """Wait until the links hold exactly `size` bytes of what `sender` says to `receiver`."""
-        wait_until(f"{size} bytes to be held", lambda: self.links.held_bytes(sender, receiver) == size, PATIENCE_SECONDS)
+        wait_until(
+            f"{size} bytes to be held", lambda: self.links.held_bytes(sender, receiver) == size, PATIENCE_SECONDS
+        )
 
 
 def receive(end: socket.socket, size: int) -> bytes:

@@ -11,7 +11,16 @@ from msgspec.structs import replace
 
 from raftkv.errors import InvalidSettings
 from raftkv.sim.checkers.linearizability import UNKNOWN, Call
-from raftkv_cli.chaos.checker import Evidence, LogEvent, Rotted, errors_in_log, judged, misjudged_rot, read_log, recoveries
+from raftkv_cli.chaos.checker import (
+    Evidence,
+    LogEvent,
+    Rotted,
+    errors_in_log,
+    judged,
+    misjudged_rot,
+    read_log,
+    recoveries,
+)
 from raftkv_cli.chaos.corruption import Flip
 from raftkv_cli.chaos.history import read_history, write_history
 from raftkv_cli.chaos.nemesis import Kind
@@ -49,7 +58,10 @@ def test_a_sound_run_has_no_finding() -> None:
     [
         (replace(SOUND, history=STALE), "the history of k is not linearizable"),
         (replace(SOUND, found={"unique": [b"v", None, b"v"]}), "1 acknowledged writes, each of which is lost"),
-        (replace(SOUND, found={"unique": [b"v", b"old", b"v"]}), "1 acknowledged writes, each of which has another value"),
+        (
+            replace(SOUND, found={"unique": [b"v", b"old", b"v"]}),
+            "1 acknowledged writes, each of which has another value",
+        ),
         (replace(SOUND, found={}), "1 acknowledged writes, each of which could not be read"),
         (replace(SOUND, answered=499), "too little was done to judge: 49.9 operations/s of 50 required"),
         (replace(SOUND, acknowledged={}), "too little was done to judge"),
@@ -93,7 +105,10 @@ def test_errors_in_a_log_are_findings(tmp_path: Path) -> None:
     [
         (Kind.FILL_DISK, LogEvent("store_disk_full", "error")),
         (Kind.ROT, LogEvent("log_rotten", "error")),
-        (Kind.FAIL_FSYNC, LogEvent("node_failed", "critical", "StorageError", "cannot sync wal/000000000001.log: Input/output error")),
+        (
+            Kind.FAIL_FSYNC,
+            LogEvent("node_failed", "critical", "StorageError", "cannot sync wal/000000000001.log: Input/output error"),
+        ),
     ],
 )
 def test_an_error_is_expected_only_of_what_provokes_it(kind: Kind, event: LogEvent) -> None:
@@ -216,7 +231,8 @@ def test_the_command_judges_a_file(tmp_path: Path) -> None:
     for name, history in (("good", HISTORY), ("stale", STALE), ("empty", [])):
         write_history(tmp_path / name, history)
     good, stale, empty, missing = (
-        CliRunner().invoke(main, ["chaos", "check", str(tmp_path / name)]) for name in ("good", "stale", "empty", "missing")
+        CliRunner().invoke(main, ["chaos", "check", str(tmp_path / name)])
+        for name in ("good", "stale", "empty", "missing")
     )
     assert (good.exit_code, good.output) == (0, "5 operations: linearizable\n")
     assert stale.exit_code == 1

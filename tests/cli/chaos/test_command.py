@@ -14,7 +14,9 @@ from raftkv_cli.chaos.run import Report, Run
 
 @pytest.mark.skipif(sys.platform == "win32", reason="there is no chaos on Windows")
 @pytest.mark.parametrize("how", [KeyboardInterrupt, SystemExit])
-def test_an_interrupted_run_leaves_no_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: type[BaseException]) -> None:
+def test_an_interrupted_run_leaves_no_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: type[BaseException]
+) -> None:
     """Neither by Ctrl-C nor by SIGTERM: the same seed can be run again."""
 
     def interrupted(run: Run) -> Report:

@@ -51,7 +51,9 @@ def test_one_byte_of_a_closed_segment_rots_and_is_found(tmp_path: Path, choice: 
     with pytest.raises(Rotten, match=f"^{flip.file} at offset {flip.offset}: "):
         Wal.open(OsDisk(tmp_path), SETTINGS)
     log = RottenLog.open(OsDisk(tmp_path), SETTINGS)
-    assert [(rotten.file, rotten.offset, rotten.index) for rotten in log.needed] == [(flip.file, flip.offset, flip.index)]
+    assert [(rotten.file, rotten.offset, rotten.index) for rotten in log.needed] == [
+        (flip.file, flip.offset, flip.index)
+    ]
     log.close()
 
 

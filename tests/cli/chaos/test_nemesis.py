@@ -167,7 +167,12 @@ def test_every_action_does_something_and_is_undone(stand: Stand, kind: Kind) -> 
     assert stand.links.impaired or stand.members.done or stand.disk.full or reset_shows
     stand.nemesis.heal()
     assert stand.links.impaired == []
-    assert (stand.members.down, stand.members.paused, stand.members.failing, stand.disk.full) == (set(), set(), set(), False)
+    assert (stand.members.down, stand.members.paused, stand.members.failing, stand.disk.full) == (
+        set(),
+        set(),
+        set(),
+        False,
+    )
 
 
 @pytest.mark.parametrize("kind", [Kind.KILL_LEADER, Kind.PAUSE_LEADER, Kind.STOP_LEADER])
@@ -197,7 +202,10 @@ def test_a_split_leaves_a_majority_and_a_bridge_joins_the_halves(stand: Stand, c
     """In a split some majority has all its links; with a bridge there is one node that reaches all, and others reach some."""
     stand.act(Kind.SPLIT, choice)
     free = set(stand.links.pairs) - set(stand.links.impaired)
-    assert any(all(pair in free for pair in itertools.permutations(some, 2)) for some in itertools.combinations(stand.members.names, 3))
+    assert any(
+        all(pair in free for pair in itertools.permutations(some, 2))
+        for some in itertools.combinations(stand.members.names, 3)
+    )
     stand.nemesis.heal()
     stand.act(Kind.BRIDGE, choice)
     free = set(stand.links.pairs) - set(stand.links.impaired)
@@ -308,7 +316,9 @@ class Program(NodeSpec, frozen=True, kw_only=True):
 def started(directory: Path, code: str) -> Members:
     """A cluster of one process that runs `code`; its output is "ready" when it has got there."""
     [spec] = plan(directory, Ports.free(1))
-    program = Program(name="n1", data_dir=spec.data_dir, client=spec.client, peer=spec.peer, admin=spec.admin, code=code)
+    program = Program(
+        name="n1", data_dir=spec.data_dir, client=spec.client, peer=spec.peer, admin=spec.admin, code=code
+    )
     members = Members(Nodes([program]))
     members.start("n1")
     return members
@@ -388,7 +398,9 @@ def test_a_status_of_a_process_before_is_not_believed(tmp_path: Path, monkeypatc
 
     def tell(pid: int) -> None:
         node = NodeStatus("n1", "leader", pid, None, None, None, None, None, None, None)
-        monkeypatch.setattr("raftkv_cli.chaos.nodes.cluster_status", lambda *_, **__: ClusterStatus("c", "n1", 1, [node]))
+        monkeypatch.setattr(
+            "raftkv_cli.chaos.nodes.cluster_status", lambda *_, **__: ClusterStatus("c", "n1", 1, [node])
+        )
 
     with members.nodes:
         pid = members.nodes.running["n1"].pid

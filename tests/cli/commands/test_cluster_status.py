@@ -31,7 +31,11 @@ def test_a_node_that_is_cut_off_is_not_taken_for_all() -> None:
     def knowing(leader: str | None) -> FakeNode:
         status = msgspec.json.encode(ClusterStatus("c", leader, 1, [node]))
         refusal = b"-CLUSTERDOWN there is no leader\r\n"
-        return FakeNode(lambda request: bulk(status) if request[0] == b"RAFTKV.STATUS" else refusal if leader is None else b"+OK\r\n")
+        return FakeNode(
+            lambda request: (
+                bulk(status) if request[0] == b"RAFTKV.STATUS" else refusal if leader is None else b"+OK\r\n"
+            )
+        )
 
     with knowing(None) as alone, knowing("n2") as other:
         assert cluster_status(f"{alone.address},{other.address}").leader == "n2"
@@ -52,7 +56,10 @@ def test_a_change_is_told_from_others(
     monkeypatch: pytest.MonkeyPatch, steps: list[tuple[str, str]], configuration: int, error: type[Exception] | None
 ) -> None:
     """One that its leader took when nobody listened to it any more is lost, whatever has its place in the log."""
-    nodes = [NodeStatus(name, "follower", 1, f"{name}:1", f"{name}:2", 150, 150, 150, None, 0, "voter") for name in ("n1", "n2")]
+    nodes = [
+        NodeStatus(name, "follower", 1, f"{name}:1", f"{name}:2", 150, 150, 150, None, 0, "voter")
+        for name in ("n1", "n2")
+    ]
     after = ClusterStatus("c", "n2", 2, nodes, configuration)
     monkeypatch.setattr(member, "ask", lambda *_: 100)
     monkeypatch.setattr(member, "leaders_view", lambda _: after)

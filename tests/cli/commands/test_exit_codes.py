@@ -65,7 +65,11 @@ STATUS = {
     "changing": False,
     "machine_version": 1,
     "restored": {},
-    "autopilot": {"paused": False, "steps": [{"action": "remove", "node": "n1", "reason": "silent", "in_ms": 90_061_999}], "last": None},
+    "autopilot": {
+        "paused": False,
+        "steps": [{"action": "remove", "node": "n1", "reason": "silent", "in_ms": 90_061_999}],
+        "last": None,
+    },
 }
 
 
@@ -107,7 +111,9 @@ def test_a_node_gets_what_the_command_line_says(started: list[NodeSettings], tmp
     [settings] = started
     assert settings.cluster == {"n1": Address("b", 2), "n2": Address("127.0.0.1", 7102)}
     assert (settings.name, settings.data_dir, settings.cluster_name) == ("n1", Path("data"), "c")
-    assert (settings.client, settings.peer, settings.admin) == tuple(Address("127.0.0.1", port) for port in (7001, 7101, 7201))
+    assert (settings.client, settings.peer, settings.admin) == tuple(
+        Address("127.0.0.1", port) for port in (7001, 7101, 7201)
+    )
     assert (settings.advertise_client, settings.advertise_peer) == (Address("a", 1), Address("b", 2))
     assert (settings.secret, settings.insecure, settings.stop_at_end_of_input) == (b"0123456789abcdef", True, True)
     assert (settings.tuning.compact_entries, settings.tuning.compact_bytes) == (9, 99)
@@ -190,7 +196,11 @@ def test_what_the_leader_does_by_itself_is_shown() -> None:
 
     def answer(request: list[bytes]) -> bytes:
         others = {**STATUS, "nodes": [{**node, "client": leader.address} for node in STATUS["nodes"]]}  # type: ignore[attr-defined]
-        told = others if len(leader.requests) <= 2 else {**others, "autopilot": {"paused": False, "steps": [], "last": done}}
+        told = (
+            others
+            if len(leader.requests) <= 2
+            else {**others, "autopilot": {"paused": False, "steps": [], "last": done}}
+        )
         return bulk(json.dumps(told).encode())
 
     with FakeNode(answer) as leader:
@@ -202,7 +212,9 @@ def test_what_the_leader_does_by_itself_is_shown() -> None:
     assert "lead n2; a priority" in last
 
 
-@pytest.mark.parametrize(("arguments", "sent"), [([], [b"RAFTKV.TRANSFER"]), (["--to", "n2"], [b"RAFTKV.TRANSFER", b"n2"])])
+@pytest.mark.parametrize(
+    ("arguments", "sent"), [([], [b"RAFTKV.TRANSFER"]), (["--to", "n2"], [b"RAFTKV.TRANSFER", b"n2"])]
+)
 def test_a_transfer_is_asked_for(arguments: list[str], sent: list[bytes]) -> None:
     """`raftkv leader transfer` sends RAFTKV.TRANSFER, with the node if one is named, and shows the answer."""
     with FakeNode(lambda request: b"+OK\r\n") as node:
@@ -324,7 +336,13 @@ def test_a_cluster_goes_on_as_it_was_or_not_at_all(tmp_path: Path, options: tupl
     """Started on other ports, or with more or fewer nodes, its members would not find each other: that is refused before anything is
     written, and with what to say instead."""
     rows = [
-        {"name": f"n{n}", "pid": 1, "client": f"127.0.0.1:{7000 + n}", "peer": f"127.0.0.1:{7100 + n}", "admin": f"127.0.0.1:{7200 + n}"}
+        {
+            "name": f"n{n}",
+            "pid": 1,
+            "client": f"127.0.0.1:{7000 + n}",
+            "peer": f"127.0.0.1:{7100 + n}",
+            "admin": f"127.0.0.1:{7200 + n}",
+        }
         for n in (1, 2, 3)
     ]
     write_state(tmp_path, json.dumps(rows).encode())
@@ -348,7 +366,13 @@ def test_a_cluster_whose_ports_are_taken_is_not_told_to_take_others(tmp_path: Pa
     """With data it has to keep them, so whoever listens there has to go."""
     with FakeNode(lambda request: b"+PONG\r\n") as node:
         port = int(node.address.rpartition(":")[2])
-        row = {"name": "n1", "pid": 1, "client": node.address, "peer": f"127.0.0.1:{port + 100}", "admin": f"127.0.0.1:{port + 200}"}
+        row = {
+            "name": "n1",
+            "pid": 1,
+            "client": node.address,
+            "peer": f"127.0.0.1:{port + 100}",
+            "admin": f"127.0.0.1:{port + 200}",
+        }
         write_state(tmp_path, json.dumps([row]).encode())
         result = run("cluster", "start", "--data-dir", str(tmp_path), "--nodes", "1", "--base-port", str(port))
     assert result.exit_code == 2

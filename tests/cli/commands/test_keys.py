@@ -125,7 +125,9 @@ def test_del_reads_keys_that_scan_wrote(monkeypatch: pytest.MonkeyPatch) -> None
     assert asked == [[b"SCAN", b"0", b"MATCH", b"*", b"COUNT", b"7", b"TYPE", b"string"]]
     assert len(result.stdout_bytes.splitlines()) == len(found)
     monkeypatch.setattr("raftkv_cli.commands.keys.KEYS_TOGETHER", 5)
-    result, asked = run(lambda request: b":%d\r\n" % (len(request) - 1), "del", "-", stdin=result.stdout_bytes.replace(b"\n", b"\r\n"))
+    result, asked = run(
+        lambda request: b":%d\r\n" % (len(request) - 1), "del", "-", stdin=result.stdout_bytes.replace(b"\n", b"\r\n")
+    )
     assert (result.exit_code, result.stdout) == (0, "7\n")
     assert [len(request) - 1 for request in asked] == [5, 2]
     assert [key for request in asked for key in request[1:]] == found
@@ -142,7 +144,10 @@ def test_what_stands_before_a_bad_line_is_deleted() -> None:
 @pytest.mark.parametrize("arguments", [("incr", "n"), ("set", "k", "v"), ("del", "k"), ("shell", "INCR", "n")])
 def test_what_was_done_and_cannot_be_told_is_not_taken_for_undone(arguments: tuple[str, ...]) -> None:
     """Whoever asks again because of the exit code would do it twice."""
-    with answering(lambda request: b"+OK\r\n" if request[0] == b"SET" else b":1\r\n") as node, Path("/dev/full").open("wb") as full:
+    with (
+        answering(lambda request: b"+OK\r\n" if request[0] == b"SET" else b":1\r\n") as node,
+        Path("/dev/full").open("wb") as full,
+    ):
         name, *rest = arguments
         command = [sys.executable, "-m", "raftkv_cli", name, "--server", node.address, *rest]
         ended = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False, timeout=60)
@@ -152,13 +157,26 @@ def test_what_was_done_and_cannot_be_told_is_not_taken_for_undone(arguments: tup
 
 @pytest.mark.skipif(sys.platform == "win32", reason="there are no such shells")
 @pytest.mark.parametrize(
-    ("closed", "arguments", "code"), [(">&-", ("incr", "k"), 0), (">&-", ("get", "k"), 0), ("<&-", ("set", "k", "-"), 1)]
+    ("closed", "arguments", "code"),
+    [(">&-", ("incr", "k"), 0), (">&-", ("get", "k"), 0), ("<&-", ("set", "k", "-"), 1)],
 )
 def test_a_closed_standard_file_changes_no_outcome(closed: str, arguments: tuple[str, ...], code: int) -> None:
     """What was done is done, though nobody can be told; what would have to be read cannot be, and no node is asked."""
     with answering(lambda request: b":1\r\n" if request[0] == b"INCRBY" else bulk(b"v")) as node:
         name, *rest = arguments
-        command = ["sh", "-c", f'exec "$@" {closed}', "sh", sys.executable, "-m", "raftkv_cli", name, "--server", node.address, *rest]
+        command = [
+            "sh",
+            "-c",
+            f'exec "$@" {closed}',
+            "sh",
+            sys.executable,
+            "-m",
+            "raftkv_cli",
+            name,
+            "--server",
+            node.address,
+            *rest,
+        ]
         ended = subprocess.run(command, stderr=subprocess.PIPE, text=True, check=False, timeout=60)
     assert (ended.returncode, "Traceback" in ended.stderr) == (code, False), ended.stderr
 
@@ -194,7 +212,8 @@ def test_without_any_node_it_did_not_happen(arguments: tuple[str, ...]) -> None:
 
 
 @pytest.mark.parametrize(
-    "arguments", [("set", "k", "v"), ("incr", "n"), ("del", "k"), ("shell", "INCRBY", "n", "1"), ("shell", "PUBLISH", "c", "m")]
+    "arguments",
+    [("set", "k", "v"), ("incr", "n"), ("del", "k"), ("shell", "INCRBY", "n", "1"), ("shell", "PUBLISH", "c", "m")],
 )
 def test_an_outcome_that_nobody_knows_has_a_code_of_its_own(arguments: tuple[str, ...]) -> None:
     """A node that takes a write and never answers, nor any other: the exit code is 3, and the message says what to do."""
@@ -213,7 +232,9 @@ def test_who_gives_a_negative_number_is_told_how(arguments: tuple[str, ...]) -> 
     assert "write -- before it" in result.stderr
     assert "--" not in CliRunner().invoke(main, ["status", "-5"]).stderr.partition("Error")[2]
     *before, number = arguments
-    assert run(lambda request: b":1\r\n" if request[0] == b"DEL" else b"+OK\r\n", *before, "--", number)[0].exit_code == 0
+    assert (
+        run(lambda request: b":1\r\n" if request[0] == b"DEL" else b"+OK\r\n", *before, "--", number)[0].exit_code == 0
+    )
 
 
 def test_a_node_without_a_majority_is_heard() -> None:
@@ -254,7 +275,10 @@ def test_a_server_means_the_same_everywhere(form: str, monkeypatch: pytest.Monke
     """RAFTKV_SERVER may hold addresses or a URL, for `get` as for `leader transfer`."""
     with answering(ok) as node:
         monkeypatch.setenv("RAFTKV_SERVER", form.format(node.address))
-        results = [CliRunner().invoke(main, list(words)) for words in (("get", "k"), ("leader", "transfer"), ("shell", "GET", "k"))]
+        results = [
+            CliRunner().invoke(main, list(words))
+            for words in (("get", "k"), ("leader", "transfer"), ("shell", "GET", "k"))
+        ]
     assert [(result.exit_code, result.stdout.strip()) for result in results] == [(0, "OK")] * 3
 
 

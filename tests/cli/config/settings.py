@@ -31,7 +31,9 @@ WHOLE: dict[str, Value] = {
 """A node that has nothing by default."""
 
 
-def commands(command: click.Command = main, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], click.Command]]:
+def commands(
+    command: click.Command = main, path: tuple[str, ...] = ()
+) -> Iterator[tuple[tuple[str, ...], click.Command]]:
     """Every command with the words that call it."""
     if isinstance(command, click.Group):
         for name, one in command.commands.items():
@@ -67,7 +69,9 @@ def some_values(setting: Setting) -> list[Value]:
 def toml(values: Mapping[str, Value]) -> str:
     """A settings file that says `values`, which are by key."""
     plain = [(key, value) for key, value in values.items() if not isinstance(value, dict) and "." not in key]
-    tables: dict[str, list[tuple[str, Value]]] = {key: list(value.items()) for key, value in values.items() if isinstance(value, dict)}
+    tables: dict[str, list[tuple[str, Value]]] = {
+        key: list(value.items()) for key, value in values.items() if isinstance(value, dict)
+    }
     for key, value in values.items():
         table, dot, name = key.partition(".")
         if dot:
@@ -95,7 +99,11 @@ def parsed(
         ctx = click.Context(main, info_name="raftkv")
         for name in path[:-1]:
             group = ctx.command
-            ctx = click.Context(group.commands[name], parent=ctx, info_name=name) if isinstance(group, click.Group) else ctx
+            ctx = (
+                click.Context(group.commands[name], parent=ctx, info_name=name)
+                if isinstance(group, click.Group)
+                else ctx
+            )
         last = ctx.command.commands[path[-1]] if isinstance(ctx.command, click.Group) else ctx.command
         needed = [one for one in last.params if isinstance(one, click.Argument) and one.required]
         words = [str(one.type.choices[0]) if isinstance(one.type, click.Choice) else "word" for one in needed]

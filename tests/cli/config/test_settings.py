@@ -89,7 +89,9 @@ def test_a_setting_is_the_same_in_every_command() -> None:
 
 
 @every_setting
-def test_the_option_counts_before_the_variable_before_the_file(path: tuple[str, ...], setting: Setting, tmp_path: Path) -> None:
+def test_the_option_counts_before_the_variable_before_the_file(
+    path: tuple[str, ...], setting: Setting, tmp_path: Path
+) -> None:
     """Of two places that differ, the one that counts more has its way, whichever value it has; without any there is the default."""
     values = some_values(setting)
     assert len(values) > 1
@@ -100,7 +102,10 @@ def test_the_option_counts_before_the_variable_before_the_file(path: tuple[str, 
         variable, other_variable = ({setting.variable: as_text(one)} for one in (value, other))
         options = setting.as_options(value)
         text = as_text(value)
-        assert told(parsed(path, *options, environment=other_variable, file=other_file), setting) == (text, ParameterSource.COMMANDLINE)
+        assert told(parsed(path, *options, environment=other_variable, file=other_file), setting) == (
+            text,
+            ParameterSource.COMMANDLINE,
+        )
         assert told(parsed(path, environment=variable, file=other_file), setting) == (text, ParameterSource.ENVIRONMENT)
         assert told(parsed(path, file=file), setting) == (text, ParameterSource.DEFAULT_MAP)
     if not setting.required:
@@ -113,8 +118,12 @@ CHECKED = [(path, one) for path, one in EVERY if not isinstance(one.type, click.
 """Settings that not any string can be the value of."""
 
 
-@pytest.mark.parametrize(("path", "setting"), CHECKED, ids=[name for name, one in zip(NAMES, EVERY, strict=True) if one in CHECKED])
-def test_a_value_that_cannot_be_used_is_refused_by_where_it_came_from(path: tuple[str, ...], setting: Setting, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("path", "setting"), CHECKED, ids=[name for name, one in zip(NAMES, EVERY, strict=True) if one in CHECKED]
+)
+def test_a_value_that_cannot_be_used_is_refused_by_where_it_came_from(
+    path: tuple[str, ...], setting: Setting, tmp_path: Path
+) -> None:
     """The error names the key and the file, the variable, or the option."""
     wrong: Value = {"n1": "~"} if isinstance(setting.type, MembersType) else "~:0"
     file = written(tmp_path, toml({setting.key: wrong}))
@@ -129,9 +138,19 @@ def test_a_value_that_cannot_be_used_is_refused_by_where_it_came_from(path: tupl
 
 def test_no_setting_is_what_container_systems_set_by_themselves(monkeypatch: pytest.MonkeyPatch) -> None:
     """The variables that tell about a service called raftkv, or raftkv-something, are no settings, and nothing is said about them."""
-    variables = ["SERVICE_HOST", "SERVICE_PORT", "SERVICE_PORT_CLIENT", "PORT", "PORT_7001_TCP", "PORT_7001_TCP_ADDR", "CLIENT_PORT"]
+    variables = [
+        "SERVICE_HOST",
+        "SERVICE_PORT",
+        "SERVICE_PORT_CLIENT",
+        "PORT",
+        "PORT_7001_TCP",
+        "PORT_7001_TCP_ADDR",
+        "CLIENT_PORT",
+    ]
     variables += ["PEER_SERVICE_HOST", "PEER_PORT_7101_TCP_PROTO", "ENV_PATH"]
-    assert {f"RAFTKV_{name}" for name in variables}.isdisjoint(setting.variable for setting in settings_of(main).values())
+    assert {f"RAFTKV_{name}" for name in variables}.isdisjoint(
+        setting.variable for setting in settings_of(main).values()
+    )
     result = run("config", "check", *_options(PLAIN), **{f"RAFTKV_{name}": "tcp://10.0.0.1:7001" for name in variables})
     assert (result.exit_code, result.output.count("\n")) == (0, 1), result.output
 
@@ -178,7 +197,9 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
         insecure=True,
         log_format="json",
         log_level="debug",
-        limits=Limits(max_connections=11, max_output_bytes=20_000_000, max_bytes_in_flight=30_000_000, request_timeout_ms=400),
+        limits=Limits(
+            max_connections=11, max_output_bytes=20_000_000, max_bytes_in_flight=30_000_000, request_timeout_ms=400
+        ),
         tuning=Tuning(
             election_timeout_ms=500,
             compact_entries=9,
@@ -206,7 +227,12 @@ def test_a_secret_is_not_in_what_settings_print(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text(SECRET)
     path = written(tmp_path, toml(WHOLE))
     assert SECRET not in repr(started_with(path))
-    for command in (["config", "show"], ["config", "show", "--json"], ["config", "check"], ["config", "check", "--name", "n9"]):
+    for command in (
+        ["config", "show"],
+        ["config", "show", "--json"],
+        ["config", "check"],
+        ["config", "check", "--name", "n9"],
+    ):
         result = run(*command, "--config", str(path))
         assert SECRET not in result.output
         assert "secret" in result.output or command[1] == "check"
@@ -266,7 +292,10 @@ def test_a_file_that_cannot_be_used_says_why(text: str | bytes, says: list[str],
 
 def test_all_problems_of_a_file_are_said_at_once(tmp_path: Path) -> None:
     """Together with those of variables and options, and with what is missing; what has a problem is not missing as well."""
-    path = written(tmp_path, 'nam = "n1"\nclient = "x"\ncompact_bytes = "5"\n[cluster]\nn1 = "h"\nn2 = "h:0"\n[development]\nnodes = 0')
+    path = written(
+        tmp_path,
+        'nam = "n1"\nclient = "x"\ncompact_bytes = "5"\n[cluster]\nn1 = "h"\nn2 = "h:0"\n[development]\nnodes = 0',
+    )
     result = run("config", "check", "--config", str(path), "--log-level", "loud", RAFTKV_MAX_CONNECTIONS="many")
     assert result.exit_code == 1
     expected = ["nam in", "client in", "compact_bytes in", "address of n1", "address of n2", "development.nodes in", "--log-level",
@@ -338,7 +367,10 @@ def test_show_says_where_each_value_comes_from(tmp_path: Path) -> None:
         ({"cluster": None}, ["data is empty: --cluster has to say"]),
         ({"cluster": {"n2": "h:1"}}, ["name in FILE is n1, which cluster in FILE does not list"]),
         ({"cluster": {"n1": "h:1"}}, ["cluster in FILE says", "peer in FILE is 127.0.0.1:7101"]),
-        ({"client": "10.0.0.1:1", "peer": "10.0.0.1:2"}, ["client in FILE is 10.0.0.1:1", "peer in FILE is 10.0.0.1:2", "--secret-file"]),
+        (
+            {"client": "10.0.0.1:1", "peer": "10.0.0.1:2"},
+            ["client in FILE is 10.0.0.1:1", "peer in FILE is 10.0.0.1:2", "--secret-file"],
+        ),
         ({"secret_file": "short"}, ["secret_file in FILE holds fewer than 16 bytes"]),
         ({"secret_file": "no-such-file"}, ["secret_file in FILE", "cannot be read"]),
         ({"data_dir": "short/data"}, ["data directory", "short is not a directory"]),
@@ -385,12 +417,16 @@ def test_a_whole_cluster_hands_settings_to_its_nodes(tmp_path: Path, monkeypatch
 
     monkeypatch.setattr(cluster, "plan", stop_here)
     text = 'insecure = true\nname = "n7"\ndata_dir = "of one node"\n[development]\nnodes = 1\ndata_dir = "here"\nbase_port = 29123\n'
-    result = run("cluster", "start", "--config", str(written(tmp_path, text)), "--log-level", "debug", RAFTKV_COMPACT_ENTRIES="7")
+    result = run(
+        "cluster", "start", "--config", str(written(tmp_path, text)), "--log-level", "debug", RAFTKV_COMPACT_ENTRIES="7"
+    )
     assert "enough" in result.output
     assert told_to_nodes == [(str(tmp_path / "here"), "--insecure", "--log-level", "debug", "--compact-entries", "7")]
 
 
-def test_settings_of_this_process_do_not_reach_the_nodes_that_it_starts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_settings_of_this_process_do_not_reach_the_nodes_that_it_starts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A node that another command starts gets its settings on its command line only."""
     from raftkv_cli.devcluster.processes import NodeProcess, Ports, plan
 
@@ -419,9 +455,13 @@ def _valid(setting: Setting) -> st.SearchStrategy[Value]:
     """Any value of `setting`, as TOML has it."""
     kind = setting.type
     if isinstance(kind, click.IntRange):
-        return st.integers(kind.min if kind.min is None else int(kind.min), kind.max if kind.max is None else int(kind.max))
+        return st.integers(
+            kind.min if kind.min is None else int(kind.min), kind.max if kind.max is None else int(kind.max)
+        )
     if isinstance(kind, MembersType):
-        return st.lists(st.tuples(_NAMES, _ADDRESSES), min_size=1, max_size=7, unique_by=(lambda one: one[0], lambda one: one[1])).map(dict)
+        return st.lists(
+            st.tuples(_NAMES, _ADDRESSES), min_size=1, max_size=7, unique_by=(lambda one: one[0], lambda one: one[1])
+        ).map(dict)
     if isinstance(kind, AddressType):
         return _ADDRESSES
     if isinstance(kind, NameType):
@@ -433,8 +473,12 @@ def _valid(setting: Setting) -> st.SearchStrategy[Value]:
 
 
 @settings(deadline=None, max_examples=scaled(60))
-@given(st.fixed_dictionaries({}, optional={key: _valid(one) for key, one in settings_of(main.commands["node"]).items()}))
-def test_what_is_said_in_one_place_means_the_same_in_the_others(tmp_path_factory: pytest.TempPathFactory, values: dict[str, Value]) -> None:
+@given(
+    st.fixed_dictionaries({}, optional={key: _valid(one) for key, one in settings_of(main.commands["node"]).items()})
+)
+def test_what_is_said_in_one_place_means_the_same_in_the_others(
+    tmp_path_factory: pytest.TempPathFactory, values: dict[str, Value]
+) -> None:
     """Any settings give the same from options, from variables and from a file, and all come through."""
     known = settings_of(main.commands["node"])
     file = written(tmp_path_factory.getbasetemp(), toml(values))

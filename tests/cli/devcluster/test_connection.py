@@ -19,7 +19,13 @@ def test_arguments_arrive_as_bulk_strings() -> None:
 
 @pytest.mark.parametrize(
     ("wire", "value"),
-    [(b"+OK\r\n", b"OK"), (b":7\r\n", 7), (bulk(b"a\r\nb"), b"a\r\nb"), (b"$-1\r\n", None), (b"*2\r\n:1\r\n$-1\r\n", [1, None])],
+    [
+        (b"+OK\r\n", b"OK"),
+        (b":7\r\n", 7),
+        (bulk(b"a\r\nb"), b"a\r\nb"),
+        (b"$-1\r\n", None),
+        (b"*2\r\n:1\r\n$-1\r\n", [1, None]),
+    ],
 )
 def test_answers_are_values(wire: bytes, value: object) -> None:
     """Each kind of RESP2 reply becomes its Python value."""

@@ -25,5 +25,7 @@ def test_a_voter_from_elsewhere_has_to_be_up_too(
     (tmp_path / STATE_FILE).write_bytes(msgspec.json.encode(rows))
     roles = [("leader", "voter"), ("follower", "voter"), ("follower", "voter"), (role, membership)]
     nodes = [NodeStatus(f"n{number}", one, membership=kind) for number, (one, kind) in enumerate(roles, 1)]
-    monkeypatch.setattr("raftkv_cli.devcluster.restart.leaders_view", lambda servers: SimpleNamespace(leader="n1", nodes=nodes))
+    monkeypatch.setattr(
+        "raftkv_cli.devcluster.restart.leaders_view", lambda servers: SimpleNamespace(leader="n1", nodes=nodes)
+    )
     assert (Restart(tmp_path, print)._complete() is not None) is complete

@@ -32,7 +32,15 @@ def answer(request: list[bytes]) -> bytes | None:
         case [b"PUBLISH", _, b"lost"] | [b"PING", b"gone"]:
             return None
         case [b"SUBSCRIBE", channel]:
-            return b"*3\r\n" + bulk(b"subscribe") + bulk(channel) + b":1\r\n*3\r\n" + bulk(b"message") + bulk(channel) + bulk(b"hello")
+            return (
+                b"*3\r\n"
+                + bulk(b"subscribe")
+                + bulk(channel)
+                + b":1\r\n*3\r\n"
+                + bulk(b"message")
+                + bulk(channel)
+                + bulk(b"hello")
+            )
         case [b"EXEC"]:
             return b"*2\r\n:1\r\n-WRONGTYPE no\r\n"
     return b"+OK\r\n"
@@ -47,7 +55,9 @@ def run(*arguments: str, stdin: bytes = b"", handler: Answering = answer) -> tup
         return handler(request)
 
     with answering(remember) as node:
-        result = CliRunner().invoke(main, ["shell", "--server", node.address, "--timeout", "0.5", *arguments], input=stdin)
+        result = CliRunner().invoke(
+            main, ["shell", "--server", node.address, "--timeout", "0.5", *arguments], input=stdin
+        )
     return result, asked
 
 
@@ -71,7 +81,9 @@ def test_commands_from_standard_input_are_said_in_order() -> None:
     assert asked == [[b"GET", b"a\0"], [b"GET", b"x y"], [b"PING"]]
 
 
-@pytest.mark.parametrize(("line", "says"), [(b"GET hash", "line 2: (error) WRONGTYPE"), (b'GET "', "line 2: (error) a quote")])
+@pytest.mark.parametrize(
+    ("line", "says"), [(b"GET hash", "line 2: (error) WRONGTYPE"), (b'GET "', "line 2: (error) a quote")]
+)
 def test_a_line_that_is_refused_is_named_and_the_rest_goes_on(line: bytes, says: str) -> None:
     """The exit code is 1 at the end; the lines behind it were said."""
     result, _ = run(stdin=b"GET a\n" + line + b"\nGET c\n")
@@ -162,7 +174,16 @@ def played(*lines: str | None) -> tuple[Played, list[list[bytes]]]:
 def test_a_prompt_shows_where_and_whether_commands_are_queued(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
     """Replies are printed for people, an interrupted line is dropped, and a lost transaction is told and over."""
     prompt, asked = played("GET a", None, "MULTI", "PING gone", "GET hash", 'GET "', "help", "quit", "GET never")
-    assert prompt.prompts == ["node> ", "node> ", "node> ", "node(TX)> ", "not connected> ", "node> ", "node> ", "node> "]
+    assert prompt.prompts == [
+        "node> ",
+        "node> ",
+        "node> ",
+        "node(TX)> ",
+        "not connected> ",
+        "node> ",
+        "node> ",
+        "node> ",
+    ]
     assert asked == [[b"GET", b"a"], [b"MULTI"], [b"PING", b"gone"], [b"GET", b"hash"]]
     output = capfdbinary.readouterr().out.decode()
     assert output.startswith('"a"\n\nOK\n(error) the connection is gone')
@@ -179,7 +200,13 @@ def test_a_person_is_told_that_an_outcome_is_unknown(capfdbinary: pytest.Capture
 def test_passwords_are_not_remembered() -> None:
     """AUTH and its like are not kept, not even when the quotes are wrong."""
     prompt, _ = played(
-        "GET a", "AUTH secret", "auth 'secret", "HELLO 3 AUTH u secret", "ACL SETUSER u >secret", "CONFIG SET x y requirepass s", "PING"
+        "GET a",
+        "AUTH secret",
+        "auth 'secret",
+        "HELLO 3 AUTH u secret",
+        "ACL SETUSER u >secret",
+        "CONFIG SET x y requirepass s",
+        "PING",
     )
     assert prompt.kept == ["GET a", "PING"]
     assert not is_secret(words_of(b"HELLO 3"))
@@ -196,7 +223,9 @@ def test_a_history_is_for_its_author_alone(tmp_path: Path, monkeypatch: pytest.M
     lines = [f"GET {number}" for number in range(6)] + ["GET \udcff\u2028x"]
     for line in lines:
         history.add(line)
-    assert path.stat().st_mode & 0o077 == 0 or path.stat().st_mode & 0o777 == 0o666  # the latter where there is no such thing
+    assert (
+        path.stat().st_mode & 0o077 == 0 or path.stat().st_mode & 0o777 == 0o666
+    )  # the latter where there is no such thing
     assert history.load() == lines[-3:]
     assert path.read_bytes().count(b"\n") == 3
     assert [file.name for file in path.parent.iterdir()] == ["history"]

@@ -44,7 +44,11 @@ NESTED_TEXT = """\
         (Push(), "(empty push)\n", b""),
         (NESTED, NESTED_TEXT, b"a\n1\n\nOK\n" + b"\nx" * 8),
         (Set([b"a"]), '1~ "a"\n', b"a"),
-        (Map([b"k", [1, 2], b"l", None]), '1# "k" => 1) (integer) 1\n   2) (integer) 2\n2# "l" => (nil)\n', b"k 1\n2\nl "),
+        (
+            Map([b"k", [1, 2], b"l", None]),
+            '1# "k" => 1) (integer) 1\n   2) (integer) 2\n2# "l" => (nil)\n',
+            b"k 1\n2\nl ",
+        ),
     ],
 )
 def test_a_reply_for_people_and_for_programs(answer: Answer, people: str, program: bytes) -> None:

@@ -65,8 +65,12 @@ def test_each_mistake_is_found_with_its_shortest_sequence(kind: str, what: str, 
     assert f"raftkv verify machine {MACHINES}:{kind} --seed 7 --sequences 100" in result.output
 
 
-@pytest.mark.parametrize(("kind", "what"), [("Endless", "has not come to an end within 1 s"), ("Deadly", "a process that ran the machine")])
-def test_a_machine_that_does_not_answer_is_shown_with_what_it_was_asked(kind: str, what: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("kind", "what"), [("Endless", "has not come to an end within 1 s"), ("Deadly", "a process that ran the machine")]
+)
+def test_a_machine_that_does_not_answer_is_shown_with_what_it_was_asked(
+    kind: str, what: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """There is nobody left to find a shorter sequence, and nothing waits for one."""
     monkeypatch.setattr(machine_replicas, "_ANSWER_SECONDS", 1.0)
     result = run(kind)
@@ -77,7 +81,10 @@ def test_a_machine_that_does_not_answer_is_shown_with_what_it_was_asked(kind: st
 
 def test_what_is_no_machine_is_refused() -> None:
     """With exit code 2, and a message that names it."""
-    for kind, message in (("Account", "is no subclass of raftkv.Machine"), ("Nobody", "is not the MODULE:CLASS of a machine")):
+    for kind, message in (
+        ("Account", "is no subclass of raftkv.Machine"),
+        ("Nobody", "is not the MODULE:CLASS of a machine"),
+    ):
         result = run(kind)
         assert result.exit_code == 2
         assert message in result.output

@@ -22,7 +22,13 @@ def test_explore_tells_what_it_explored() -> None:
     """From every start, with the counts of each, and exit code 0."""
     ended = CliRunner().invoke(explore, ["--states", "200"])
     assert ended.exit_code == 0, ended.output
-    assert [line.split("  ")[0] for line in ended.output.splitlines()[1:]] == ["start", "late vote", "leader", "old leader", "figure 8"]
+    assert [line.split("  ")[0] for line in ended.output.splitlines()[1:]] == [
+        "start",
+        "late vote",
+        "leader",
+        "old leader",
+        "figure 8",
+    ]
     ended = CliRunner().invoke(explore, ["--states", "200", "--from", "leader", "--crashes", "0", "--json"])
     told = json.loads(ended.output)["leader"]
     assert told["states"] >= 200
@@ -46,7 +52,9 @@ def test_sweep_tells_what_it_swept() -> None:
     assert ended.exit_code == 0, ended.output
     assert "suspicion  n3" in ended.output
     assert "recovered" in ended.output.splitlines()[-1]
-    told = json.loads(CliRunner().invoke(sweep, ["--workload", "suspicion", "--every", "9", "--only", "manifest", "--json"]).output)
+    told = json.loads(
+        CliRunner().invoke(sweep, ["--workload", "suspicion", "--every", "9", "--only", "manifest", "--json"]).output
+    )
     assert told["failed"] == []
     assert {row["file"] for row in told["rows"]} == {"manifest"}
 

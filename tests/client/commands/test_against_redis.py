@@ -21,7 +21,11 @@ def test_methods_return_what_they_say(redis_server: Redis) -> None:
     with connect(redis_server.url) as client:
         assert client.flushall()
         assert (client.set("a", 1), client.get("a"), client.get("none")) == (True, b"1", None)
-        assert (client.set("a", 2, nx=True), client.set("b", 2, xx=True), client.set("a", 2, xx=True, ex=100)) == (False, False, True)
+        assert (client.set("a", 2, nx=True), client.set("b", 2, xx=True), client.set("a", 2, xx=True, ex=100)) == (
+            False,
+            False,
+            True,
+        )
         assert 0 < client.ttl("a") <= 100
         assert client.set("a", 3, keep_ttl=True)
         assert 0 < client.pttl("a") <= 100_000
@@ -34,9 +38,18 @@ def test_methods_return_what_they_say(redis_server: Redis) -> None:
         assert (client.incr("n"), client.incr_by("n", 9), client.decr("n"), client.decr_by("n", 4)) == (1, 10, 9, 5)
         assert client.incr_by_float("n", 0.25) == 5.25
         assert (client.exists("a", "a", "none"), client.type("a"), client.type("none")) == (2, b"string", b"none")
-        assert (client.expire("x", 100), client.expire("x", 50, "GT"), client.pexpire("none", 1)) == (True, False, False)
+        assert (client.expire("x", 100), client.expire("x", 50, "GT"), client.pexpire("none", 1)) == (
+            True,
+            False,
+            False,
+        )
         assert (client.expire_at("x", 4_000_000_000), client.persist("x"), client.persist("x")) == (True, True, False)
-        assert (client.rename("x", "z"), client.delete("z", "none"), client.ttl("z"), client.ttl("y")) == (True, 1, -2, -1)
+        assert (client.rename("x", "z"), client.delete("z", "none"), client.ttl("z"), client.ttl("y")) == (
+            True,
+            1,
+            -2,
+            -1,
+        )
         assert (client.ping(), client.echo("hi"), client.dbsize()) == (b"PONG", b"hi", 4)
         assert b"redis_version:" in client.info("server")
         assert client.execute("HSET", "h", "f", 1.5) == 1

@@ -52,23 +52,68 @@ FAMILIES: dict[str, list[Step]] = {
     "lists": [
         same(lambda c: [c.rpush("l", 1, "b", "ö"), c.lpush("l", 0), c.lpushx("none", 1), c.rpushx("l", "end")]),
         same(lambda c: [c.llen("l"), c.lrange("l", 0, -1), c.lindex("l", 1), c.lindex("l", 99)]),
-        same(lambda c: [c.lset("l", 0, "first"), c.linsert("l", "BEFORE", "b", "a"), c.linsert("l", "AFTER", "none", "a")]),
+        same(
+            lambda c: [
+                c.lset("l", 0, "first"),
+                c.linsert("l", "BEFORE", "b", "a"),
+                c.linsert("l", "AFTER", "none", "a"),
+            ]
+        ),
         same(lambda c: [c.lpos("l", "b"), c.lpos("l", "none"), c.lpos("l", "b", rank=-1)]),
         same(lambda c: [c.lpop("l"), c.rpop("l"), c.lpop("none"), c.rpop("none")]),
-        (lambda c: [c.lpop_many("l", 2), c.rpop_many("l", 9), c.lpop_many("l", 1)], lambda c: [c.lpop("l", 2), c.rpop("l", 9), []]),
-        same(lambda c: [c.rpush("l", *"abcabc"), c.lrem("l", 1, "a"), c.lrem("l", -1, "c"), c.ltrim("l", 0, 2), c.lrange("l", 0, -1)]),
+        (
+            lambda c: [c.lpop_many("l", 2), c.rpop_many("l", 9), c.lpop_many("l", 1)],
+            lambda c: [c.lpop("l", 2), c.rpop("l", 9), []],
+        ),
+        same(
+            lambda c: [
+                c.rpush("l", *"abcabc"),
+                c.lrem("l", 1, "a"),
+                c.lrem("l", -1, "c"),
+                c.ltrim("l", 0, 2),
+                c.lrange("l", 0, -1),
+            ]
+        ),
         same(lambda c: [c.lmove("l", "m", "RIGHT", "LEFT"), c.lmove("none", "m"), c.lrange("m", 0, -1)]),
-        same(lambda c: [c.blpop(["none", "l"], 1), c.brpop("l", 1), c.blpop("l", 0.01), c.blmove("m", "l", 1), c.blmove("m", "l", 0.01)]),
+        same(
+            lambda c: [
+                c.blpop(["none", "l"], 1),
+                c.brpop("l", 1),
+                c.blpop("l", 0.01),
+                c.blmove("m", "l", 1),
+                c.blmove("m", "l", 0.01),
+            ]
+        ),
     ],
     "streams": [
-        same(lambda c: [c.xadd("x", {"a": 1, "b": "ö"}, "1-1"), c.xadd("x", {"a": 2}, "2"), c.xadd("none", {"a": 1}, nomkstream=True)]),
-        same(lambda c: [c.xlen("x"), c.xrange("x"), c.xrange("x", "(1-1"), c.xrange("none"), c.xrevrange("x", count=1)]),
-        (lambda c: c.xread({"x": "1-1", "y": "0"}), lambda c: {key: found[0] for key, found in c.xread({"x": "1-1", "y": "0"}).items()}),
+        same(
+            lambda c: [
+                c.xadd("x", {"a": 1, "b": "ö"}, "1-1"),
+                c.xadd("x", {"a": 2}, "2"),
+                c.xadd("none", {"a": 1}, nomkstream=True),
+            ]
+        ),
+        same(
+            lambda c: [c.xlen("x"), c.xrange("x"), c.xrange("x", "(1-1"), c.xrange("none"), c.xrevrange("x", count=1)]
+        ),
+        (
+            lambda c: c.xread({"x": "1-1", "y": "0"}),
+            lambda c: {key: found[0] for key, found in c.xread({"x": "1-1", "y": "0"}).items()},
+        ),
         (lambda c: c.xread({"x": "2"}, block=0.01), lambda c: c.xread({"x": "2"}, block=10)),
-        (lambda c: c.xread({"x": "0"}, 1, 1), lambda c: {key: found[0] for key, found in c.xread({"x": "0"}, 1, 1000).items()}),
+        (
+            lambda c: c.xread({"x": "0"}, 1, 1),
+            lambda c: {key: found[0] for key, found in c.xread({"x": "0"}, 1, 1000).items()},
+        ),
         same(lambda c: c.xdel("x", "1-1", "9")),
-        (lambda c: c.xadd("x", {"c": 0}, "3", maxlen=1), lambda c: c.xadd("x", {"c": 0}, "3", maxlen=1, approximate=False)),
-        (lambda c: c.xadd("x", {"c": 0}, "4", minid="4"), lambda c: c.xadd("x", {"c": 0}, "4", minid="4", approximate=False)),
+        (
+            lambda c: c.xadd("x", {"c": 0}, "3", maxlen=1),
+            lambda c: c.xadd("x", {"c": 0}, "3", maxlen=1, approximate=False),
+        ),
+        (
+            lambda c: c.xadd("x", {"c": 0}, "4", minid="4"),
+            lambda c: c.xadd("x", {"c": 0}, "4", minid="4", approximate=False),
+        ),
         same(lambda c: c.xrange("x")),
         (lambda c: c.xtrim("x", minid="4"), lambda c: c.xtrim("x", minid="4", approximate=False)),
         (lambda c: c.xtrim("x", maxlen=0), lambda c: c.xtrim("x", 0, False)),
@@ -80,20 +125,46 @@ FAMILIES: dict[str, list[Step]] = {
         same(lambda c: [c.xgroup_createconsumer("x", "g", "c"), c.xgroup_createconsumer("x", "g", "c")]),
         (
             lambda c: [c.xreadgroup("g", "c", {"x": ">"}, 4), c.xreadgroup("g", "d", {"x": ">"}, block=1)],
-            lambda c: [_flat(c.xreadgroup("g", "c", {"x": ">"}, 4)), _flat(c.xreadgroup("g", "d", {"x": ">"}, None, 1000))],
+            lambda c: [
+                _flat(c.xreadgroup("g", "c", {"x": ">"}, 4)),
+                _flat(c.xreadgroup("g", "d", {"x": ">"}, None, 1000)),
+            ],
         ),
-        same(lambda c: [c.xack("x", "g", "1-1", "9-9"), c.xdel("x", "2-1"), c.xpending("x", "g"), c.xpending("x", "h")]),
+        same(
+            lambda c: [c.xack("x", "g", "1-1", "9-9"), c.xdel("x", "2-1"), c.xpending("x", "g"), c.xpending("x", "h")]
+        ),
         (lambda c: c.xreadgroup("g", "c", {"x": "0"}), lambda c: _flat(c.xreadgroup("g", "c", {"x": "0"}))),
         same(lambda c: [{**each, "time_since_delivered": 0} for each in c.xpending_range("x", "g", "-", "+", 9)]),
-        same(lambda c: [c.xpending_range("x", "g", "-", "+", 9, consumername="none"), c.xpending_range("x", "g", "-", "+", 9, idle=9**9)]),
+        same(
+            lambda c: [
+                c.xpending_range("x", "g", "-", "+", 9, consumername="none"),
+                c.xpending_range("x", "g", "-", "+", 9, idle=9**9),
+            ]
+        ),
         same(lambda c: c.xreadgroup("g", "d", {"x": ">"}, noack=True)),
         same(lambda c: c.xclaim("x", "g", "d", 0, ["3-1"], idle=5, retrycount=7)),
         same(lambda c: c.xclaim("x", "h", "d", 0, ["3-1"], force=True, time=5)),
         (lambda c: c.xclaim_ids("x", "g", "e", 0, ["3-1"]), lambda c: c.xclaim("x", "g", "e", 0, ["3-1"], justid=True)),
-        (lambda c: c.xautoclaim_ids("x", "g", "e", 0, "4", 1)[1], lambda c: c.xautoclaim("x", "g", "e", 0, "4", 1, justid=True)),
+        (
+            lambda c: c.xautoclaim_ids("x", "g", "e", 0, "4", 1)[1],
+            lambda c: c.xautoclaim("x", "g", "e", 0, "4", 1, justid=True),
+        ),
         same(lambda c: c.xautoclaim("x", "g", "d", 0, count=2)),
-        same(lambda c: [c.xinfo_stream("x"), c.xinfo_groups("x"), [{**each, "idle": 0} for each in c.xinfo_consumers("x", "g")]]),
-        same(lambda c: [c.xgroup_delconsumer("x", "g", "e"), c.xgroup_destroy("x", "g"), c.xgroup_destroy("x", "g"), c.xinfo_groups("x")]),
+        same(
+            lambda c: [
+                c.xinfo_stream("x"),
+                c.xinfo_groups("x"),
+                [{**each, "idle": 0} for each in c.xinfo_consumers("x", "g")],
+            ]
+        ),
+        same(
+            lambda c: [
+                c.xgroup_delconsumer("x", "g", "e"),
+                c.xgroup_destroy("x", "g"),
+                c.xgroup_destroy("x", "g"),
+                c.xinfo_groups("x"),
+            ]
+        ),
     ],
     "sets": [
         same(lambda c: [c.sadd("s", 1, "b", "c"), c.sadd("s", 1), c.sadd("t", "b", "d"), c.srem("s", "c", "none")]),
@@ -102,30 +173,84 @@ FAMILIES: dict[str, list[Step]] = {
         same(lambda c: [c.sinter("s", "t"), c.sunion("s", "t"), c.sdiff("s", "t")]),
         same(lambda c: [c.sinter(["s", "t"]), c.sunion(["s", "t"], "x"), c.sdiff(["s"], "t")]),
         (lambda c: c.sintercard(["s", "t"], 5), lambda c: c.sintercard(2, ["s", "t"], 5)),
-        same(lambda c: [c.sinterstore("x", ["s", "t"]), c.sunionstore("y", ["s", "t"]), c.sdiffstore("z", ["s", "t"]), c.smembers("y")]),
+        same(
+            lambda c: [
+                c.sinterstore("x", ["s", "t"]),
+                c.sunionstore("y", ["s", "t"]),
+                c.sdiffstore("z", ["s", "t"]),
+                c.smembers("y"),
+            ]
+        ),
         same(lambda c: [c.smove("s", "t", 1), c.smove("s", "t", "none"), c.spop("s"), c.spop("s"), c.srandmember("x")]),
-        (lambda c: [c.spop_many("t", 9), sorted(c.srandmembers("y", 9))], lambda c: [set(c.spop("t", 9)), sorted(c.srandmember("y", 9))]),
+        (
+            lambda c: [c.spop_many("t", 9), sorted(c.srandmembers("y", 9))],
+            lambda c: [set(c.spop("t", 9)), sorted(c.srandmember("y", 9))],
+        ),
         same(lambda c: [(cursor, sorted(found)) for cursor, found in [c.sscan("y", 0, match="*", count=10)]]),
     ],
     "sorted sets": [
         same(lambda c: [c.zadd("z", {"a": 1, "b": 2.5, "c": float("inf")}), c.zadd("z", {"a": 9}, nx=True)]),
         same(lambda c: c.zadd("z", {"a": 2}, gt=True, ch=True)),
         same(lambda c: [c.zincrby("z", 1.5, "a"), c.zincrby("z", -1, "new"), c.zrem("z", "new", "none"), c.zcard("z")]),
-        same(lambda c: [c.zscore("z", "a"), c.zscore("z", "none"), c.zmscore("z", ["a", "none"]), c.zrank("z", "a"), c.zrank("z", "none")]),
+        same(
+            lambda c: [
+                c.zscore("z", "a"),
+                c.zscore("z", "none"),
+                c.zmscore("z", ["a", "none"]),
+                c.zrank("z", "a"),
+                c.zrank("z", "none"),
+            ]
+        ),
         same(lambda c: [c.zrevrank("z", "a"), c.zcount("z", "-inf", "(3.5"), c.zlexcount("z", "-", "+")]),
         same(lambda c: [c.zrange("z", 0, -1), c.zrange("z", 0, 0, desc=True)]),
-        (lambda c: c.zrange_with_scores("z", 0, -1), lambda c: [tuple(pair) for pair in c.zrange("z", 0, -1, withscores=True)]),
-        same(lambda c: [c.zrangebyscore("z", 0, 3), c.zrangebyscore("z", "-inf", "+inf", start=1, num=1), c.zrevrangebyscore("z", 9, 0)]),
+        (
+            lambda c: c.zrange_with_scores("z", 0, -1),
+            lambda c: [tuple(pair) for pair in c.zrange("z", 0, -1, withscores=True)],
+        ),
+        same(
+            lambda c: [
+                c.zrangebyscore("z", 0, 3),
+                c.zrangebyscore("z", "-inf", "+inf", start=1, num=1),
+                c.zrevrangebyscore("z", 9, 0),
+            ]
+        ),
         (
             lambda c: c.zrangebyscore_with_scores("z", 0, 9, start=0, num=1),
             lambda c: [tuple(pair) for pair in c.zrangebyscore("z", 0, 9, start=0, num=1, withscores=True)],
         ),
-        same(lambda c: [c.zadd("lex", {"a": 0, "b": 0, "c": 0}), c.zrangebylex("lex", "[a", "(c"), c.zremrangebylex("lex", "[a", "[a")]),
-        same(lambda c: [c.zunionstore("u", ["z", "lex"]), c.zinterstore("i", ["z", "lex"]), c.zdiffstore("d", ["z", "lex"]), c.zcard("u")]),
-        same(lambda c: [c.zunionstore("w", {"z": 2, "lex": 0.5}), c.zscore("w", "b"), c.zinterstore("w", {"z": 3, "lex": 1})]),
+        same(
+            lambda c: [
+                c.zadd("lex", {"a": 0, "b": 0, "c": 0}),
+                c.zrangebylex("lex", "[a", "(c"),
+                c.zremrangebylex("lex", "[a", "[a"),
+            ]
+        ),
+        same(
+            lambda c: [
+                c.zunionstore("u", ["z", "lex"]),
+                c.zinterstore("i", ["z", "lex"]),
+                c.zdiffstore("d", ["z", "lex"]),
+                c.zcard("u"),
+            ]
+        ),
+        same(
+            lambda c: [
+                c.zunionstore("w", {"z": 2, "lex": 0.5}),
+                c.zscore("w", "b"),
+                c.zinterstore("w", {"z": 3, "lex": 1}),
+            ]
+        ),
         same(lambda c: c.zscore("w", "b")),
-        same(lambda c: (lambda page: (page[0], [tuple(pair) for pair in page[1]]))(c.zscan("z", 0, match="*", count=10))),
-        same(lambda c: [[tuple(pair) for pair in c.zpopmin("z", 1)], [tuple(pair) for pair in c.zpopmax("z", 1)], c.zpopmin("none", 1)]),
+        same(
+            lambda c: (lambda page: (page[0], [tuple(pair) for pair in page[1]]))(c.zscan("z", 0, match="*", count=10))
+        ),
+        same(
+            lambda c: [
+                [tuple(pair) for pair in c.zpopmin("z", 1)],
+                [tuple(pair) for pair in c.zpopmax("z", 1)],
+                c.zpopmin("none", 1),
+            ]
+        ),
         same(lambda c: [tuple(c.bzpopmin(["none", "z"], 1)), c.bzpopmax("z", 0.01), tuple(c.bzpopmax("u", 1))]),
         same(lambda c: [c.zremrangebyrank("u", 0, 0), c.zremrangebyscore("u", "-inf", "+inf")]),
     ],
@@ -157,7 +282,12 @@ def _plain(value: object) -> object:
 def test_queues_have_the_same_methods(redis_server: Redis) -> None:
     """In a pipeline, in a transaction, at once in a transaction, and awaited."""
     with connect(redis_server.url) as client:
-        assert client.pipeline().rpush("l", 1).hset("h", "a", 1).zadd("z", {"m": 1}).smembers("s").execute() == [1, 1, 1, set()]
+        assert client.pipeline().rpush("l", 1).hset("h", "a", 1).zadd("z", {"m": 1}).smembers("s").execute() == [
+            1,
+            1,
+            1,
+            set(),
+        ]
         with client.transaction("l") as transaction:
             assert transaction.now.lrange("l", 0, -1) == [b"1"]
             transaction.zrange_with_scores("z", 0, -1).blpop("l", 1).blpop("l", 1)

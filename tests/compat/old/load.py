@@ -30,7 +30,11 @@ def one_round(client, number):
     assert transaction.results[0] == number
     client.execute("SET", f"brief:{number}", 1, "PX", 100)
     client.execute("XADD", "stream", "MAXLEN", 5, "*", "number", number)
-    errors = [error_of(client, "INCR", "text"), error_of(client, "LPUSH", "text", 1), error_of(client, "RESTORE", "new", 0, "x")]
+    errors = [
+        error_of(client, "INCR", "text"),
+        error_of(client, "LPUSH", "text", 1),
+        error_of(client, "RESTORE", "new", 0, "x"),
+    ]
     assert client.get("count") == b"%d" % number
     report = {"number": number, "errors": errors}
     if number % _OVER_BUDGET_EVERY == 0:

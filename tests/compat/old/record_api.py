@@ -23,7 +23,14 @@ from raftkv_cli.main import main as command_line
 from tests.compat import interfaces
 from tests.compat.python_api import members, resolve
 
-EXPORTING = ("raftkv", "raftkv.aio", "raftkv.client", "raftkv.objects", "raftkv.objects.syncobj", "raftkv.objects.syncobj.batteries")
+EXPORTING = (
+    "raftkv",
+    "raftkv.aio",
+    "raftkv.client",
+    "raftkv.objects",
+    "raftkv.objects.syncobj",
+    "raftkv.objects.syncobj.batteries",
+)
 NAMES_ONLY = ("raftkv.raft",)
 """The core exports names, but no document describes their members."""
 OTHERS = (
@@ -56,7 +63,11 @@ def mentioned():
 
 def defining_path(value):
     """Where a class or function of raftkv is defined; None for anything else."""
-    if (inspect.isclass(value) or inspect.isfunction(value)) and value.__module__.startswith("raftkv") and value.__name__[0] != "_":
+    if (
+        (inspect.isclass(value) or inspect.isfunction(value))
+        and value.__module__.startswith("raftkv")
+        and value.__name__[0] != "_"
+    ):
         return f"{value.__module__}:{value.__name__}"
     return None
 
@@ -69,7 +80,9 @@ def returned(kind):
         with contextlib.suppress(TypeError, ValueError):
             scope = getattr(inspect.unwrap(function), "__globals__", {})
             for word in re.findall(r"\w+", str(inspect.signature(function).return_annotation)):
-                if inspect.isclass(found := scope.get(word)) and found.__module__.startswith(("raftkv.client", "raftkv.objects")):
+                if inspect.isclass(found := scope.get(word)) and found.__module__.startswith(
+                    ("raftkv.client", "raftkv.objects")
+                ):
                     yield found
 
 
@@ -77,7 +90,9 @@ def python_api():
     """Import paths, base classes and members."""
     errors = [f"raftkv.errors:{name}" for name, value in vars(resolve("raftkv.errors")).items() if defining_path(value)]
     paths = {*exported(EXPORTING), *errors, *mentioned(), *OTHERS}
-    paths |= {defining_path(kind) for path in paths if defining_path(resolve(path)) for kind in returned(resolve(path))} - {None}
+    paths |= {
+        defining_path(kind) for path in paths if defining_path(resolve(path)) for kind in returned(resolve(path))
+    } - {None}
     described = {defining_path(resolve(path)) for path in paths} - {None}
     paths = {path: defining_path(resolve(path)) for path in sorted({*paths, *described, *exported(NAMES_ONLY)})}
     owners, bases = collections.defaultdict(list), {}
@@ -85,7 +100,9 @@ def python_api():
         for name, description in members(resolve(path)).items():
             owners[json.dumps([name, description])].append(path)
         above = [f"{base.__module__}:{base.__name__}" for base in getattr(resolve(path), "__mro__", ())[1:-1]]
-        bases[path] = [base for base in above if base in described or base.startswith(("builtins", "collections", "pysyncobj"))]
+        bases[path] = [
+            base for base in above if base in described or base.startswith(("builtins", "collections", "pysyncobj"))
+        ]
     return {
         "paths": list(paths.items()),
         "bases": [item for item in bases.items() if item[1]],

@@ -26,7 +26,22 @@ WRITES = (
     f"HPEXPIREAT hash {YEAR_2200_MS} FIELDS 1 a", f"RAFTKV.SESSION {SESSION}", f"RAFTKV.ONCE {SESSION} 1 0 INCR once",
     "RAFTKV.EXEC 0 2 INCR together 3 RPUSH list t",
 )  # fmt: skip
-KEYS = ("string", "number", "decimal", "bits", "hash", "list", "set", "zset", "sparse", "stream", "once", "together", "deleted", "tail")
+KEYS = (
+    "string",
+    "number",
+    "decimal",
+    "bits",
+    "hash",
+    "list",
+    "set",
+    "zset",
+    "sparse",
+    "stream",
+    "once",
+    "together",
+    "deleted",
+    "tail",
+)
 CHANGING = {("RAFTKV.REVISIONS", "hash"), ("RAFTKV.REVISIONS", "deleted")}
 """These revisions change when something expires."""
 READS = (
@@ -36,7 +51,10 @@ READS = (
     "XINFO GROUPS stream", "XPENDING stream group", "XGROUP CREATECONSUMER stream group bob", "PTTL number", "HPTTL hash FIELDS 1 b",
     f"RAFTKV.ONCE {SESSION} 1 0 INCR once", "GET once", "DBSIZE",
 )  # fmt: skip
-EXPIRY_READS = (*(f"PEXPIRETIME {key}" for key in ("string", "list", "set", "zset", "stream")), "HPEXPIRETIME hash FIELDS 1 a")
+EXPIRY_READS = (
+    *(f"PEXPIRETIME {key}" for key in ("string", "list", "set", "zset", "stream")),
+    "HPEXPIRETIME hash FIELDS 1 a",
+)
 
 
 def server(directory, *options):
@@ -52,7 +70,9 @@ def server(directory, *options):
         }
         call(node.client, "SET brief 1 PX 500", "HSET hash brief 1", "HPEXPIRE hash 500 FIELDS 1 brief")
     node.log_path.unlink()
-    contents["log_begins_after"] = json.loads(command_line("wal", "inspect", node.data_dir, "--json").stdout)["begin"][0]
+    contents["log_begins_after"] = json.loads(command_line("wal", "inspect", node.data_dir, "--json").stdout)["begin"][
+        0
+    ]
     return contents
 
 
@@ -72,7 +92,10 @@ def snapshot(directory):
 
 def embedded(directory):
     """An embedded node with every collection, and a machine with a checkpoint and later commands."""
-    with raftkv.Node(directory / "n1", client=None, peer=free_address()) as node, programs.Bank.replicated(node, "bank") as bank:
+    with (
+        raftkv.Node(directory / "n1", client=None, peer=free_address()) as node,
+        programs.Bank.replicated(node, "bank") as bank,
+    ):
         made = programs.collections(node)
         made["settings"].update({"colour": "blue", "größe": [1, 2.5, None, {"a": True}]})
         made["settings"].set("lease", 1, ttl=5e9)
@@ -96,7 +119,9 @@ def embedded(directory):
 def syncobj_host(directory):
     """A host with a password. Its checkpoint and its later calls both hold pickles that name raftkv's classes."""
     consumers = counter, mapping, sequence, members, queue, heap = programs.batteries()
-    host = programs.host_class(syncobj)(free_address(), consumers, journalFile=str(directory / "journal"), password=programs.PASSWORD)
+    host = programs.host_class(syncobj)(
+        free_address(), consumers, journalFile=str(directory / "journal"), password=programs.PASSWORD
+    )
     wait_until("the host", host.isReady)
     for number in (1, 2):
         host.keep([*programs.batteries(), raftkv.Busy("an error as a value")], sync=True)

@@ -96,7 +96,9 @@ def spent_budget(log, grammar):
         log.write("DEL " + " ".join(key.decode() for key in ALL_KEYS if key.isalnum()), *POPULATE)
         requests = list(parsed(log, drawn(log, grammar, 40)))
         once = ["RAFTKV.ONCE", CLIENT, number + 1, number, *transaction(["INCR s1", "PFADD p1 c"])]
-        log.write(f"RAFTKV.SESSION {CLIENT}", *spend(MAX_STEPS - [0, 3, 30, 300][number % 4]), *requests, ONE_STEP, once)
+        log.write(
+            f"RAFTKV.SESSION {CLIENT}", *spend(MAX_STEPS - [0, 3, 30, 300][number % 4]), *requests, ONE_STEP, once
+        )
 
 
 def scripts(log, _):
@@ -109,7 +111,9 @@ def scripts(log, _):
         requests = []
         for sha, program in program_scripts.PROGRAMS.items():
             for _ in range(3):
-                keys = rng.choices(rng.choice([["s1", "s2", "s3", "n1"], ["z1", "z2", "n2"], ["l1", "m1", "h1", "n3"]]), k=program.keys)
+                keys = rng.choices(
+                    rng.choice([["s1", "s2", "s3", "n1"], ["z1", "z2", "n2"], ["l1", "m1", "h1", "n3"]]), k=program.keys
+                )
                 count = program.arguments + 2 * program.more
                 requests.append(["EVALSHA", sha, len(keys), *keys, *rng.choices(arguments, k=count)])
         for sha in [*lock_commands.SCRIPTS] * 3:
@@ -129,17 +133,46 @@ def rare_errors(log, _):
     log.write(*POPULATE, "XGROUP CREATE x1 g 0", "XREADGROUP GROUP g c STREAMS x1 >")
     for key in ("s1", "h1", "l1", "m1", "z1", "x1", "p1"):
         [dump] = log.write(["DUMP", key])
-        options = ([key, 0, dump], ["r", -1, dump], ["r", 2**63 - 1, dump], ["r", 0, dump[:-1]], ["r", 0, sealed([dump[:2]])])
-        log.measured(*(["RESTORE", *one] for one in options), ["RESTORE", "r", 50, dump], ["RESTORE", "r", 1, dump, "REPLACE", "ABSTTL"])
+        options = (
+            [key, 0, dump],
+            ["r", -1, dump],
+            ["r", 2**63 - 1, dump],
+            ["r", 0, dump[:-1]],
+            ["r", 0, sealed([dump[:2]])],
+        )
+        log.measured(
+            *(["RESTORE", *one] for one in options),
+            ["RESTORE", "r", 50, dump],
+            ["RESTORE", "r", 1, dump, "REPLACE", "ABSTTL"],
+        )
     log.each(*(["RESTORE", "r", 0, sealed(parts)] for parts in ([b"\0", length(9 * MIB)], [b"\2", length(100_001)])))
-    late = ["BITCOUNT s1 0", "BITCOUNT s1 0 1 x", "BITPOS s1 1 0 1 x", "BITPOS s1 1 0 1 BIT x", "HINCRBYFLOAT h1 a x", "LINDEX l1 x"]
-    late += ["LSET l1 x y", "HSCAN h1 0 x", "HSCAN h1 0 COUNT 0", "HSCAN h1 0 x y", ["SSCAN", "m1", 0, "MATCH", b"?" * 5000], "SWAPDB 0 0"]
+    late = [
+        "BITCOUNT s1 0",
+        "BITCOUNT s1 0 1 x",
+        "BITPOS s1 1 0 1 x",
+        "BITPOS s1 1 0 1 BIT x",
+        "HINCRBYFLOAT h1 a x",
+        "LINDEX l1 x",
+    ]
+    late += [
+        "LSET l1 x y",
+        "HSCAN h1 0 x",
+        "HSCAN h1 0 COUNT 0",
+        "HSCAN h1 0 x y",
+        ["SSCAN", "m1", 0, "MATCH", b"?" * 5000],
+        "SWAPDB 0 0",
+    ]
     log.write(*parsed(log, late))
     log.write("SET n 9223372036854775807", "INCR n", "SET f 1e4932", "INCRBYFLOAT f 1e4932", "INCRBYFLOAT s1 inf")
     log.write("HSET h n 9223372036854775807", "HINCRBY h n 1", "ZADD z inf a", "ZINCRBY z -inf a")
     log.write("XADD last 18446744073709551615-18446744073709551615 a 1", "XADD last * a 1", "XSETID x1 1-1")
     log.write("XSETID x1 9999999999999-0 ENTRIESADDED 1", "XSETID x1 9999999999999-0 ENTRIESADDED 9 MAXDELETEDID 5-0")
-    log.write(["SET", "bad", b"HYLL\1" + bytes(12)], "PFCOUNT bad", ["SET", "bad", b"HYLL" + bytes(12) + b"\xff" * 12288], "PFCOUNT bad")
+    log.write(
+        ["SET", "bad", b"HYLL\1" + bytes(12)],
+        "PFCOUNT bad",
+        ["SET", "bad", b"HYLL" + bytes(12) + b"\xff" * 12288],
+        "PFCOUNT bad",
+    )
     log.write("PFADD s1 a", "SETRANGE long 3000 x", "LCS long long", "LCS s1 s2 IDX LEN", "SETRANGE long 536870912 x")
     log.measured(["PFADD", "dense", *range(3000)], "PFMERGE p1 dense", "PFCOUNT p1 dense")
     waiting = replace(log.parse("XREADGROUP GROUP g c BLOCK 10 STREAMS x1 >"), waiting=True)
@@ -157,7 +190,9 @@ def sessions(log, _):
     log.entry(log.group(["INCR n"], other), first, log.group(["INCR n"], b"unknown session!", first=2))
     once = f"RAFTKV.ONCE {CLIENT}"
     log.each(f"{once} 1 0 INCR n", *[f"RAFTKV.SESSION {CLIENT}"] * 2, *[f"{once} 1 0 INCR n"] * 2, f"{once} 3 0 INCR n")
-    log.each(f"{once} 2 1 SET n", f"{once} 1 0 INCR n", f"{once} 3 2 GET n", f"{once} 4 2 LPUSH n x", f"{once} 4 2 LPUSH n x")
+    log.each(
+        f"{once} 2 1 SET n", f"{once} 1 0 INCR n", f"{once} 3 2 GET n", f"{once} 4 2 LPUSH n x", f"{once} 4 2 LPUSH n x"
+    )
     pop = log.parse(f"{once} 5 4 BLPOP queue 0")
     log.each(pop, replace(pop, waits=False), pop, "RPUSH queue a b", *[f"{once} 6 5 BLPOP queue 0"] * 2)
     [[revision, absent]] = log.write("RAFTKV.REVISIONS n absent")
@@ -184,7 +219,16 @@ def malformed(log, _):
     good = encode_commands([log.parse("SET a 1")])
     [fields] = msgspec.msgpack.decode(good)
     tags = {kind.__struct_config__.tag for kind in commands._CLASSES}
-    broken = [b"", b"\xc1", good[:-1], good + b"\0", encode(7), encode([[]]), encode([fields[:2]]), encode([[fields[0], 5, 5]])]
+    broken = [
+        b"",
+        b"\xc1",
+        good[:-1],
+        good + b"\0",
+        encode(7),
+        encode([[]]),
+        encode([fields[:2]]),
+        encode([[fields[0], 5, 5]]),
+    ]
     broken += [encode([fields, [tag]]) for tag in range(-1, 300) if tag not in tags]
     appended = encode([[*fields, *[None] * 3, [[1]]]])
     session = bytes.fromhex(CLIENT)
@@ -195,8 +239,18 @@ def malformed(log, _):
         log.write(Transaction((), data), Once(session, number, number - 1, data))
     nested = [[OpenSession(session)], [Transaction((), good)], [log.parse("GET a")], [log.parse("INCR n")] * 2]
     for number, members in enumerate(nested, len(broken) + 2):
-        log.write(Transaction((), encode_commands(members)), Once(session, number, number - 1, encode_commands(members)))
-    for change in ({"machine": 1}, {"session": b"short"}, {"first": 0}, {"floor": -1}, {"floor": 10**9}, {"count": 2}, {"count": 0}):
+        log.write(
+            Transaction((), encode_commands(members)), Once(session, number, number - 1, encode_commands(members))
+        )
+    for change in (
+        {"machine": 1},
+        {"session": b"short"},
+        {"first": 0},
+        {"floor": -1},
+        {"floor": 10**9},
+        {"count": 2},
+        {"count": 0},
+    ):
         log.entry(replace(log.group(["INCR n"]), **change))
     log.entry(log.group([]))
     log.entry(Group(0, NODE, 2**62, 0, 1, good))
@@ -212,7 +266,15 @@ def expiry(log, _):
     log.write(["HSET", "h", *range(1200)], ["HPEXPIRE", "h", 101, "FIELDS", 500, *range(0, 1000, 2)])
     for step_ms in (100, 1, 1, 1, -5000, 5000, 0, 0, 86_400_000):
         log.now_ms += step_ms
-        log.measured("GET k699", "PTTL k698", "HLEN h", "HGET h 998", "EXISTS h1 l1 m1 z1 x1", "SET k697 new NX PX 5", "HSET h 996 new")
+        log.measured(
+            "GET k699",
+            "PTTL k698",
+            "HLEN h",
+            "HGET h 998",
+            "EXISTS h1 l1 m1 z1 x1",
+            "SET k697 new NX PX 5",
+            "HSET h 996 new",
+        )
         log.entry()
     log.now_ms = 2**63 - 2
     log.write("SET late 1 PX 1", "SET late 1 PX 2", "XADD x * a 1", "PEXPIRE h 5")
@@ -222,12 +284,26 @@ def long_values(log, _):
     """The limits on bytes: of one value, of one reply, and of what one entry reads, writes and returns."""
     log.measured(f"SETRANGE big {8 * MIB - 1} x", "APPEND big x", f"SETBIT big {64 * MIB} 1", "SETRANGE some 100000 x")
     log.write("MGET big big big", ["BITOP", "OR", "to", *["big"] * 9], *["GETEX big"] * 9)
-    log.write(*["SETRANGE some 0 y"] * 3, *spend(MAX_STEPS - 150), "SETRANGE big 0 y", "STRLEN big", "SETRANGE some 0 z", "GET some")
-    log.write(*(f"COPY big copy{number}" for number in range(33)), "FLUSHALL", "SADD ~ member", f"SETRANGE big {8 * MIB - 1} x")
+    log.write(
+        *["SETRANGE some 0 y"] * 3,
+        *spend(MAX_STEPS - 150),
+        "SETRANGE big 0 y",
+        "STRLEN big",
+        "SETRANGE some 0 z",
+        "GET some",
+    )
+    log.write(
+        *(f"COPY big copy{number}" for number in range(33)),
+        "FLUSHALL",
+        "SADD ~ member",
+        f"SETRANGE big {8 * MIB - 1} x",
+    )
     log.write(transaction(["GET big"] * 34 + ["INCR n"]))
     log.write("RPUSH list 1 1 1", "RENAME big big1", "SORT list GET big*")
     chunk = b"x" * (6 * MIB)
-    log.each(*(["HSET", "hash", field, chunk] for field in "abc"), *(["XADD", "stream", "*", "a", chunk] for _ in range(3)))
+    log.each(
+        *(["HSET", "hash", field, chunk] for field in "abc"), *(["XADD", "stream", "*", "a", chunk] for _ in range(3))
+    )
     log.each("HMGET hash a b c", "DUMP hash", "HRANDFIELD hash -9 WITHVALUES", "DUMP stream")
 
 
@@ -236,14 +312,39 @@ def large_collections(log, _):
     for start in (0, 50_001):
         log.write(["RPUSH", "list", *["x"] * 50_001])
         log.write(["SADD", "set", *range(start, start + 50_001)])
-    log.each("LRANGE list 0 -1", "LREM list 0 y", "LINSERT list BEFORE y z", "SUNIONSTORE to set", "COPY set to", "SORT set", "DUMP list")
+    log.each(
+        "LRANGE list 0 -1",
+        "LREM list 0 y",
+        "LINSERT list BEFORE y z",
+        "SUNIONSTORE to set",
+        "COPY set to",
+        "SORT set",
+        "DUMP list",
+    )
     log.write(*["LRANGE list 0 90000"] * 4, "LPOP list 10", transaction(["INCR n", "LRANGE list 0 90000"]), "GET n")
-    log.measured(["ZADD", "z", *range(4000)], "ZPOPMIN z 500", "ZPOPMIN z 500", "ZRANK z 3001", "ZUNIONSTORE to 2 z z", "SPOP set 3")
+    log.measured(
+        ["ZADD", "z", *range(4000)],
+        "ZPOPMIN z 500",
+        "ZPOPMIN z 500",
+        "ZRANK z 3001",
+        "ZUNIONSTORE to 2 z z",
+        "SPOP set 3",
+    )
     log.write(*(f"PFADD visitors {number}" for number in range(1000)), "ZPOPMIN z")
     log.write(["RESTORE", "r", 0, sealed([b"\0\xc3", length(1_200_002), length(600_001), b"\0x" * 600_001])])
 
 
-SCENARIOS = (random_commands, spent_budget, scripts, rare_errors, sessions, malformed, expiry, long_values, large_collections)
+SCENARIOS = (
+    random_commands,
+    spent_budget,
+    scripts,
+    rare_errors,
+    sessions,
+    malformed,
+    expiry,
+    long_values,
+    large_collections,
+)
 
 
 def main(directory):

@@ -46,7 +46,9 @@ def main(directory):
     for kind in (*get_args(peer.Value), *get_args(handshake._Step)):
         message = example(inspect.type_info(kind), itertools.count(2))
         opening = kind.__module__ == handshake.__name__
-        header = (handshake.KIND_HANDSHAKE, Stream.CONTROL) if opening else (handshake.KIND_VALUE, peer.stream_of(message))
+        header = (
+            (handshake.KIND_HANDSHAKE, Stream.CONTROL) if opening else (handshake.KIND_VALUE, peer.stream_of(message))
+        )
         frame = encode_frame(*header, 0, msgspec.msgpack.encode(message), False)
         recorded[kind.__name__] = {"frame": frame.hex(), "fields": field_names(message)}
     lines = ",\n".join(f"{json.dumps(name)}: {json.dumps(one)}" for name, one in recorded.items())

@@ -51,7 +51,9 @@ class Recorder:
 
     def parse(self, request):
         """The command of a request; a command stays as it is."""
-        return request if isinstance(request, Command) else parse_request(words(request), lambda: self.rng.getrandbits(63))
+        return (
+            request if isinstance(request, Command) else parse_request(words(request), lambda: self.rng.getrandbits(63))
+        )
 
     def group(self, requests, session=NODE, first=None, floor=None):
         """A session batch; by default the next one of its session, acknowledging all earlier replies."""
@@ -85,7 +87,9 @@ class Recorder:
             return budget
 
         with mock.patch.object(keyspace, "Budget", new_budget):
-            for turn in self.machine.apply_in_turns(self.machine.applied_index + 1, self.term, self._batch([self.group(commands)])):
+            for turn in self.machine.apply_in_turns(
+                self.machine.applied_index + 1, self.term, self._batch([self.group(commands)])
+            ):
                 if turn is Turn.WRITES:  # abandoned here, the entry has no effect
                     break
         return budget.steps
@@ -100,8 +104,12 @@ class Recorder:
     def payload(self, payload, requests=()):
         """Apply an encoded batch."""
         groups = self.machine.apply(self.machine.applied_index + 1, self.term, payload).groups
-        results = [(g.session, g.first, g.problem, [abridged(encode_replies([reply])) for reply in g.replies]) for g in groups]
-        self.steps.append(Step(self.term, True, payload, [_shown(request) for request in requests], results, self.machine.digest))
+        results = [
+            (g.session, g.first, g.problem, [abridged(encode_replies([reply])) for reply in g.replies]) for g in groups
+        ]
+        self.steps.append(
+            Step(self.term, True, payload, [_shown(request) for request in requests], results, self.machine.digest)
+        )
         return groups
 
     def empty(self, configuration):

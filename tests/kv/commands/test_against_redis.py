@@ -20,13 +20,38 @@ from tests.scale import scaled
 KEYS = [b"a", b"b", b"c", b"", b"\xff\x00", b"w"]
 EXTREMES = [b"9223372036854775807", b"-9223372036854775808"]
 VALUES = [b"\xff\xff\xff", b"\0\x0f\xf0", b"x", b"", b" 1", b"+1", b"-0", b"0", b"1", b"-7", b"007", b"1.5", *EXTREMES]
-NUMBERS = [*VALUES, b"100", b"5000", b"9223372036854775808", b"9223372036854775", b"-9223372036854775", b"99999999999999999999"]
+NUMBERS = [
+    *VALUES,
+    b"100",
+    b"5000",
+    b"9223372036854775808",
+    b"9223372036854775",
+    b"-9223372036854775",
+    b"99999999999999999999",
+]
 TIMES = {b"ttl": 1, b"pttl": 1000, b"expiretime": 1, b"pexpiretime": 1000}
 """Commands that answer a time, and how much of it is a second."""
 SET_OPTIONS = [b"nx", b"XX", b"get", b"KeepTTL", b"ex", b"px", b"exat", b"pxat", b"junk"]
 NEWER = {"delex", "digest"} | {spec.name for spec in hash_expiry.SPECS}
 """Commands of Redis 7.4 and 8.4."""
-FLOATS = [b"1.5", b"-0.25", b"3", b"1e3", b"-1e-2", b"x", b"", b"inf", b"-inf", b"nan", b" 1", b"1 ", b"+.5", b"5.", b".", b"0e99999999"]
+FLOATS = [
+    b"1.5",
+    b"-0.25",
+    b"3",
+    b"1e3",
+    b"-1e-2",
+    b"x",
+    b"",
+    b"inf",
+    b"-inf",
+    b"nan",
+    b" 1",
+    b"1 ",
+    b"+.5",
+    b"5.",
+    b".",
+    b"0e99999999",
+]
 GETEX_OPTIONS = [b"ex", b"ex", b"PX", b"px", b"exat", b"EXAT", b"pxat", b"PERSIST", b"persist", b"keepttl", b"get"]
 EXPIRE_OPTIONS = [b"nx", b"XX", b"gt", b"LT", b"junk"]
 
@@ -48,7 +73,10 @@ def request(rng: random.Random) -> list[bytes]:
         case 10:
             made = bit_request(rng, key)
         case 11:
-            made = [rng.choice([b"del", b"unlink", b"exists", b"TOUCH", b"mget"]), *rng.choices(KEYS, k=rng.randint(1, 3))]
+            made = [
+                rng.choice([b"del", b"unlink", b"exists", b"TOUCH", b"mget"]),
+                *rng.choices(KEYS, k=rng.randint(1, 3)),
+            ]
         case _:
             made = space_request(rng)
     if rng.random() < 0.03:
@@ -112,7 +140,9 @@ def with_amount(rng: random.Random, option: bytes) -> list[bytes]:
 
 def bit_request(rng: random.Random, key: bytes) -> list[bytes]:
     """A request about the bits of a string."""
-    place = rng.choice([*(b"%d" % rng.randrange(90) for _ in range(9)), b"-1", b"x", b"4294967296", b"9223372036854775808"])
+    place = rng.choice(
+        [*(b"%d" % rng.randrange(90) for _ in range(9)), b"-1", b"x", b"4294967296", b"9223372036854775808"]
+    )
     bit = rng.choice([b"0", b"1", b"0", b"1", b"0", b"1", b"2", b"x", b"-1", b"01"])
     ends = [rng.choice([b"%d" % rng.randrange(-70, 70)] * 7 + [b"0", b"-1", *NUMBERS]) for _ in range(2)]
     words = [*ends, rng.choice([b"bit", b"BIT", b"byte", b"junk"])][: rng.choice([0, 1, 2, 2, 3, 3])]
@@ -129,16 +159,28 @@ def bit_request(rng: random.Random, key: bytes) -> list[bytes]:
             return [b"bitpos", key, bit, *words]
         case _:
             operation = rng.choice([b"and", b"OR", b"xor", b"not", b"junk"])
-            return [b"bitop", operation, key, *rng.choices(KEYS, k=1 if operation == b"not" and rng.random() < 0.8 else rng.randint(1, 3))]
+            return [
+                b"bitop",
+                operation,
+                key,
+                *rng.choices(KEYS, k=1 if operation == b"not" and rng.random() < 0.8 else rng.randint(1, 3)),
+            ]
 
 
 def bitfield_steps(rng: random.Random) -> list[bytes]:
     """What BITFIELD is to do."""
     words: list[bytes] = []
     for _ in range(rng.choice([0, 1, 1, 2, 4])):
-        kind = rng.choice([b"i%d" % rng.randint(1, 64), b"u%d" % rng.randint(1, 63)] * 8 + [b"u64", b"i65", b"i0", b"u", b"x8", b"u08"])
-        place = rng.choice([b"%d" % rng.randrange(70), b"#%d" % rng.randrange(4)] * 8 + [b"-1", b"#-1", b"#", b"x", b"4294967296"])
-        amount = rng.choice([b"%d" % rng.randint(-(2**bits), 2**bits) for bits in (2, 9, 33, 62)] * 3 + [*EXTREMES, b"0", b"x"])
+        kind = rng.choice(
+            [b"i%d" % rng.randint(1, 64), b"u%d" % rng.randint(1, 63)] * 8
+            + [b"u64", b"i65", b"i0", b"u", b"x8", b"u08"]
+        )
+        place = rng.choice(
+            [b"%d" % rng.randrange(70), b"#%d" % rng.randrange(4)] * 8 + [b"-1", b"#-1", b"#", b"x", b"4294967296"]
+        )
+        amount = rng.choice(
+            [b"%d" % rng.randint(-(2**bits), 2**bits) for bits in (2, 9, 33, 62)] * 3 + [*EXTREMES, b"0", b"x"]
+        )
         match rng.randrange(5):
             case 0:
                 words += [b"overflow", rng.choice([b"wrap", b"SAT", b"sat", b"fail", b"fail", b"junk"])]
@@ -160,7 +202,9 @@ def key_request(rng: random.Random, key: bytes) -> list[bytes]:
         case 4:
             return [b"RenameNX", key, other]
         case 5 | 6:
-            options = rng.choices([b"replace", b"DB", b"db 0", b"db 1", b"db x", b"junk"], [9, 1, 2, 1, 1, 1], k=rng.choice([0, 1, 1, 2]))
+            options = rng.choices(
+                [b"replace", b"DB", b"db 0", b"db 1", b"db x", b"junk"], [9, 1, 2, 1, 1, 1], k=rng.choice([0, 1, 1, 2])
+            )
             return [b"copy", key, other, *[word for option in options for word in option.split()]]
         case _:
             return [b"move", key, rng.choice([b"0", b"1", b"-1", b"x", b"99999999999", b""])]
@@ -278,11 +322,45 @@ def test_replies_are_those_of_redis(server: RedisServer, seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "pattern", [b"*", b"a*", b"?", b"[a-c]?", b"[^a]*", b"*[1-3]", b"\\*", b"a\\", b"[a", b"[]a]*", b"*a*b*", b"[b-a]1", b"h[", b""]
+    "pattern",
+    [
+        b"*",
+        b"a*",
+        b"?",
+        b"[a-c]?",
+        b"[^a]*",
+        b"*[1-3]",
+        b"\\*",
+        b"a\\",
+        b"[a",
+        b"[]a]*",
+        b"*a*b*",
+        b"[b-a]1",
+        b"h[",
+        b"",
+    ],
 )
 def test_scans_find_what_redis_finds(server: RedisServer, pattern: bytes) -> None:
     """A whole scan with a pattern returns the same keys, whatever the pattern."""
-    keys = [b"a", b"b", b"a1", b"b2", b"c3", b"*", b"**", b"a\\", b"[a", b"]", b"aXb", b"ab", b"aab", b"h[", b"", b"\xff", b"a\nb"]
+    keys = [
+        b"a",
+        b"b",
+        b"a1",
+        b"b2",
+        b"c3",
+        b"*",
+        b"**",
+        b"a\\",
+        b"[a",
+        b"]",
+        b"aXb",
+        b"ab",
+        b"aab",
+        b"h[",
+        b"",
+        b"\xff",
+        b"a\nb",
+    ]
     driver = Driver()
     server.ask([b"flushall"])
     for key in keys:
@@ -353,7 +431,9 @@ def test_options_of_scan_are_read_as_redis_reads_them(server: RedisServer, optio
 
 def test_the_table_says_what_redis_says(server: RedisServer) -> None:
     """Arity, flags and places of keys of every command of the state machine are Redis's; but DBSIZE is not fast here."""
-    names = [name for name, spec in SPECS.items() if spec.kind is not Kind.CONNECTION and not name.startswith("raftkv.")]
+    names = [
+        name for name, spec in SPECS.items() if spec.kind is not Kind.CONNECTION and not name.startswith("raftkv.")
+    ]
     replies = server.ask([b"command", b"info", *map(str.encode, names)])
     assert isinstance(replies, list)
     theirs = {name: reply for name, reply in zip(names, replies, strict=True) if isinstance(reply, list)}
@@ -401,7 +481,23 @@ def test_sums_are_those_of_redis(server: RedisServer, below: int, places: int, e
     [
         *["1.18973149535723176502e4932", "1.1897314953572317651e4932", "1.2e4932", "-1e4933"],
         *["4e-4951", "1e-4951", "0e9999999999", "1e-5000"],
-        *["1e", "1e+", "e1", "+-1", "1..2", ".e1", "5.e1", ".5E+1", "1_0", "1,5", "iNf", "+InFinity", "infinit", "NaN", "-nan"],
+        *[
+            "1e",
+            "1e+",
+            "e1",
+            "+-1",
+            "1..2",
+            ".e1",
+            "5.e1",
+            ".5E+1",
+            "1_0",
+            "1,5",
+            "iNf",
+            "+InFinity",
+            "infinit",
+            "NaN",
+            "-nan",
+        ],
         *["\t1", "1\n", "1\0"],
         *["1" * 5119, "1" * 5120, "0" * 5000 + "1", "0." + "0" * 4000 + "1", "1e" + "0" * 5000 + "1"],
     ],
@@ -424,7 +520,16 @@ def test_common_subsequences_are_those_of_redis(server: RedisServer, seed: int) 
     """LCS finds the same pieces in the same order, with any options, in any strings, and refuses the same requests."""
     rng = random.Random(seed)
     driver = with_a_list(server)
-    options = [b"idx", b"LEN", b"withmatchlen", b"minmatchlen 2", b"minmatchlen -1", b"minmatchlen", b"minmatchlen x", b"junk"]
+    options = [
+        b"idx",
+        b"LEN",
+        b"withmatchlen",
+        b"minmatchlen 2",
+        b"minmatchlen -1",
+        b"minmatchlen",
+        b"minmatchlen x",
+        b"junk",
+    ]
     for _ in range(400):
         for key in (b"a", b"b"):
             value = bytes(rng.choices(b"xyz", k=rng.randint(0, 12)))

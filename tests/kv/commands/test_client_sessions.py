@@ -61,7 +61,13 @@ def test_a_pop_that_finds_nothing_leaves_its_number_free() -> None:
     driver = opened()
     pop = once(1, "blpop q r 10")
     assert driver.write(pop, once(2, "incr n"), pop) == [NO_ARRAY, GAP, NO_ARRAY]
-    assert driver.write("rpush r x y", pop, pop, once(2, "incr n"), "lrange r 0 -1") == [2, [b"r", b"x"], [b"r", b"x"], 1, [b"y"]]
+    assert driver.write("rpush r x y", pop, pop, once(2, "incr n"), "lrange r 0 -1") == [
+        2,
+        [b"r", b"x"],
+        [b"r", b"x"],
+        1,
+        [b"y"],
+    ]
 
 
 def test_the_last_attempt_of_a_pop_uses_its_number_up() -> None:
@@ -72,7 +78,11 @@ def test_the_last_attempt_of_a_pop_uses_its_number_up() -> None:
     last = msgspec.structs.replace(pop, waits=False)
     [answer] = driver.groups(Group(0, OTHER_NODE, 1, 0, 2, encode_commands([pop, last])))
     assert answer.replies == [None, None]
-    assert driver.write("rpush q x", once(1, "blmove q r left left 10"), once(2, "llen q")) == [1, ENDED, Failure("ERR", NOT_A_WRITE)]
+    assert driver.write("rpush q x", once(1, "blmove q r left left 10"), once(2, "llen q")) == [
+        1,
+        ENDED,
+        Failure("ERR", NOT_A_WRITE),
+    ]
     assert driver.read("llen q") == 1
 
 

@@ -79,7 +79,9 @@ def lose_some(changes: Changes, source: Collection, to: bytes, displaced: Value 
 
 @pytest.mark.parametrize("kind", MADE)
 @pytest.mark.parametrize("faulty", [share, lose_some])
-def test_a_copy_that_is_not_whole_or_not_its_own_is_noticed(monkeypatch: pytest.MonkeyPatch, kind: str, faulty: Copying) -> None:
+def test_a_copy_that_is_not_whole_or_not_its_own_is_noticed(
+    monkeypatch: pytest.MonkeyPatch, kind: str, faulty: Copying
+) -> None:
     """With a copy that shares its elements with the original, or lacks some, the check above fails."""
     monkeypatch.setattr(generic, "copy_collection", faulty)
     with pytest.raises((AssertionError, StateDamaged)):
@@ -87,7 +89,9 @@ def test_a_copy_that_is_not_whole_or_not_its_own_is_noticed(monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("kind", MADE)
-@pytest.mark.parametrize("before", ["set to v", "hset to a b c d", "rpush to x y z", "zadd to 5 x", "sadd to x px", "set to v px 10"])
+@pytest.mark.parametrize(
+    "before", ["set to v", "hset to a b c d", "rpush to x y z", "zadd to 5 x", "sadd to x px", "set to v px 10"]
+)
 def test_a_copy_takes_the_place_of_whatever_was_there(kind: str, before: str) -> None:
     """With REPLACE, or where what was there has expired; without, nothing happens. The expiry of the original comes along."""
     make, read, *_ = MADE[kind]
@@ -117,7 +121,9 @@ def check_copies_are_bounded(monkeypatch: pytest.MonkeyPatch, kind: str) -> None
     done = replies.count(1)
     assert 1 <= done < 6
     assert replies[:done] == [1] * done
-    assert all(isinstance(reply, Failure) and "would visit too many elements" in reply.message for reply in replies[done:])
+    assert all(
+        isinstance(reply, Failure) and "would visit too many elements" in reply.message for reply in replies[done:]
+    )
     assert driver.read(" ".join(["exists", *[f"to{number}" for number in range(6)]])) == done
     assert driver.write(f"copy k to{done}") == [1]
 
@@ -204,7 +210,9 @@ def test_a_copy_wakes_who_waits(kind: str) -> None:
     """The key of the copy has gained elements: who waits for one there tries."""
     driver = Driver()
     driver.write(MADE[kind][0])
-    collection = decode_collection(b"k", Changes(driver.store, 2, driver.now_ms, 1, 1).value(b"k") or Value(0, 0, 0, b""))
+    collection = decode_collection(
+        b"k", Changes(driver.store, 2, driver.now_ms, 1, 1).value(b"k") or Value(0, 0, 0, b"")
+    )
     changes = Changes(driver.store, 2, driver.now_ms, 1, 1)
     copy_collection(changes, collection, b"to", None)
     assert b"to" in changes.pushed

@@ -61,7 +61,10 @@ def test_the_checksum_is_that_of_redis() -> None:
     [
         (b"\r\x1b\x1b\0\0\0\x16\0\0\0\4\0\0\2f1\4\2v1\4\2f2\4\2v2\xff", Content(HASH, [b"f1", b"v1", b"f2", b"v2"])),
         (b"\x0e\1\r\r\0\0\0\n\0\0\0\1\0\0\xf8\xff", Content(LIST, [b"7"])),
-        (b"\x0c\x19\x19\0\0\0\x16\0\0\0\4\0\0\3one\5\xf2\2\3two\5\xf3\xff", Content(SORTED_SET, [b"one", b"two"], [1.0, 2.0])),
+        (
+            b"\x0c\x19\x19\0\0\0\x16\0\0\0\4\0\0\3one\5\xf2\2\3two\5\xf3\xff",
+            Content(SORTED_SET, [b"one", b"two"], [1.0, 2.0]),
+        ),
         (b"\0\xc3\x09\x40\x64\1aa\xe0\x57\0\1aa", Content(STRING, [b"a" * 100])),
     ],
 )
@@ -73,8 +76,22 @@ def test_what_older_versions_of_redis_wrote_is_read(body: bytes, content: Conten
 def test_a_ziplist_has_numbers_of_any_width() -> None:
     """Of 8, 16, 24, 32 and 64 bits, and strings of any length."""
     long = b"x" * 20_000
-    entries = [b"\xfe\x85", b"\xc0\0\x80", b"\xf0\0\0\x80", b"\xd0\0\0\0\x80", b"\xe0" + bytes(7) + b"\x80", b"\x41\0" + b"y" * 256]
-    packed = bytes(10) + b"".join(b"\0" + entry for entry in entries) + b"\xfe\0\0\0\0\x80" + len(long).to_bytes(4) + long + b"\xff"
+    entries = [
+        b"\xfe\x85",
+        b"\xc0\0\x80",
+        b"\xf0\0\0\x80",
+        b"\xd0\0\0\0\x80",
+        b"\xe0" + bytes(7) + b"\x80",
+        b"\x41\0" + b"y" * 256,
+    ]
+    packed = (
+        bytes(10)
+        + b"".join(b"\0" + entry for entry in entries)
+        + b"\xfe\0\0\0\0\x80"
+        + len(long).to_bytes(4)
+        + long
+        + b"\xff"
+    )
     numbers = [-123, -(2**15), -(2**23), -(2**31), -(2**63)]
     wanted = [*(b"%d" % number for number in numbers), b"y" * 256, long]
     assert restored(signed(b"\x0a\x80" + len(packed).to_bytes(4) + packed), 10**6, 10) == Content(LIST, wanted)
@@ -93,10 +110,16 @@ def test_anything_is_a_value_or_refused(body: bytes, form: int) -> None:
 
 def test_few_bytes_make_no_large_value() -> None:
     """What is compressed, or packed, says before how long it is, or is measured while it grows."""
-    for body in (b"\0\xc3\x05\x80\xff\xff\xff\xff\0x\xff\xff\0", b"\1\x80\xff\xff\xff\xff", b"\x0b\x08\x02\0\0\0\xff\xff\xff\xff"):
+    for body in (
+        b"\0\xc3\x05\x80\xff\xff\xff\xff\0x\xff\xff\0",
+        b"\1\x80\xff\xff\xff\xff",
+        b"\x0b\x08\x02\0\0\0\xff\xff\xff\xff",
+    ):
         driver = Driver()
         [reply] = driver.write([b"restore", b"k", b"0", signed(body)])
-        assert driver.write([b"restore", b"k", b"9223372036854775807", signed(body)]) == [reply]  # as Redis, which looks at that first
+        assert driver.write([b"restore", b"k", b"9223372036854775807", signed(body)]) == [
+            reply
+        ]  # as Redis, which looks at that first
         assert isinstance(reply, Failure)
         assert driver.read("exists k") == 0
 
@@ -104,10 +127,15 @@ def test_few_bytes_make_no_large_value() -> None:
 def test_a_value_has_bounds() -> None:
     """A string as long as any command makes one, and so many elements as a write may visit."""
     driver = Driver()
-    for size, reply in ((MAX_STRING_BYTES, OK), (MAX_STRING_BYTES + 1, Failure("ERR", "the value is longer than one command may write"))):
+    for size, reply in (
+        (MAX_STRING_BYTES, OK),
+        (MAX_STRING_BYTES + 1, Failure("ERR", "the value is longer than one command may write")),
+    ):
         assert driver.write([b"restore", b"k", b"0", dumped(Content(STRING, [bytes(size)])), b"replace"]) == [reply]
     many = dumped(Content(LIST, [b""] * (ELEMENTS_PER_COMMAND + 1)))
-    assert driver.write([b"restore", b"l", b"0", many]) == [Failure("ERR", "the value has more elements than one command may write")]
+    assert driver.write([b"restore", b"l", b"0", many]) == [
+        Failure("ERR", "the value has more elements than one command may write")
+    ]
 
 
 def test_a_value_in_too_many_pieces_is_refused() -> None:
@@ -152,7 +180,9 @@ def test_an_end_that_cannot_be_told_is_refused() -> None:
         refused = driver.write([*request, dumped(Content(STRING, [b"w"])), b"replace"])
         assert refused == [Failure("ERR", "Invalid TTL value, must be >= 0")]
     assert driver.read("exists k new") == 1
-    assert driver.write([b"restore", b"k", b"%d" % INT64_MAX, dumped(Content(STRING, [b"w"])), b"replace", b"absttl"]) == [OK]
+    assert driver.write(
+        [b"restore", b"k", b"%d" % INT64_MAX, dumped(Content(STRING, [b"w"])), b"replace", b"absttl"]
+    ) == [OK]
 
 
 DUE_MS = 4102444800000
@@ -162,10 +192,7 @@ REDIS_7_4 = {
         "63020301f4f4d9c32cbb03000009816202827879030001ff0c009d6132c3a4a0"
         "bec0"
     ),
-    "table": (
-        "1800d8c32cbb0300000341f50163c003000162027879010161c0010c0018c730"
-        "b0428a24a2"
-    ),
+    "table": ("1800d8c32cbb0300000341f50163c003000162027879010161c0010c0018c730b0428a24a2"),
 }
 """What Redis 7.4.7 dumps of a hash with a = 1 until `DUE_MS`, c = 3 for 500 ms more, and b = xy for ever."""
 
@@ -202,7 +229,9 @@ def test_a_value_comes_back_with_its_time() -> None:
 NO_SCORE = struct.pack("<d", float("nan"))
 
 
-@pytest.mark.parametrize("body", [b"", b"\7", b"\x15\0", b"\1\0", b"\4\2\1a\1b\1a\1c", b"\5\1\1a" + NO_SCORE, b"\0\1ab"])
+@pytest.mark.parametrize(
+    "body", [b"", b"\7", b"\x15\0", b"\1\0", b"\4\2\1a\1b\1a\1c", b"\5\1\1a" + NO_SCORE, b"\0\1ab"]
+)
 def test_what_is_no_value_is_refused(body: bytes) -> None:
     """An unknown type, nothing, a name that comes twice, a score that is no number, and bytes behind the end."""
     driver = Driver()
@@ -214,10 +243,17 @@ def test_what_is_no_value_is_refused(body: bytes) -> None:
 def value(rng: random.Random) -> list[list[bytes]]:
     """Requests that make a value of any type and size at k."""
     words = [b"%d" % rng.randint(-(2**bits), 2**bits) for bits in (2, 6, 12, 15, 23, 31, 62)]
-    words += [bytes(rng.choices(b"ab", k=rng.choice([0, 1, 30, 70, 5000]))), rng.randbytes(rng.choice([3, 70, 300])), b"x" * 300, b"01"]
+    words += [
+        bytes(rng.choices(b"ab", k=rng.choice([0, 1, 30, 70, 5000]))),
+        rng.randbytes(rng.choice([3, 70, 300])),
+        b"x" * 300,
+        b"01",
+    ]
     count = rng.choice([1, 3, 20, 600])
     some = [rng.choice(words) + (b"%d" % rng.randrange(count) if rng.random() < 0.7 else b"") for _ in range(count)]
-    numbers = [b"%d" % rng.randint(-(2**40), 2**40) if rng.random() < 0.1 else b"%d" % rng.randrange(999) for _ in range(count)]
+    numbers = [
+        b"%d" % rng.randint(-(2**40), 2**40) if rng.random() < 0.1 else b"%d" % rng.randrange(999) for _ in range(count)
+    ]
     scores = [rng.choice([b"1", b"-2.5", b"inf", b"1e300", b"0.1", b"12345678"]) for _ in some]
     match rng.randrange(6):
         case 0:
@@ -241,7 +277,11 @@ def shown(kind: bytes, reply: Reply) -> object:
     if isinstance(reply, dict):
         reply = [half for pair in reply.items() for half in pair]
     if isinstance(reply, Pairs):
-        reply = [half for member, score in reply.pairs for half in (member, spell(score) if isinstance(score, float) else score)]
+        reply = [
+            half
+            for member, score in reply.pairs
+            for half in (member, spell(score) if isinstance(score, float) else score)
+        ]
     if not isinstance(reply, list):
         return reply
     if kind == b"hash":

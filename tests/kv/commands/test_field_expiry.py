@@ -32,10 +32,18 @@ def test_a_field_expires_when_the_clock_has_passed_its_time() -> None:
     assert driver.write("hset h a 1 b 2", "hpexpire h 100 fields 3 a b x") == [2, [1, 1, -2]]
     assert driver.machine.next_expiry_ms == START_MS + 101
     driver.pass_ms(100)
-    assert [driver.read(request) for request in ("hget h a", "hpttl h fields 1 a", "httl h fields 1 a")] == [b"1", [0], [0]]
+    assert [driver.read(request) for request in ("hget h a", "hpttl h fields 1 a", "httl h fields 1 a")] == [
+        b"1",
+        [0],
+        [0],
+    ]
     assert driver.write("hset h c 3") == [1]
     driver.pass_ms(1)
-    assert [driver.read(request) for request in ("hgetall h", "hlen h", "hpttl h fields 2 a c")] == [{b"c": b"3"}, 1, [-2, -1]]
+    assert [driver.read(request) for request in ("hgetall h", "hlen h", "hpttl h fields 2 a c")] == [
+        {b"c": b"3"},
+        1,
+        [-2, -1],
+    ]
     driver.write("hpexpire h 1 fields 1 c")
     driver.pass_ms(2)
     assert driver.read("exists h") == 0
@@ -140,7 +148,9 @@ def test_no_field_is_due_later_than_in_redis(name: str, ms: int) -> None:
     driver.write("hset h a 1")
     longest = (LATEST_MS - driver.now_ms) // ms
     assert driver.write(f"{name} h {longest} fields 1 a") == [[1]]
-    assert driver.write(f"{name} h {longest + 1000} fields 1 a") == [Failure("ERR", f"invalid expire time in '{name}' command")]
+    assert driver.write(f"{name} h {longest + 1000} fields 1 a") == [
+        Failure("ERR", f"invalid expire time in '{name}' command")
+    ]
 
 
 def test_as_many_fields_as_may_be_named_are_changed() -> None:
@@ -183,7 +193,12 @@ def test_many_fields_that_are_due_go_in_steps() -> None:
 def test_what_expired_takes_nothing_along_of_what_takes_its_place() -> None:
     """A hash is made where another one has expired whose rows are still there, and a field of it is due when one of the old was."""
     driver = Driver()
-    driver.write(*[f"set k{n} v px 1" for n in range(MAX_PER_BATCH)], "hset old f 1", "hpexpire old 100 fields 1 f", "pexpire old 2")
+    driver.write(
+        *[f"set k{n} v px 1" for n in range(MAX_PER_BATCH)],
+        "hset old f 1",
+        "hpexpire old 100 fields 1 f",
+        "pexpire old 2",
+    )
     driver.write("hset source f 2", "hpexpire source 100 fields 1 f")
     driver.now_ms += 3
     driver.write("copy source old replace")
@@ -304,7 +319,9 @@ def do(model: Expected, write: tuple[object, ...]) -> tuple[str, Reply]:
             ms = rest[0] if rest and isinstance(rest[0], int) else 0
             counted = f"{ms} fields 1 {field}" if rest else f"fields 1 {field}"
             reply = model.write(name, key, field, ms)
-            return f"{name} {key} " + {"hset": f"{field} 1", "hincrby": f"{field} 1", "hdel": field}.get(name, counted), reply
+            return f"{name} {key} " + {"hset": f"{field} 1", "hincrby": f"{field} 1", "hdel": field}.get(
+                name, counted
+            ), reply
         case _:
             return "", None
 
@@ -320,7 +337,9 @@ def test_a_hash_is_a_dictionary_whose_fields_have_clocks(entries: list[tuple[int
         model.pass_ms(ms)
         expected = [(request, reply) for request, reply in (do(model, write) for write in writes) if request]
         replies = driver.write(*[request for request, _ in expected]) if expected else driver.groups() and []
-        assert replies == [reply if known is None else known for reply, (_, known) in zip(replies, expected, strict=True)]
+        assert replies == [
+            reply if known is None else known for reply, (_, known) in zip(replies, expected, strict=True)
+        ]
         for key in ("g", "h"):
             fields = model.keys.get(key, {})
             assert driver.read(f"exists {key}") == (key in model.keys)

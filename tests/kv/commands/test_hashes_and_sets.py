@@ -225,7 +225,9 @@ def set_of(count: int, *, kind: int = SET, cluster: bool = False) -> tuple[Keysp
     rows = CountingRows()
     collection = Collection(b"s", kind, number_of(1, 1), count, 0, 0)
     if cluster:
-        made = {collection.prefix + struct.pack(">Q", 7 << 32 | number) + b"%d" % number: b"v" for number in range(count)}
+        made = {
+            collection.prefix + struct.pack(">Q", 7 << 32 | number) + b"%d" % number: b"v" for number in range(count)
+        }
     else:
         made = {collection.hashed(b"%d" % number): b"v" for number in range(count)}
     rows.write(dict(made))
@@ -253,7 +255,9 @@ def test_elements_of_a_large_collection_are_about_equally_likely() -> None:
 
 
 @pytest.mark.parametrize("cluster", [False, True])
-@pytest.mark.parametrize(("count", "wanted"), [(5, 3), (5, 5), (5, 9), (300, 1), (300, 2), (20_000, 250), (20_000, 1000), (20_000, 15_000)])
+@pytest.mark.parametrize(
+    ("count", "wanted"), [(5, 3), (5, 5), (5, 9), (300, 1), (300, 2), (20_000, 250), (20_000, 1000), (20_000, 15_000)]
+)
 def test_different_elements_are_different(count: int, wanted: int, cluster: bool) -> None:
     """As many as are wanted and there, none twice, whatever the hashes: also where all windows are the same one."""
     keys, collection = set_of(count, cluster=cluster)
@@ -267,7 +271,9 @@ def test_different_elements_are_different(count: int, wanted: int, cluster: bool
 def test_each_selection_is_equally_likely() -> None:
     """Of four elements, each of the six pairs comes as often as chance allows."""
     keys, collection = set_of(4)
-    found = Counter(tuple(sorted(row for row, _ in draw_some(keys, collection, 2, Draws(number)))) for number in range(600))
+    found = Counter(
+        tuple(sorted(row for row, _ in draw_some(keys, collection, 2, Draws(number)))) for number in range(600)
+    )
     assert len(found) == 6
     assert min(found.values()) > 60
 
@@ -342,7 +348,11 @@ def test_sets_come_to_what_sets_of_python_come_to(seed: int) -> None:
     for _ in range(60):
         keys = rng.choices(sorted(sets), k=rng.randint(1, 4))
         first, *others = (sets[key] for key in keys)
-        wanted = {b"sinter": first.intersection(*others), b"sunion": first.union(*others), b"sdiff": first.difference(*others)}
+        wanted = {
+            b"sinter": first.intersection(*others),
+            b"sunion": first.union(*others),
+            b"sdiff": first.difference(*others),
+        }
         for name, expected in wanted.items():
             reply = driver.read([name, *keys])
             assert isinstance(reply, SetReply)
@@ -393,7 +403,10 @@ def test_names_are_bounded() -> None:
         assert isinstance(reply, Failure)
         assert f"longer than {hash_set.MAX_NAME_BYTES} bytes" in reply.message
     assert [driver.read([name, b"h", more]) for name in (b"hget", b"hexists")] == [None, 0]
-    assert (driver.write([b"hdel", b"h", more], [b"srem", b"s", more]), driver.read([b"sismember", b"s", more])) == ([0, 0], 0)
+    assert (driver.write([b"hdel", b"h", more], [b"srem", b"s", more]), driver.read([b"sismember", b"s", more])) == (
+        [0, 0],
+        0,
+    )
 
 
 def test_a_long_value_is_not_named_again_and_again() -> None:
@@ -426,7 +439,15 @@ def test_long_elements_count_for_more(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "visit too many elements" in reply.message
 
 
-LOOKING_UP = ("hsetnx h f 1", "hincrby h f 1", "hincrbyfloat h f 1", "hstrlen h f", "hexists h f", "hget h f", "hmget h f")
+LOOKING_UP = (
+    "hsetnx h f 1",
+    "hincrby h f 1",
+    "hincrbyfloat h f 1",
+    "hstrlen h f",
+    "hexists h f",
+    "hget h f",
+    "hmget h f",
+)
 
 
 def check_lookups_are_bounded(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
@@ -442,7 +463,9 @@ def check_lookups_are_bounded(monkeypatch: pytest.MonkeyPatch, text: str) -> Non
 
 
 @pytest.mark.parametrize("text", LOOKING_UP)
-def test_commands_of_one_entry_look_long_fields_up_a_bounded_number_of_times(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+def test_commands_of_one_entry_look_long_fields_up_a_bounded_number_of_times(
+    monkeypatch: pytest.MonkeyPatch, text: str
+) -> None:
     """However short the request and the reply are, the value is read whole: those beyond are refused before they read it."""
     check_lookups_are_bounded(monkeypatch, text)
 

@@ -25,8 +25,32 @@ from tests.scale import scaled
 KEYS = [b"h", b"i", b"s", b"t", b"u", b"", b"w", b"\xff\x00"]
 NAMES = [b"a", b"b", b"c", b"", b"\r\n", b"1", b"22", b"\xfe", b"long " * 20]
 VALUES_OF_FIELDS = [b"1", b"-7", b"x", b"", b"9223372036854775807", b"007", b"1.5", b" 1", b"inf", b"long " * 20]
-NUMBERS = [b"1", b"-1", b"5", b"0", b"x", b"", b"9223372036854775807", b"-9223372036854775808", b"9223372036854775808", b"01"]
-COUNTS = [b"0", b"1", b"2", b"3", b"-1", b"-4", b"99", b"x", b"", b"9223372036854775808", b"-9223372036854775808", b"4611686018427387904"]
+NUMBERS = [
+    b"1",
+    b"-1",
+    b"5",
+    b"0",
+    b"x",
+    b"",
+    b"9223372036854775807",
+    b"-9223372036854775808",
+    b"9223372036854775808",
+    b"01",
+]
+COUNTS = [
+    b"0",
+    b"1",
+    b"2",
+    b"3",
+    b"-1",
+    b"-4",
+    b"99",
+    b"x",
+    b"",
+    b"9223372036854775808",
+    b"-9223372036854775808",
+    b"4611686018427387904",
+]
 SCAN_OPTIONS = [
     [], [], [b"count", b"1"], [b"COUNT", b"100"], [b"match", b"*"], [b"match", b"[a-b]*"], [b"count", b"0"], [b"count"], [b"count", b"x"],
     [b"junk", b"1"], [b"type", b"hash"],
@@ -61,7 +85,11 @@ def hash_request(rng: random.Random, key: bytes) -> list[bytes]:
         case 12 | 13:
             return [b"hincrbyfloat", key, name, rng.choice(FLOATS)]
         case 14:
-            options = [] if rng.random() < 0.3 else [rng.choice(COUNTS), *rng.choice([[], [b"withvalues"], [b"WithValues"], [b"junk"]])]
+            options = (
+                []
+                if rng.random() < 0.3
+                else [rng.choice(COUNTS), *rng.choice([[], [b"withvalues"], [b"WithValues"], [b"junk"]])]
+            )
             return [b"hrandfield", key, *options]
         case _:
             return [b"hscan", key, rng.choice([b"0", b"0", b"0", b"x", b"-"]), *rng.choice(SCAN_OPTIONS)]
@@ -87,7 +115,9 @@ def set_request(rng: random.Random, key: bytes) -> list[bytes]:
             return [rng.choice([b"sinter", b"sunion", b"sdiff"]), *keys]
         case 12:
             count = rng.choice([b"%d" % len(keys)] * 5 + [b"0", b"-1", b"x", b"9"])
-            limit = rng.choice([[], [], [b"limit", b"1"], [b"LIMIT", b"0"], [b"limit"], [b"limit", b"-1"], [b"limit", b"x"], [b"junk"]])
+            limit = rng.choice(
+                [[], [], [b"limit", b"1"], [b"LIMIT", b"0"], [b"limit"], [b"limit", b"-1"], [b"limit", b"x"], [b"junk"]]
+            )
             return [b"sintercard", count, *keys, *limit]
         case 13 | 14:
             return [rng.choice([b"sinterstore", b"sunionstore", b"sdiffstore"]), key, *keys]

@@ -31,7 +31,16 @@ KEYS = [
     *[b"rq:results:" + job for job in JOBS],
     *[b"rq:job:" + job + b":dependents" for job in JOBS],
     *[b"rq:executions:" + job for job in JOBS],
-    *[b"rq:queue:q", b"rq:queue:p", b"rq:scheduled:q", b"rq:queues", b"rq:lock", b"rq:rl:k", b"rq:rl:k:allowed", b"rq:rl:k:rate_limited"],
+    *[
+        b"rq:queue:q",
+        b"rq:queue:p",
+        b"rq:scheduled:q",
+        b"rq:queues",
+        b"rq:lock",
+        b"rq:rl:k",
+        b"rq:rl:k:allowed",
+        b"rq:rl:k:rate_limited",
+    ],
     *[b"rq:rl-keys", b"counter"],
 ]
 NUMBERS = [b"1", b"2", b"0", b"-1", b"100", b"1.5", b"2000000000", b"1790000000", b"0.0", b"99999999999999999999"]
@@ -173,7 +182,15 @@ def chord_call(rng: random.Random) -> list[bytes]:
         case 1:
             return [celery_backend.CHORD_CLAIM_EXTEND_LUA.encode(), b"2", claim, size, *owner]
     place, ttls = rng.choice([b"0", b"1", b"+inf"]), [rng.choice([b"0", b"1000"]), rng.choice([b"0", b"90000"])]
-    args = [rng.choice(JOBS), rng.choice([b"r1", b"r2"]), rng.choice([b"1", b"1", b"0"]), place, *ttls, owner[1], owner[0]]
+    args = [
+        rng.choice(JOBS),
+        rng.choice([b"r1", b"r2"]),
+        rng.choice([b"1", b"1", b"0"]),
+        place,
+        *ttls,
+        owner[1],
+        owner[0],
+    ]
     return [celery_backend.CHORD_PART_RETURN_LUA.encode(), b"6", *CHORD, *args]
 
 
@@ -205,7 +222,9 @@ def preparation(rng: random.Random) -> list[bytes]:
         case 7:
             return [b"hset", b"rq:rl:k", b"concurrency", b"2"]
         case _:
-            return [b"set", rng.choice(KEYS), b"not what it should be"] if rng.random() < 0.2 else [b"exists", b"counter"]
+            return (
+                [b"set", rng.choice(KEYS), b"not what it should be"] if rng.random() < 0.2 else [b"exists", b"counter"]
+            )
 
 
 def state(ask: Ask) -> list[Reply]:
@@ -214,10 +233,17 @@ def state(ask: Ask) -> list[Reply]:
     for key in [*KEYS, *CHORD, *LIMITS]:
         kind = ask([b"type", key])
         name = getattr(kind, "text", "none")
-        ways = {"string": [b"get", key], "hash": [b"hgetall", key], "list": [b"lrange", key, b"0", b"-1"], "set": [b"smembers", key]}
+        ways = {
+            "string": [b"get", key],
+            "hash": [b"hgetall", key],
+            "list": [b"lrange", key, b"0", b"-1"],
+            "set": [b"smembers", key],
+        }
         content = ask(ways.get(name, [b"zrange", key, b"0", b"-1", b"withscores"])) if name != "none" else None
         left = ask([b"ttl", key])
-        found.append([name.encode(), comparable(content), isinstance(left, int) and round(left, -2)])  # some seconds pass at one side
+        found.append(
+            [name.encode(), comparable(content), isinstance(left, int) and round(left, -2)]
+        )  # some seconds pass at one side
     return found
 
 
@@ -241,7 +267,10 @@ def near(expected: Reply, got: Reply) -> bool:
     if not (isinstance(expected, list) and isinstance(got, list)):
         return got == expected
     pairs = zip(expected, got, strict=True)
-    return all(one == other or (isinstance(one, int) and isinstance(other, int) and 0 < other - one < 5000) for one, other in pairs)
+    return all(
+        one == other or (isinstance(one, int) and isinstance(other, int) and 0 < other - one < 5000)
+        for one, other in pairs
+    )
 
 
 def spelled(item: Reply) -> bytes:
@@ -285,7 +314,18 @@ def test_the_queues_of_an_exchange_are_forgotten_when_nobody_refreshes_them(serv
 def test_a_script_that_fails_changes_nothing(server: RedisServer) -> None:
     """Where the second thing that a script does fails, the first is undone; Redis keeps it."""
     driver = Driver()
-    request = [b"eval", scripts.UNIQUE_ENQUEUE_SCRIPT.encode(), b"2", b"rq:job:j", b"rq:queue:q", b"j", b"R", b"-1", b"status", b"queued"]
+    request = [
+        b"eval",
+        scripts.UNIQUE_ENQUEUE_SCRIPT.encode(),
+        b"2",
+        b"rq:job:j",
+        b"rq:queue:q",
+        b"j",
+        b"R",
+        b"-1",
+        b"status",
+        b"queued",
+    ]
     for ask, left in ((server.ask, 1), (driver.run, 0)):
         ask([b"flushall"])
         ask([b"set", b"rq:queue:q", b"no list"])
@@ -333,7 +373,10 @@ def test_a_queue_too_long_to_be_emptied_at_once_stays() -> None:
 def test_what_a_script_writes_of_its_own_is_counted() -> None:
     """A request of some bytes makes thousands of elements: a pipeline of them is deferred in part."""
     driver = Driver()
-    asked = [[b"eval", of_limits("acquire_moving_window"), b"1", b"k%d" % n, b"1700000000", b"5000", b"100", b"5000"] for n in range(20)]
+    asked = [
+        [b"eval", of_limits("acquire_moving_window"), b"1", b"k%d" % n, b"1700000000", b"5000", b"100", b"5000"]
+        for n in range(20)
+    ]
     replies = driver.write(*asked)
     assert replies[:2] == [1, 1]
     assert replies[-1] == DEFERRED
@@ -343,7 +386,9 @@ def test_a_window_that_another_program_has_filled_is_full() -> None:
     """Also with a number that leaves no other beside it."""
     driver = Driver()
     driver.write([b"set", b"before", b"9" * 300, b"px", b"10000000000"])
-    assert driver.run([b"eval", of_limits("acquire_sliding_window"), b"2", b"before", b"now", b"5", b"10", b"1"]) is None
+    assert (
+        driver.run([b"eval", of_limits("acquire_sliding_window"), b"2", b"before", b"now", b"5", b"10", b"1"]) is None
+    )
 
 
 def test_the_scripts_of_the_programs_are_known() -> None:
@@ -352,11 +397,19 @@ def test_the_scripts_of_the_programs_are_known() -> None:
         *sent_by_django_redis(),
         sent_by_empty(),
         sent_by_older_empty(),
-        *[text.encode() for module in (scripts, rate_limit) for name, text in vars(module).items() if name.endswith("_SCRIPT")],
+        *[
+            text.encode()
+            for module in (scripts, rate_limit)
+            for name, text in vars(module).items()
+            if name.endswith("_SCRIPT")
+        ],
         *[text.encode() for name, text in vars(celery_backend).items() if name.endswith("_LUA")],
         *[text.encode() for text in vars(celery_transport).values() if isinstance(text, str) and "redis.call" in text],
         SCHEDULE_POP_LUA.encode(),
-        *map(of_limits, ("incr_expire", "moving_window", "acquire_moving_window", "sliding_window", "acquire_sliding_window")),
+        *map(
+            of_limits,
+            ("incr_expire", "moving_window", "acquire_moving_window", "sliding_window", "acquire_sliding_window"),
+        ),
     ]
     assert len(texts) == len(PROGRAMS) == 23
     assert all(is_known(sha1_of(text)) for text in texts)

@@ -178,11 +178,17 @@ NAMES = [b"a", b"b"]
 VALUES = [b"1", b"2", b"3"]
 
 STEPS = st.one_of(
-    st.tuples(st.sampled_from([b"lpush", b"rpush"]), st.sampled_from(NAMES), st.lists(st.sampled_from(VALUES), min_size=1, max_size=12)),
+    st.tuples(
+        st.sampled_from([b"lpush", b"rpush"]),
+        st.sampled_from(NAMES),
+        st.lists(st.sampled_from(VALUES), min_size=1, max_size=12),
+    ),
     st.tuples(st.sampled_from([b"lpop", b"rpop"]), st.sampled_from(NAMES), st.integers(0, 6)),
     st.tuples(st.just(b"ltrim"), st.sampled_from(NAMES), st.integers(0, 6), st.integers(-6, 6)),
     st.tuples(st.just(b"lrem"), st.sampled_from(NAMES), st.integers(-3, 3), st.sampled_from(VALUES)),
-    st.tuples(st.just(b"linsert"), st.sampled_from(NAMES), st.booleans(), st.sampled_from(VALUES), st.sampled_from(VALUES)),
+    st.tuples(
+        st.just(b"linsert"), st.sampled_from(NAMES), st.booleans(), st.sampled_from(VALUES), st.sampled_from(VALUES)
+    ),
     st.tuples(st.just(b"lset"), st.sampled_from(NAMES), st.integers(-6, 6), st.sampled_from(VALUES)),
     st.tuples(st.just(b"del"), st.sampled_from(NAMES)),
 )
@@ -285,7 +291,14 @@ def test_many_pushes_in_one_batch_are_in_their_order() -> None:
     """Pushes of many to both ends, between which an element is touched in the middle, are read back in the same batch."""
     driver = Driver()
     many = [b"%d" % number for number in range(300)]
-    driver.write([b"rpush", b"a", *many], [b"lpush", b"a", *many], "lset a 300 x", "lrem a 1 7", "linsert a before x y", "ltrim a 1 -2")
+    driver.write(
+        [b"rpush", b"a", *many],
+        [b"lpush", b"a", *many],
+        "lset a 300 x",
+        "lrem a 1 7",
+        "linsert a before x y",
+        "ltrim a 1 -2",
+    )
     expected = [*many[::-1], *many]
     expected[300] = b"x"
     expected.remove(b"7")
@@ -300,7 +313,10 @@ def test_many_pushes_in_one_batch_are_in_their_order() -> None:
 def test_a_search_goes_so_far_and_no_further() -> None:
     """A write that searches visits a bounded number of elements, fewer when they are long; more is an error, and nothing has changed."""
     driver = Driver()
-    driver.write([b"rpush", b"a", *[b"x"] * (MOST_STEPS - 1), b"y", b"z"], [b"rpush", b"b", *[b"x" * 4096] * (MOST_STEPS // 5), b"y"])
+    driver.write(
+        [b"rpush", b"a", *[b"x"] * (MOST_STEPS - 1), b"y", b"z"],
+        [b"rpush", b"b", *[b"x" * 4096] * (MOST_STEPS // 5), b"y"],
+    )
     assert too_much(driver.run("lrem a 1 z"))
     assert too_much(driver.run("linsert a before z w"))
     assert too_much(driver.run("linsert b before y w"))

@@ -18,7 +18,17 @@ from tests.scale import scaled
 
 KEYS = [b"a", b"b", b"", b"\xff\x00"]
 ELEMENTS_OF_LISTS = [b"x", b"y", b"z", b"", b"\r\n\x00", b"1"]
-WILD = [b"x", b"", b"9223372036854775807", b"-9223372036854775807", b"-9223372036854775808", b"9223372036854775808", b"-0", b"01", b" 1"]
+WILD = [
+    b"x",
+    b"",
+    b"9223372036854775807",
+    b"-9223372036854775807",
+    b"-9223372036854775808",
+    b"9223372036854775808",
+    b"-0",
+    b"01",
+    b" 1",
+]
 ENDS = [b"left", b"RIGHT", b"Left", b"right", b"middle"]
 
 
@@ -81,7 +91,11 @@ def at_an_end(rng: random.Random, key: bytes) -> list[bytes]:
             return [b"rpoplpush", key, rng.choice(KEYS)]
         case _:
             said = number(rng, 0, 3) if rng.random() < 0.1 else b"%d" % len(keys)
-            options = [word for _ in range(rng.choice([0, 1, 1, 1, 2])) for word in (rng.choice([b"count", b"COUNT"]), number(rng, 0, 3))]
+            options = [
+                word
+                for _ in range(rng.choice([0, 1, 1, 1, 2]))
+                for word in (rng.choice([b"count", b"COUNT"]), number(rng, 0, 3))
+            ]
             return [b"lmpop", said, *keys, end(rng), *options]
 
 
@@ -108,9 +122,17 @@ def searching(rng: random.Random, key: bytes) -> list[bytes]:
         case 0:
             return [b"lrem", key, number(rng, -3, 3), *some(rng, 1)]
         case 1:
-            return [b"linsert", key, rng.choice([b"before", b"AFTER", b"Before", b"after", b"at"]), *some(rng, 1), *some(rng, 1)]
+            return [
+                b"linsert",
+                key,
+                rng.choice([b"before", b"AFTER", b"Before", b"after", b"at"]),
+                *some(rng, 1),
+                *some(rng, 1),
+            ]
         case _:
-            options = rng.choices([b"rank", b"COUNT", b"maxlen", b"MaxLen", b"junk"], [9, 9, 5, 5, 1], k=rng.choice([0, 1, 1, 2, 3]))
+            options = rng.choices(
+                [b"rank", b"COUNT", b"maxlen", b"MaxLen", b"junk"], [9, 9, 5, 5, 1], k=rng.choice([0, 1, 1, 2, 3])
+            )
             words = [word for option in options for word in (option, number(rng, -3, 3))]
             # Redis 7.0 negates the smallest rank, which has no opposite: what it answers then follows no rule.
             return [b"lpos", key, *some(rng, 1), *[word for word in words if word != b"-9223372036854775808"]]

@@ -9,7 +9,9 @@ from raftkv.kv.replies import OK
 from tests.kv.driver import Driver
 
 
-@pytest.mark.parametrize(("script", "left"), [(EXTEND, 1), (REACQUIRE, 1), (DELETING_EXTEND, 0), (DELETING_REACQUIRE, 0)])
+@pytest.mark.parametrize(
+    ("script", "left"), [(EXTEND, 1), (REACQUIRE, 1), (DELETING_EXTEND, 0), (DELETING_REACQUIRE, 0)]
+)
 def test_a_lock_without_time_is_deleted_or_left_as_it_is(script: str, left: int) -> None:
     """Deleted by the scripts before 8.2, left by those since; each answers its owner 1."""
     driver = Driver()

@@ -20,7 +20,9 @@ def filled(kind: int, count: int) -> Changes:
     return changes
 
 
-@pytest.mark.parametrize(("kind", "name"), [(HASH, b"hashtable"), (LIST, b"quicklist"), (SET, b"hashtable"), (SORTED_SET, b"skiplist")])
+@pytest.mark.parametrize(
+    ("kind", "name"), [(HASH, b"hashtable"), (LIST, b"quicklist"), (SET, b"hashtable"), (SORTED_SET, b"skiplist")]
+)
 def test_collections_have_the_encodings_of_large_ones(kind: int, name: bytes) -> None:
     """Each element of a collection is on its own, as in the encodings that Redis uses for large ones; nobody else refers to it."""
     keys = filled(kind, 3)

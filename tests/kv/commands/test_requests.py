@@ -138,9 +138,15 @@ def test_errors_are_the_words_of_redis(request_text: str) -> None:
 def test_an_unknown_command_is_shown_as_redis_shows_it() -> None:
     """Of an unknown command 128 bytes are shown, and 128 of its arguments; line breaks are spaces, a NUL ends; no byte is lost."""
     text = error_of([b"FooBar", b"A", b"B\r\nC", b"\xff\x00z"])
-    assert text.encode("utf-8", "surrogateescape") == b"ERR unknown command 'FooBar', with args beginning with: 'A' 'B  C' '\xff' "
+    assert (
+        text.encode("utf-8", "surrogateescape")
+        == b"ERR unknown command 'FooBar', with args beginning with: 'A' 'B  C' '\xff' "
+    )
     text = error_of([b"x" * 500, *[b"y" * 50] * 9])
-    assert text == f"ERR unknown command '{'x' * 128}', with args beginning with: " + f"'{'y' * 50}' " * 2 + f"'{'y' * 22}' "
+    assert (
+        text
+        == f"ERR unknown command '{'x' * 128}', with args beginning with: " + f"'{'y' * 50}' " * 2 + f"'{'y' * 22}' "
+    )
 
 
 PARSED = {
@@ -233,7 +239,9 @@ def test_a_request_becomes_a_command(request_text: str) -> None:
     assert parse_request(arguments(request_text)) == PARSED[request_text]
 
 
-@pytest.mark.parametrize("request_text", [text for text, command in PARSED.items() if not isinstance(command, ConnectionCommand)])
+@pytest.mark.parametrize(
+    "request_text", [text for text, command in PARSED.items() if not isinstance(command, ConnectionCommand)]
+)
 def test_a_command_survives_its_codec(request_text: str) -> None:
     """What is encoded is decoded as the same command of the same class, from another node and from the log."""
     command = PARSED[request_text]
@@ -329,7 +337,9 @@ def test_mutated_commands_are_a_protocol_error_or_commands() -> None:
 @settings(max_examples=scaled(300), deadline=None)
 @given(
     name=st.sampled_from(sorted(SPECS)).map(str.encode),
-    args=st.lists(st.sampled_from([b"0", b"1", b"-1", b"NX", b"get", b"EX", b"match", b"*", b"count", b"\xff", b""]), max_size=7),
+    args=st.lists(
+        st.sampled_from([b"0", b"1", b"-1", b"NX", b"get", b"EX", b"match", b"*", b"count", b"\xff", b""]), max_size=7
+    ),
 )
 @example(name=b"zunionstore", args=[b"0", b"1", b"0", b"0"])
 def test_any_request_is_a_command_or_an_error(name: bytes, args: list[bytes]) -> None:
@@ -437,7 +447,10 @@ def test_replies_survive_their_codec(replies: list[Reply]) -> None:
 
 
 @settings(max_examples=scaled(60), deadline=None)
-@given(data=st.binary(max_size=30) | st.recursive(st.integers(0, 5) | st.text(max_size=2), st.lists).map(msgspec.msgpack.encode))
+@given(
+    data=st.binary(max_size=30)
+    | st.recursive(st.integers(0, 5) | st.text(max_size=2), st.lists).map(msgspec.msgpack.encode)
+)
 def test_bytes_that_are_no_replies_are_a_protocol_error(data: bytes) -> None:
     """Decoding whatever a peer sends either gives replies or raises ProtocolError."""
     with contextlib.suppress(ProtocolError):

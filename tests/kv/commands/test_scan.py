@@ -202,7 +202,8 @@ def test_patterns_match_as_in_redis(pattern: bytes, key: bytes, expected: bool) 
 
 @settings(max_examples=scaled(300), deadline=None)
 @given(
-    pattern=st.lists(st.sampled_from([b"a", b"b", b"*", b"?"]), max_size=8).map(b"".join), key=st.text("ab", max_size=10).map(str.encode)
+    pattern=st.lists(st.sampled_from([b"a", b"b", b"*", b"?"]), max_size=8).map(b"".join),
+    key=st.text("ab", max_size=10).map(str.encode),
 )
 def test_patterns_match_what_a_regular_expression_matches(pattern: bytes, key: bytes) -> None:
     """Stars and question marks mean what they mean, also where the leftmost place is not the only one."""
@@ -220,7 +221,13 @@ def test_any_bytes_are_a_pattern(pattern: bytes, key: bytes) -> None:
 def test_no_pattern_takes_exponential_time() -> None:
     """Patterns with which a matcher that tries every place would not end in a lifetime end at once, within their stated cost."""
     key = b"a" * 3000
-    for pattern in (b"a*" * 500 + b"b", b"*a" * 500 + b"*b", b"*" * 1000 + b"b", b"*?" * 1000 + b"b", b"[a-z]*" * 300 + b"!"):
+    for pattern in (
+        b"a*" * 500 + b"b",
+        b"*a" * 500 + b"*b",
+        b"*" * 1000 + b"b",
+        b"*?" * 1000 + b"b",
+        b"[a-z]*" * 300 + b"!",
+    ):
         compiled = Pattern(pattern)
         assert compiled.matches(key) is False
         assert compiled.cost(key) < 10**7

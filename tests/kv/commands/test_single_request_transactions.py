@@ -37,7 +37,9 @@ def test_commands_are_executed_together() -> None:
     assert driver.write(execute()) == [[]]
 
 
-@pytest.mark.parametrize("meanwhile", [["set a 2"], ["del a"], ["set none 1"], ["set none 1", "del none"], ["flushall"]])
+@pytest.mark.parametrize(
+    "meanwhile", [["set a 2"], ["del a"], ["set none 1"], ["set none 1", "del none"], ["flushall"]]
+)
 def test_nothing_happens_when_a_revision_is_another(meanwhile: list[str]) -> None:
     """A key that was changed, came, came and went, or was deleted is as it is for WATCH; and nothing stands in the way if none was."""
     driver = Driver()
@@ -77,7 +79,9 @@ def test_what_is_random_is_drawn_for_each_command() -> None:
     numbers = iter(range(1, 100))
     for request in (execute("spop s", "spop s"), once(1, "spop s"), once(1, execute("spop s"))):
         before = next(numbers)
-        assert parse_request(arguments(request), lambda: next(numbers)) != parse_request(arguments(request), lambda: next(numbers))
+        assert parse_request(arguments(request), lambda: next(numbers)) != parse_request(
+            arguments(request), lambda: next(numbers)
+        )
         assert next(numbers) > before + 2
 
 
@@ -107,7 +111,19 @@ def test_nothing_happens_when_one_command_cannot_be_understood(wrong: str, messa
 
 @pytest.mark.parametrize(
     "arguments_text",
-    ["x", "-1", "1 a", "1 a b", "0 3 incr n", "0 0", "0 x incr n", "0 1", "9223372036854775807", "1 a 9223372036854775808", "0 -1 incr n"],
+    [
+        "x",
+        "-1",
+        "1 a",
+        "1 a b",
+        "0 3 incr n",
+        "0 0",
+        "0 x incr n",
+        "0 1",
+        "9223372036854775807",
+        "1 a 9223372036854775808",
+        "0 -1 incr n",
+    ],
 )
 def test_a_request_of_another_form_is_an_error(arguments_text: str) -> None:
     """Counts that do not add up, and revisions that are none."""
@@ -134,7 +150,9 @@ def check_watched_values_are_read_a_bounded_number_of_times(monkeypatch: pytest.
     assert driver.write(execute("incr n", watches=[("a", revision)] * 100)) == [[1]]
     replies = driver.write(*[execute("incr n", watches=[("a", revision)])] * 6)
     assert replies[:4] == [[2], [3], [4], [5]]
-    assert all(isinstance(reply, Failure) and "would read too much of long values" in reply.message for reply in replies[4:])
+    assert all(
+        isinstance(reply, Failure) and "would read too much of long values" in reply.message for reply in replies[4:]
+    )
     assert driver.write(execute("incr n", watches=[("a", revision)])) == [[6]]
 
 

@@ -25,14 +25,32 @@ ELEMENTS_OF = {
     b"z": [b"7", b"2", b"11", b"30"],
 }
 OPTIONS = ["asc", "desc", "alpha", "limit", "by", "get", "store", "junk", "get", "by"]
-PATTERNS = [b"w_*", b"w_*->f", b"h_*->f", b"h_*->no", b"h_*", b"nosort", b"#", b"*", b"w_*->", b"o_*", b"no_*", b"*->f", b"l*"]
+PATTERNS = [
+    b"w_*",
+    b"w_*->f",
+    b"h_*->f",
+    b"h_*->no",
+    b"h_*",
+    b"nosort",
+    b"#",
+    b"*",
+    b"w_*->",
+    b"o_*",
+    b"no_*",
+    b"*->f",
+    b"l*",
+]
 LIMITS = [b"0", b"1", b"2", b"-1", b"-3", b"100", b"9223372036854775807", b"x"]
 
 
 def filled() -> list[list[bytes]]:
     """Requests that make something to sort, and weights in strings, hashes and values of the wrong type."""
-    requests = [[b"rpush", key, *ELEMENTS_OF[key]] for key in (b"l", b"w")] + [[b"sadd", key, *ELEMENTS_OF[key]] for key in (b"s", b"t")]
-    requests.append([b"zadd", b"z", *(part for score, member in enumerate(ELEMENTS_OF[b"z"]) for part in (b"%d" % score, member))])
+    requests = [[b"rpush", key, *ELEMENTS_OF[key]] for key in (b"l", b"w")] + [
+        [b"sadd", key, *ELEMENTS_OF[key]] for key in (b"s", b"t")
+    ]
+    requests.append(
+        [b"zadd", b"z", *(part for score, member in enumerate(ELEMENTS_OF[b"z"]) for part in (b"%d" % score, member))]
+    )
     for number, element in enumerate(dict.fromkeys(each for found in ELEMENTS_OF.values() for each in found)):
         requests.append([b"set", b"w_" + element, b"%d" % (number * 7 % 31)])
         if number % 3:

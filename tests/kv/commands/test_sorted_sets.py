@@ -89,7 +89,10 @@ def test_a_replica_that_remembers_no_edges_answers_the_same(monkeypatch: pytest.
     monkeypatch.setattr(keyspace, "PASSED_ROWS", 1)
     rng = random.Random(2)
     driver, other = Driver(), Driver()
-    requests = [*REQUESTS, *("zpopmin a", "zpopmax a", "zpopmin b", "zpopmax b", "zadd a 4 p 5 q", "zincrby a -9 q") * 2]
+    requests = [
+        *REQUESTS,
+        *("zpopmin a", "zpopmax a", "zpopmin b", "zpopmax b", "zadd a 4 p 5 q", "zincrby a -9 q") * 2,
+    ]
     for _ in range(4_000 if few_steps else 400):
         chosen = rng.choices(requests, k=rng.choice([1, 3, 8]))
         other.machine = KvMachine(other.store)
@@ -126,7 +129,9 @@ def test_a_pop_does_not_pass_over_what_was_popped_before(pop: str) -> None:
 
 
 @pytest.mark.parametrize("request_", ["zrange a 0 0", "zrangebyscore a -inf 99 limit 0 1"])
-def test_a_look_at_the_first_member_does_not_pass_over_what_was_popped(monkeypatch: pytest.MonkeyPatch, request_: str) -> None:
+def test_a_look_at_the_first_member_does_not_pass_over_what_was_popped(
+    monkeypatch: pytest.MonkeyPatch, request_: str
+) -> None:
     """The store is asked for rows from the last one on that was taken away, and for none before it."""
     driver = with_members(50)
     for _ in range(40):
@@ -247,7 +252,13 @@ def test_a_write_visits_a_bounded_number_of_elements(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 100)
     driver = with_members(150)
     before = list(driver.store.scan(b"e", b"f"))
-    for request in ("zunionstore b 1 a", "zrangestore b a 0 -1", "zremrangebyrank a 1 -1", "zremrangebyscore a 5 inf", "zpopmin a 101"):
+    for request in (
+        "zunionstore b 1 a",
+        "zrangestore b a 0 -1",
+        "zremrangebyrank a 1 -1",
+        "zremrangebyscore a 5 inf",
+        "zpopmin a 101",
+    ):
         reply = driver.run(request)
         assert isinstance(reply, Failure)
         assert "would visit more than" in reply.message
@@ -295,7 +306,9 @@ def test_a_member_is_as_long_as_it_may_be() -> None:
     """And not a byte longer."""
     driver = Driver()
     assert driver.run([b"zadd", b"a", b"1", b"m" * MAX_NAME_BYTES]) == 1
-    assert driver.run([b"zadd", b"a", b"1", b"m" * (MAX_NAME_BYTES + 1)]) == Failure("ERR", "member is longer than 65536 bytes")
+    assert driver.run([b"zadd", b"a", b"1", b"m" * (MAX_NAME_BYTES + 1)]) == Failure(
+        "ERR", "member is longer than 65536 bytes"
+    )
 
 
 def test_random_members_follow_from_the_number() -> None:

@@ -45,7 +45,9 @@ def key_of(rng: random.Random) -> bytes:
 
 def pairs(rng: random.Random, most: int = 4) -> list[bytes]:
     """Scores with members."""
-    return [part for _ in range(rng.randint(1, most)) for part in (some(rng, SCORES, WRONG_SCORES), rng.choice(MEMBERS))]
+    return [
+        part for _ in range(rng.randint(1, most)) for part in (some(rng, SCORES, WRONG_SCORES), rng.choice(MEMBERS))
+    ]
 
 
 def options(rng: random.Random, words: str, most: int = 2) -> list[bytes]:
@@ -120,7 +122,11 @@ def ranging(rng: random.Random, key: bytes) -> list[bytes]:
         case 3:
             return [rng.choice([b"zcount", b"zlexcount"]), key, *span(rng, rng.choice(["score", "lex"]))]
         case 4:
-            return [{"rank": b"zremrangebyrank", "score": b"zremrangebyscore", "lex": b"zremrangebylex"}[kind], key, *ends]
+            return [
+                {"rank": b"zremrangebyrank", "score": b"zremrangebyscore", "lex": b"zremrangebylex"}[kind],
+                key,
+                *ends,
+            ]
         case _:
             return [rng.choice([named, backwards])[kind], key, *ends, *limited, *with_scores, *more]
 
@@ -142,7 +148,11 @@ def combining(rng: random.Random) -> list[bytes]:
             tail.append(some(rng, [b"0", b"1", b"2"], [b"-1", b"x"]))
     name = rng.choice([b"zunion", b"zinter", b"zdiff", b"zintercard"])
     if name == b"zintercard":
-        return [name, *counted, *[word for word in tail if rng.random() < 0.1 or word not in (b"withscores", b"weights")]]
+        return [
+            name,
+            *counted,
+            *[word for word in tail if rng.random() < 0.1 or word not in (b"withscores", b"weights")],
+        ]
     return [name, *counted, *tail] if rng.random() < 0.5 else [name + b"store", key_of(rng), *counted, *tail]
 
 
@@ -151,21 +161,36 @@ def other(rng: random.Random, key: bytes) -> list[bytes]:
     match rng.randrange(6):
         case 0 | 1:
             tail = options(rng, "withscores junk", 2)
-            count = [some(rng, [b"1", b"2", b"-3", b"0", b"100"], WRONG_NUMBERS[:-1])] if tail or rng.random() < 0.7 else []
+            count = (
+                [some(rng, [b"1", b"2", b"-3", b"0", b"100"], WRONG_NUMBERS[:-1])] if tail or rng.random() < 0.7 else []
+            )
             return [b"zrandmember", key, *count, *tail]
         case 2:
             tail = []
             for option in options(rng, "match count junk type"):
                 tail += [option, rng.choice([b"1", b"*", b"m*", b"x", b"0"])]
-            return [b"zscan", key, rng.choice([b"0", b"0", b"0", b"x", b""]), *tail[: -1 if rng.random() < 0.1 else None]]
+            return [
+                b"zscan",
+                key,
+                rng.choice([b"0", b"0", b"0", b"x", b""]),
+                *tail[: -1 if rng.random() < 0.1 else None],
+            ]
         case 3:
             return [rng.choice([b"persist", b"type", b"exists"]), key]
         case 4 if rng.random() < 0.3:
             return [b"copy", key, rng.choice([b"a", b"b", b"c"]), b"replace"]
         case 4:
-            return [b"pexpire", key, rng.choice([b"1000000000", b"1000000000", b"-1"])] if key not in (b"set", b"text") else [b"type", key]
+            return (
+                [b"pexpire", key, rng.choice([b"1000000000", b"1000000000", b"-1"])]
+                if key not in (b"set", b"text")
+                else [b"type", key]
+            )
         case _:
-            return [rng.choice([b"del", b"unlink"]), key] if key not in (b"set", b"text") and rng.random() < 0.3 else [b"zcard", key]
+            return (
+                [rng.choice([b"del", b"unlink"]), key]
+                if key not in (b"set", b"text") and rng.random() < 0.3
+                else [b"zcard", key]
+            )
 
 
 def request(rng: random.Random) -> list[bytes]:
@@ -245,11 +270,33 @@ def test_scores_are_read_and_shown_as_by_redis(server: RedisServer) -> None:
     rng = random.Random(1)
     server.wire([b"hello", b"2"])
     driver = with_a_set(server)
-    odd = ["1e", "e1", ".", "+.5", "5.", "0x", "0x.", "0x1p", "0X1P3", "infinit", "-Infinity", "iNf", "nan(1)", "1_0", "١", "--1"]
+    odd = [
+        "1e",
+        "e1",
+        ".",
+        "+.5",
+        "5.",
+        "0x",
+        "0x.",
+        "0x1p",
+        "0X1P3",
+        "infinit",
+        "-Infinity",
+        "iNf",
+        "nan(1)",
+        "1_0",
+        "١",
+        "--1",
+    ]
     zeros = ["0e-999", "0.000e5", "0x0p-9999", "2e-324", "3e-324", "1.7976931348623159e308", "1.7976931348623157e308"]
     texts = [*doubles(rng), *[text.encode() for text in (*odd, *zeros, "0" * 400, "1" * 400)]]
     for text in texts:
-        for args in ([b"zadd", b"k", text, b"m"], [b"zscore", b"k", b"m"], [b"zcount", b"k", text, b"(" + text], [b"zscan", b"k", b"0"]):
+        for args in (
+            [b"zadd", b"k", text, b"m"],
+            [b"zscore", b"k", b"m"],
+            [b"zcount", b"k", text, b"(" + text],
+            [b"zscan", b"k", b"0"],
+        ):
             assert encode_reply(driver.run(args), 2) == server.wire(args), args
 
 
@@ -268,11 +315,28 @@ def test_the_order_of_many_members_is_that_of_redis(server: RedisServer) -> None
         for last in range(-210, 220, 19):
             ends = [b"%d" % first, b"%d" % last]
             requests += [[b"zrange", b"a", *ends, b"withscores"], [b"zrevrange", b"b", *ends]]
-            requests += [[b"zrangebyscore", b"a", b"-2", b"3", b"withscores", b"limit", *ends], [b"zcount", b"a", b"%d" % -first, b"4"]]
+            requests += [
+                [b"zrangebyscore", b"a", b"-2", b"3", b"withscores", b"limit", *ends],
+                [b"zcount", b"a", b"%d" % -first, b"4"],
+            ]
     requests += [[name, b"a", b"%x" % number] for number in range(300) for name in (b"zrank", b"zrevrank", b"zscore")]
     for name in (b"zunion", b"zinter", b"zdiff"):
-        requests.append([name, b"3", b"a", b"b", b"c", *([b"weights", b"0.1", b"3", b"-0.7"] if name != b"zdiff" else []), b"withscores"])
-    requests += [[b"zrange", b"a", b"0", b"-1"], [b"zremrangebyrank", b"a", b"5", b"-5"], [b"zrange", b"a", b"0", b"-1", b"withscores"]]
+        requests.append(
+            [
+                name,
+                b"3",
+                b"a",
+                b"b",
+                b"c",
+                *([b"weights", b"0.1", b"3", b"-0.7"] if name != b"zdiff" else []),
+                b"withscores",
+            ]
+        )
+    requests += [
+        [b"zrange", b"a", b"0", b"-1"],
+        [b"zremrangebyrank", b"a", b"5", b"-5"],
+        [b"zrange", b"a", b"0", b"-1", b"withscores"],
+    ]
     for args in requests:
         assert encode_reply(driver.run(args), 3) == server.wire(args), args
 

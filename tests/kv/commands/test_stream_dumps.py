@@ -22,7 +22,11 @@ from tests.kv.commands.test_stream_groups_against_redis import request
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
 
-LOOKS = [[b"xrange", b"k", b"-", b"+"], [b"xinfo", b"stream", b"k", b"full", b"count", b"0"], [b"xinfo", b"groups", b"k"]]
+LOOKS = [
+    [b"xrange", b"k", b"-", b"+"],
+    [b"xinfo", b"stream", b"k", b"full", b"count", b"0"],
+    [b"xinfo", b"groups", b"k"],
+]
 LENGTHS = [0, 1, 63, 64, 100, 4090, 4095, 4096, 16_377, 16_378, 16_379, 70_000]
 """Of values: where the forms of a string and of its length change."""
 
@@ -93,7 +97,11 @@ def test_entries_of_any_length_and_number_go_to_redis_and_come_back(server: Redi
 # What comes from elsewhere.
 
 OF_REDIS_7_2 = StreamContent(
-    [((1, 1), [b"f", b"v"])], (1, 1), (0, 0), 1, [GroupContent(b"g", (1, 1), 1, {(1, 1): Delivered(5, 2)}, [Member(b"c", 7, [(1, 1)])])]
+    [((1, 1), [b"f", b"v"])],
+    (1, 1),
+    (0, 0),
+    1,
+    [GroupContent(b"g", (1, 1), 1, {(1, 1): Delivered(5, 2)}, [Member(b"c", 7, [(1, 1)])])],
 )
 
 
@@ -136,7 +144,8 @@ def test_a_stream_that_cannot_be_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    "request_of", [lambda name: [b"xadd", b"s", b"*", b"", b""], lambda name: [b"xgroup", b"createconsumer", b"s", b"g", name]]
+    "request_of",
+    [lambda name: [b"xadd", b"s", b"*", b"", b""], lambda name: [b"xgroup", b"createconsumer", b"s", b"g", name]],
 )
 def test_what_is_short_counts_too(monkeypatch: pytest.MonkeyPatch, request_of: Callable[[bytes], list[bytes]]) -> None:
     """A stream with very many entries without a byte is not dumped, nor one whose group has very many consumers."""

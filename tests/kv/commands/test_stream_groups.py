@@ -77,7 +77,9 @@ def test_many_commands_of_one_entry_see_one_another() -> None:
 
 def test_what_an_entry_has_cut_off_does_not_come_back_in_it() -> None:
     """A stream may be emptied, set back and filled anew by commands of one entry of the log: as by those of several."""
-    requests = "XTRIM s MAXLEN 0,XSETID s 1-0,XADD s 2-0 f new,XADD s 90-0 f new,COPY s t,XDEL s 50-0,XGROUP SETID s g 0"
+    requests = (
+        "XTRIM s MAXLEN 0,XSETID s 1-0,XADD s 2-0 f new,XADD s 90-0 f new,COPY s t,XDEL s 50-0,XGROUP SETID s g 0"
+    )
     requests += ",XREADGROUP GROUP g d STREAMS s >,XPENDING t g,XTRIM s MAXLEN 1"
     together, apart = Driver(), Driver()
     for driver in (together, apart):
@@ -102,7 +104,11 @@ def test_groups_go_with_their_stream(count: int) -> None:
     assert driver.run("XINFO STREAM t FULL COUNT 0") == driver.run("XINFO STREAM u FULL COUNT 0") == whole
     assert driver.run("XACK u g 1 2") == 2
     assert driver.run("XPENDING t g") == [count, b"1-0", b"%d-0" % count, [[b"c", b"%d" % count]]]
-    assert driver.write("XGROUP DESTROY t g", "XGROUP CREATE t g 0", "XPENDING t g") == [1, OK, [0, None, None, NO_ARRAY]]
+    assert driver.write("XGROUP DESTROY t g", "XGROUP CREATE t g 0", "XPENDING t g") == [
+        1,
+        OK,
+        [0, None, None, NO_ARRAY],
+    ]
     assert driver.store.count(ELEMENTS, ELEMENTS_END) == counted_rows(driver)
     driver.write("DEL t u")
     assert driver.store.count(ELEMENTS, ELEMENTS_END) == 0
@@ -130,7 +136,13 @@ def test_who_watches_a_stream_is_not_told_of_its_groups() -> None:
     driver = Driver()
     delivered(driver, 3)
     before = driver.run("RAFTKV.REVISIONS s")
-    driver.write("XACK s g 1", "XGROUP CREATE s h 0", "XREADGROUP GROUP h c STREAMS s >", "XCLAIM s g d 0 2", "XGROUP DELCONSUMER s g c")
+    driver.write(
+        "XACK s g 1",
+        "XGROUP CREATE s h 0",
+        "XREADGROUP GROUP h c STREAMS s >",
+        "XCLAIM s g d 0 2",
+        "XGROUP DELCONSUMER s g c",
+    )
     driver.write("XGROUP SETID s g 0", "XGROUP DESTROY s h")
     assert driver.run("RAFTKV.REVISIONS s") == before
     driver.write("XADD s 9 f v")
@@ -145,7 +157,9 @@ def check_costs(monkeypatch: pytest.MonkeyPatch) -> None:
     assert driver.write("XACK s g 1 2 3 500 1000") == [5]
     [summary] = driver.write("XPENDING s g")
     assert summary == [995, b"4-0", b"999-0", [[b"c", b"995"]]]
-    assert driver.write("XADD s 2000 f v", "XREADGROUP GROUP g d STREAMS s >")[1] == Named([(b"s", [[b"2000-0", [b"f", b"v"]]])])
+    assert driver.write("XADD s 2000 f v", "XREADGROUP GROUP g d STREAMS s >")[1] == Named(
+        [(b"s", [[b"2000-0", [b"f", b"v"]]])]
+    )
     assert driver.write("XCLAIM s g d 0 998 JUSTID") == [[b"998-0"]]
     assert driver.write("XAUTOCLAIM s g d 0 (900 COUNT 2 JUSTID") == [[b"903-0", [b"901-0", b"902-0"], []]]
     [told] = driver.write("XREADGROUP GROUP g c COUNT 2 STREAMS s 700")
@@ -249,7 +263,9 @@ def test_the_search_for_pending_entries_begins_at_the_first() -> None:
     check_beginning()
 
 
-@pytest.mark.parametrize("line", ["XAUTOCLAIM s g d 0 0", "XREADGROUP GROUP g c STREAMS s 0", "XPENDING s g - + 9", "XPENDING s g - + 9 c"])
+@pytest.mark.parametrize(
+    "line", ["XAUTOCLAIM s g d 0 0", "XREADGROUP GROUP g c STREAMS s 0", "XPENDING s g - + 9", "XPENDING s g - + 9 c"]
+)
 def test_nothing_is_looked_for_behind_the_last_pending_entry(monkeypatch: pytest.MonkeyPatch, line: str) -> None:
     """What was acknowledged there would be passed over each time, while an entry before it stays."""
     driver = Driver()
@@ -311,7 +327,9 @@ def leave_the_order_of_the_consumer(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def faulty(changes: Changes, group: Group, place: Id, before: Pending) -> None:
         release(changes, group, place, before)
-        changes.put_element(group.stream.collection, group.prefix + b"q" + before.consumer + struct.pack(">QQ", *place), b"")
+        changes.put_element(
+            group.stream.collection, group.prefix + b"q" + before.consumer + struct.pack(">QQ", *place), b""
+        )
 
     release = stream_groups.release
     monkeypatch.setattr(stream_groups, "release", faulty)
@@ -338,7 +356,9 @@ def keep_the_beginning(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
     ids=lambda value: value.__name__,
 )
-def test_a_broken_rule_of_groups_is_caught(monkeypatch: pytest.MonkeyPatch, plant: Plant, test: Callable[[], None]) -> None:
+def test_a_broken_rule_of_groups_is_caught(
+    monkeypatch: pytest.MonkeyPatch, plant: Plant, test: Callable[[], None]
+) -> None:
     """With this fault, the test of the rule fails."""
     plant(monkeypatch)
     with pytest.raises((AssertionError, StateDamaged)):
@@ -348,7 +368,9 @@ def test_a_broken_rule_of_groups_is_caught(monkeypatch: pytest.MonkeyPatch, plan
 def test_a_stream_counts_to_the_end_and_no_further() -> None:
     """XSETID may say that as many entries were added as can be counted: more are added all the same, and read."""
     driver = Driver()
-    driver.write("XADD s 1-0 f v", "XSETID s 1-0 ENTRIESADDED 9223372036854775807", "XGROUP CREATE s g $", "XADD s 2-0 f v")
+    driver.write(
+        "XADD s 1-0 f v", "XSETID s 1-0 ENTRIESADDED 9223372036854775807", "XGROUP CREATE s g $", "XADD s 2-0 f v"
+    )
     [found] = driver.write("XREADGROUP GROUP g c STREAMS s >")
     assert not isinstance(found, Failure)
     assert found is not None

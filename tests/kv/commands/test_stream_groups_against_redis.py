@@ -13,7 +13,16 @@ import pytest
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.commands.table import SPECS
 from raftkv.router.commands.command import describe
-from tests.kv.commands.test_streams_against_redis import BOUNDS, IDS, NUMBERS, WRONG_BOUNDS, WRONG_IDS, WRONG_NUMBERS, parsed, some
+from tests.kv.commands.test_streams_against_redis import (
+    BOUNDS,
+    IDS,
+    NUMBERS,
+    WRONG_BOUNDS,
+    WRONG_IDS,
+    WRONG_NUMBERS,
+    parsed,
+    some,
+)
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
 from tests.scale import scaled
@@ -83,7 +92,9 @@ def claiming(rng: random.Random, key: bytes, group: bytes) -> Words:
         return [b"xautoclaim", key, group, rng.choice(CONSUMERS), idle, some(rng, BOUNDS, WRONG_BOUNDS), *options]
     ids = [some(rng, HIGH_IDS, WRONG_IDS, 0.02) for _ in range(rng.randint(1, 5))]
     options = []
-    for option in rng.sample([b"idle", b"time", b"retrycount", b"force", b"justid", b"lastid", b"junk"], k=rng.choice([0, 0, 1, 1, 2, 3])):
+    for option in rng.sample(
+        [b"idle", b"time", b"retrycount", b"force", b"justid", b"lastid", b"junk"], k=rng.choice([0, 0, 1, 1, 2, 3])
+    ):
         if option == b"junk" and rng.random() < 0.8:
             continue
         options.append(option)
@@ -107,7 +118,9 @@ def looking(rng: random.Random, key: bytes, group: bytes) -> Words:
         case 2:
             return [b"xinfo", b"stream", key]
         case 3:
-            full = rng.choice([[b"full"], [b"FULL", b"count", some(rng, NUMBERS, WRONG_NUMBERS)], [b"full", b"x"], [b"x"]])
+            full = rng.choice(
+                [[b"full"], [b"FULL", b"count", some(rng, NUMBERS, WRONG_NUMBERS)], [b"full", b"x"], [b"x"]]
+            )
             return [b"xinfo", b"stream", key, *full]
         case 4:
             return [b"xinfo", b"groups", key]
@@ -138,7 +151,9 @@ def request(rng: random.Random) -> Words:
             options += [b"maxdeletedid", some(rng, HIGH_IDS, WRONG_IDS)] if rng.random() < 0.3 else []
             made = [b"xsetid", key, some(rng, HIGH_IDS, WRONG_IDS), *options]
         case _:
-            changed = rng.choice([[b"rename", key, b"a"], [b"del", key], [b"copy", key, b"b", b"replace"], [b"copy", key, b"a"]])
+            changed = rng.choice(
+                [[b"rename", key, b"a"], [b"del", key], [b"copy", key, b"b", b"replace"], [b"copy", key, b"a"]]
+            )
             made = changed if key in (b"a", b"b") else [b"xlen", key]
     if rng.random() < 0.01:
         made.append(b"extra")

@@ -35,7 +35,9 @@ def test_ids_are_made_by_the_clock_of_the_log() -> None:
     driver.now_ms += 5
     assert driver.write("XADD s * f v") == [b"%d-0" % (start_ms + 5)]
     assert driver.write(f"XADD s {start_ms + 1000}-7 f v", "XADD s * f v")[1] == b"%d-8" % (start_ms + 1000)
-    assert driver.write(f"XADD s {start_ms + 1001}-18446744073709551615 f v", "XADD s * f v")[1] == b"%d-0" % (start_ms + 1002)
+    assert driver.write(f"XADD s {start_ms + 1001}-18446744073709551615 f v", "XADD s * f v")[1] == b"%d-0" % (
+        start_ms + 1002
+    )
 
 
 def test_the_length_is_exact_also_where_some_more_may_stay() -> None:
@@ -61,7 +63,15 @@ def test_many_commands_of_one_entry_see_one_another() -> None:
         requests = ["XADD s * f v"] * rng.randint(1, 200)
         for _ in range(20):
             requests.append(
-                rng.choice(["XADD s * f v", f"XTRIM s MAXLEN {rng.randint(0, 150)}", "XTRIM s MAXLEN 30", "RENAME s t", "RENAME t s"])
+                rng.choice(
+                    [
+                        "XADD s * f v",
+                        f"XTRIM s MAXLEN {rng.randint(0, 150)}",
+                        "XTRIM s MAXLEN 30",
+                        "RENAME s t",
+                        "RENAME t s",
+                    ]
+                )
             )
             if rng.random() < 0.1:
                 requests.append("DEL s")
@@ -89,7 +99,9 @@ def test_what_was_cut_off_is_not_looked_at_in_the_same_entry() -> None:
     """A second cut, and a read behind it, begin where the first one ended, though its rows are still found until the entry is done."""
     driver = Driver()
     added(driver, 300)
-    [_, _, _, first] = driver.write("XTRIM s MAXLEN 200", "XTRIM s MAXLEN 190", "XADD s * f v", "XREAD BLOCK 1 COUNT 1 STREAMS s 0")
+    [_, _, _, first] = driver.write(
+        "XTRIM s MAXLEN 200", "XTRIM s MAXLEN 190", "XADD s * f v", "XREAD BLOCK 1 COUNT 1 STREAMS s 0"
+    )
     assert driver.run("XLEN s") == 191
     read = driver.run("XRANGE s - +")
     assert isinstance(read, list)
@@ -207,7 +219,9 @@ def visit_without_counting(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
     ids=lambda value: value.__name__,
 )
-def test_a_broken_rule_of_streams_is_caught(monkeypatch: pytest.MonkeyPatch, plant: Plant, test: Callable[[], None]) -> None:
+def test_a_broken_rule_of_streams_is_caught(
+    monkeypatch: pytest.MonkeyPatch, plant: Plant, test: Callable[[], None]
+) -> None:
     """With this fault, the test of the rule fails."""
     plant(monkeypatch)
     with pytest.raises(AssertionError):

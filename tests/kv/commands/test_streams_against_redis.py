@@ -23,11 +23,47 @@ IDS = [b"1", b"2", b"3-1", b"3-2", b"5-0", b"7-7", b"0-1", b"0", b"9-18446744073
 NEW_IDS = [*IDS, b"3-*", b"7-*", b"11-*", b"0-*"]
 FAR_IDS = [b"*", b"*", b"99999999999999-*", b"99999999999999-5", b"18446744073709551615-*"]
 WRONG_IDS = [
-    *[b"x", b"", b"-", b"+", b"1-", b"-1", b"1-x", b"1--1", b"1-1-1", b"01", b" 5", b"+5", b"1-+2", b"1- 1", b"5-*x", b"*-5", b"$", b">"],
-    *[b"18446744073709551616", b"18446744073709551615-18446744073709551615", b"1\x00junk", b"1" * 130, b"-0", b"1--0", b"(1"],
+    *[
+        b"x",
+        b"",
+        b"-",
+        b"+",
+        b"1-",
+        b"-1",
+        b"1-x",
+        b"1--1",
+        b"1-1-1",
+        b"01",
+        b" 5",
+        b"+5",
+        b"1-+2",
+        b"1- 1",
+        b"5-*x",
+        b"*-5",
+        b"$",
+        b">",
+    ],
+    *[
+        b"18446744073709551616",
+        b"18446744073709551615-18446744073709551615",
+        b"1\x00junk",
+        b"1" * 130,
+        b"-0",
+        b"1--0",
+        b"(1",
+    ],
 ]
 BOUNDS = [*IDS, b"-", b"+", b"-", b"+", b"(2", b"(3-1", b"(5"]
-WRONG_BOUNDS = [*WRONG_IDS, b"(", b"(-", b"(+", b"(0-0", b"(18446744073709551615-18446744073709551615", b"-x", b"+\x00x"]
+WRONG_BOUNDS = [
+    *WRONG_IDS,
+    b"(",
+    b"(-",
+    b"(+",
+    b"(0-0",
+    b"(18446744073709551615-18446744073709551615",
+    b"-x",
+    b"+\x00x",
+]
 NUMBERS = [b"0", b"1", b"2", b"3", b"10"]
 WRONG_NUMBERS = [b"x", b"", b"-1", b"1.5", b"9223372036854775808", b"-9223372036854775808"]
 NAMES = "xadd xlen xrange xrevrange xread xdel xtrim"
@@ -49,9 +85,19 @@ def cut(rng: random.Random) -> list[bytes]:
     name = rng.choice([b"maxlen", b"MAXLEN"]) if by_length else b"minid"
     match rng.randrange(12):
         case 0:
-            return [name, b"~", b"1000000" if by_length else b"0", *([b"limit", some(rng, NUMBERS, WRONG_NUMBERS)] * rng.randrange(2))]
+            return [
+                name,
+                b"~",
+                b"1000000" if by_length else b"0",
+                *([b"limit", some(rng, NUMBERS, WRONG_NUMBERS)] * rng.randrange(2)),
+            ]
         case 1:
-            return [name, *rng.choices([b"=", b"~", b"5", b"limit", b"MAXLEN", b"minid", b"nomkstream", b"junk"], k=rng.randrange(4))]
+            return [
+                name,
+                *rng.choices(
+                    [b"=", b"~", b"5", b"limit", b"MAXLEN", b"minid", b"nomkstream", b"junk"], k=rng.randrange(4)
+                ),
+            ]
     amount = some(rng, NUMBERS, WRONG_NUMBERS) if by_length else some(rng, IDS, WRONG_IDS)
     return [name, *[b"="] * rng.randrange(2), amount, *([b"LIMIT", b"5"] if rng.random() < 0.05 else [])]
 
@@ -74,7 +120,9 @@ def reading(rng: random.Random) -> list[bytes]:
     if rng.random() < 0.4:
         options += [b"count", some(rng, NUMBERS, WRONG_NUMBERS)]
     if rng.random() < 0.05:
-        options += rng.choice([[b"group", b"g", b"c"], [b"noack"], [b"junk"], [b"block", b"x"], [b"block", b"-1"], [b"count"], [b"block"]])
+        options += rng.choice(
+            [[b"group", b"g", b"c"], [b"noack"], [b"junk"], [b"block", b"x"], [b"block", b"-1"], [b"count"], [b"block"]]
+        )
     made = [b"xread", *options, b"Streams", *keys, *after]
     return made[: -1 if rng.random() < 0.03 else None]
 

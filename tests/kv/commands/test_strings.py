@@ -94,7 +94,9 @@ def test_a_comparison_can_have_an_expiry() -> None:
     assert driver.read("pttl k") == 900
     assert driver.write("set k y ifeq x exat 1") == [OK]
     assert driver.read("exists k") == 0
-    assert driver.write("set k v ifne v ex 9223372036854775") == [Failure("ERR", "invalid expire time in 'set' command")]
+    assert driver.write("set k v ifne v ex 9223372036854775") == [
+        Failure("ERR", "invalid expire time in 'set' command")
+    ]
 
 
 def test_only_strings_are_compared() -> None:
@@ -125,7 +127,9 @@ def test_no_command_makes_a_string_too_long() -> None:
     driver = Driver()
 
     def refusal(size: int) -> Failure:
-        return Failure("ERR", f"the string would have {size} bytes; no command makes one longer than {MAX_STRING_BYTES} bytes")
+        return Failure(
+            "ERR", f"the string would have {size} bytes; no command makes one longer than {MAX_STRING_BYTES} bytes"
+        )
 
     refused = refusal(MAX_STRING_BYTES + 1)
     assert driver.run(f"setrange k {MAX_STRING_BYTES} x") == refused
@@ -192,7 +196,9 @@ def test_short_commands_cannot_fill_the_memory(before: str, request_text: str) -
     assert isinstance(refused, Failure)
     assert refused.message.endswith("send fewer of them together")
     last = f"{FIT}".encode()
-    assert [row for row in rows_of(driver.store) if row[0].endswith(last)] == [row for row in rows if row[0].endswith(last)]
+    assert [row for row in rows_of(driver.store) if row[0].endswith(last)] == [
+        row for row in rows if row[0].endswith(last)
+    ]
     assert not isinstance(driver.write(request_text.format(n=FIT))[0], Failure)
 
 
@@ -220,7 +226,15 @@ def test_one_key_is_held_once() -> None:
 
 @pytest.mark.usefixtures("bounded")
 @pytest.mark.parametrize(
-    "text", ["copy k k{}", "setrange k{} 9999 x", "expire {} 5", "rename {} k{}", "lmove l m left right", "lmove l l right left"]
+    "text",
+    [
+        "copy k k{}",
+        "setrange k{} 9999 x",
+        "expire {} 5",
+        "rename {} k{}",
+        "lmove l m left right",
+        "lmove l l right left",
+    ],
 )
 def test_many_values_that_are_not_long_cannot_fill_the_memory(text: str) -> None:
     """A transaction may have tens of thousands of commands, so what each of them writes anew counts when it has a few KiB, too."""
@@ -267,14 +281,20 @@ def test_values_asked_for_together_are_bounded() -> None:
     most = MAX_COMBINED_BYTES // LONG
     assert driver.run("bitop or to k" + " nothing" * (most - 1)) == LONG
     for names in (" nothing" * most + " k", " k" * (most + 1)):
-        assert driver.run("bitop or to" + names) == Failure("ERR", f"BITOP would combine more than {MAX_COMBINED_BYTES} bytes")
+        assert driver.run("bitop or to" + names) == Failure(
+            "ERR", f"BITOP would combine more than {MAX_COMBINED_BYTES} bytes"
+        )
 
 
 @pytest.mark.long
 def test_a_common_subsequence_is_bounded() -> None:
     """LCS of strings whose lengths multiply to the bound is found, and refused with one byte more, naming the bound."""
     driver = Driver()
-    driver.write([b"set", b"a", b"x" * 16], [b"set", b"b", b"x" * (MAX_STEPS // 16)], [b"set", b"c", b"x" * (MAX_STEPS // 16 + 1)])
+    driver.write(
+        [b"set", b"a", b"x" * 16],
+        [b"set", b"b", b"x" * (MAX_STEPS // 16)],
+        [b"set", b"c", b"x" * (MAX_STEPS // 16 + 1)],
+    )
     view = driver.machine.view()  # as any slow read
     assert view.read(parse_request([b"lcs", b"a", b"b", b"len"])) == 16
     driver.write([b"set", b"short", b"x"])
@@ -376,19 +396,30 @@ def test_times_are_those_of_the_log() -> None:
     """EXPIREAT and EXPIRETIME count from the epoch by the log's clock, and a moment that has come deletes the key."""
     driver = Driver()
     driver.write("set a 1", "set b 1", f"pexpireat a {START_MS + 1}", f"pexpireat b {START_MS}")
-    assert (driver.read("pexpiretime a"), driver.read("expiretime a"), driver.read("exists b")) == (START_MS + 1, START_MS // 1000, 0)
+    assert (driver.read("pexpiretime a"), driver.read("expiretime a"), driver.read("exists b")) == (
+        START_MS + 1,
+        START_MS // 1000,
+        0,
+    )
     driver.pass_ms(2)
     assert driver.read("pexpiretime a") == -2
 
 
 # Sums.
 
-NUMBERS = st.tuples(st.integers(-(10**30), 10**30), st.integers(-17, 0)).map(lambda pair: decimal.Decimal(pair[0]).scaleb(pair[1]))
+NUMBERS = st.tuples(st.integers(-(10**30), 10**30), st.integers(-17, 0)).map(
+    lambda pair: decimal.Decimal(pair[0]).scaleb(pair[1])
+)
 
 
 @pytest.mark.long
 @settings(max_examples=200, deadline=None)
-@given(number=NUMBERS, amount=NUMBERS, precision=st.integers(1, 40), rounding=st.sampled_from(["ROUND_UP", "ROUND_FLOOR", "ROUND_HALF_UP"]))
+@given(
+    number=NUMBERS,
+    amount=NUMBERS,
+    precision=st.integers(1, 40),
+    rounding=st.sampled_from(["ROUND_UP", "ROUND_FLOOR", "ROUND_HALF_UP"]),
+)
 def test_a_sum_does_not_depend_on_the_context_of_the_thread(
     number: decimal.Decimal, amount: decimal.Decimal, precision: int, rounding: str
 ) -> None:
@@ -473,7 +504,9 @@ def test_zero_has_any_exponent() -> None:
 
 @pytest.mark.usefixtures("bounded")
 @pytest.mark.parametrize(("method", "request_text"), [("write", "copy long k{n}"), ("answer", "set long v nx get")])
-def test_values_that_are_not_counted_are_noticed(monkeypatch: pytest.MonkeyPatch, method: str, request_text: str) -> None:
+def test_values_that_are_not_counted_are_noticed(
+    monkeypatch: pytest.MonkeyPatch, method: str, request_text: str
+) -> None:
     """If nothing counts what short commands write and answer, a pipeline of them fills the memory of every node."""
     monkeypatch.setattr(Budget, method, lambda *_: None)
     with pytest.raises(AssertionError):
@@ -531,7 +564,9 @@ def test_commands_of_one_entry_delete_everything_a_bounded_number_of_times(monke
     """Each time goes through what the entry has changed, keys that were deleted before among it; alone it is never refused."""
     monkeypatch.setattr(v1_rules, "MAX_STEPS", 1000)
     driver = Driver(version=1)
-    replies = driver.write(*[request for n in range(300) for request in (f"set k{n} v", f"del k{n}")], *["flushall"] * 10, "set k v")
+    replies = driver.write(
+        *[request for n in range(300) for request in (f"set k{n} v", f"del k{n}")], *["flushall"] * 10, "set k v"
+    )
     refused = [reply for reply in replies if isinstance(reply, Failure)]
     assert 0 < len(refused) < 10
     assert driver.write("flushall") == [OK]
@@ -545,7 +580,9 @@ def test_a_transaction_compares_a_bounded_number_of_strings() -> None:
     driver.write([b"set", b"a", b"x" * 1500], [b"set", b"b", b"y" * 1500])
     for count in (6, 5, 1):
         whole = Transaction((), encode_commands([parse_request([b"lcs", b"a", b"b", b"len"])] * count))
-        applied = driver.apply(batch([Group(0, driver.session, driver.next, 0, 1, encode_commands([whole]))], driver.now_ms))
+        applied = driver.apply(
+            batch([Group(0, driver.session, driver.next, 0, 1, encode_commands([whole]))], driver.now_ms)
+        )
         driver.next += 1
         [reply] = applied.groups[0].replies
         assert isinstance(reply, Failure) if count == 6 else reply == [0] * count

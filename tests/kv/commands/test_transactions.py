@@ -44,7 +44,9 @@ class Client(Driver):
         """What WATCH remembers."""
         revisions = self.machine.read(Revisions(keys))
         assert isinstance(revisions, list)
-        return tuple((key, revision) for key, revision in zip(keys, revisions, strict=True) if isinstance(revision, int))
+        return tuple(
+            (key, revision) for key, revision in zip(keys, revisions, strict=True) if isinstance(revision, int)
+        )
 
 
 def test_reads_and_writes_see_those_before_them() -> None:
@@ -58,9 +60,16 @@ def test_a_command_that_fails_leaves_the_others_in_force() -> None:
     """It is answered in its place, and what it did is undone; what came before it stays and what comes after it is done."""
     client = Client()
     client.write("set text x")
-    [replies, after] = client.do(transaction("set a 1", "incr text", "dbsize", "incr a"), parse_request(arguments("incr a")))
+    [replies, after] = client.do(
+        transaction("set a 1", "incr text", "dbsize", "incr a"), parse_request(arguments("incr a"))
+    )
     assert isinstance(replies, list)
-    assert replies == [OK, NOT_AN_INTEGER, Failure("ERR", "the number of keys cannot be told inside of a transaction"), 2]
+    assert replies == [
+        OK,
+        NOT_AN_INTEGER,
+        Failure("ERR", "the number of keys cannot be told inside of a transaction"),
+        2,
+    ]
     assert after == 3
 
 
@@ -75,7 +84,12 @@ def test_what_others_cost_does_not_leave_half_of_a_transaction(monkeypatch: pyte
     assert isinstance(reply, Failure)
     assert reply.message.startswith("commands that came together would")
     assert after == 2
-    assert [client.read(one) for one in ("lrange done 0 -1", "lrange doing 0 -1", "exists new", "dbsize")] == [[], [b"job"], 0, 3]
+    assert [client.read(one) for one in ("lrange done 0 -1", "lrange doing 0 -1", "exists new", "dbsize")] == [
+        [],
+        [b"job"],
+        0,
+        3,
+    ]
     [replies] = client.do(half)
     assert replies == [3, 1, 1, 1, 0, 4]
 
@@ -251,7 +265,9 @@ def test_what_is_no_list_of_commands_is_refused_by_the_leader_and_harmless(conte
     client = Client()
     before = rows_of(client.store)
     assert client.do(sent) == [Failure("ERR", "the commands of this transaction cannot be read; it had no effect")]
-    assert [row for row in rows_of(client.store) if row[0].startswith(b"k")] == [row for row in before if row[0].startswith(b"k")]
+    assert [row for row in rows_of(client.store) if row[0].startswith(b"k")] == [
+        row for row in before if row[0].startswith(b"k")
+    ]
 
 
 def test_what_is_nested_too_deeply_never_enters_the_log() -> None:
@@ -264,7 +280,10 @@ def test_what_is_nested_too_deeply_never_enters_the_log() -> None:
 
 def test_good_transactions_may_enter_the_log() -> None:
     """With watches, reads and writes, or empty; and so may writes that are none."""
-    sound: list[Write] = [transaction(), transaction("get a", "set a 1", "flushall", watches=((b"a", -1), (b"", 2**62)))]
+    sound: list[Write] = [
+        transaction(),
+        transaction("get a", "set a 1", "flushall", watches=((b"a", -1), (b"", 2**62))),
+    ]
     data = encode_commands([*sound, parse_request(arguments("set a 1"))])
     assert may_enter_log(data)
     assert decode_logged(data)[:2] == sound
@@ -294,7 +313,9 @@ def test_the_replies_take_a_bounded_amount_of_memory(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(transactions, "MAX_REPLY_BYTES", 300)
     client = Client()
     client.write([b"set", b"large", b"x" * 200])
-    [replies] = client.do(transaction("get large", "set large y get", "get large", "set large " + "z" * 400, "get large", "incr n"))
+    [replies] = client.do(
+        transaction("get large", "set large y get", "get large", "set large " + "z" * 400, "get large", "incr n")
+    )
     assert replies == [b"x" * 200, LEFT_OUT, b"y", OK, LEFT_OUT, 1]
     assert client.read("get large") == b"z" * 400
     [replies] = client.do(transaction("get large", "get large", "set n 5 get"))

@@ -69,7 +69,11 @@ def check(keys: Keyspace, model: Model) -> None:
 
 STEPS = st.lists(
     st.one_of(
-        st.tuples(st.just("fill"), st.sampled_from(KEYS), st.dictionaries(st.sampled_from(NAMES), st.binary(max_size=2), min_size=1)),
+        st.tuples(
+            st.just("fill"),
+            st.sampled_from(KEYS),
+            st.dictionaries(st.sampled_from(NAMES), st.binary(max_size=2), min_size=1),
+        ),
         st.tuples(st.just("fill many"), st.sampled_from(KEYS), st.integers(FEW_ELEMENTS, FEW_ELEMENTS + 2)),
         st.tuples(st.just("take"), st.sampled_from(KEYS), st.lists(st.sampled_from(NAMES), max_size=5)),
         st.tuples(st.just("set"), st.sampled_from(KEYS), st.binary(max_size=2)),
@@ -178,7 +182,9 @@ def test_a_walk_passes_over_few_rows_that_are_gone() -> None:
     assert len(list(changes.elements(collection.prefix, collection.end))) == 1000
     take(changes, b"a", names[1:])
     assert len(list(changes.elements(collection.prefix, collection.end))) == 1
-    assert len(list(changes._put_names.between(changes.rows, collection.prefix, collection.prefix, collection.end))) == 1
+    assert (
+        len(list(changes._put_names.between(changes.rows, collection.prefix, collection.prefix, collection.end))) == 1
+    )
 
 
 @pytest.mark.parametrize("count", [1, FEW_ELEMENTS + 1])
@@ -210,7 +216,13 @@ def test_the_revision_of_a_key_is_another_one_after_every_change() -> None:
 
     def change(index: int, work: str) -> None:
         changes = Changes(store, index, 0, 1, int.from_bytes(store.get(COLLECTIONS_ROW) or b""))
-        step(changes, {b"a": {b"1": b""}} if work == "take" else {b"a": b""}, work, b"a", [b"1"] if work == "take" else b"x")
+        step(
+            changes,
+            {b"a": {b"1": b""}} if work == "take" else {b"a": b""},
+            work,
+            b"a",
+            [b"1"] if work == "take" else b"x",
+        )
         store.write(changes.rows, changes.ranges)
         seen.append(Keyspace(store, 0).revision(b"a"))
 
@@ -277,7 +289,14 @@ def check_long_elements_are_left_alone(monkeypatch: pytest.MonkeyPatch, text: st
     assert 1 <= sum(name.startswith(ELEMENTS) for name in read) <= 8
 
 
-GOING_THROUGH = ("sort l by no", "linsert l before a b", "lrem l 0 a", "xread block 1 streams s 0", "xtrim s minid 1-1", "copy l m replace")
+GOING_THROUGH = (
+    "sort l by no",
+    "linsert l before a b",
+    "lrem l 0 a",
+    "xread block 1 streams s 0",
+    "xtrim s minid 1-1",
+    "copy l m replace",
+)
 
 
 @pytest.mark.parametrize("text", GOING_THROUGH)

@@ -64,7 +64,9 @@ def test_all_states_become_the_same(node: Node) -> None:
             for number in range(50):
                 outcomes.append(host.call(f"{letter}{number}".encode(), 10))  # noqa: PERF401 - the others do too
 
-        threads = [threading.Thread(target=work, args=(host, letter)) for host, letter in ((one, "a"), (one, "b"), (two, "c"))]
+        threads = [
+            threading.Thread(target=work, args=(host, letter)) for host, letter in ((one, "a"), (one, "b"), (two, "c"))
+        ]
         for thread in threads:
             thread.start()
         for thread in threads:

@@ -134,7 +134,9 @@ def test_a_new_version_is_used_when_all_nodes_know_it(node: Node) -> None:
         node.client.hset(programs, "n2", msgspec.json.encode({"deposit": [1], "accounts_of": [1]}))
         with NewBank.replicated(node, "versions") as new:
             assert new.deposit("alice", 5) == 5
-            with pytest.raises(raftkv.Unavailable, match=r"version 2 of NewBank.deposit is not used before .* all nodes have it"):
+            with pytest.raises(
+                raftkv.Unavailable, match=r"version 2 of NewBank.deposit is not used before .* all nodes have it"
+            ):
                 new.deposit("alice", 5, "a gift")
             with pytest.raises(raftkv.Unavailable, match=r"version 1 of NewBank.end is not used"):
                 new.end()
@@ -169,7 +171,9 @@ def test_so_has_one_that_agreed_to_them_for_a_command(node: Node, monkeypatch: p
     node.client.hset("later:programs", "n2", msgspec.json.encode({"deposit": [1]}))
     with NewBank.replicated(node, "later") as new:
         node.client.hdel("later:programs", "n2")
-        monkeypatch.setattr(Journal, "save", lambda journal, place, state: ended.wait(0.3) or save(journal, place, state))
+        monkeypatch.setattr(
+            Journal, "save", lambda journal, place, state: ended.wait(0.3) or save(journal, place, state)
+        )
         new.deposit("alice", 5, "a gift")
     ended.set()
     with NewestBank.replicated(node, "later") as newest:
@@ -182,7 +186,14 @@ def test_programs_are_replaced_one_after_the_other(make_node: MakeNode) -> None:
     ports = Ports.free(3)
     members = {f"n{number}": f"{HOST}:{ports.peer[number]}" for number in range(3)}
     nodes = [
-        make_node(name, name=name, client=f"{HOST}:{ports.client[number]}", peer=members[name], cluster=members, election_timeout_ms=500)
+        make_node(
+            name,
+            name=name,
+            client=f"{HOST}:{ports.client[number]}",
+            peer=members[name],
+            cluster=members,
+            election_timeout_ms=500,
+        )
         for number, name in enumerate(members)
     ]
     with ThreadPoolExecutor(3) as pool:
@@ -236,7 +247,9 @@ def test_a_command_that_was_changed_in_the_same_version_is_refused(node: Node) -
             return super().deposit(who, int(amount))
 
     with Bank.replicated(node, "changed") as bank:
-        with pytest.raises(UnknownFormat, match=r"has the parameters \['who', 'amount'\] in other programs, .* give .* another version"):
+        with pytest.raises(
+            UnknownFormat, match=r"has the parameters \['who', 'amount'\] in other programs, .* give .* another version"
+        ):
             Renamed.replicated(node, "changed")
         with Retyped.replicated(node, "changed") as retyped:
             assert bank.deposit("alice", 1) == 1
@@ -247,7 +260,10 @@ def test_a_command_that_was_changed_in_the_same_version_is_refused(node: Node) -
 def test_python_in_development_mode_checks_all_machines(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """`python -X dev` needs no change of the program."""
     monkeypatch.setattr(proxy, "sys", SimpleNamespace(flags=SimpleNamespace(dev_mode=True)))
-    with Clock.replicated(node, "development") as clock, pytest.raises(raftkv.InvalidRequest, match="not deterministic"):
+    with (
+        Clock.replicated(node, "development") as clock,
+        pytest.raises(raftkv.InvalidRequest, match="not deterministic"),
+    ):
         clock.act()
 
 

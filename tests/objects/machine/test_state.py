@@ -235,7 +235,14 @@ class Savings(Account):
 
 @pytest.mark.parametrize(
     ("command", "kind"),
-    [("count", "Counter"), ("pair", "tuple"), ("save", "Savings"), ("note", "date"), ("choose", "Unit"), ("open", "time of the zone here")],
+    [
+        ("count", "Counter"),
+        ("pair", "tuple"),
+        ("save", "Savings"),
+        ("note", "date"),
+        ("choose", "Unit"),
+        ("open", "time of the zone here"),
+    ],
 )
 def test_what_would_come_back_as_another_type_is_not_saved(command: str, kind: str) -> None:
     """A command would do something else in a process that begins with that. Where commands are checked before, the type is named, too."""

@@ -12,7 +12,12 @@ import pytest
 from raftkv.objects.syncobj import ReplDict, SyncObj, SyncObjConf, replicated, replicated_sync
 from raftkv_cli.devcluster.processes import HOST, Ports
 
-QUICK: dict[str, Any] = {"raftMinTimeout": 0.2, "raftMaxTimeout": 0.21, "appendEntriesPeriod": 0.05, "bindRetryTime": 0.05}
+QUICK: dict[str, Any] = {
+    "raftMinTimeout": 0.2,
+    "raftMaxTimeout": 0.21,
+    "appendEntriesPeriod": 0.05,
+    "bindRetryTime": 0.05,
+}
 """A leader within moments."""
 SECONDS = 30
 """What nothing here takes, however busy the machine is."""

@@ -60,7 +60,18 @@ def test_only_words_are_read() -> None:
     """Whatever else a pickle holds is refused, and is not made."""
     assert read_message(pickled(["status"], 2)) == (b"", ["status"])
     assert read_message(pickled((KEY, ["set_version", 300]), 2)) == (KEY, ["set_version", 300])
-    others: list[Any] = [{"status"}, ("status",), [["status"]], ["status", None], [1.5], [KEY], "status", Cipher(), [print], (KEY, KEY)]
+    others: list[Any] = [
+        {"status"},
+        ("status",),
+        [["status"]],
+        ["status", None],
+        [1.5],
+        [KEY],
+        "status",
+        Cipher(),
+        [print],
+        (KEY, KEY),
+    ]
     for other in others:
         with pytest.raises(ProtocolError):
             read_message(pickled(other, 2))

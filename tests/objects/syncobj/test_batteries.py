@@ -47,14 +47,28 @@ def pair(own_logging: None) -> Iterator[list[dict[type, Any]]]:
     ("kind", "calls", "data"),
     [
         (ReplCounter, [("set", (3,), 3), ("add", (4,), 7), ("sub", (2,), 5), ("inc", (), 6)], 6),
-        (ReplDict, [("reset", ({"a": 1},), None), ("set", ("b", 2), None), ("setdefault", ("a", 9), 1), ("pop", ("a",), 1)], {"b": 2}),
-        (ReplList, [("reset", ([3, 1],), None), ("append", (2,), None), ("pop", (), 2), ("sort", (), None), ("pop", (0,), 1)], [3]),
-        (ReplSet, [("reset", ({1, 2},), None), ("add", (3,), None), ("discard", (1,), None), ("remove", (2,), None)], {3}),
+        (
+            ReplDict,
+            [("reset", ({"a": 1},), None), ("set", ("b", 2), None), ("setdefault", ("a", 9), 1), ("pop", ("a",), 1)],
+            {"b": 2},
+        ),
+        (
+            ReplList,
+            [("reset", ([3, 1],), None), ("append", (2,), None), ("pop", (), 2), ("sort", (), None), ("pop", (0,), 1)],
+            [3],
+        ),
+        (
+            ReplSet,
+            [("reset", ({1, 2},), None), ("add", (3,), None), ("discard", (1,), None), ("remove", (2,), None)],
+            {3},
+        ),
         (ReplQueue, [("put", ("a",), True), ("put", ("b",), True), ("get", (), "a")], 1),
         (ReplPriorityQueue, [("put", (2,), True), ("put", (1,), True), ("get", (), 1)], 1),
     ],
 )
-def test_a_battery_is_the_same_on_both_nodes(pair: list[dict[type, Any]], kind: type, calls: list[Any], data: object) -> None:
+def test_a_battery_is_the_same_on_both_nodes(
+    pair: list[dict[type, Any]], kind: type, calls: list[Any], data: object
+) -> None:
     """Each call returns what it does to an object of Python's own, and the other node comes to the same."""
     one, other = pair[0][kind], pair[1][kind]
     for name, arguments, result in calls:

@@ -146,7 +146,9 @@ def test_a_change_that_is_under_way_is_waited_for(make: MakeObject, monkeypatch:
         return replace(looks[-1], changing=len(looks) < 3)
 
     with monkeypatch.context() as patch:
-        patch.setattr(member, "cluster", lambda now=False: under_way() if current_thread() is main_thread() else look(now=now))
+        patch.setattr(
+            member, "cluster", lambda now=False: under_way() if current_thread() is main_thread() else look(now=now)
+        )
         member.change("add", str(node.selfNode))
     assert len(looks) == 3
 

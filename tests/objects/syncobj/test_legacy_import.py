@@ -75,7 +75,9 @@ def test_the_state_comes_from_the_files(make: MakeObject, tmp_path: Path) -> Non
     places = addresses(2)
     names = [ReplDict(), ReplDict()]
     kind = totals_of(syncobj)
-    objects = [make(kind, own=place, others=places, consumers=[each]) for place, each in zip(places, names, strict=True)]
+    objects = [
+        make(kind, own=place, others=places, consumers=[each]) for place, each in zip(places, names, strict=True)
+    ]
     with pytest.raises(raftkv.InvalidRequest, match="not in the dump"):
         objects[0].takeOver(journalFile=journal)
     with pytest.raises(FileNotFoundError):
@@ -185,12 +187,16 @@ def make():
     return SyncObj("{place}", [], SyncObjConf(journalFile="journal"), consumers=[counter])
 '''
     (tmp_path / "old_program.py").write_text(text, encoding="utf-8")
-    ours = text.replace("from pysyncobj.batteries", "from raftkv.objects.syncobj").replace("from pysyncobj", "from raftkv.objects.syncobj")
+    ours = text.replace("from pysyncobj.batteries", "from raftkv.objects.syncobj").replace(
+        "from pysyncobj", "from raftkv.objects.syncobj"
+    )
     (tmp_path / "new_program.py").write_text(ours, encoding="utf-8")
     ending = "made.destroy_synchronous()"
     run(f"from old_program import *; made = make(); [counter.inc(sync=True) for _ in range(3)]; {ending}")
     command = ["import", "pysyncobj", "--factory", "new_program:make", "--journal", "journal"]
-    taken = subprocess.run([sys.executable, "-m", "raftkv", *command], capture_output=True, text=True, timeout=60, check=False)
+    taken = subprocess.run(
+        [sys.executable, "-m", "raftkv", *command], capture_output=True, text=True, timeout=60, check=False
+    )
     assert (taken.returncode, taken.stdout) == (0, "taken over: 3 calls\n"), taken.stderr
     assert run(f"from new_program import *; made = make(); print(counter.inc(sync=True)); {ending}") == "4\n"
 
@@ -199,7 +205,9 @@ def test_a_program_with_the_old_import_is_told(tmp_path: Path) -> None:
     """What it makes is PySyncObj's own, and takes nothing over."""
     journal = tmp_path / "journal"
     journal.touch()
-    result = CliRunner().invoke(main, ["import", "pysyncobj", "--factory", "pysyncobj:SyncObjConsumer", "--journal", str(journal)])
+    result = CliRunner().invoke(
+        main, ["import", "pysyncobj", "--factory", "pysyncobj:SyncObjConsumer", "--journal", str(journal)]
+    )
     assert "<class 'pysyncobj.syncobj.SyncObjConsumer'>; it is to be one of raftkv" in result.output
 
 

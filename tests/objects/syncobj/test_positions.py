@@ -24,7 +24,15 @@ def stamps_of(library):
             self.stamps.append(self.raftLastApplied + 1)
             status = self.getStatus()
             from_status = [status[name] for name in ("last_applied", "commit_idx", "leader_commit_idx", "raft_term")]
-            self.others.append([self.raftCurrentTerm, self._getTerm(), self.raftCommitIndex, self._SyncObj__raftLastApplied, *from_status])
+            self.others.append(
+                [
+                    self.raftCurrentTerm,
+                    self._getTerm(),
+                    self.raftCommitIndex,
+                    self._SyncObj__raftLastApplied,
+                    *from_status,
+                ]
+            )
 
         @library.replicated
         def leads(self):

@@ -29,7 +29,11 @@ def three_of(*command: str) -> Iterator[list[subprocess.Popen[str]]]:
             others = [other for other in places if other != place]
             processes.append(
                 subprocess.Popen(
-                    [sys.executable, *command, place, *others], cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+                    [sys.executable, *command, place, *others],
+                    cwd=ROOT,
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    text=True,
                 )
             )
         yield processes
@@ -80,7 +84,9 @@ def test_the_example_of_the_guide_runs(tmp_path: Path) -> None:
     [block] = re.findall(r"^```python\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)
     program = tmp_path / "guide.py"
     program.write_text(block.replace("127.0.0.1:4321", addresses(1)[0]), encoding="utf-8")
-    ended = subprocess.run([sys.executable, str(program)], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+    ended = subprocess.run(
+        [sys.executable, str(program)], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
+    )
     assert (ended.returncode, ended.stderr) == (0, "")
     assert (tmp_path / "visits.journal.raftkv").is_dir()
 
@@ -95,10 +101,14 @@ def test_a_program_needs_another_import_and_no_more(name: str, line: str, tmp_pa
     text = (EXAMPLES / name).read_text(encoding="utf-8")
     theirs = tmp_path / name
     batteries = f"from pysyncobj.batteries import {BATTERIES.strip(', ')}\n" if BATTERIES in text else ""
-    theirs.write_text(text.replace(BATTERIES, "").replace("from raftkv.objects.syncobj import", f"{batteries}from pysyncobj import"))
+    theirs.write_text(
+        text.replace(BATTERIES, "").replace("from raftkv.objects.syncobj import", f"{batteries}from pysyncobj import")
+    )
     for program in (EXAMPLES / name, theirs):
         with three_of(str(program)) as processes:
-            assert [re.sub(r"127[0-9.:]+", "it", found) for process in processes for found in lines_of(process, 1)] == [line] * 3
+            assert [re.sub(r"127[0-9.:]+", "it", found) for process in processes for found in lines_of(process, 1)] == [
+                line
+            ] * 3
 
 
 FORGETFUL = """

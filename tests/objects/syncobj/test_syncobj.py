@@ -38,14 +38,25 @@ from tests.objects.syncobj.conftest import SECONDS, Counter, MakeObject, address
 def test_every_method_of_pysyncobj_has_another_here() -> None:
     """None of the class that this derives from is left: its methods would look for what only its constructor makes."""
     theirs = {name for name in vars(pysyncobj.SyncObj) if not name.startswith("__")}
-    not_called = {"_addNodeToCluster", "_autoTickThread", "_checkCommandsToApply", "_doDestroy", "_getStatus", "_removeNodeFromCluster"}
+    not_called = {
+        "_addNodeToCluster",
+        "_autoTickThread",
+        "_checkCommandsToApply",
+        "_doDestroy",
+        "_getStatus",
+        "_removeNodeFromCluster",
+    }
     not_called |= {"_setCodeVersion", "_transferLeadership"}  # these serve pysyncobj's own transport
     assert {name for name in theirs if not name.startswith("_SyncObj__")} - not_called <= set(vars(SyncObj))
 
 
 def test_every_name_of_pysyncobj_is_here_too() -> None:
     """Who changes the import finds all that he has imported, also by the names that its properties had before they were any."""
-    theirs = {name for name, value in vars(pysyncobj).items() if not name.startswith("__") and not isinstance(value, ModuleType)}
+    theirs = {
+        name
+        for name, value in vars(pysyncobj).items()
+        if not name.startswith("__") and not isinstance(value, ModuleType)
+    }
     assert theirs <= set(syncobj.__all__)
     assert {name for name in vars(pysyncobj.batteries) if name.startswith("Repl")} <= set(batteries.__all__)
     properties = {name for name, value in vars(pysyncobj.SyncObj).items() if isinstance(value, property)}
@@ -142,7 +153,10 @@ def test_files_may_move_to_other_addresses(make: MakeObject, tmp_path: Path, cou
     """All nodes of a cluster at once, and back again: nobody finds another where the log says, but where the program says."""
     free = addresses(2 * count)
     for known, places in enumerate((free[:count], free[count:], free[:count])):
-        nodes = [make(own=place, others=places, journalFile=str(tmp_path / f"n{number}")) for number, place in enumerate(places)]
+        nodes = [
+            make(own=place, others=places, journalFile=str(tmp_path / f"n{number}"))
+            for number, place in enumerate(places)
+        ]
         assert nodes[-1].add(sync=True) == known + 1
         wait_until("all are where they say", partial(_sees, nodes[0], places[1:]), SECONDS)
         if known == 1:
@@ -161,7 +175,9 @@ def test_files_of_no_cluster_do_not_move(make: MakeObject, tmp_path: Path) -> No
 
 
 @pytest.mark.long
-def test_a_checkpoint_holds_object_and_consumers(make: MakeObject, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_checkpoint_holds_object_and_consumers(
+    make: MakeObject, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """When the journal was cut, a new process has everything from the checkpoint, the version of the code too, and members that the older
     code did not have."""
     monkeypatch.setattr(host_module, "_LEAST_JOURNAL_BYTES", 2000)
@@ -481,10 +497,17 @@ def test_a_method_that_calls_another_does_so_once(three: list[Any]) -> None:
         ("::1:4321", ["2001:db8::1:4321"], {}, r"\[2001:db8::1\]:4321 .*password"),
         ("127.0.0.1:4321", [], {"transport": object()}, "transport"),
         ("127.0.0.1:4321", [], {"nodeClass": str}, "nodeClass"),
-        ("127.0.0.1:4321", [], {"conf": SyncObjConf(serializer=print, deserializer=print, fullDumpFile="x")}, "serializer"),
+        (
+            "127.0.0.1:4321",
+            [],
+            {"conf": SyncObjConf(serializer=print, deserializer=print, fullDumpFile="x")},
+            "serializer",
+        ),
     ],
 )
-def test_what_cannot_be_had_is_refused(own: str | None, others: list[str], arguments: dict[str, Any], named: str) -> None:
+def test_what_cannot_be_had_is_refused(
+    own: str | None, others: list[str], arguments: dict[str, Any], named: str
+) -> None:
     """The message names the argument, before anything is opened."""
     with pytest.raises(raftkv.InvalidSettings, match=named):
         SyncObj(own, others, **arguments)
@@ -536,7 +559,9 @@ def test_who_is_destroyed_while_it_starts_leaves_no_node(make: MakeObject, monke
     follower.destroy_synchronous()
     destroyed.set()
     name = follower._SyncObj__engine.member.name
-    wait_until("it has started", lambda: f"syncobj-{name}" not in {thread.name for thread in threading.enumerate()}, SECONDS)
+    wait_until(
+        "it has started", lambda: f"syncobj-{name}" not in {thread.name for thread in threading.enumerate()}, SECONDS
+    )
     assert f"raftkv-{name}" not in {thread.name for thread in threading.enumerate()}
 
 
@@ -596,7 +621,13 @@ def test_a_newer_version_is_used_by_all_at_once(make: MakeObject) -> None:
     places, changes = addresses(3), []
     stocks = [Stock(), Stock(), Stock()]
     objects = [
-        make(SyncObj, own=place, others=places, consumers=[stock], onCodeVersionChanged=lambda *versions: changes.append(versions))
+        make(
+            SyncObj,
+            own=place,
+            others=places,
+            consumers=[stock],
+            onCodeVersionChanged=lambda *versions: changes.append(versions),
+        )
         for place, stock in zip(places, stocks, strict=True)
     ]
     assert stocks[0].take(1) == -1

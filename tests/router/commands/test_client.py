@@ -32,15 +32,33 @@ def test_a_list_tells_what_is_known_of_each_connection() -> None:
     stand.sockets[2] = SocketFacts(
         local_address="127.0.0.1:7001", descriptor=9, age_seconds=61, idle_seconds=3, arriving_bytes=5, unsent_bytes=7
     )
-    stand.do("HELLO 3 SETNAME you", "CLIENT SETINFO lib-name redis-py", "CLIENT SETINFO lib-ver 5.0", "READONLY", connection=2)
+    stand.do(
+        "HELLO 3 SETNAME you",
+        "CLIENT SETINFO lib-name redis-py",
+        "CLIENT SETINFO lib-ver 5.0",
+        "READONLY",
+        connection=2,
+    )
     stand.do("GET k", connection=2)
     one, two = listed(stand.do("CLIENT LIST")[0])
     assert (one["id"], one["addr"], one["cmd"], one["flags"], one["resp"], one["user"]) == (
         "1", "127.0.0.1:50001", "client|list", "N", "2", "default",
     )  # fmt: skip
-    assert (two["id"], two["addr"], two["laddr"], two["fd"], two["name"]) == ("2", "127.0.0.1:50002", "127.0.0.1:7001", "9", "you")
+    assert (two["id"], two["addr"], two["laddr"], two["fd"], two["name"]) == (
+        "2",
+        "127.0.0.1:50002",
+        "127.0.0.1:7001",
+        "9",
+        "you",
+    )
     assert (two["age"], two["idle"], two["qbuf"], two["omem"], two["events"]) == ("61", "3", "5", "7", "rw")
-    assert (two["cmd"], two["flags"], two["resp"], two["lib-name"], two["lib-ver"]) == ("get", "r", "3", "redis-py", "5.0")
+    assert (two["cmd"], two["flags"], two["resp"], two["lib-name"], two["lib-ver"]) == (
+        "get",
+        "r",
+        "3",
+        "redis-py",
+        "5.0",
+    )
     assert [line["id"] for line in listed(stand.do("CLIENT LIST ID 2 7 2")[0])] == ["2", "2"]
     assert [line["id"] for line in listed(stand.do("CLIENT INFO")[0])] == ["1"]
 
@@ -66,7 +84,14 @@ def test_texts_are_marked_in_resp3_only() -> None:
 
 def test_another_client_is_disconnected() -> None:
     """CLIENT KILL by any filter ends the other connection at once; what it waited for is not answered, and it may ask no more."""
-    for how in ("127.0.0.1:50002", "ID 2", "ADDR 127.0.0.1:50002", "LADDR 127.0.0.1:7002", "ID 2 TYPE normal USER default", "SKIPME yes"):
+    for how in (
+        "127.0.0.1:50002",
+        "ID 2",
+        "ADDR 127.0.0.1:50002",
+        "LADDR 127.0.0.1:7002",
+        "ID 2 TYPE normal USER default",
+        "SKIPME yes",
+    ):
         stand = two_clients()
         stand.sockets = {1: SocketFacts(local_address="127.0.0.1:7001"), 2: SocketFacts(local_address="127.0.0.1:7002")}
         stand.do("SET k v", "GET k", connection=2)
@@ -83,7 +108,10 @@ def test_another_client_is_disconnected() -> None:
 def test_the_last_filter_of_a_kind_counts() -> None:
     """As in Redis. So a request with thousands of filters compares each connection with five at most."""
     stand = two_clients()
-    assert stand.do("CLIENT KILL ID 9 ID 2 ID 8", "CLIENT KILL" + " TYPE pubsub" * 1000 + " ID 8 ID 2 TYPE normal") == [0, 1]
+    assert stand.do("CLIENT KILL ID 9 ID 2 ID 8", "CLIENT KILL" + " TYPE pubsub" * 1000 + " ID 8 ID 2 TYPE normal") == [
+        0,
+        1,
+    ]
 
 
 def test_names_are_bounded() -> None:
@@ -137,7 +165,15 @@ def test_replies_are_left_out_for_those_who_want_none() -> None:
 
 
 @pytest.mark.parametrize(
-    "line", ["CLIENT SETINFO LIB-NAME x", "CLIENT SETNAME x", "CLIENT ID", "RAFTKV.READ local", "RAFTKV.INDEX", "SUBSCRIBE news"]
+    "line",
+    [
+        "CLIENT SETINFO LIB-NAME x",
+        "CLIENT SETNAME x",
+        "CLIENT ID",
+        "RAFTKV.READ local",
+        "RAFTKV.INDEX",
+        "SUBSCRIBE news",
+    ],
 )
 def test_many_clients_who_connect_together_are_served_together(line: str) -> None:
     """What libraries say on every connection takes no turn of its own: after a failover thousands say it at the same time."""

@@ -16,7 +16,9 @@ PEERS = (
     PeerFacts(node="n2", client_host="10.0.0.2", client_port=7002, peer_port=8002, connected=True, offset=7),
     PeerFacts(node="n3", client_host="10.0.0.3", client_port=7003, peer_port=8003, connected=False, offset=3),
 )
-FACTS = NodeFacts(cluster_id="ab" * 16, client_host="10.0.0.1", client_port=7001, peer_port=8001, tcp_port=17001, peers=PEERS)
+FACTS = NodeFacts(
+    cluster_id="ab" * 16, client_host="10.0.0.1", client_port=7001, peer_port=8001, tcp_port=17001, peers=PEERS
+)
 N1, N2, N3 = (node_id("ab" * 16, node) for node in ("n1", "n2", "n3"))
 
 
@@ -66,7 +68,9 @@ def test_another_node_shows_the_leader() -> None:
     """At any other node the slots are the leader's too, and it is among the replicas."""
     made = stand()
     made.follow("n2")
-    assert made.do("CLUSTER SLOTS") == [[[0, 16383, [b"10.0.0.2", 7002, N2.encode(), {}], [b"10.0.0.1", 7001, N1.encode(), {}]]]]
+    assert made.do("CLUSTER SLOTS") == [
+        [[0, 16383, [b"10.0.0.2", 7002, N2.encode(), {}], [b"10.0.0.1", 7001, N1.encode(), {}]]]
+    ]
     replicas = made.do(f"CLUSTER REPLICAS {N2}", f"CLUSTER SLAVES {N1}", "CLUSTER REPLICAS x")
     assert isinstance(replicas[0], list)
     assert len(replicas[0]) == 2

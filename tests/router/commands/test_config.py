@@ -70,7 +70,10 @@ def immutable(name: str, why: str = NOT_NOW) -> Failure:
         ("CONFIG SET appendonly no", immutable("appendonly")),
         ("CONFIG SET maxclients 99 port 1", immutable("port")),
         ("CONFIG SET notify-keyspace-events Ex", immutable("notify-keyspace-events", NO_EVENTS)),
-        ("CONFIG SET appendonly no nosuch 1", Failure("ERR", "Unknown option or number of arguments for CONFIG SET - 'nosuch'")),
+        (
+            "CONFIG SET appendonly no nosuch 1",
+            Failure("ERR", "Unknown option or number of arguments for CONFIG SET - 'nosuch'"),
+        ),
     ],
 )
 def test_what_holds_can_be_set_and_nothing_else(request_: str, reply: object) -> None:

@@ -65,7 +65,10 @@ EXCHANGES: list[tuple[list[bytes], Reply]] = [
     ([b"HELLO", b"3", b"SETNAME"], err("Syntax error in HELLO option 'SETNAME'")),
     ([b"HELLO", b"3", b"AUTH", b"default"], err("Syntax error in HELLO option 'AUTH'")),
     ([b"HELLO", b"3", b"auth", b"default", b"x", b"setname", b"me"], hello(3)),
-    ([b"HELLO", b"3", b"AUTH", b"alice", b"x"], err("invalid username-password pair or user is disabled.", "WRONGPASS")),
+    (
+        [b"HELLO", b"3", b"AUTH", b"alice", b"x"],
+        err("invalid username-password pair or user is disabled.", "WRONGPASS"),
+    ),
     ([b"HELLO", b"3", b"SETNAME", b"a b"], BAD_NAME),
     ([b"CLIENT"], err("wrong number of arguments for 'client' command")),
     ([b"CLIENT", b"FOO"], err("unknown subcommand 'FOO'. Try CLIENT HELP.")),
@@ -81,7 +84,10 @@ EXCHANGES: list[tuple[list[bytes], Reply]] = [
     ([b"CLIENT", b"SETINFO", b"lib-name", b"redis-py"], OK),
     ([b"CLIENT", b"SETINFO", b"LIB-VER", b"5.0"], OK),
     ([b"CLIENT", b"SETINFO", b"lib-foo", b"x"], err("Unrecognized option 'lib-foo'")),
-    ([b"CLIENT", b"SETINFO", b"lib-name", b"a b"], err("lib-name cannot contain spaces, newlines or special characters.")),
+    (
+        [b"CLIENT", b"SETINFO", b"lib-name", b"a b"],
+        err("lib-name cannot contain spaces, newlines or special characters."),
+    ),
     ([b"READONLY"], OK),
     ([b"READWRITE"], OK),
     ([b"READONLY", b"x"], err("wrong number of arguments for 'readonly' command")),
@@ -187,7 +193,11 @@ def test_what_was_counted_is_counted_anew() -> None:
     assert stand.do("CONFIG RESETSTAT") == [OK]
     after = info(stand)
     assert "errorstat_ERR" not in after
-    assert [after[name] for name in ("total_error_replies", "total_connections_received", "rejected_connections")] == ["0", "0", "0"]
+    assert [after[name] for name in ("total_error_replies", "total_connections_received", "rejected_connections")] == [
+        "0",
+        "0",
+        "0",
+    ]
     assert int(after["total_commands_processed"]) < int(before["total_commands_processed"])
     assert stand.router.counts().commands_processed > 4
 
@@ -269,7 +279,9 @@ def test_operators_may_use_any_client() -> None:
     operator = Operator()
     stand.router._order._desk._operations = operator
     stand.lead()
-    replies = stand.do("RAFTKV.STATUS", "RAFTKV.TRANSFER", "raftkv.transfer n2", "RAFTKV.TRANSFER n9", "RAFTKV.TRANSFER n8")
+    replies = stand.do(
+        "RAFTKV.STATUS", "RAFTKV.TRANSFER", "raftkv.transfer n2", "RAFTKV.TRANSFER n9", "RAFTKV.TRANSFER n8"
+    )
     assert replies == [
         b'{"nodes": []}',
         OK,
@@ -351,7 +363,10 @@ def test_info_of_a_follower() -> None:
     assert (fields["master_host"], fields["master_port"], fields["master_link_status"]) == ("127.0.0.1", "7002", "up")
     assert fields["raft_peers_connected"] == "1"
     assert "redis_version" not in fields
-    assert stand.do("ROLE", "HELLO") == [[b"slave", b"127.0.0.1", 7002, b"connected", 0], hello(role=b"replica", cluster=b"cd" * 16)]
+    assert stand.do("ROLE", "HELLO") == [
+        [b"slave", b"127.0.0.1", 7002, b"connected", 0],
+        hello(role=b"replica", cluster=b"cd" * 16),
+    ]
 
 
 def test_info_of_a_node_without_disk_space() -> None:
@@ -492,7 +507,9 @@ def test_info_has_redis_sections_in_redis_order() -> None:
     ]
 
 
-@pytest.mark.parametrize(("size", "text"), [(0, "0B"), (1023, "1023B"), (1024, "1.00K"), (1536, "1.50K"), (5 << 30, "5.00G")])
+@pytest.mark.parametrize(
+    ("size", "text"), [(0, "0B"), (1023, "1023B"), (1024, "1.00K"), (1536, "1.50K"), (5 << 30, "5.00G")]
+)
 def test_sizes_are_written_as_redis_writes_them(size: int, text: str) -> None:
     """Two decimals and one letter."""
     assert human(size) == text
@@ -527,5 +544,7 @@ def test_no_request_breaks_the_desk(seed: int) -> None:
         encode_replies(stand.answers(number), 2 + number % 2)
         client = stand.router._connections.get(number)
         answered = len(stand.answers(number))
-        assert answered == 4 or client is None or client.closed or (answered < 4 and stand.router._postponed.holds(number)), asked
+        assert (
+            answered == 4 or client is None or client.closed or (answered < 4 and stand.router._postponed.holds(number))
+        ), asked
     assert stand.router.last_reply_error is None

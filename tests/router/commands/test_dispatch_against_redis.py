@@ -25,7 +25,9 @@ from tests.router.harness import Stand
 
 pytestmark = pytest.mark.skipif(shutil.which("redis-server") is None, reason="redis-server is not installed")
 
-NODE_SPECS = [spec for spec in (*CONNECTION_SPECS, *SPECS_OF_NODES, *OBJECT_SPECS) if not spec.name.startswith("raftkv.")]
+NODE_SPECS = [
+    spec for spec in (*CONNECTION_SPECS, *SPECS_OF_NODES, *OBJECT_SPECS) if not spec.name.startswith("raftkv.")
+]
 
 
 @pytest.fixture(scope="module")
@@ -157,7 +159,9 @@ def test_the_table_says_what_redis_says(alone: RedisServer, name: str) -> None:
     (got,) = stand().do(f"COMMAND INFO {name}")
     ours, theirs = described(got), described(alone.ask([b"command", b"info", name.encode()]))
     later = {"client|no-touch", "client|setinfo"}
-    assert {one: told for one, told in ours.items() if one not in later} == {one: theirs.get(one) for one in ours if one not in later}
+    assert {one: told for one, told in ours.items() if one not in later} == {
+        one: theirs.get(one) for one in ours if one not in later
+    }
 
 
 def described(reply: Reply) -> dict[str, object]:
@@ -188,7 +192,12 @@ def test_slots_are_those_of_redis(cluster: RedisServer) -> None:
 def test_a_connection_is_described_as_by_redis(alone: RedisServer) -> None:
     """CLIENT INFO and CLIENT LIST have Redis's fields in Redis's order, and then the library, as Redis has since 7.2."""
     made = stand()
-    for args in ([b"client", b"info"], [b"client", b"list"], [b"client", b"list", b"id", b"1"], [b"client", b"list", b"type", b"normal"]):
+    for args in (
+        [b"client", b"info"],
+        [b"client", b"list"],
+        [b"client", b"list", b"id", b"1"],
+        [b"client", b"list", b"type", b"normal"],
+    ):
         expected = alone.ask(args)
         (got,) = made.do(args)
         assert isinstance(got, Verbatim)
@@ -218,14 +227,24 @@ def test_info_has_names_of_redis(alone: RedisServer) -> None:
 def test_commands_are_counted_as_by_redis(alone: RedisServer) -> None:
     """What INFO commandstats tells of commands that succeed, fail and are refused is what Redis tells, but for the time that they took."""
     made = stand()
-    asked = ["CONFIG RESETSTAT", "PING", "ping a", "GET", "NOSUCH", "CLIENT GETNAME", "CLIENT NOSUCH", "CONFIG SET nosuch 1"]
+    asked = [
+        "CONFIG RESETSTAT",
+        "PING",
+        "ping a",
+        "GET",
+        "NOSUCH",
+        "CLIENT GETNAME",
+        "CLIENT NOSUCH",
+        "CONFIG SET nosuch 1",
+    ]
     asked += ["SELECT x", "EXEC", "CONFIG", "CLIENT KILL ID x"]
     for line in asked:
         made.do(line)
         alone.ask(line.encode().split())
     (got,) = made.do("INFO commandstats")
     ours, theirs = (
-        re.sub(r"usec=\d+,usec_per_call=\d+\.\d\d", "", text.decode()) for text in texts(got, alone.ask([b"info", b"commandstats"]))
+        re.sub(r"usec=\d+,usec_per_call=\d+\.\d\d", "", text.decode())
+        for text in texts(got, alone.ask([b"info", b"commandstats"]))
     )
     assert sorted(ours.splitlines()) == sorted(theirs.splitlines())
 
@@ -248,12 +267,16 @@ def sections(text: Reply) -> dict[str, set[str]]:
 def test_the_cluster_is_described_as_by_redis(cluster: RedisServer) -> None:
     """CLUSTER INFO has Redis's fields; NODES, SLOTS and SHARDS have Redis's shape."""
     made = stand()
-    (info, nodes, slots, shards) = map(bare, made.do("CLUSTER INFO", "CLUSTER NODES", "CLUSTER SLOTS", "CLUSTER SHARDS"))
+    (info, nodes, slots, shards) = map(
+        bare, made.do("CLUSTER INFO", "CLUSTER NODES", "CLUSTER SLOTS", "CLUSTER SHARDS")
+    )
     assert isinstance(info, bytes)
     assert isinstance(nodes, bytes)
     told = cluster.ask([b"cluster", b"info"])
     assert isinstance(told, bytes)
-    assert [line.partition(b":")[0] for line in info.splitlines()] == [line.partition(b":")[0] for line in told.splitlines()][:9]
+    assert [line.partition(b":")[0] for line in info.splitlines()] == [
+        line.partition(b":")[0] for line in told.splitlines()
+    ][:9]
     line = rb"[0-9a-f]{40} \S*:\d+@\d+ myself,master - 0 0 \d+ connected 0-16383\n"
     for text in (nodes, cluster.ask([b"cluster", b"nodes"])):
         assert isinstance(text, bytes)
@@ -269,7 +292,18 @@ def shape(reply: Reply) -> object:
     return reply if isinstance(reply, bytes) and re.fullmatch(rb"[a-z-]+", reply) else type(reply)
 
 
-VALUES = [b"", b"0", b"-1", b"007", b"12345678901234567890", b"9223372036854775807", b"9223372036854775808", b"1.5", b"a" * 44, b"a" * 45]
+VALUES = [
+    b"",
+    b"0",
+    b"-1",
+    b"007",
+    b"12345678901234567890",
+    b"9223372036854775807",
+    b"9223372036854775808",
+    b"1.5",
+    b"a" * 44,
+    b"a" * 45,
+]
 
 
 @pytest.mark.parametrize("value", VALUES, ids=lambda value: value[:22].decode())
@@ -281,7 +315,14 @@ def test_strings_are_kept_as_by_redis(alone: RedisServer, value: bytes) -> None:
     made.flush()
     made.commit()
     alone.ask([b"set", b"k", value])
-    for args in ([b"encoding", b"k"], [b"refcount", b"k"], [b"freq", b"k"], [b"encoding", b"no"], [b"idletime", b"no"], [b"freq", b"no"]):
+    for args in (
+        [b"encoding", b"k"],
+        [b"refcount", b"k"],
+        [b"freq", b"k"],
+        [b"encoding", b"no"],
+        [b"idletime", b"no"],
+        [b"freq", b"no"],
+    ):
         made.ask([b"object", *args])
         made.flush()
         made.confirm()

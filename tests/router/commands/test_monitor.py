@@ -22,7 +22,14 @@ def stand() -> Stand:
 
 def test_requests_are_shown_as_they_arrive(stand: Stand) -> None:
     """Each with its time, its client and its arguments, whatever is in them; not what is for administrators, and what is no command."""
-    stand.ask([b"set", b'a "b\\\n\x00\xff', b"x" * 2000], "config get x", "client list", "nonsense", "Client GetName", connection=2)
+    stand.ask(
+        [b"set", b'a "b\\\n\x00\xff', b"x" * 2000],
+        "config get x",
+        "client list",
+        "nonsense",
+        "Client GetName",
+        connection=2,
+    )
     stand.flush()
     told = "1700000000.000012 [0 10.0.0.1:5] "
     name = r'"a \"b\\\n\x00\xff"'

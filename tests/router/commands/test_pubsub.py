@@ -18,7 +18,9 @@ def told(*messages: list[Reply]) -> Pushes:
 
 def heard(stand: Stand, connection: int = 1) -> list[list[Reply]]:
     """Every message that the connection was sent, confirmations too, as lists."""
-    return [list(message) for reply in stand.answers(connection) if isinstance(reply, Pushes) for message in reply.messages]
+    return [
+        list(message) for reply in stand.answers(connection) if isinstance(reply, Pushes) for message in reply.messages
+    ]
 
 
 @pytest.fixture
@@ -42,14 +44,24 @@ def test_a_subscription_is_confirmed_name_by_name() -> None:
     assert stand.do("PSUBSCRIBE a*") == [told([b"psubscribe", b"a*", 3])]
     assert stand.do("SSUBSCRIBE a") == [told([b"ssubscribe", b"a", 1])]
     assert stand.do("UNSUBSCRIBE a zz") == [told([b"unsubscribe", b"a", 2], [b"unsubscribe", b"zz", 2])]
-    assert stand.do("UNSUBSCRIBE", "PUNSUBSCRIBE") == [told([b"unsubscribe", b"b", 1]), told([b"punsubscribe", b"a*", 0])]
-    assert stand.do("SUNSUBSCRIBE", "UNSUBSCRIBE") == [told([b"sunsubscribe", b"a", 0]), told([b"unsubscribe", None, 0])]
+    assert stand.do("UNSUBSCRIBE", "PUNSUBSCRIBE") == [
+        told([b"unsubscribe", b"b", 1]),
+        told([b"punsubscribe", b"a*", 0]),
+    ]
+    assert stand.do("SUNSUBSCRIBE", "UNSUBSCRIBE") == [
+        told([b"sunsubscribe", b"a", 0]),
+        told([b"unsubscribe", None, 0]),
+    ]
 
 
 def test_a_message_reaches_names_first_and_then_patterns(stand: Stand) -> None:
     """PUBLISH answers how many subscriptions of this node it met; a connection hears it once for each."""
     assert stand.do("PUBLISH news hi", "PUBLISH no 1", "PUBLISH other 2", connection=2) == [2, 1, 0]
-    assert heard(stand) == [[b"message", b"news", b"hi"], [b"pmessage", b"n*", b"news", b"hi"], [b"pmessage", b"n*", b"no", b"1"]]
+    assert heard(stand) == [
+        [b"message", b"news", b"hi"],
+        [b"pmessage", b"n*", b"news", b"hi"],
+        [b"pmessage", b"n*", b"no", b"1"],
+    ]
 
 
 def test_a_message_goes_to_every_connected_node_once(stand: Stand) -> None:
@@ -123,7 +135,11 @@ def test_messages_and_replies_keep_their_order_in_resp3() -> None:
     stand.ask("ECHO before", "SET a 1", "ECHO behind")
     stand.do("PUBLISH c 1", connection=2)
     stand.do("PUBLISH c 2", connection=2)
-    assert [reply.messages[0][2] if isinstance(reply, Pushes) else reply for reply in stand.answers()] == [b"before", b"1", b"2"]
+    assert [reply.messages[0][2] if isinstance(reply, Pushes) else reply for reply in stand.answers()] == [
+        b"before",
+        b"1",
+        b"2",
+    ]
     stand.commit()
     assert stand.answers()[-2:] == [OK, b"behind"]
 
@@ -172,13 +188,18 @@ def test_hello_waits_until_messages_have_left() -> None:
     stand.router.received("n2", Publish(b"c", b"1"), stand.now_ms)
     stand.ask("HELLO 2")
     stand.flush()
-    assert [(type(replies[0]).__name__, protocol) for _, replies, protocol, _ in stand.deliveries] == [("Pushes", 3), ("dict", 2)]
+    assert [(type(replies[0]).__name__, protocol) for _, replies, protocol, _ in stand.deliveries] == [
+        ("Pushes", 3),
+        ("dict", 2),
+    ]
 
 
 def test_subscriptions_are_bounded() -> None:
     """When they take as much as they may, another is refused and the rest stays; what ends makes room."""
     stand = Stand(max_subscription_bytes=4 * SUBSCRIPTION_BYTES + 8)
-    too_many = Failure("OVERLOADED", "the subscriptions of this connection would take more than they leave to all others")
+    too_many = Failure(
+        "OVERLOADED", "the subscriptions of this connection would take more than they leave to all others"
+    )
     assert isinstance(stand.do("SUBSCRIBE aa bb")[0], Pushes)
     assert stand.do("SUBSCRIBE c") == [too_many]
     stand.do("UNSUBSCRIBE aa")
@@ -194,9 +215,14 @@ def test_names_and_messages_are_bounded() -> None:
     stand = Stand(max_entry_bytes=100)
     [reply] = stand.do([b"PSUBSCRIBE", b"x" * (MAX_PATTERN_BYTES + 1)])
     assert isinstance(reply, Failure)
-    assert stand.do([b"PUBLISH", b"c", b"x" * 100]) == [Failure("ERR", "the message has 101 bytes; max_entry_bytes is 100")]
+    assert stand.do([b"PUBLISH", b"c", b"x" * 100]) == [
+        Failure("ERR", "the message has 101 bytes; max_entry_bytes is 100")
+    ]
     limit = Failure("ERR", f"the name of a channel has at most {MAX_KEY_BYTES} bytes, a pattern {MAX_PATTERN_BYTES}")
-    assert Stand().do([b"PUBLISH", b"c" * (MAX_KEY_BYTES + 1), b""], [b"PUBLISH", b"c" * MAX_KEY_BYTES, b""]) == [limit, 0]
+    assert Stand().do([b"PUBLISH", b"c" * (MAX_KEY_BYTES + 1), b""], [b"PUBLISH", b"c" * MAX_KEY_BYTES, b""]) == [
+        limit,
+        0,
+    ]
 
 
 def test_patterns_hold_nobody_up() -> None:
@@ -224,7 +250,10 @@ PUBSUB: list[tuple[str, Reply]] = [
     ("PUBSUB CHANNELS", [b"news"]),
     ("PUBSUB CHANNELS n?ws", [b"news"]),
     ("PUBSUB channels x*", []),
-    ("PUBSUB CHANNELS a b", Failure("ERR", "unknown subcommand or wrong number of arguments for 'CHANNELS'. Try PUBSUB HELP.")),
+    (
+        "PUBSUB CHANNELS a b",
+        Failure("ERR", "unknown subcommand or wrong number of arguments for 'CHANNELS'. Try PUBSUB HELP."),
+    ),
     ("PUBSUB NUMSUB", []),
     ("PUBSUB NUMSUB news x", [b"news", 1, b"x", 0]),
     ("PUBSUB NUMPAT", 1),

@@ -75,7 +75,9 @@ class Mesh:
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-@pytest.mark.parametrize(("subscribe", "publish"), [("SUBSCRIBE", "PUBLISH"), ("PSUBSCRIBE", "PUBLISH"), ("SSUBSCRIBE", "SPUBLISH")])
+@pytest.mark.parametrize(
+    ("subscribe", "publish"), [("SUBSCRIBE", "PUBLISH"), ("PSUBSCRIBE", "PUBLISH"), ("SSUBSCRIBE", "SPUBLISH")]
+)
 def test_a_message_lost_with_a_connection_closes_subscribers(subscribe, publish, protocol):
     """This holds for channels, patterns and shard channels, in both protocols."""
     mesh = Mesh(f"{subscribe} news", protocol)

@@ -72,7 +72,12 @@ EXCHANGES: dict[str, list[tuple[str, Reply]]] = {
         ("EXEC", ABORTED),
         ("GET a", None),
     ],
-    "arity": [("MULTI", OK), ("GET", err("wrong number of arguments for 'get' command")), ("EXEC", ABORTED), ("PING", PONG)],
+    "arity": [
+        ("MULTI", OK),
+        ("GET", err("wrong number of arguments for 'get' command")),
+        ("EXEC", ABORTED),
+        ("PING", PONG),
+    ],
     "exec with arguments": [
         ("MULTI", OK),
         ("SET a 1", QUEUED),
@@ -80,15 +85,28 @@ EXCHANGES: dict[str, list[tuple[str, Reply]]] = {
         ("EXEC", err("EXEC without MULTI")),
         ("GET a", None),
     ],
-    "discard with arguments": [("MULTI", OK), ("DISCARD x", err("wrong number of arguments for 'discard' command")), ("EXEC", ABORTED)],
-    "discard": [("MULTI", OK), ("SET a 1", QUEUED), ("DISCARD", OK), ("GET a", None), ("EXEC", err("EXEC without MULTI"))],
+    "discard with arguments": [
+        ("MULTI", OK),
+        ("DISCARD x", err("wrong number of arguments for 'discard' command")),
+        ("EXEC", ABORTED),
+    ],
+    "discard": [
+        ("MULTI", OK),
+        ("SET a 1", QUEUED),
+        ("DISCARD", OK),
+        ("GET a", None),
+        ("EXEC", err("EXEC without MULTI")),
+    ],
     "errors of arguments and of values": [
         ("MULTI", OK),
         ("SET a 1 EX x", QUEUED),
         ("SET a x", QUEUED),
         ("INCR a", QUEUED),
         ("GET a", QUEUED),
-        ("EXEC", [err("value is not an integer or out of range"), OK, err("value is not an integer or out of range"), b"x"]),
+        (
+            "EXEC",
+            [err("value is not an integer or out of range"), OK, err("value is not an integer or out of range"), b"x"],
+        ),
     ],
     "what concerns the connection": [
         ("MULTI", OK),
@@ -101,7 +119,12 @@ EXCHANGES: dict[str, list[tuple[str, Reply]]] = {
         ("INCR a", QUEUED),
         ("EXEC", [PONG, OK, 1, b"me", err("DB index is out of range"), b"x", 2]),
     ],
-    "nothing but what concerns the connection": [("MULTI", OK), ("PING", QUEUED), ("ECHO x", QUEUED), ("EXEC", [PONG, b"x"])],
+    "nothing but what concerns the connection": [
+        ("MULTI", OK),
+        ("PING", QUEUED),
+        ("ECHO x", QUEUED),
+        ("EXEC", [PONG, b"x"]),
+    ],
     "what would change how replies are read": [("MULTI", OK), ("HELLO 3", NOT_INSIDE), ("EXEC", ABORTED)],
     "what puts others between the replies": [("MULTI", OK), ("MONITOR", NOT_INSIDE), ("EXEC", ABORTED)],
     "a change of leader": [("MULTI", OK), ("RAFTKV.TRANSFER", NOT_INSIDE), ("EXEC", ABORTED)],
@@ -251,7 +274,13 @@ def test_a_node_that_serves_nothing_takes_no_transaction() -> None:
     down = "CLUSTERDOWN"
     assert codes(ask(stand, "SET b 1", "EXEC", "MULTI", "EXEC", "WATCH a")) == [down, "EXECABORT", OK, down, down]
     stand.replica.ready_to_serve = True
-    assert ask(stand, "EXEC", "GET a", "MULTI", "GET b", "EXEC") == [err("EXEC without MULTI"), None, OK, QUEUED, UNWATCHED]
+    assert ask(stand, "EXEC", "GET a", "MULTI", "GET b", "EXEC") == [
+        err("EXEC without MULTI"),
+        None,
+        OK,
+        QUEUED,
+        UNWATCHED,
+    ]
 
 
 def test_a_transaction_is_as_large_as_an_entry_at_most() -> None:
@@ -260,7 +289,10 @@ def test_a_transaction_is_as_large_as_an_entry_at_most() -> None:
     refusal = err("the transaction has more than 1000 bytes, which is max_entry_bytes; nothing of it is done")
     value = "x" * 400
     assert ask(stand, "MULTI", f"SET a {value}", f"SET b {value}", f"SET c {value}") == [OK, QUEUED, QUEUED, refusal]
-    assert (stand.router._order.transactions.account.commands, stand.router._order.transactions.account.held_bytes) == (0, 0)
+    assert (stand.router._order.transactions.account.commands, stand.router._order.transactions.account.held_bytes) == (
+        0,
+        0,
+    )
     assert ask(stand, "SET d 1", "EXEC", "EXISTS a b d") == [QUEUED, ABORTED, 0]
     assert ask(stand, "MULTI", "SET a " + "x" * 994, "EXEC", "GET a") == [OK, QUEUED, [OK], b"x" * 994]
     many = ["MULTI", *["INCR n"] * 48]
@@ -278,7 +310,9 @@ def test_a_transaction_takes_a_bounded_time(line: str, most: int) -> None:
     """One command more is refused with what would do, and nothing of the transaction is done. What a command takes goes by its kind and by
     how many arguments it has."""
     stand = leading(transaction_sets=16)
-    refusal = err("the transaction takes longer than 16 SETs or 8 other commands, which is the most; nothing of it is done")
+    refusal = err(
+        "the transaction takes longer than 16 SETs or 8 other commands, which is the most; nothing of it is done"
+    )
     assert len(ask(stand, "MULTI", *[line] * most, "EXEC")) == most + 2
     assert isinstance(stand.answers()[-1], list)
     assert ask(stand, "MULTI", *[line] * (most + 1), "EXEC")[-2:] == [refusal, ABORTED]
@@ -287,7 +321,9 @@ def test_a_transaction_takes_a_bounded_time(line: str, most: int) -> None:
 def test_a_transaction_has_few_commands_about_the_node() -> None:
     """They are all executed at once, when it is."""
     stand = leading()
-    refusal = err("the transaction has more than 20 commands like PING and INFO, which is the most; nothing of it is done")
+    refusal = err(
+        "the transaction has more than 20 commands like PING and INFO, which is the most; nothing of it is done"
+    )
     assert ask(stand, "MULTI", *["PING"] * 20, "INCR n", "EXEC")[-1] == [PONG] * 20 + [1]
     assert ask(stand, "MULTI", *["PING"] * 21, "INCR n", "EXEC", "GET n")[-4:] == [refusal, QUEUED, ABORTED, b"1"]
 
@@ -307,7 +343,10 @@ def test_what_is_queued_and_watched_counts_among_what_is_held() -> None:
     stand.router.open(2, "")
     for line in ("WATCH a", "MULTI", "SET b " + "x" * 500, "INCR n"):
         ask(stand, line)
-    assert (account.commands, account.held_bytes) == (2, (1 + 160) + (504 + 3 * ARGUMENT_BYTES) + (5 + 2 * ARGUMENT_BYTES))
+    assert (account.commands, account.held_bytes) == (
+        2,
+        (1 + 160) + (504 + 3 * ARGUMENT_BYTES) + (5 + 2 * ARGUMENT_BYTES),
+    )
     assert codes(ask(stand, "MULTI", "SET c " + "x" * 600, "EXEC", connection=2)) == [OK, OVERLOADED, "EXECABORT"]
     assert codes(ask(stand, "WATCH " + "k" * 600, connection=2)) == [OVERLOADED]
     stand.do("EXEC")
@@ -407,7 +446,9 @@ def test_a_transaction_survives_the_loss_of_the_lead() -> None:
     assert stand.answers() == [OK, QUEUED, [1]]
 
 
-def test_what_concerns_the_connection_is_not_executed_while_an_entry_is_applied(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_what_concerns_the_connection_is_not_executed_while_an_entry_is_applied(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """It is executed when the replies leave, so that a failure in it cannot reach the machine."""
     stand = leading()
     stand.do("MULTI", "PING", "INCR a", "EXEC")

@@ -59,7 +59,12 @@ def request(rng: random.Random) -> list[bytes]:
         case 7 | 8:
             made = [b"watch", *rng.choices(KEYS, k=rng.randint(1, 2))]
         case 9 | 10:
-            made = [b"set", key, rng.choice([b"1", b"x"]), *rng.choice([[], [], [b"nx"], [b"get"], [b"ex", b"0"], [b"ex"], [b"junk"]])]
+            made = [
+                b"set",
+                key,
+                rng.choice([b"1", b"x"]),
+                *rng.choice([[], [], [b"nx"], [b"get"], [b"ex", b"0"], [b"ex"], [b"junk"]]),
+            ]
         case 11 | 12:
             made = [b"incr", key]
         case 13:
@@ -70,12 +75,18 @@ def request(rng: random.Random) -> list[bytes]:
             # FLUSHALL of more than nothing counts as a change of keys that were not there, which it does not in Redis.
             made = rng.choice([[b"flushall", key], [b"exists", key], [b"exists"], [b"ttl", key], [b"ttl"]])
         case 17:
-            made = rng.choice([[b"ping"], [b"ping", b"x"], [b"ping", b"x", b"y"], [b"echo", b"x"], [b"echo"], [b"select", b"0"]])
+            made = rng.choice(
+                [[b"ping"], [b"ping", b"x"], [b"ping", b"x", b"y"], [b"echo", b"x"], [b"echo"], [b"select", b"0"]]
+            )
         case 18:
             # With a wrong number of arguments Redis refuses subcommands at once, and we do when they are executed.
-            return rng.choice([[b"client", b"getname"], [b"client", b"setname", b"x%d" % rng.randrange(3)], [b"select", b"x"]])
+            return rng.choice(
+                [[b"client", b"getname"], [b"client", b"setname", b"x%d" % rng.randrange(3)], [b"select", b"x"]]
+            )
         case _:
-            made = rng.choice([[b"nonsense", b"1"], [b"get"], [b"set", b"a"], [b"pexpire", key, b"-1"], [b"expire", key, b"1000"]])
+            made = rng.choice(
+                [[b"nonsense", b"1"], [b"get"], [b"set", b"a"], [b"pexpire", key, b"-1"], [b"expire", key, b"1000"]]
+            )
     if rng.random() < 0.03:
         made = [*made, b"extra"]
     return made
@@ -124,7 +135,12 @@ def test_what_counts_as_a_change_is_what_redis_counts(server: RedisServer, write
     with server.connection() as first, server.connection() as second:
         connections: dict[int, RawConnection] = {1: first, 2: second}
         watching = [b"watch", b"s", b"n", b"l", b"h", b"m", b"z", b"x", b"no"]
-        steps = [(1, [line.split() for line in made.split(b"|")]), (2, [watching]), (1, [write]), (2, [[b"multi"], [b"ping"], [b"exec"]])]
+        steps = [
+            (1, [line.split() for line in made.split(b"|")]),
+            (2, [watching]),
+            (1, [write]),
+            (2, [[b"multi"], [b"ping"], [b"exec"]]),
+        ]
         for number, requests in steps:
             assert ours.ask(number, *requests) == connections[number].ask(*requests), requests
 

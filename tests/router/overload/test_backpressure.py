@@ -130,7 +130,10 @@ def test_a_node_that_stops_does_not_wait_for_who_does_not_read() -> None:
 
 
 ACTIONS = st.lists(
-    st.tuples(st.integers(1, 2), st.sampled_from(["ask", "ask", "full", "drained", "events", "second"]), st.integers(0, 5)), max_size=30
+    st.tuples(
+        st.integers(1, 2), st.sampled_from(["ask", "ask", "full", "drained", "events", "second"]), st.integers(0, 5)
+    ),
+    max_size=30,
 )
 
 

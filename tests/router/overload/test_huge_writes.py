@@ -60,7 +60,12 @@ def test_each_who_waited_has_as_much_time_as_the_huge_write_took(others: int, ti
 
 @pytest.mark.parametrize(
     "asked",
-    [[["GET a", "GET b"]], [["MULTI", "SET a 1", "EXEC"]], [[f"SET a {'x' * 9_000}"]], [["READONLY"], ["GET a"], ["GET a"], ["GET a"]]],
+    [
+        [["GET a", "GET b"]],
+        [["MULTI", "SET a 1", "EXEC"]],
+        [[f"SET a {'x' * 9_000}"]],
+        [["READONLY"], ["GET a"], ["GET a"], ["GET a"]],
+    ],
     ids=["pipeline", "transaction", "bulk", "one after the other"],
 )
 def test_a_client_counts_once_whatever_he_asks_for(asked: list[list[str]]) -> None:

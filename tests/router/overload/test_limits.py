@@ -129,7 +129,14 @@ def test_who_wants_no_replies_gets_none_of_refusals_either() -> None:
     for quiet, answers in {
         ("CLIENT REPLY SKIP", "INCR a", "INCR a"): [1, MUTED, MUTED, OVERLOADED],
         ("CLIENT REPLY OFF", "INCR a", "INCR a"): [1, MUTED, MUTED, MUTED],
-        ("INCR a", "client reply off", "INCR a", "client reply ON", "PING"): [1, OVERLOADED, MUTED, MUTED, OK, OVERLOADED],
+        ("INCR a", "client reply off", "INCR a", "client reply ON", "PING"): [
+            1,
+            OVERLOADED,
+            MUTED,
+            MUTED,
+            OK,
+            OVERLOADED,
+        ],
     }.items():
         stand = Stand(max_commands=1)
         stand.lead()

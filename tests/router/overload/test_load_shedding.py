@@ -42,7 +42,9 @@ class Crowd:
             for _ in range(arrivals):
                 self.come()
             for number in [number for number in self._waiting if self.stand.answers(number)]:
-                self.told.append((number, self.stand.answers(number)[-1], self.stand.now_ms - self._waiting.pop(number)))
+                self.told.append(
+                    (number, self.stand.answers(number)[-1], self.stand.now_ms - self._waiting.pop(number))
+                )
             self.stand.pass_time(STEP_MS)
             if commits:
                 self.stand.commit()
@@ -114,8 +116,22 @@ def test_a_write_that_would_be_refused_need_not_be_parsed(settings: dict[str, in
     stand = crowd.stand
     while not stand.answers(crowd.come()):
         pass
-    asked = [(b"SET", len(LONG)), (b"mset", len(LONG)), (b"SET", 100), (b"MGET", len(LONG)), (b"PUBLISH", len(LONG)), (b"X", len(LONG))]
-    assert [stand.router.refuses(1, name, size, stand.now_ms) for name, size in asked] == [True, True, False, False, False, False]
+    asked = [
+        (b"SET", len(LONG)),
+        (b"mset", len(LONG)),
+        (b"SET", 100),
+        (b"MGET", len(LONG)),
+        (b"PUBLISH", len(LONG)),
+        (b"X", len(LONG)),
+    ]
+    assert [stand.router.refuses(1, name, size, stand.now_ms) for name, size in asked] == [
+        True,
+        True,
+        False,
+        False,
+        False,
+        False,
+    ]
     crowd.go_on(1_000, 0)
     assert not stand.router.refuses(1, b"SET", len(LONG), stand.now_ms)
 

@@ -121,7 +121,13 @@ def test_what_waits_behind_a_wait_leaves_room_for_others(wait: str) -> None:
     for number in range(1, 9):
         stand.do(wait, connection=number)
         stand.commit()
-        stand.do(f"SET a{number} " + ("little" if number == 1 else "x" * 1_200_000), "MULTI", "SET b 1", "EXEC", connection=number)
+        stand.do(
+            f"SET a{number} " + ("little" if number == 1 else "x" * 1_200_000),
+            "MULTI",
+            "SET b 1",
+            "EXEC",
+            connection=number,
+        )
     assert stand.do("SET b " + "x" * 3_000_000, connection=9) == []
     stand.commit()
     assert stand.answers(9) == [OK]

@@ -69,7 +69,9 @@ def test_other_writes_are_not_limited():
     assert not stand.router.must_deliver(1)
 
 
-@pytest.mark.parametrize(("line", "expected"), [("SET k v get", True), ("SET k get", False), ("RAFTKV.ONCE", False), ("GetDel k", True)])
+@pytest.mark.parametrize(
+    ("line", "expected"), [("SET k v get", True), ("SET k get", False), ("RAFTKV.ONCE", False), ("GetDel k", True)]
+)
 def test_value_returning_writes_are_recognized(line, expected):
     """The name and the options decide, in any letter case; keys and values do not."""
     assert returns_values(line.encode().split()) is expected

@@ -207,7 +207,10 @@ def test_what_a_node_takes_of_a_client_is_taken_by_the_leader(arguments: list[by
     """However many arguments a command has that is just as large as an entry may be: encoded it is larger, and refused for that it would
     be sent for ever, with all writes of its node behind it."""
     limit = 4_000
-    follower, leader = Stand(max_entry_bytes=limit, max_arguments=4_000), Stand(max_entry_bytes=limit, max_arguments=4_000)
+    follower, leader = (
+        Stand(max_entry_bytes=limit, max_arguments=4_000),
+        Stand(max_entry_bytes=limit, max_arguments=4_000),
+    )
     follower.follow()
     leader.lead()
     assert sum(map(len, arguments)) <= limit
@@ -338,7 +341,10 @@ def test_what_is_nested_too_deeply_does_not_enter_the_log() -> None:
     stand.flush()
     stand.commit()
     refused = [(value.first, value.reason) for _, value in stand.take_sent() if isinstance(value, WritesRefused)]
-    assert refused == [(1, "the commands are nested in more than 16 levels, or one of them is unknown to this leader"), (2, "gap")]
+    assert refused == [
+        (1, "the commands are nested in more than 16 levels, or one of them is unknown to this leader"),
+        (2, "gap"),
+    ]
     assert stand.batches() == []
     stand.receive("n2", ForwardWrites(sound))
     stand.flush()

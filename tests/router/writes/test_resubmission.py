@@ -49,7 +49,9 @@ def test_sessions_transactions_and_blocking_pops_are_deferred_whole():
     """A deferred command of a client session does not use up its number there."""
     stand = small_entries(load=1)
     stand.lead()
-    stand.do(f"RAFTKV.SESSION {SESSION}", *[f"RAFTKV.ONCE {SESSION} {n + 1} 0 {push}" for n, push in enumerate(pushes(5))])
+    stand.do(
+        f"RAFTKV.SESSION {SESSION}", *[f"RAFTKV.ONCE {SESSION} {n + 1} 0 {push}" for n, push in enumerate(pushes(5))]
+    )
     stand.ask(*pushes(2, "m"), "MULTI", "INCR a", "INCR a", "EXEC", connection=2)
     stand.ask("BLPOP l 0")
     stand.flush()

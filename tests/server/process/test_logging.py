@@ -34,12 +34,16 @@ def broken(monkeypatch: pytest.MonkeyPatch) -> Iterator[Broken]:
     file = Broken()
     monkeypatch.setattr(sys, "stderr", file)
     anywhere = Address("127.0.0.1", 1)
-    configure_logging(NodeSettings(name="n1", data_dir=Path("data"), client=anywhere, peer=anywhere, private=True, log_format="json"))
+    configure_logging(
+        NodeSettings(name="n1", data_dir=Path("data"), client=anywhere, peer=anywhere, private=True, log_format="json")
+    )
     yield file
     structlog.reset_defaults()
 
 
-@pytest.mark.parametrize("error", [BrokenPipeError(errno.EPIPE, "Broken pipe"), OSError(errno.ENOSPC, "No space left on device")])
+@pytest.mark.parametrize(
+    "error", [BrokenPipeError(errno.EPIPE, "Broken pipe"), OSError(errno.ENOSPC, "No space left on device")]
+)
 def test_a_log_that_cannot_be_written_stops_nobody(broken: Broken, error: OSError) -> None:
     """Lines that nobody reads, or for which the disk has no space, are lost; the ones after them are written when that is possible."""
     events = structlog.get_logger("raftkv").bind(node="n1")
@@ -59,7 +63,11 @@ def test_a_log_that_nobody_reads_for_a_while_holds_up_nobody(monkeypatch: pytest
     with open(reading, encoding="utf-8") as reader, open(writing, "w", encoding="utf-8") as writer:
         monkeypatch.setattr(sys, "stderr", writer)
         anywhere = Address("127.0.0.1", 1)
-        configure_logging(NodeSettings(name="n1", data_dir=Path("data"), client=anywhere, peer=anywhere, private=True, log_format="json"))
+        configure_logging(
+            NodeSettings(
+                name="n1", data_dir=Path("data"), client=anywhere, peer=anywhere, private=True, log_format="json"
+            )
+        )
         events = structlog.get_logger("raftkv")
         for number in range(2_000):
             events.info("much", number=number, text="x" * (100 if number < 100 else 9_000))

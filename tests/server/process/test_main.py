@@ -41,7 +41,13 @@ def test_a_disk_that_hangs_does_not_keep_the_process(tmp_path: Path) -> None:
     program = _HANGS.format(host=HOST, client=ports.client[0], peer=ports.peer[0])
     command = [sys.executable, "-c", program]
     ended = subprocess.run(
-        command, cwd=tmp_path, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False
+        command,
+        cwd=tmp_path,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=DEADLINE_SECONDS,
+        check=False,
     )
     assert ended.returncode == 0
     assert "disk_hangs" in ended.stderr

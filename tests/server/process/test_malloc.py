@@ -26,11 +26,15 @@ ctypes.CDLL(None).malloc_stats()
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc has arenas")
-@pytest.mark.parametrize(("told", "arenas"), [({}, 1), ({"MALLOC_ARENA_MAX": "3"}, 3), ({"GLIBC_TUNABLES": "glibc.malloc.arena_max=3"}, 3)])
+@pytest.mark.parametrize(
+    ("told", "arenas"), [({}, 1), ({"MALLOC_ARENA_MAX": "3"}, 3), ({"GLIBC_TUNABLES": "glibc.malloc.arena_max=3"}, 3)]
+)
 def test_threads_share_one_arena_unless_an_operator_says_otherwise(told: dict[str, str], arenas: int) -> None:
     """With one each, a follower of somebody who wrote 8 MiB at a time took 460 MB instead of 200."""
     pytest.importorskip("ctypes")
-    inherited = {name: value for name, value in os.environ.items() if name not in ("MALLOC_ARENA_MAX", "GLIBC_TUNABLES")}
+    inherited = {
+        name: value for name, value in os.environ.items() if name not in ("MALLOC_ARENA_MAX", "GLIBC_TUNABLES")
+    }
     command = [sys.executable, "-c", THREADS_THAT_ALLOCATE]
     done = subprocess.run(command, env=inherited | told, capture_output=True, text=True, timeout=60, check=True)
     assert len(re.findall(r"^Arena \d+:", done.stderr, re.MULTILINE)) == arenas

@@ -90,7 +90,13 @@ def test_what_is_computed_from_a_wrong_state_is_wrong() -> None:
     astray.computed("n2", b"0", b"wrong 1", True)
     astray.computed("n2", b"wrong 1", b"wrong 2", False)
     astray.computed("n1", b"1", b"2", False)
-    assert [astray.holds(digest) for digest in (b"0", b"1", b"2", b"wrong 1", b"wrong 2")] == [False, False, False, True, True]
+    assert [astray.holds(digest) for digest in (b"0", b"1", b"2", b"wrong 1", b"wrong 2")] == [
+        False,
+        False,
+        False,
+        True,
+        True,
+    ]
 
 
 def test_only_who_has_miscalculated_may_be_fenced_or_be_wrong() -> None:

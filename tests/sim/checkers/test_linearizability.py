@@ -95,7 +95,9 @@ def text_history(text: str) -> list[Call]:
         else:
             began, operation = open_calls.pop(process)
             calls.append(Call(began, time, operation, value if name == "get" else None, process))
-    return calls + [Call(began, None, operation, UNKNOWN, process) for process, (began, operation) in open_calls.items()]
+    return calls + [
+        Call(began, None, operation, UNKNOWN, process) for process, (began, operation) in open_calls.items()
+    ]
 
 
 class TextOfKey(Text):
@@ -113,7 +115,9 @@ def test_labelled_histories_are_judged_as_labelled(name: str, linearizable: bool
     """102 histories of an etcd test and 6 of a key-value store, judged by people before."""
     text = (VECTORS / name).read_text()
     if name.startswith("kv/"):
-        verdict = overall(check_by_key(text_history(text), TextOfKey(), lambda operation: operation[1], max_visited=400_000).values())
+        verdict = overall(
+            check_by_key(text_history(text), TextOfKey(), lambda operation: operation[1], max_visited=400_000).values()
+        )
     else:
         verdict = check(etcd_history(text), Register()).verdict
     assert verdict is (Verdict.LINEARIZABLE if linearizable else Verdict.NOT_LINEARIZABLE)
@@ -129,7 +133,11 @@ def explanations(history: Sequence[Call]) -> Iterator[tuple[Call, ...]]:
     for count in range(len(perhaps) + 1):
         for chosen in itertools.combinations(perhaps, count):
             for order in itertools.permutations([*surely, *chosen]):
-                if any(later.end is not None and later.end < call.begin for at, call in enumerate(order) for later in order[at:]):
+                if any(
+                    later.end is not None and later.end < call.begin
+                    for at, call in enumerate(order)
+                    for later in order[at:]
+                ):
                     continue
                 state = StringKey.initial
                 for call in order:
@@ -151,7 +159,12 @@ def histories(draw: st.DrawFn) -> list[Call]:
         begin = draw(st.integers(0, 12))
         end = draw(st.none() | st.integers(begin, 14)) if draw(st.booleans()) else begin + draw(st.integers(0, 4))
         operation = draw(st.sampled_from(OPERATIONS))
-        answers: dict[str, list[object]] = {"GET": [None, b"1", b"2", b"5", b"6"], "SET": [True], "INCR": [1, 2, 6], "DEL": [0, 1]}
+        answers: dict[str, list[object]] = {
+            "GET": [None, b"1", b"2", b"5", b"6"],
+            "SET": [True],
+            "INCR": [1, 2, 6],
+            "DEL": [0, 1],
+        }
         result = UNKNOWN if end is None else draw(st.sampled_from(answers[operation[0]]))
         calls.append(Call(begin, end, operation, result, f"c{number}"))
     return calls
@@ -176,7 +189,10 @@ def test_small_histories_are_judged_as_by_trying_every_order(history: list[Call]
 
 def test_a_stale_read_is_found() -> None:
     """A read that began after a write had ended must see it."""
-    finding = check([Call(0, 1, ("SET", "k", "1"), True), Call(2, 3, ("SET", "k", "2"), True), Call(4, 5, ("GET", "k"), b"1")], StringKey())
+    finding = check(
+        [Call(0, 1, ("SET", "k", "1"), True), Call(2, 3, ("SET", "k", "2"), True), Call(4, 5, ("GET", "k"), b"1")],
+        StringKey(),
+    )
     assert finding.verdict is Verdict.NOT_LINEARIZABLE
     assert [call.operation for call in finding.stuck] == [("GET", "k")]
     assert "GET" in str(finding)
@@ -228,7 +244,9 @@ def test_keys_are_judged_on_their_own() -> None:
 
 def test_a_search_without_an_end_is_undecided() -> None:
     """Beyond the bound nothing is claimed."""
-    history = [Call(0, 100, ("SET", "k", str(number)), True) for number in range(12)] + [Call(101, 102, ("GET", "k"), b"x")]
+    history = [Call(0, 100, ("SET", "k", str(number)), True) for number in range(12)] + [
+        Call(101, 102, ("GET", "k"), b"x")
+    ]
     finding = check(history, StringKey(), max_visited=50)
     assert finding.verdict is Verdict.UNDECIDED
     assert overall([finding, check(history[:1], StringKey())]) is Verdict.UNDECIDED

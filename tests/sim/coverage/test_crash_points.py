@@ -48,7 +48,9 @@ def test_every_operation_of_storms_is_in_the_table() -> None:
     seen: set[str] = set()
     for seed in (3, 4, 5):
         rng = random.Random(seed)
-        swarm = aim(draw_swarm(seed, rng), next(point for point in POINTS.values() if point.needs is Needs.SNAPSHOT), rng)
+        swarm = aim(
+            draw_swarm(seed, rng), next(point for point in POINTS.values() if point.needs is Needs.SNAPSHOT), rng
+        )
         cluster = Cluster(seed, Run(swarm=swarm))
         for node in cluster.nodes:
             asked = node.ask_crash

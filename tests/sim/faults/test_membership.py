@@ -46,7 +46,9 @@ def test_the_members_change_and_the_cluster_recovers() -> None:
 
 def test_a_storm_may_not_take_what_a_configuration_needs() -> None:
     """Of three voters one may lose its data, and then no other; one that joins without data of its own takes nothing away."""
-    cluster = Cluster(1, Run(swarm=replace(CHANGES, storm_ms=1, rates=replace(CHANGES.rates, **dict.fromkeys(KINDS, 0)))))
+    cluster = Cluster(
+        1, Run(swarm=replace(CHANGES, storm_ms=1, rates=replace(CHANGES.rates, **dict.fromkeys(KINDS, 0))))
+    )
     assert isinstance(simulate(cluster), Outcome)
     members = cluster.faults.members
     assert members is not None

@@ -83,7 +83,11 @@ FAULTS: dict[str, tuple[str, Bounds, str]] = {
     "entries_of_a_leader_carry_an_older_term": ("leader", SMALL, "log matching"),
     "entries_of_earlier_terms_are_counted": ("figure 8", CALM, "leader completeness"),
     "an_append_cuts_what_follows_it": ("leader", CALM, "leader completeness"),
-    "a_rejection_moves_the_commit_index": ("old leader", Bounds(timeouts=1, heartbeats=0, slow_writes=0), "state machine safety"),
+    "a_rejection_moves_the_commit_index": (
+        "old leader",
+        Bounds(timeouts=1, heartbeats=0, slow_writes=0),
+        "state machine safety",
+    ),
     "the_commit_index_goes_back": ("start", CALM, "no error"),
     "an_old_write_completes_a_new_entry": ("old leader", SMALL, "no error"),
     "an_old_rejection_counts": ("leader", SMALL, "no error"),
@@ -123,7 +127,10 @@ def test_a_core_survives_being_taken_apart() -> None:
     """Along random walks a node that is made anew from its value before each event does what one does that lives all the time."""
     for seed in range(30):
         rng = random.Random(seed)
-        alive = [CoreNode(thaw(first_state(name, CONFIGURATION).core), first_state(name, CONFIGURATION).disk, ()) for name in NODES]
+        alive = [
+            CoreNode(thaw(first_state(name, CONFIGURATION).core), first_state(name, CONFIGURATION).disk, ())
+            for name in NODES
+        ]
         states = [first_state(name, CONFIGURATION) for name in NODES]
         sent: list[Message] = []
         for _ in range(60):
@@ -135,7 +142,13 @@ def test_a_core_survives_being_taken_apart() -> None:
             elif states[at].pending:
                 event = Event.PERSIST
             else:
-                event = Event.PROPOSE if facts_of(alive[at]).role == "leader" else Event.TIMEOUT if rng.random() < 0.2 else Event.CRASH
+                event = (
+                    Event.PROPOSE
+                    if facts_of(alive[at]).role == "leader"
+                    else Event.TIMEOUT
+                    if rng.random() < 0.2
+                    else Event.CRASH
+                )
             expected = _lived(alive[at], event)
             made = step(states[at], event)
             assert made.facts == expected.facts

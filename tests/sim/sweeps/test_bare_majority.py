@@ -42,7 +42,9 @@ class Scenario(Trial):
         if node.disk.exists("state"):
             node.disk.remove_tree("state")
             node.disk.sync_directory("")
-        path, group = next((path, group) for path, group, _ in groups_of_log(node.disk) if group.head.last.index == CORRUPT_INDEX)
+        path, group = next(
+            (path, group) for path, group, _ in groups_of_log(node.disk) if group.head.last.index == CORRUPT_INDEX
+        )
         node.disk.flip(path, group.records[0].offset + RECORD_BYTES, 1)
         node.doubtful = True
 

@@ -93,7 +93,14 @@ def test_logs_that_rot_in_a_storm_are_repaired(compacting: bool) -> None:
 
 
 ALL_ROT = Rates(
-    rot_log=400, rot_hard_state=400, rot_identity=400, rot_manifest=900, rot_state=500, rot_snapshot=900, lose_state=500, compact=300
+    rot_log=400,
+    rot_hard_state=400,
+    rot_identity=400,
+    rot_manifest=900,
+    rot_state=500,
+    rot_snapshot=900,
+    lose_state=500,
+    compact=300,
 )
 
 

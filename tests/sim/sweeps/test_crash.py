@@ -37,7 +37,12 @@ def test_the_report_adds_up() -> None:
     """Runs are counted by workload and by kind of operation and file, and both come to the same."""
     outcome = swept("first start", every=9)
     (report,) = outcome.workloads
-    assert report.crash_runs + report.error_runs == report.recovered == outcome.runs == sum(row.runs for row in outcome.rows)
+    assert (
+        report.crash_runs + report.error_runs
+        == report.recovered
+        == outcome.runs
+        == sum(row.runs for row in outcome.rows)
+    )
     assert sum(row.operations for row in outcome.rows) == report.operations
     assert {"identity", "hard state", "manifest", "segment", "current", "state"} <= {row.file for row in outcome.rows}
 
@@ -139,7 +144,11 @@ FAULTS: dict[str, tuple[Callable[[pytest.MonkeyPatch], None], str, str]] = {
     "a hard state without a sync": (_hard_state_without_a_sync, "elections", ""),
     "segments removed before the manifest": (_manifest_trimmed_last, "compaction", "unlink wal"),
     "the log cut before the state is flushed": (_cut_before_the_flush, "compaction", "wal/000000000004"),
-    "names trusted before they are durable": (_names_are_trusted_at_the_start, "snapshot received", "sync_directory state"),
+    "names trusted before they are durable": (
+        _names_are_trusted_at_the_start,
+        "snapshot received",
+        "sync_directory state",
+    ),
     "a tail trusted in place": (_a_tail_is_trusted_in_place, "plain writes", "sync wal"),
 }
 """For each fault the workload that finds it, and the operations to look at, so that it does not take long."""

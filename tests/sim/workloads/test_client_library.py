@@ -19,7 +19,9 @@ from tests.sim.scenarios import LIBRARIES, first_violation
 
 SEEDS = 30
 
-CROWDED = replace(LIBRARIES, rates=Rates(kill=300, partition=500, reset=200), load=replace(LIBRARIES.load, libraries=8, clients=0))
+CROWDED = replace(
+    LIBRARIES, rates=Rates(kill=300, partition=500, reset=200), load=replace(LIBRARIES.load, libraries=8, clients=0)
+)
 """Many libraries and little else, among more kills: what a fault takes comes about in few of these storms."""
 
 
@@ -99,15 +101,21 @@ def forget_what_may_still_happen(patch: pytest.MonkeyPatch) -> None:
     """A number whose command may still happen is given to another."""
 
     def faulty(self: Call) -> None:
-        numbers = [item.number for item in self._items if item.number is not None and isinstance(item.outcome, RaftkvError)]
+        numbers = [
+            item.number for item in self._items if item.number is not None and isinstance(item.outcome, RaftkvError)
+        ]
         if numbers and self._session is not None:
             self._session.give_back(min(numbers))
 
     patch.setattr(Call, "settle", faulty)
 
 
-@pytest.mark.parametrize("plant", [retry_under_a_new_number, forget_what_may_still_happen], ids=lambda plant: plant.__name__)
-def test_the_storms_catch_a_broken_library(monkeypatch: pytest.MonkeyPatch, plant: Callable[[pytest.MonkeyPatch], None]) -> None:
+@pytest.mark.parametrize(
+    "plant", [retry_under_a_new_number, forget_what_may_still_happen], ids=lambda plant: plant.__name__
+)
+def test_the_storms_catch_a_broken_library(
+    monkeypatch: pytest.MonkeyPatch, plant: Callable[[pytest.MonkeyPatch], None]
+) -> None:
     """A library with this fault tells something that is not so."""
     plant(monkeypatch)
     violation = first_violation(CROWDED, SEEDS)

@@ -27,7 +27,9 @@ def main() -> None:
     number = int(store.get(NUMBER) or b"0")
     while True:
         number += 1
-        store.write({NUMBER: b"%d" % number, row(number, 0): b"x" * 500, row(number, 1): b"y" * 500, row(number - 5, 1): None})
+        store.write(
+            {NUMBER: b"%d" % number, row(number, 0): b"x" * 500, row(number, 1): b"y" * 500, row(number - 5, 1): None}
+        )
         os.write(1, b"w %d\n" % number)
         if number % FLUSH_EVERY == 0:
             store.flush()

@@ -67,10 +67,14 @@ def leader(index: int = 10) -> StateCheckpoint:
     return state.checkpoint()
 
 
-def transfer(checkpoint: StateCheckpoint, staging: Staging, most: int | None = None, order: random.Random | None = None) -> int:
+def transfer(
+    checkpoint: StateCheckpoint, staging: Staging, most: int | None = None, order: random.Random | None = None
+) -> int:
     """Copy what is missing, at most `most` chunks; how many were copied."""
     chunks = [
-        (file, at, min(CHUNK, offset + size - at)) for file, offset, size in staging.missing() for at in range(offset, offset + size, CHUNK)
+        (file, at, min(CHUNK, offset + size - at))
+        for file, offset, size in staging.missing()
+        for at in range(offset, offset + size, CHUNK)
     ]
     if order is not None:
         order.shuffle(chunks)
@@ -233,6 +237,8 @@ def test_a_kill_at_any_step_of_an_installation_and_a_loss_of_power_later_leave_a
             assert state.store.count(b"", b"\xff") == 11, (operation, chance)
         if finished:
             break
+
+
 def test_a_switch_that_only_the_running_system_knows_is_made_durable_before_it_is_trusted() -> None:
     """A process that was killed in a switch may leave a CURRENT that a power loss would take back. The next start makes it durable, so
     that what is acknowledged on top of it does not fall with it. Found by the crash sweep."""
@@ -372,11 +378,15 @@ def test_files_in_common_are_not_fetched_again() -> None:
     """When a newer checkpoint is offered, whole files that the older one shared with it are taken over, verified like any other."""
     shared, changed, new = b"s" * 900, b"c" * 500, b"n" * 300
     state = model(sim())
-    old = state.stage("old", SnapshotMeta(5, 1), (info("a.sst", shared), info("MANIFEST", b"m" * 500), info("b.sst", b"b" * 300)))
+    old = state.stage(
+        "old", SnapshotMeta(5, 1), (info("a.sst", shared), info("MANIFEST", b"m" * 500), info("b.sst", b"b" * 300))
+    )
     old.write(0, 0, shared)
     old.write(1, 0, b"m" * 500)
     old.write(2, 0, b"b" * 100)
-    newer = state.stage("newer", SnapshotMeta(6, 1), (info("MANIFEST", changed), info("c.sst", new), info("a.sst", shared)))
+    newer = state.stage(
+        "newer", SnapshotMeta(6, 1), (info("MANIFEST", changed), info("c.sst", new), info("a.sst", shared))
+    )
     assert newer.missing() == [(0, 0, 500), (1, 0, 300)]
     newer.write(0, 0, changed)
     newer.write(1, 0, new)
@@ -415,7 +425,9 @@ def test_a_chunk_that_differs_is_found_and_fetched_again() -> None:
     assert meta_of(state.install(again)).index == 10
 
 
-@pytest.mark.parametrize(("file", "restarted"), [("data/ROWS", False), ("data/ROWS", True), ("OFFER", True), ("PROGRESS", True)])
+@pytest.mark.parametrize(
+    ("file", "restarted"), [("data/ROWS", False), ("data/ROWS", True), ("OFFER", True), ("PROGRESS", True)]
+)
 def test_a_staged_block_that_cannot_be_read_is_fetched_again(file: str, restarted: bool) -> None:
     """It is rot like any other, whether it is met when everything has arrived or when the transfer goes on after a restart. What has
     arrived is worth nothing when nobody knows what it is."""

@@ -117,7 +117,9 @@ def test_what_cannot_be_read_back_is_condemned() -> None:
     disk.restart()
     state = model(disk)
     assert not disk.exists(path)
-    assert state.stage(checkpoint.name, checkpoint.meta, checkpoint.files).missing() == [(0, 0, checkpoint.files[0].size)]
+    assert state.stage(checkpoint.name, checkpoint.meta, checkpoint.files).missing() == [
+        (0, 0, checkpoint.files[0].size)
+    ]
 
 
 def test_a_snapshot_is_finished_once() -> None:

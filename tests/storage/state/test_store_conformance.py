@@ -159,7 +159,9 @@ def test_scans_of_a_view_take_turns(store: Store, backwards: bool) -> None:
     store.write({b"%d%04d" % (kind, n): b"x" * (n % 7 << 14) for kind in (1, 2, 3) for n in range(700)})
     view = store.view()
     ranges: list[tuple[bytes, bytes, int | None]] = [(b"1", b"2", None), (b"2", b"3", 600), (b"1", b"4", None)]
-    alone = [[name for name, _ in view.scan(start, end, limit=limit, backwards=backwards)] for start, end, limit in ranges]
+    alone = [
+        [name for name, _ in view.scan(start, end, limit=limit, backwards=backwards)] for start, end, limit in ranges
+    ]
     scans = [view.scan(start, end, limit=limit, backwards=backwards) for start, end, limit in ranges]
     turns: list[list[bytes]] = [[] for _ in scans]
     for turn in zip_longest(*scans):
@@ -273,7 +275,9 @@ BATCHES = st.lists(
 @settings(max_examples=scaled(40), deadline=None)
 @given(batches=BATCHES, data=st.data())
 def test_both_kinds_hold_the_same_rows(
-    tmp_path_factory: pytest.TempPathFactory, batches: list[tuple[Writes, list[tuple[bytes, bytes]]]], data: st.DataObject
+    tmp_path_factory: pytest.TempPathFactory,
+    batches: list[tuple[Writes, list[tuple[bytes, bytes]]]],
+    data: st.DataObject,
 ) -> None:
     """After any batches RocksDB and the model hold the same rows, and scans, counts and views of them agree."""
     rocks = RocksStore(tmp_path_factory.mktemp("rocks") / "live")
@@ -420,7 +424,11 @@ def test_a_file_that_is_gone_or_cannot_be_read_is_damage(tmp_path: Path, name: s
     store.write({b"k": b"v"})
     store.flush()
     store.close()
-    [lost] = {"CURRENT": [live / "CURRENT"], "MANIFEST": [live / (live / "CURRENT").read_text().strip()], "sst": live.glob("*.sst")}[name]
+    [lost] = {
+        "CURRENT": [live / "CURRENT"],
+        "MANIFEST": [live / (live / "CURRENT").read_text().strip()],
+        "sst": live.glob("*.sst"),
+    }[name]
     lost.unlink()
     if not gone:
         if not _UNREADABLE.exists():

@@ -90,7 +90,9 @@ def observed(wal: Wal) -> LogModel:
     assert wal.term_at(found.last.index + 1) is None
     assert found.tail == tuple(held[len(held) - len(found.tail) :])
     assert [at for at, _ in found.configurations] == model.configurations
-    runs = [kept.id for before, kept in zip([None, *held], held, strict=False) if before is None or before.term != kept.term]
+    runs = [
+        kept.id for before, kept in zip([None, *held], held, strict=False) if before is None or before.term != kept.term
+    ]
     assert list(found.term_runs) == runs
     assert found.committed <= found.last.index
     return model
@@ -110,7 +112,9 @@ class Driver:
     `wal_type` and `disk_view` let a planted fault stand in for the product.
     """
 
-    def __init__(self, disk: SimDisk, settings: WalSettings = SMALL, wal_type: type[Wal] = Wal, view: Disk | None = None) -> None:
+    def __init__(
+        self, disk: SimDisk, settings: WalSettings = SMALL, wal_type: type[Wal] = Wal, view: Disk | None = None
+    ) -> None:
         self.disk = disk
         self.settings = settings
         self.acked = LogModel()
@@ -155,7 +159,11 @@ class Driver:
         """The open log holds what was acknowledged, or that and what was under way, and nothing else."""
         found = observed(self.wal)
         before, after = self.acked, self.doing
-        assert found.hard_state in (before.hard_state, after.hard_state), (found.hard_state, before.hard_state, after.hard_state)
+        assert found.hard_state in (before.hard_state, after.hard_state), (
+            found.hard_state,
+            before.hard_state,
+            after.hard_state,
+        )
         assert same_log(found, before) or same_log(found, after), (found.begin, found.last, before.last, after.last)
         if same_log(found, after) and not same_log(found, before):
             assert found.hard_state == after.hard_state, "the entries of a write are there before its hard state"

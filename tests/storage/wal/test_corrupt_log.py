@@ -164,7 +164,11 @@ def test_an_entry_that_is_not_the_one_that_was_written_is_not_taken() -> None:
         assert not log.accepts(rotten, entry(3))
         assert not log.accepts(rotten, entry(2, 2))
         assert log.accepts(rotten, wrong) == header
-        for other in (wrong, Entry(2, 1, EntryKind.NOOP, right.payload), Entry(2, 1, EntryKind.BATCH, right.payload + b"x")):
+        for other in (
+            wrong,
+            Entry(2, 1, EntryKind.NOOP, right.payload),
+            Entry(2, 1, EntryKind.BATCH, right.payload + b"x"),
+        ):
             assert log.mend({rotten: other}) == [rotten]
         assert log.needed == (rotten,)
         log.close()
@@ -294,7 +298,9 @@ def _begin_anew(log: RottenLog, model: LogModel) -> None:
 
 def _rotten_log() -> Driver:
     """A log over two segments, with a long group, rotten in both."""
-    driver = log_of(entries(1, 2), entries(3, 6, 1, 600), entries(7, 8, 1, 900), entries(9, 9, 2, 900), entries(10, 11, 2, 300))
+    driver = log_of(
+        entries(1, 2), entries(3, 6, 1, 600), entries(7, 8, 1, 900), entries(9, 9, 2, 900), entries(10, 11, 2, 300)
+    )
     assert SECOND in but_hard_state(driver.disk)
     for index in (4, 5):
         rot(driver, index)

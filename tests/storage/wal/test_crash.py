@@ -10,7 +10,15 @@ from raftkv.errors import StorageError
 from raftkv.raft.types import Entry, EntryKind, HardState, SnapshotMeta
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.storage.wal.wal import LogWrite
-from tests.storage.wal.log_model import Driver, Step, continue_and_check, count_operations, entries, entry, run_until_crash
+from tests.storage.wal.log_model import (
+    Driver,
+    Step,
+    continue_and_check,
+    count_operations,
+    entries,
+    entry,
+    run_until_crash,
+)
 
 
 def _write(*writes: LogWrite) -> Step:
@@ -45,7 +53,9 @@ WORKLOADS: dict[str, list[Step]] = {
     "overwrites": [
         _write(LogWrite(1, HardState(1, None), None, entries(1, 6), 2)),
         _write(LogWrite(2, HardState(2, "n2"), None, entries(4, 8, 2, 300), 3)),
-        _write(LogWrite(3, entries=entries(9, 10, 2), commit=3), LogWrite(4, HardState(3, "n3"), None, entries(6, 7, 3), 5)),
+        _write(
+            LogWrite(3, entries=entries(9, 10, 2), commit=3), LogWrite(4, HardState(3, "n3"), None, entries(6, 7, 3), 5)
+        ),
         _write(LogWrite(5, entries=entries(8, 8, 3), commit=7)),
     ],
     "hard states": [
@@ -107,7 +117,14 @@ WORKLOADS: dict[str, list[Step]] = {
     ],
 }
 
-FATES = [(Survival.CLEAN, 0), (Survival.LOST, 0), (Survival.TORN, 1), (Survival.TORN, 2), (Survival.REORDERED, 1), (Survival.REORDERED, 2)]
+FATES = [
+    (Survival.CLEAN, 0),
+    (Survival.LOST, 0),
+    (Survival.TORN, 1),
+    (Survival.TORN, 2),
+    (Survival.REORDERED, 1),
+    (Survival.REORDERED, 2),
+]
 
 
 @pytest.mark.long
@@ -169,7 +186,9 @@ def test_a_failed_sync_is_never_papered_over(survival: Survival, name: str) -> N
             driver.check()
             if kind == "seen":
                 last = driver.acked.last
-                driver.write(LogWrite(9, entries=entries(last.index + 1, last.index + 1, max(1, last.term)), commit=last.index))
+                driver.write(
+                    LogWrite(9, entries=entries(last.index + 1, last.index + 1, max(1, last.term)), commit=last.index)
+                )
             driver.disk.crash(survival)
             driver.open()
             continue_and_check(driver)

@@ -45,7 +45,9 @@ def _look_up(table: str, facts: Sequence[object]) -> str:
     for line in table.strip().splitlines():
         *patterns, outcome = line.replace("->", " ").split()
         assert len(patterns) == len(words), line
-        if all(pattern in ("*", word) or word in pattern.split("|") for pattern, word in zip(patterns, words, strict=True)):
+        if all(
+            pattern in ("*", word) or word in pattern.split("|") for pattern, word in zip(patterns, words, strict=True)
+        ):
             return outcome
     raise AssertionError(f"no row for {words}")
 
@@ -70,7 +72,9 @@ TAIL_FACTS = [TailFacts(*facts) for facts in itertools.product(Next, Beyond, BOO
 @pytest.mark.parametrize("facts", TAIL_FACTS)
 def test_the_end_of_the_log_is_judged_as_the_table_says(facts: TailFacts) -> None:
     """Every combination of facts about the end of the open segment has the outcome of its row."""
-    assert decide_tail(facts).name == _look_up(TAIL, (facts.next, facts.beyond, facts.missing_piece, facts.sealed, facts.vouched))
+    assert decide_tail(facts).name == _look_up(
+        TAIL, (facts.next, facts.beyond, facts.missing_piece, facts.sealed, facts.vouched)
+    )
 
 
 @pytest.mark.parametrize("facts", TAIL_FACTS)
@@ -132,8 +136,12 @@ DIRECTORY = """
 """
 
 
-@pytest.mark.parametrize(("identity", "manifest", "hard_state", "used"), list(itertools.product(BOOLS, Copy, Copy, BOOLS)))
-def test_a_data_directory_is_judged_as_the_table_says(identity: bool, manifest: Copy, hard_state: Copy, used: bool) -> None:
+@pytest.mark.parametrize(
+    ("identity", "manifest", "hard_state", "used"), list(itertools.product(BOOLS, Copy, Copy, BOOLS))
+)
+def test_a_data_directory_is_judged_as_the_table_says(
+    identity: bool, manifest: Copy, hard_state: Copy, used: bool
+) -> None:
     """Every combination of what is found in a data directory has the outcome of its row."""
     found = decide_directory(identity=identity, manifest=manifest, hard_state=hard_state, used=used)
     assert found.name == _look_up(DIRECTORY, (identity, manifest, hard_state, used))

@@ -60,7 +60,9 @@ def test_nothing_is_emptied_when_the_removal_fails(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("spare", [True, False])
-def test_a_compaction_waits_for_the_space_only_if_it_is_needed(spare: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_compaction_waits_for_the_space_only_if_it_is_needed(
+    spare: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Every write of the node waits with it."""
     compacted, free = threading.Event(), disk_module._free
     in_time: list[bool] = []

@@ -73,7 +73,14 @@ def test_configurations_are_told_apart_and_rolled_back_with_their_entries() -> N
     configuration = Configuration((Member("n1", 7, "a:1"),), ("n1",))
     payload = msgspec.msgpack.encode(configuration)
     driver.write(
-        LogWrite(1, entries=(entry(1), Entry(2, 1, EntryKind.CONFIGURATION, payload), Entry(3, 1, EntryKind.CONFIGURATION, payload)))
+        LogWrite(
+            1,
+            entries=(
+                entry(1),
+                Entry(2, 1, EntryKind.CONFIGURATION, payload),
+                Entry(3, 1, EntryKind.CONFIGURATION, payload),
+            ),
+        )
     )
     driver.write(LogWrite(2, entries=entries(3, 3, 2)))
     driver.disk.crash(Survival.LOST)
@@ -108,7 +115,9 @@ def test_a_snapshot_whose_entry_differs_replaces_the_log() -> None:
 def test_a_snapshot_after_entries_of_the_same_call_sees_those_entries() -> None:
     """Whether the log holds a snapshot's entry is asked after what precedes it is in the log."""
     driver = opened()
-    driver.write(LogWrite(1, entries=entries(1, 4)), LogWrite(2, snapshot=SnapshotMeta(3, 1)), LogWrite(3, entries=entries(5, 5)))
+    driver.write(
+        LogWrite(1, entries=entries(1, 4)), LogWrite(2, snapshot=SnapshotMeta(3, 1)), LogWrite(3, entries=entries(5, 5))
+    )
     assert (driver.wal.first_index, driver.wal.last_index) == (1, 5)
     driver.check()
 
@@ -153,7 +162,14 @@ def test_too_large_an_entry_or_name_is_refused_before_anything_is_written() -> N
 
 @pytest.mark.parametrize(
     "change",
-    [{"segment_bytes": 4096}, {"segment_bytes": 10000}, {"max_entry_bytes": 0}, {"tail_bytes": 0}, {"tail_entries": -1}, {"group": -1}],
+    [
+        {"segment_bytes": 4096},
+        {"segment_bytes": 10000},
+        {"max_entry_bytes": 0},
+        {"tail_bytes": 0},
+        {"tail_entries": -1},
+        {"group": -1},
+    ],
 )
 def test_settings_out_of_range_are_named(change: dict[str, int]) -> None:
     """With the value and the rule."""
@@ -220,7 +236,11 @@ def test_after_closing_nothing_is_written_or_read() -> None:
     driver = opened()
     driver.wal.close()
     driver.wal.close()
-    for act in (lambda: driver.wal.write([LogWrite(1, HardState(1))]), driver.wal.seal, lambda: driver.wal.read(1, 1, 1)):
+    for act in (
+        lambda: driver.wal.write([LogWrite(1, HardState(1))]),
+        driver.wal.seal,
+        lambda: driver.wal.read(1, 1, 1),
+    ):
         with pytest.raises(StorageError, match="closed"):
             act()
 
@@ -366,7 +386,9 @@ def test_a_write_is_one_write_and_one_sync() -> None:
     driver = opened()
     driver.write(LogWrite(1, HardState(1, "n1")))
     before = len(driver.disk.history)
-    driver.write(*[LogWrite(number, HardState(1, "n1"), None, entries(3 * number + 1, 3 * number + 3), 0) for number in range(8)])
+    driver.write(
+        *[LogWrite(number, HardState(1, "n1"), None, entries(3 * number + 1, 3 * number + 3), 0) for number in range(8)]
+    )
     assert driver.disk.history[before:] == ["write wal/000000000001.log", "sync wal/000000000001.log"]
     before = len(driver.disk.history)
     driver.write(LogWrite(9, HardState(2, "n2"), None, entries(25, 25, 2), 0))
@@ -400,7 +422,10 @@ def test_crashing_again_and_again_does_not_fill_the_disk() -> None:
         driver.disk.restart()
         driver.open()
     driver.check()
-    assert sum(len(content) for path, content in driver.disk.files().items() if path.startswith("wal/0")) < 8192 + 20 * 5000
+    assert (
+        sum(len(content) for path, content in driver.disk.files().items() if path.startswith("wal/0"))
+        < 8192 + 20 * 5000
+    )
 
 
 def test_nothing_is_changed_in_a_directory_that_is_refused() -> None:

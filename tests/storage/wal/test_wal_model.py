@@ -48,7 +48,9 @@ class LogMachine(RuleBasedStateMachine):
             writes.append(write)
         return writes
 
-    shapes = st.lists(st.tuples(st.integers(0, 3), st.integers(0, 5), st.sampled_from([0, 30, 700, 3000]), st.booleans()), max_size=3)
+    shapes = st.lists(
+        st.tuples(st.integers(0, 3), st.integers(0, 5), st.sampled_from([0, 30, 700, 3000]), st.booleans()), max_size=3
+    )
 
     @rule(shape=shapes)
     def write(self, shape: list[tuple[int, int, int, bool]]) -> None:

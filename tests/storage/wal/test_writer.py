@@ -43,7 +43,9 @@ class Gate:
 
     def wait_until_held(self) -> None:
         with self._changed:
-            assert self._changed.wait_for(lambda: self._waiting, DEADLINE_SECONDS), "the thread did not come to the gate"
+            assert self._changed.wait_for(lambda: self._waiting, DEADLINE_SECONDS), (
+                "the thread did not come to the gate"
+            )
 
     def wait_until_passed(self, operation: str, count: int) -> None:
         with self._changed:
@@ -59,7 +61,9 @@ class Gate:
             if operation == self._closed_for:
                 self._waiting = True
                 self._changed.notify_all()
-                assert self._changed.wait_for(lambda: self._closed_for != operation, DEADLINE_SECONDS), "the gate was never opened"
+                assert self._changed.wait_for(lambda: self._closed_for != operation, DEADLINE_SECONDS), (
+                    "the gate was never opened"
+                )
                 self._waiting = False
             self._passed.append(operation)
             self._changed.notify_all()
