@@ -1,4 +1,4 @@
-"""What `raftkv` has that is loaded when it is first named: `import raftkv` stays quick, and loads no server."""
+"""Lazy attributes of the `raftkv` package, which keep `import raftkv` fast and free of the server."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _OF_OBJECTS: Final = frozenset(
 
 
 def __getattr__(name: str) -> object:
-    """The attribute `name` of the package `raftkv`, where it has none yet."""
+    """Import and return the lazy attribute `name` of the package."""
     if name in _OF_OBJECTS:
         return getattr(import_module("raftkv.objects"), name)
     if name == "aio":
@@ -23,5 +23,5 @@ def __getattr__(name: str) -> object:
 
 
 def __dir__() -> list[str]:
-    """The names of the package `raftkv`, for whoever completes them."""
+    """List the package's names, including the lazy ones, for tab completion."""
     return sorted({*vars(sys.modules["raftkv"]), *_OF_OBJECTS, "aio"})

@@ -1,4 +1,4 @@
-"""The replicated objects for asyncio: ``from raftkv import aio``, and ``aio.ReplicatedDict`` in the place of ``raftkv.ReplicatedDict``."""
+"""The replicated objects for asyncio: use ``raftkv.aio.ReplicatedDict`` instead of ``raftkv.ReplicatedDict``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`connect` and `connect_async`: the clients, loaded only by a program that uses one."""
+"""`connect` and `connect_async`, which import the client only when they are called."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ def connect(
 def connect(
     url: str, *, timeout: float | None = None, max_connections: int | None = None, decode_responses: bool = False
 ) -> Client[bytes] | Client[str]:
-    """A client of the cluster at `url`, ``raftkv://h1:7001,h2:7001``; arguments and errors are those of `raftkv.client.Client`."""
+    """Return a blocking client of the cluster at `url`, such as ``raftkv://h1:7001,h2:7001``.
+
+    It connects on the first call. See `raftkv.client.Client` for the arguments and errors.
+    """
     from raftkv.client import Client
 
     if decode_responses:
@@ -54,7 +57,10 @@ def connect_async(
 def connect_async(
     url: str, *, timeout: float | None = None, max_connections: int | None = None, decode_responses: bool = False
 ) -> AsyncClient[bytes] | AsyncClient[str]:
-    """The same for asyncio: a `raftkv.client.AsyncClient`. Nothing is awaited: no connection is made before the first call."""
+    """Return an asyncio client of the cluster at `url`. This function is not awaited.
+
+    It connects on the first call. See `raftkv.client.Client` for the arguments and errors.
+    """
     from raftkv.client import AsyncClient
 
     if decode_responses:

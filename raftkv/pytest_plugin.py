@@ -1,6 +1,6 @@
-"""The fixture `raftkv_cluster`, for the tests of programs that use raftkv.
+"""The pytest fixture `raftkv_cluster`, for testing applications that use raftkv.
 
-pytest reads this module wherever raftkv is installed, so nothing else is loaded before a test asks for the fixture.
+pytest loads this module wherever raftkv is installed, so the server is imported only when a test uses the fixture.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def raftkv_cluster() -> Iterator[Cluster]:
-    """Three nodes of raftkv in this process, which the test may kill, pause and cut off: a `raftkv.testing.cluster.Cluster`."""
+    """Provide a running three-node `raftkv.testing.Cluster`, whose nodes the test may kill, pause and partition."""
     from raftkv.testing.cluster import Cluster
 
     with Cluster() as cluster:

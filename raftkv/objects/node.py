@@ -1,10 +1,10 @@
-"""`Node`: a node of a cluster inside of a Python program, on a thread and an event loop of its own.
+"""`Node`: a cluster node embedded in a Python program, with its own thread and event loop.
 
-It is the node that `raftkv node` runs: the same data directory, the same ports, the same cluster. Only what belongs to a process is left to
-the program: its signals, its standard input, its logging.
+It is the same server that `raftkv node` runs, with the same data directory and ports. Signals, standard input and
+logging configuration are left to the program.
 
-What always holds: the node ends in order before the interpreter does, also when nobody closes it. A process that is forked has no node,
-and is told so.
+A node shuts down gracefully before the interpreter exits, even if the program never closes it. A forked child does not
+inherit the node and gets an error if it tries to use it.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 import _thread
 import asyncio
 import atexit
-import concurrent.futures.thread  # noqa: F401 - what it registers is to be there first: see the last lines
+import concurrent.futures.thread  # noqa: F401 # see the end of this module
 import ctypes
 import os
 import re
@@ -36,46 +36,49 @@ if TYPE_CHECKING:
     from raftkv.server.peer_transport import Greet
 
 _LOOK_SECONDS: Final = 0.5
-"""How long a node that starts is asked, before it is looked whether it still runs."""
+"""Timeout of each probe of a starting node. Between probes, the starter checks that the node still runs."""
 _PAUSE_SECONDS: Final = 0.02
 _NOWHERE: Final = Address("127.0.0.1", 0)
-"""Where a node is found by clients that listens for none."""
+"""Placeholder client address of a node without a client port."""
 _NOBODYS_PORT: Final = 1
 _END_SECONDS: Final = 30.0
-"""How long a node may take to end: it hands over, and closes its files."""
+"""Time allowed for a graceful shutdown, which transfers leadership and closes the files."""
 
 
 class Node:
-    """A node in this process. Nothing is opened before `start`, or the ``with`` block::
+    """A cluster node in this process. Nothing is opened until `start` or the ``with`` block::
 
         with raftkv.Node("data") as node:
             settings = raftkv.ReplicatedDict(node, "settings")
 
     Args:
-        data_dir: where the node keeps its log and its state. No other node, here or in another process, may have it open. None: the node
-            keeps nothing. It has all in memory, where the system has a place for that, and comes back without it; the other members give it
-            to it again, as long as a majority of them lives (docs/embedding.md says what else that means).
-        name: the node's name, unique in its cluster.
-        client: where it listens for clients, ``host:port``. None: nowhere; only this program reaches what the node has.
-        peer: where it listens for the other nodes.
-        admin: where it listens for health checks and metrics (HTTP), if anywhere.
-        advertise_client, advertise_peer: where others reach it, if not where it listens.
-        cluster: the initial members and their peer addresses, the same for every node: ``{"n1": "10.0.0.1:7101", …}``. Read until the
-            cluster has begun. Without it, and without `join`, the node is a cluster of its own, which others may join; if an existing
-            cluster dials it at its first start, it joins that one instead.
-        cluster_name: the cluster's name, the same for every node.
-        join: join a running cluster: the peer address of one of its nodes. A node with data asks there when it finds no leader.
-        standby: join without a vote.
-        restored: the data directory was restored from a backup or a snapshot of the machine; see "Restoring a node" in docs/operations.md.
-        trust_copy: the code of an old-copy alarm to override. Writes that the directory lacks may then be lost.
-        secret: what the nodes prove to each other that they know; at least 16 bytes. It does not protect the client port.
-        insecure: listen on addresses that other machines reach, without a secret.
-        timeout: how many seconds the start may take. It waits until the cluster serves, for which a majority of its members has to run;
-            when the cluster is new, all of them.
-        numbers: any other setting of docs/operations.md that is a number, by its name: ``election_timeout_ms=2000``.
+        data_dir: The directory for the log and the state. Only one node may have it open. None makes the node
+            ephemeral: it stores its data in memory where the system allows, and restarts empty. It then recovers from
+            the other members, provided that a majority of them keeps running.
+        name: The node's name, unique in its cluster.
+        client: The ``host:port`` on which to accept clients. With None, only this program can use the node.
+        peer: The ``host:port`` on which to accept the other nodes.
+        admin: The ``host:port`` for HTTP health checks and metrics, or None.
+        advertise_client: The client address to publish, if it differs from `client`.
+        advertise_peer: The peer address to publish, if it differs from `peer`.
+        cluster: The initial members and their peer addresses, identical on every node: ``{"n1": "10.0.0.1:7101", …}``.
+            It is used only until the cluster has formed. Without `cluster` and `join`, the node forms a one-node
+            cluster that others may join. If an existing cluster contacts it during its first start, it joins that
+            cluster instead.
+        cluster_name: The cluster's name, identical on every node.
+        join: The peer address of a node of a running cluster to join. A node that already has data contacts this
+            address when it finds no leader.
+        standby: Join as a non-voting standby.
+        secret: The shared secret for peer authentication, at least 16 bytes. It does not protect the client port.
+        insecure: Allow listening on non-loopback addresses without a secret.
+        timeout: Seconds that `start` waits for the cluster to serve. That needs a majority of the members, or all of
+            them for a new cluster.
+        restored: Declare that the data directory was restored from a backup or a machine snapshot.
+        trust_copy: The code of an old-copy alarm to override. Writes that the directory lacks may then be lost.
+        numbers: Any other integer setting of a node, such as ``election_timeout_ms=2000``.
 
     Raises:
-        InvalidSettings: an argument cannot be used; the message says why.
+        InvalidSettings: An argument is invalid. The message says why.
     """
 
     def __init__(
@@ -138,9 +141,11 @@ class Node:
         self._changing = threading.Lock()
         self._run: _Run | None = None
         self.greet: Greet | None = None
-        """Is told of each connection to the peer port, from the next start on: for who answers others there too."""
+        """Hook that wraps each peer-port connection, to serve another protocol there. It applies from the next start.
+        """
         self.elsewhere: Sequence[Address] = ()
-        """Where members may be that have moved: they are asked from the next start on, when no leader is found."""
+        """Extra peer addresses to try when no leader is found, for members that have moved. Applies from the next
+        start."""
 
     @property
     def name(self) -> str:
@@ -149,31 +154,31 @@ class Node:
 
     @property
     def url(self) -> str:
-        """What leads clients of this machine to this node, and to no other: for `raftkv.connect_async`, or another process. It leads
-        nowhere if the node does not listen for clients."""
+        """A URL for local clients that connects to this node only. It is unusable if the node has no client port."""
         address = self._settings.client
-        host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(address.host, address.host)  # noqa: S104 - compared, not bound
+        host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(address.host, address.host)  # noqa: S104 # not bound
         return f"raftkv://{Address(host, address.port or _NOBODYS_PORT)}?discover=no"
 
     @property
     def client(self) -> Client[bytes]:
-        """The client of this node, for any number of threads. A write returns when this node has applied it, so that every read of this
-        program sees it.
+        """The node's thread-safe client.
+
+        A write returns after this node has applied it, so later local reads in this program see it.
 
         Raises:
-            Unavailable: the node does not run; the message says why.
-            InvalidRequest: this process was forked from the one that the node runs in.
+            Unavailable: The node is not running. The message says why.
+            InvalidRequest: This process is a forked child of the one that runs the node.
         """
         return self._live_run().client
 
     @property
     def async_client(self) -> AsyncClient[bytes]:
-        """The same for the tasks of the event loop that runs. Raises what `client` does, and `RuntimeError` where none runs."""
+        """The node's client for the running event loop. Raises like `client`, or `RuntimeError` outside a loop."""
         return self._live_run().async_client()
 
     @property
     def state(self) -> StateAtHand:
-        """What this node has, for who reads without asking it. Raises what `client` does."""
+        """Direct read access to the node's local state. Raises like `client`."""
         return self._live_run().state
 
     def _live_run(self) -> _Run:
@@ -184,21 +189,19 @@ class Node:
         return run
 
     def start(self, *, serving: bool = True) -> Self:
-        """Run the node, until `close`.
+        """Start the node and return it. It runs until `close`.
 
         Args:
-            serving: wait until it serves, for which a majority has to run. Without that it is enough that the others can reach the node.
-
-        Returns:
-            The node itself, when it serves: it has all that was acknowledged anywhere before. One that keeps nothing also votes by then, so
-            that the next one may be restarted.
+            serving: If true, wait until the node has applied every write acknowledged so far, which needs a majority.
+                An ephemeral node is also a voter by then, so the next node can be restarted safely. If false, wait only
+                until the other nodes can reach it.
 
         Raises:
-            InvalidRequest: it runs already.
-            InvalidSettings: the data directory belongs to another node or holds a one-node cluster that `cluster` or `join`
-                contradicts, an address is in use, or there are no real threads.
-            DirectoryInUse, Corrupt, StorageError: the data directory cannot be used.
-            Unavailable: there was no majority in time.
+            InvalidRequest: The node is already running.
+            InvalidSettings: The data directory belongs to another node or holds a one-node cluster that contradicts
+                `cluster` or `join`, an address is in use, or gevent or eventlet has patched threading.
+            DirectoryInUse, Corrupt, StorageError: The data directory is unusable.
+            Unavailable: No majority was reachable in time. The node has been stopped again.
         """
         if str(_thread.start_new_thread.__module__).partition(".")[0] in ("gevent", "eventlet"):
             raise InvalidSettings(
@@ -220,21 +223,22 @@ class Node:
         return self
 
     def wait(self, timeout: float) -> None:
-        """Wait until the node serves, where `start` has not.
+        """Wait until the node serves, after ``start(serving=False)``.
 
         Raises:
-            Unavailable: it does not within `timeout` seconds, or has ended.
+            Unavailable: The node has stopped, or does not serve within `timeout` seconds.
         """
         if self._run is None:
             raise Unavailable(f"the node {self.name} does not run")
         self._run.wait_until_it_serves(check_timeout(timeout))
 
     def close(self) -> None:
-        """End the node in order: what is under way is answered, and if it leads, another takes over. It can be started again. To close what
-        does not run is harmless.
+        """Shut the node down gracefully: finish running requests and transfer leadership.
+
+        The node can be started again. Closing a stopped node does nothing.
 
         Raises:
-            StorageError: it has not ended in time, because the disk hangs.
+            StorageError: The shutdown timed out because the disk hangs.
         """
         if self._run is not None and self._run.process != os.getpid():
             return
@@ -255,7 +259,7 @@ class Node:
     async def __aenter__(self) -> Self:
         try:
             return await asyncio.to_thread(self.start)
-        except asyncio.CancelledError:  # the thread goes on until there is no node to wait for
+        except asyncio.CancelledError:  # the thread keeps waiting in start() until the node is closed
             await asyncio.to_thread(self.close)
             raise
 
@@ -266,10 +270,10 @@ class Node:
 
 
 class _Run:
-    """One life of a node, from a start to an end."""
+    """One run of a node, from start to stop: its server, thread, event loop and clients."""
 
     def __init__(self, settings: NodeSettings, url: str, greet: Greet | None, elsewhere: Sequence[Address]) -> None:
-        # Here, so that a program whose objects are on other machines loads no database.
+        # Imported late, so that a program that only uses remote objects does not load RocksDB.
         from raftkv.objects.local_client import ClientHere
         from raftkv.server.process.logging import log_to_program
         from raftkv.server.process.main import new_event_loop
@@ -287,7 +291,7 @@ class _Run:
         self._url = url
         self._making = threading.Lock()
         self._async_clients: dict[asyncio.AbstractEventLoop, AsyncClient[bytes]] = {}
-        """Of all loops that have asked for one; another dict takes its place when one more does."""
+        """One client per event loop. The dict is replaced, never mutated, so readers need no lock."""
         self._loop = new_event_loop()
         self._goes_on = threading.Event()
         self._goes_on.set()
@@ -295,13 +299,13 @@ class _Run:
         self._failure: BaseException | None = None
         self._over = False
         self._closed = False
-        # A daemon: if its disk hangs, the interpreter does not wait for it for ever.
+        # A daemon thread, so that a hung disk cannot block interpreter exit.
         self._thread = threading.Thread(target=self._live, name=f"raftkv-{settings.name}", daemon=True)
         self._thread.start()
         _running.add(self)
 
     def async_client(self) -> AsyncClient[bytes]:
-        """That of the event loop that runs."""
+        """Return the client for the running event loop, creating it if necessary."""
         from raftkv.objects.local_client import AsyncClientHere
 
         loop = asyncio.get_running_loop()
@@ -315,7 +319,7 @@ class _Run:
         return client
 
     def _end_clients(self) -> None:
-        """Who waits for an answer is told that there will be none."""
+        """Close the clients, which fails their waiting calls."""
         reason, failed = self._end_reason(), not self._was_closed
         self.state.end()
         self.client.close(reason, failed=failed)
@@ -328,7 +332,7 @@ class _Run:
             with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
                 runner.run(self._server.serve(self._listening.set))
             self._failure = self._server.failure
-        except BaseException as error:  # told to whoever started the node, or asks it for something
+        except BaseException as error:  # reported by start() or by the next use of the node
             self._failure = error
         finally:
             self._over = True
@@ -337,12 +341,14 @@ class _Run:
 
     @property
     def failed(self) -> bool:
-        """Whether the node has stopped because it could not trust its disk or its state. Then it keeps what it had open: to close that
-        might write what is wrong."""
+        """Whether the node stopped because its disk or state is untrustworthy.
+
+        Its files then stay open, because closing them might write bad data.
+        """
         return self._server.failure is not None
 
     def check(self) -> None:
-        """Raise what the program has to know when it wants to use the node: see `Node.client`."""
+        """Raise if the node cannot be used. See `Node.client`."""
         if self.process != os.getpid():
             raise InvalidRequest(
                 f"the node {self._name} runs in the process that this one was forked from; start a node after the fork, or use "
@@ -353,11 +359,11 @@ class _Run:
 
     @property
     def _was_closed(self) -> bool:
-        """Whether it ends, or has, because the program wanted it to."""
+        """Whether the node is stopping or has stopped at the program's request."""
         return self._closed and self._failure is None
 
     def _end_reason(self) -> str:
-        """Why the node does not run any more."""
+        """Return why the node is no longer running."""
         if self._was_closed:
             return f"the node {self._name} does not run: it was closed"
         again = "; start the program again, and the node with it" if self.failed else ""
@@ -365,7 +371,7 @@ class _Run:
         return f"the node {self._name} has stopped: {failure or 'it was removed from its cluster'}{again}"
 
     def wait_until_it_listens(self, timeout_s: float) -> None:
-        """Wait until others can reach the node. Raises what `Node.start` does."""
+        """Wait until the other nodes can reach this one. See `Node.start` for errors."""
         if not self._listening.wait(timeout_s):
             where = "it still opens its data directory; where the log is damaged, it needs the other members for that"
             if self._join is not None:
@@ -375,7 +381,7 @@ class _Run:
             raise self._refusal()
 
     def wait_until_it_serves(self, timeout_s: float) -> None:
-        """Wait until a read that sees everything is answered. Raises what `Node.start` does."""
+        """Wait until a linearizable read succeeds. See `Node.start` for errors."""
         end_s = time.monotonic() + timeout_s
         reason = "there was no time"
         while (left_s := end_s - time.monotonic()) > 0:
@@ -389,7 +395,7 @@ class _Run:
                 if not self._server.old_copy_alarm and (self.state.is_counted_on or not self._keeps_nothing):
                     return
                 reason = "the others do not count on it yet"
-            self._thread.join(_PAUSE_SECONDS)  # a client that is closed meanwhile refuses at once
+            self._thread.join(_PAUSE_SECONDS)  # a closed client fails immediately, so do not spin
         if alarm := self._server.old_copy_alarm:
             advice = re.sub(r"--trust-copy (\S+)", r'trust_copy="\1"', alarm)
             raise Unavailable(f"the node {self._name} does not serve after {timeout_s:g} s: {advice}")
@@ -399,7 +405,7 @@ class _Run:
         )
 
     def _refusal(self) -> BaseException:
-        """Why the node did not start, as the error to raise."""
+        """Return the exception that explains why the node did not start."""
         error = self._failure
         if isinstance(error, OSError):
             refusal = InvalidSettings(f"the node {self._name} cannot start: {error}")
@@ -410,26 +416,26 @@ class _Run:
         return error or Unavailable(self._end_reason())
 
     def end(self) -> None:
-        """See `Node.close`."""
+        """Stop the node. See `Node.close`."""
         self._closed = True
-        self._goes_on.set()  # it could not end otherwise
+        self._goes_on.set()  # a paused node could not stop
         self._end_clients()
-        with suppress(RuntimeError):  # the loop is closed: it has ended by itself
+        with suppress(RuntimeError):  # the loop is closed, so the node has already stopped
             self._loop.call_soon_threadsafe(self._server.stop)
         self._thread.join(_END_SECONDS)
         if self._thread.is_alive():
             raise StorageError(f"the node {self._name} has not ended within {_END_SECONDS:g} s: its disk hangs")
         _running.discard(self)
 
-    # For tests of programs.
+    # Fault injection for raftkv.testing.
 
     @property
     def held_up(self) -> bool:
-        """Whether the node does nothing at present."""
+        """Whether the node's event loop is paused."""
         return not self._goes_on.is_set()
 
     def hold_up(self) -> None:
-        """Have the node do nothing until `go_on`, or until it is to end. Returns when it has stopped."""
+        """Block the node's event loop until `go_on` or `end`. Return once it is blocked."""
         held = threading.Event()
 
         def hold() -> None:
@@ -441,23 +447,26 @@ class _Run:
         held.wait(_END_SECONDS)
 
     def go_on(self) -> None:
-        """Have it go on."""
+        """Resume the event loop."""
         self._goes_on.set()
 
     def crash(self) -> None:
-        """Have the node do nothing any more, as if its process had been killed; `end` ends it."""
+        """Stop all activity as if the process had been killed. `end` must still be called."""
         self._server.crash()
 
     def leave_to_parent(self, nowhere: socket.socket) -> None:
-        """See `_leave_to_parent`. The database must not be closed here, for it would wait for threads that only the parent has. So what
-        holds it is given a reference that nobody gives back, and outlives the interpreter."""
+        """In a forked child, release the node's descriptors. See `_leave_to_parent`.
+
+        Closing RocksDB here would wait for threads that exist only in the parent. This object therefore gets a leaked
+        reference, so that it is never finalised.
+        """
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(self))
         for descriptor in self._server.descriptors():
             os.dup2(nowhere.fileno(), descriptor, inheritable=False)
 
 
 def _in_python(error: InvalidSettings) -> InvalidSettings:
-    """`error`, which may tell what to say on a command line, with the names that arguments have here."""
+    """Return `error` with command-line flags in its message replaced by the names of `Node`'s arguments."""
     text = re.sub(
         r"--secret-file FILE|--([a-z-]+)( HOST:PORT)?",
         lambda found: (found[1] or "secret").replace("-", "_"),
@@ -471,10 +480,10 @@ def _address(text: str | None, what: str) -> Address | None:
 
 
 def _numbers(owner: type, given: dict[str, int]) -> dict[str, Any]:
-    """Take from `given` what belongs to `owner`, with the bounds that hold on the command line.
+    """Remove the settings of the struct `owner` from `given` and return them, checked against the CLI's bounds.
 
     Raises:
-        InvalidSettings: a number is out of them.
+        InvalidSettings: A value is out of range.
     """
     taken = {}
     for field in user_fields(owner):
@@ -496,22 +505,24 @@ _running: set[_Run] = set()
 def _end_all() -> None:
     for run in tuple(_running):
         if run.process == os.getpid():
-            with suppress(StorageError):  # its disk hangs, which keeps neither the others nor the interpreter
+            with suppress(StorageError):  # one hung disk must not block the other nodes or the exit
                 run.end()
 
 
 def _leave_to_parent() -> None:
-    """In a process that was forked: have a socket without a connection in the place of each descriptor by which the parent's node holds its
-    ports, connections and directory. That gives them up here alone."""
+    """In a forked child, replace the descriptors of the parent's nodes with an unconnected socket.
+
+    This releases their ports, connections and directory locks in the child without affecting the parent.
+    """
     if not _running:
         return
-    with suppress(OSError), socket.socket() as nowhere:  # if there can be none, they stay open until this process ends
+    # without a spare socket, they stay open until this process exits
+    with suppress(OSError), socket.socket() as nowhere:
         for run in _running:
             run.leave_to_parent(nowhere)
-    # When the interpreter has ended, RocksDB's library would wait for its threads too. What was registered last is called first.
-    with suppress(
-        AttributeError
-    ):  # where the C library has no `on_exit`, the process ends in a crash, after all that it had to do
+    # RocksDB's exit handler would also wait for the parent's threads. Handlers run in reverse order, so registering
+    # _exit now skips it.
+    with suppress(AttributeError):  # without on_exit, the child crashes at exit, after its work is done
         c_library = ctypes.CDLL(None)
         c_library.on_exit(c_library._exit, None)
 
@@ -519,7 +530,7 @@ def _leave_to_parent() -> None:
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_leave_to_parent)
 
-# The interpreter first calls what `threading` has registered, the newest first. One of these ends all thread pools, which a node needs to
-# end in order: it is registered when `concurrent.futures.thread` is imported, so that is imported above. What `atexit` has registered comes
-# too late for it.
+# At exit, the handlers registered with `threading` run first, newest first. One of them shuts down all thread pools,
+# which a graceful shutdown needs. Importing `concurrent.futures.thread` above registers that handler earlier, so it
+# runs after this one. An `atexit` handler would run too late.
 getattr(threading, "_register_atexit", atexit.register)(_end_all)

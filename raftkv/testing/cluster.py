@@ -1,8 +1,8 @@
-"""Clusters for the tests of programs: nodes in the process of the test, and what can happen to them.
+"""`Cluster`: an in-process cluster with fault injection, for testing applications.
 
-They are the nodes that programs run, with real sockets and files, so what a test sees is what users would. Only what lies around them is
-ours: what they say to each other passes through `raftkv.testing.fault_proxy`, which can be cut; and a node that is killed or paused is one whose event
-loop does nothing more, which for everybody else is a process that was. What always holds: when the cluster is closed nothing of it is left.
+The nodes are real embedded nodes with real sockets and files. Peer traffic passes through proxies (`Links`) that can
+cut it. Killing or pausing a node stops its event loop, which looks to others like a dead or hung process. Closing the
+cluster removes all its threads, sockets and files.
 """
 
 from __future__ import annotations
@@ -31,17 +31,18 @@ _CUT: Final = Impairment(cut=True)
 
 
 class Cluster:
-    """A cluster that runs from `start` to `close`, or within its ``with`` block::
+    """A test cluster that runs from `start` to `close`, or within its ``with`` block::
 
-        with raftkv.testing.cluster.Cluster() as cluster:
+        with raftkv.testing.Cluster() as cluster:
             cluster.kill(cluster.leader)
             assert cluster.client.incr("visits") == 1
 
-    The fixture `raftkv_cluster` is one with three nodes, for one test.
+    The pytest fixture `raftkv_cluster` provides a new three-node cluster for each test. Methods that take nodes raise
+    `InvalidRequest` for a node of another cluster.
 
     Args:
-        size: how many nodes there are.
-        numbers: settings of the nodes, as `raftkv.Node` takes them. Unless they say otherwise, half a second of silence brings an election.
+        size: The number of nodes.
+        numbers: Integer settings for all nodes, as in `raftkv.Node`. `election_timeout_ms` defaults to 500.
     """
 
     def __init__(self, size: int = 3, **numbers: int) -> None:
@@ -49,19 +50,16 @@ class Cluster:
         self._numbers: dict[str, Any] = {"election_timeout_ms": 500, **numbers}
         self._nodes: dict[str, _Member] = {}
         self._stack: ExitStack | None = None
-        """What is to be ended, while the cluster runs."""
+        """The cleanup actions, or None while the cluster is not running."""
         self._process = 0
-        """Which has started it."""
+        """The ID of the process that started the cluster."""
 
     def start(self) -> Self:
-        """Run the cluster, until `close`. The beginning of a ``with`` block does the same.
-
-        Returns:
-            The cluster itself, when all nodes serve.
+        """Start the cluster and return it once all nodes serve.
 
         Raises:
-            InvalidSettings: there is no such number to set.
-            InvalidRequest: it runs already.
+            InvalidSettings: A setting is unknown or out of range.
+            InvalidRequest: The cluster is already running.
         """
         if self._stack is not None:
             raise InvalidRequest("the cluster has been started already; begin it by start(), or by a with block")
@@ -90,11 +88,11 @@ class Cluster:
             self._url = "raftkv://" + ",".join(f"{HOST}:{port}" for port in ports.client)
             self._client = stack.enter_context(Client(self._url))
             self._stack = stack.pop_all()
-            atexit.register(self.close)  # a notebook may end without it, and its files are in memory
+            atexit.register(self.close)  # a notebook may exit without closing, and the files use memory
         return self
 
     def close(self) -> None:
-        """End all nodes, whatever state they are in, and remove what they have written. A process that was forked has nothing to end."""
+        """Stop all nodes, whatever their state, and delete their data. Does nothing in a forked child."""
         if self._process != os.getpid():
             return
         atexit.unregister(self.close)
@@ -112,25 +110,25 @@ class Cluster:
 
     @property
     def url(self) -> str:
-        """What leads a client to all nodes. `Node.url` leads to one."""
+        """A client URL that lists all nodes. `Node.url` addresses a single node."""
         return self._url
 
     @property
     def client(self) -> Client[bytes]:
-        """A client of all nodes, which goes on when some of them fail."""
+        """A client of all nodes, which fails over between them."""
         return self._client
 
     @property
     def nodes(self) -> Sequence[Node]:
-        """All nodes, whatever has become of them."""
+        """All nodes, including stopped ones."""
         return tuple(self._nodes.values())
 
     @property
     def leader(self) -> Node:
-        """The node that leads now, and that a majority follows. Waits for one if there is none.
+        """The current leader, confirmed by a majority. Waits for an election if necessary.
 
         Raises:
-            Unavailable: there was none for a minute: too many nodes are down, paused or cut off.
+            Unavailable: There was no leader for 60 seconds, because too many nodes are down, paused or partitioned.
         """
         end_s = time.monotonic() + PATIENCE_SECONDS
         while time.monotonic() < end_s:
@@ -141,57 +139,64 @@ class Cluster:
         raise Unavailable(f"nobody has come to lead within {PATIENCE_SECONDS:g} s")
 
     def partition(self, *nodes: Node) -> None:
-        """Cut `nodes` off from the others, but not from each other, nor from clients. Further cuts add to it, until `heal`."""
+        """Partition `nodes` from the other nodes until `heal`. Partitions accumulate.
+
+        `nodes` can still reach each other, and clients can still reach all nodes.
+        """
         here = {self._member(node).name for node in nodes}
         self._links.impose(_CUT, [pair for pair in self._links.pairs if (pair[0] in here) != (pair[1] in here)])
 
     def heal(self) -> None:
-        """Let all nodes reach each other again."""
+        """Remove all partitions."""
         self._links.lift(_CUT)
 
     def kill(self, *nodes: Node) -> None:
-        """End nodes as ``kill -9`` would: nothing is handed over, and nobody gets an answer. What they have on disk stays."""
+        """Stop `nodes` as ``kill -9`` would, without leadership transfer or replies. Their data stays on disk."""
         for node in nodes:
             self._member(node).kill()
 
     def pause(self, *nodes: Node) -> None:
-        """Have nodes do nothing, until `resume`: their connections stay, as when a process or its machine hangs."""
+        """Freeze `nodes` until `resume`. Their connections stay open, as when a process or machine hangs."""
         for node in nodes:
             self._member(node).pause()
 
     def resume(self, *nodes: Node) -> None:
-        """Have nodes go on that were paused."""
+        """Resume paused nodes."""
         for node in nodes:
             self._member(node).resume()
 
     def fill_disk(self, *nodes: Node) -> None:
-        """Have nodes find no space left on their disks, until `free_disk`: they refuse writes, and one that leads hands over if it can."""
+        """Simulate a full disk on `nodes` until `free_disk`. They refuse writes, and a leader steps aside if it can."""
         for node in nodes:
             self._member(node).pretence.disk_full = True
 
     def free_disk(self, *nodes: Node) -> None:
-        """Give nodes the space on their disks back."""
+        """End the simulated full disk on `nodes`."""
         for node in nodes:
             self._member(node).pretence.disk_full = False
 
     def skew_clock(self, seconds: float, *nodes: Node) -> None:
-        """Have the wall clocks of nodes be so many `seconds` ahead of the real time, or behind it if negative, also after a restart.
-        Absolute times follow a majority of the voters. Durations are affected only by a forward step while all nodes are down."""
+        """Set the wall clocks of `nodes` ahead of real time by `seconds`, or behind if negative. This survives
+        restarts.
+
+        Absolute times follow a majority of the voters. Durations are affected only by a forward step while all nodes
+        are down.
+        """
         for node in nodes:
             self._member(node).pretence.clock_ahead_ms = round(seconds * 1000)
 
     def restart(self, *nodes: Node) -> None:
-        """Start nodes again, with what they have on disk; those that run end in order before. Returns when they serve.
+        """Restart `nodes` from their data and wait until they serve. Running nodes are shut down gracefully first.
 
         Raises:
-            Unavailable: there is no majority, also not with them.
+            Unavailable: There is no majority even with these nodes.
         """
         for node in nodes:
             self._member(node).close()
         self._start(nodes)
 
     def _start(self, nodes: Sequence[Node]) -> None:
-        """Start `nodes` at the same time, for they may need each other."""
+        """Start `nodes` concurrently, because they may need each other for a majority."""
         with ThreadPoolExecutor(max(1, len(nodes))) as pool:
             for started in [pool.submit(node.start) for node in nodes]:
                 started.result()
@@ -207,31 +212,31 @@ class _Member(Node):
 
     @property
     def pretence(self) -> Pretence:
-        """What it is to believe of its machine."""
+        """The node's simulated machine faults."""
         return self._settings.pretence
 
     def leads(self) -> bool:
-        """Whether it leads, and a majority says so."""
+        """Return whether this node is the leader, as confirmed by a majority."""
         if self._run is None or self._run.held_up or not self._run.state.leads:
             return False
         with suppress(RaftkvError):
-            self.client.within(_LOOK_SECONDS).exists(b"")  # a leader that was deposed cannot answer that
+            self.client.within(_LOOK_SECONDS).exists(b"")  # a deposed leader cannot serve a linearizable read
             return self._run.state.leads
         return False
 
     def pause(self) -> None:
-        """Hold up its event loop."""
+        """Block the node's event loop."""
         if self._run is None or self._run.held_up:
             raise InvalidRequest(f"{self.name} does not run: only a node that does can be paused")
         self._run.hold_up()
 
     def resume(self) -> None:
-        """Let it go on, if it was held up."""
+        """Unblock the event loop, if it is paused."""
         if self._run is not None:
             self._run.go_on()
 
     def kill(self) -> None:
-        """End it at once, paused or not."""
+        """Stop the node abruptly, even if it is paused."""
         if self._run is not None:
             self._run.crash()
         self.close()

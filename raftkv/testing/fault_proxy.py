@@ -1,19 +1,20 @@
-"""TCP links between the nodes of a cluster on this machine, which can be impaired one direction at a time.
+"""TCP proxies that inject network faults between the nodes of a local cluster, one direction at a time.
 
-Each node is known to the others by an address of a proxy here. The first frame on a connection says who dials, so the proxy knows both
-ends, and every byte belongs to a path: what one node says to another, whoever of the two dialed. Impairments lie on paths:
+Each node advertises the address of a proxy. The first frame of a connection names the dialer, so the proxy knows both
+ends. A path is all traffic from one node to another, whichever of them dialed. Impairments apply to paths:
 
-- cut: nothing passes, and connections stay. When a cut ends, the connections that were under it are reset, as TCP gives up one that
-  has lost bytes.
-- stall: nothing passes, and connections stay. When a stall ends, everything passes that was said meanwhile.
-- delay and throttle: everything passes, later.
+- cut: nothing passes, but connections stay open. When the cut ends they are reset, as TCP would after losing data.
+- stall: nothing passes, but connections stay open. When the stall ends, the held data is delivered.
+- delay and throttle: everything passes, but later.
 
-What always holds: bytes of a connection arrive in order and without gaps, or it breaks; what is held is bounded, and beyond the bound
-whoever sends is not read from; a new connection reaches the other node only while both its paths let bytes through; everything is on
-the loopback address. A connection that a node closes or loses is closed or reset at the other end behind the bytes before it, so a
-crash behind a cut is not noticed.
+Invariants:
+- A connection delivers its bytes in order and without gaps, or it breaks.
+- Held data is bounded. At the bound, the proxy stops reading from the sender.
+- A new connection reaches its target only while both directions are open.
+- A close or reset is delivered after the data before it, so a crash goes unnoticed during a cut.
+- The proxies listen only on the loopback address.
 
-The proxies run in an event loop in one thread; the methods of `Links` may be called from any other.
+The proxies run on an event loop in their own thread. The methods of `Links` may be called from any other thread.
 """
 
 from __future__ import annotations
@@ -36,11 +37,11 @@ from raftkv.codec.handshake import MAX_HANDSHAKE_BYTES, Hello
 from raftkv.errors import ProtocolError
 
 Pair = tuple[str, str]
-"""Who says something, and to whom."""
+"""A path: (sender, receiver)."""
 
 CHUNK_BYTES = 16 << 10
 HELD_CHUNKS = 16
-"""Chunks held on one direction of one connection; there is no more in memory, besides the buffers of the two sockets."""
+"""Maximum chunks held per direction of a connection, in addition to the socket buffers."""
 CALL_SECONDS = 30.0
 FIRST_FRAME_SECONDS = 5.0
 _RESET = struct.pack("ii", 1, 0)  # SO_LINGER: closing sends RST
@@ -51,7 +52,7 @@ _hellos = msgspec.msgpack.Decoder(Hello)
 
 @dataclass(frozen=True, eq=False)
 class Impairment:
-    """What is wrong with some paths, from `Links.impose` until `Links.lift`. Several on one path: the worst counts."""
+    """A fault on some paths, active from `Links.impose` to `Links.lift`. If several overlap, the worst applies."""
 
     cut: bool = False
     stall: bool = False
@@ -60,7 +61,7 @@ class Impairment:
 
 
 class _Path:
-    """What one node says to another."""
+    """The traffic from one node to another, with its impairments."""
 
     def __init__(self) -> None:
         self.flows: set[_Flow] = set()
@@ -89,7 +90,7 @@ class _Path:
         self._changed = asyncio.Event()
 
     async def let_through(self, arrived: float, size: int) -> None:
-        """Return when `size` bytes that came at `arrived` may go on."""
+        """Wait until `size` bytes that were received at loop time `arrived` may be forwarded."""
         loop = asyncio.get_running_loop()
         while (wait := self._wait_s(arrived, loop.time())) > 0:
             with contextlib.suppress(TimeoutError):
@@ -109,20 +110,20 @@ class _Path:
 
 @dataclass
 class _End:
-    """One of the two sockets of a connection."""
+    """One of the two sockets of a proxied connection."""
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
 
     def reset(self) -> None:
         raw = self.writer.get_extra_info("socket")
-        with contextlib.suppress(OSError):  # it is closed already
+        with contextlib.suppress(OSError):  # already closed
             raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
         self.writer.transport.abort()
 
 
 class _Flow:
-    """One direction of one connection: from `source` to `sink`, on `path`."""
+    """One direction of one connection, from `source` to `sink` over `path`."""
 
     def __init__(self, source: _End, sink: _End, path: _Path) -> None:
         self.held_bytes = 0
@@ -133,12 +134,12 @@ class _Flow:
         path.flows.add(self)
 
     async def put(self, data: bytes | None) -> None:
-        """Let `data` be delivered: b"" is the end of the connection, None says that it broke."""
+        """Queue `data` for delivery. b"" means a clean close and None a broken connection."""
         self.held_bytes += len(data or b"")
         await self._chunks.put((asyncio.get_running_loop().time(), data))
 
     async def read(self) -> None:
-        """Take what the source says, while there is room, up to its end."""
+        """Read from the source until it ends, pausing while the queue is full."""
         data: bytes | None = b"-"
         while data:
             try:
@@ -148,7 +149,7 @@ class _Flow:
             await self.put(data)
 
     async def deliver(self) -> bool:
-        """Bring it to the sink. Whether the connection then ends in order."""
+        """Forward queued data to the sink until the connection ends. Return whether it closed cleanly."""
         while True:
             arrived, data = await self._chunks.get()
             await self._path.let_through(arrived, len(data or b""))
@@ -162,12 +163,12 @@ class _Flow:
                 return False
 
     def end(self) -> None:
-        """What is held is lost."""
+        """Detach from the path and discard held data."""
         self._path.flows.discard(self)
 
 
 async def _connect(near: _End, target: tuple[str, int], said: bytes, forward: _Path, backward: _Path) -> None:
-    """Carry a connection that came at `near` on to `target`, `said` first, until one side ends it."""
+    """Proxy the accepted connection `near` to `target` until either side ends it. `said` is forwarded first."""
     now = asyncio.get_running_loop().time()
     await forward.let_through(now, 0)
     await backward.let_through(now, 0)
@@ -193,23 +194,23 @@ async def _connect(near: _End, target: tuple[str, int], said: bytes, forward: _P
 
 
 class Links:
-    """The proxies of one cluster; a context manager.
+    """The proxies of one cluster. Use it as a context manager.
 
     Args:
-        targets: where each node listens for the others, ``host:port``, by its name.
+        targets: The real peer address (``host:port``) of each node, by name.
     """
 
     def __init__(self, targets: Mapping[str, str]) -> None:
         self.addresses: dict[str, str] = {}
-        """Where the others have to dial each node; known inside the context."""
+        """The proxy address of each node, which the others must dial. Filled in on entering the context."""
         self.errors: list[str] = []
-        """What went wrong in the proxies themselves: no fault that was asked for."""
+        """Internal errors of the proxies, as opposed to injected faults."""
         self._targets = {
             name: (address.rpartition(":")[0], int(address.rpartition(":")[2])) for name, address in targets.items()
         }
         self._paths = {(one, other): _Path() for one in targets for other in targets if one != other}
         self._connections: dict[asyncio.Task[None], Pair | None] = {}
-        """Who dialed and who is dialed on each connection, once it is known."""
+        """The (dialer, target) of each connection, once known."""
         self._servers: list[asyncio.Server] = []
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="raftkv-links", daemon=True)
@@ -236,7 +237,7 @@ class Links:
         return list(self._paths)
 
     def impose(self, impairment: Impairment, pairs: Iterable[Pair]) -> None:
-        """Let `impairment` lie on the paths `pairs`."""
+        """Apply `impairment` to the paths `pairs`."""
         wanted = list(pairs)
 
         def impose() -> None:
@@ -246,10 +247,10 @@ class Links:
         self._call(impose)
 
     def lift(self, impairment: Impairment) -> None:
-        """Take `impairment` off every path. Does nothing if it lies on none."""
+        """Remove `impairment` from all paths that have it."""
 
         async def lift() -> None:
-            if impairment.cut:  # while nothing passes yet
+            if impairment.cut:  # reset before any data can pass
                 broken = self._reset({pair for pair, path in self._paths.items() if path.has(impairment)})
                 await asyncio.gather(*broken, return_exceptions=True)
             for path in self._paths.values():
@@ -258,17 +259,17 @@ class Links:
         self._wait_for(lift())
 
     def reset(self, pairs: Iterable[Pair]) -> int:
-        """Break every connection between the nodes of `pairs`, whoever dialed it; how many there were."""
+        """Reset all connections between the nodes of `pairs`, in either direction, and return their number."""
         wanted = set(pairs)
         return self._call(lambda: len(self._reset(wanted)))
 
     @property
     def impaired(self) -> list[Pair]:
-        """The paths that an impairment lies on."""
+        """The paths that have an impairment."""
         return self._call(lambda: [pair for pair, path in self._paths.items() if path.impaired])
 
     def held_bytes(self, sender: str, receiver: str) -> int:
-        """What `sender` has said to `receiver` and is on its way."""
+        """Return the number of bytes held on the path from `sender` to `receiver`."""
         return self._call(lambda: sum(flow.held_bytes for flow in self._paths[sender, receiver].flows))
 
     def _reset(self, pairs: set[Pair]) -> list[asyncio.Task[None]]:
@@ -327,14 +328,14 @@ class Links:
                 self._connections[task] = (dialer, dialed)
             await _connect(near, self._targets[dialed], said, forward, backward)
         except (OSError, ProtocolError, msgspec.DecodeError, KeyError):
-            near.reset()  # nobody of the cluster, or the other node does not listen
+            near.reset()  # the dialer is not a member, or the target is not listening
         except asyncio.CancelledError:
             near.reset()
             raise
 
 
 async def _first_frame(reader: asyncio.StreamReader) -> tuple[str, bytes]:
-    """Who dials, and everything that was said so far."""
+    """Read the handshake. Return the dialer's name and all bytes received so far."""
     decoder, said = FrameDecoder(MAX_HANDSHAKE_BYTES), b""
     while True:
         data = await reader.read(CHUNK_BYTES)

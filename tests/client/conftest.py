@@ -1,4 +1,4 @@
-"""A real redis-server, which judges what the clients send and what they make of the answers."""
+"""A real redis-server, the reference for what the clients send and how they parse replies."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from raftkv_cli.devcluster.processes import Ports
 
 
 class Redis:
-    """A server on a free port; `stop` and `start` make it fail for a while."""
+    """A redis-server on a free port. Use `stop` and `start` to simulate an outage."""
 
     def __init__(self, program: str, directory: Path) -> None:
         self._program = program
@@ -24,11 +24,11 @@ class Redis:
 
     @property
     def url(self) -> str:
-        """Where it is."""
+        """The server's URL."""
         return f"redis://127.0.0.1:{self.port}"
 
     def start(self) -> None:
-        """Start it; it takes connections when this returns."""
+        """Start the server and wait until it accepts connections."""
         command = [
             self._program,
             "--port",
@@ -47,7 +47,7 @@ class Redis:
         raise ChildProcessError("redis-server ended before it took connections")
 
     def stop(self) -> None:
-        """End it at once, with everything that it holds."""
+        """Kill the server, which discards its data."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
@@ -56,7 +56,7 @@ class Redis:
             self._process = None
 
     def client_count(self) -> int:
-        """How many connections it has, besides the one that asks."""
+        """Return the number of connections, excluding the one that asks."""
         with socket.create_connection(("127.0.0.1", self.port), timeout=10) as connection:
             connection.sendall(b"*2\r\n$6\r\nCLIENT\r\n$4\r\nLIST\r\n")
             data = b""
@@ -67,7 +67,7 @@ class Redis:
 
 @pytest.fixture
 def redis_server(tmp_path: Path) -> Iterator[Redis]:
-    """A server that runs."""
+    """A running server. Skips the test if redis-server is not installed."""
     program = shutil.which("redis-server")
     if program is None:
         pytest.skip("redis-server is not installed")

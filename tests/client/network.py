@@ -1,8 +1,8 @@
-"""Nodes and a network for the client's core: everything that a cluster may do to a client, and nothing that it may not.
+"""A simulated cluster and network for the client's sans-I/O core, with every fault that a real cluster may show.
 
-There is one real state machine. What is asked of a node is applied at once, or later, or never; the answer comes, or the connection breaks
-first; a node refuses what it has not taken. What a node has taken and not applied stays in its hands, in order, until it applies it or
-dies. Time is virtual, and everything that happens is drawn from a seed.
+All nodes share one real state machine. A node applies a request at once, later or never. The reply arrives, or the
+connection breaks first. A node refuses only requests that it has not accepted. Accepted requests stay queued in order
+until the node applies them or crashes. Time is virtual, and all randomness comes from a seed.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ NODES = tuple(Address(name, 7001) for name in ("n1", "n2", "n3"))
 
 
 def slots_of(members: Sequence[Address]) -> Answer:
-    """The answer to CLUSTER SLOTS where `members` have all of the data."""
+    """Return a CLUSTER SLOTS reply in which `members` serve all slots."""
     nodes: list[Answer] = [[node.host.encode(), node.port, b"id", {}] for node in members]
     return [[0, 16383, *nodes]]
 
 
 class Node:
-    """One node: what it has taken and not applied."""
+    """One node, with its accepted but unapplied requests."""
 
     def __init__(self, address: Address) -> None:
         self.address = address
@@ -49,7 +49,7 @@ class Node:
 
 
 class World:
-    """The nodes, their state and the clock. `trouble` from 0 to 1 says how often something goes wrong."""
+    """The nodes, their shared state and the clock. `trouble`, from 0 to 1, scales the fault rate."""
 
     def __init__(
         self, rng: random.Random, trouble: float = 0.0, sessions: bool = True, limits: Limits = LIMITS
@@ -61,28 +61,28 @@ class World:
         self.machine = KvMachine(MemoryRows(), limits=limits)
         self.leader = NODES[0]
         self.members: Sequence[Address] = NODES
-        """Those that the nodes tell."""
+        """The members that the nodes report."""
         self.clusters = dict.fromkeys(NODES, b"c1" if sessions else b"")
-        """The cluster that each node tells, if any."""
+        """The cluster ID that each node reports, or b"" for none."""
         self.nodes = {address: Node(address) for address in NODES}
         self.down: set[Address] = set()
         self.log: list[list[bytes]] = []
-        """Every request that a node was asked, in order."""
+        """Every request that any node received, in order."""
         self.applied = 0
 
     def core(self, **settings: Any) -> Core:
-        """A client of these nodes."""
+        """Return a client core for these nodes."""
         return Core(Settings(addresses=NODES, **settings), lambda: self.now_s, self.rng, self.rng.randbytes)
 
     def forget(self) -> None:
-        """Another state takes the place of this one: empty, without a session."""
+        """Replace the state with an empty one, which drops all sessions."""
         self.machine = KvMachine(MemoryRows())
         self.applied = 0
 
-    # What nodes do.
+    # Node behaviour.
 
     def apply(self, request: list[bytes]) -> Answer:
-        """`request` takes effect."""
+        """Apply `request` and return its reply."""
         try:
             command = parse_request(request)
         except CommandError as error:
@@ -91,7 +91,7 @@ class World:
             return answer_of(self.machine.read(command))
         reply = self._write(command)
         if isinstance(command, Once) and (command.leaves_free(reply) or reply == ENDED):
-            # A pop found nothing: the node dies, or its time ends.
+            # A blocking pop found nothing: either the node fails or the wait times out.
             if self.unlucky(0.3):
                 return ReplyError("CLUSTERDOWN nobody waits here")
             reply = self._write(msgspec.structs.replace(command, waits=False))
@@ -105,13 +105,13 @@ class World:
         return replies.replies[0]
 
     def settle(self, node: Node, most: int | None = None) -> None:
-        """`node` applies what it has taken."""
+        """Apply the queued requests of `node`, at most `most` if given."""
         while node.taken and most != 0:
             self.apply(node.taken.popleft())
             most = None if most is None else most - 1
 
     def local(self, address: Address, request: list[bytes]) -> Answer:
-        """The answer to what concerns the node."""
+        """Return the reply to a command that the node handles locally."""
         match [part.upper() for part in request[:2]]:
             case [b"HELLO", *_]:
                 role = b"master" if address == self.leader else b"replica"
@@ -132,10 +132,10 @@ class World:
                 return b"PONG"
 
     def answer(self, address: Address, request: list[bytes]) -> Answer:
-        """What `address` answers to one request.
+        """Return the reply of the node `address` to one request.
 
         Raises:
-            ConnectionResetError: the connection breaks instead.
+            ConnectionResetError: The connection breaks instead.
         """
         self.log.append(request)
         node = self.nodes[address]
@@ -160,16 +160,16 @@ class World:
         return answer
 
     def maybe_break(self, share: float) -> None:
-        """The connection breaks, or does not."""
+        """Break the connection with probability `share` times `trouble`."""
         if self.unlucky(share):
             raise ConnectionResetError("it broke")
 
     def unlucky(self, share: float) -> bool:
-        """Whether something goes wrong now."""
+        """Return True with probability `share` times `trouble`."""
         return self.rng.random() < self.trouble * share
 
     def happen(self) -> None:
-        """Nodes go on, or die with what they had taken."""
+        """Take one random background step: apply queued requests, crash a node, change the leader or take a node down."""
         node = self.nodes[self.rng.choice(NODES)]
         if self.rng.random() < 0.3:
             self.settle(node, self.rng.randrange(3))
@@ -182,14 +182,14 @@ class World:
 
 
 class Line:
-    """What carries out the steps of flows: a connection to one node, or none."""
+    """A simulated connection that performs the core's effects."""
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.address: Address | None = None
 
     def do(self, effect: Effect) -> Outcome:
-        """Carry out a step."""
+        """Perform `effect` and return its outcome."""
         world = self.world
         world.now_s += world.rng.random() * 0.01
         match effect:
@@ -209,7 +209,7 @@ class Line:
         return None
 
     def exchange(self, data: bytes, count: int, timeout_s: float) -> Outcome:
-        """The answers to what was sent."""
+        """Deliver the requests in `data` and return their replies."""
         assert self.address is not None, "something was sent without a connection"
         parser = RequestParser(RequestLimits())
         requests = parser.feed(data)
@@ -231,7 +231,7 @@ class Line:
         return answers
 
     def _rest(self, requests: list[list[bytes]]) -> None:
-        """What was sent behind a request whose answer did not come: the node had it, all of it or a part, or not at all."""
+        """Let the node accept a random prefix of the requests that followed the one whose reply was lost."""
         node = self.world.nodes[self.address] if self.address is not None else None
         had = self.world.rng.randint(0, len(requests))
         for request in requests[:had]:
@@ -241,7 +241,7 @@ class Line:
 
 
 def drive(line: Line, flow: Flow) -> Any:
-    """Carry out a flow alone, to its end."""
+    """Run `flow` to completion on `line` and return its result."""
     outcome: Outcome = None
     while True:
         try:

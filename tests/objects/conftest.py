@@ -1,4 +1,4 @@
-"""A node in the process of the tests, which all tests of a module share."""
+"""Fixtures for embedded nodes in the test process."""
 
 from __future__ import annotations
 
@@ -14,27 +14,27 @@ MakeNode = Callable[..., Node]
 
 
 def node_at(directory: Path | None, **settings: object) -> Node:
-    """A node that is a cluster of its own, on free ports, that elects itself quickly. Without a directory it keeps nothing."""
+    """Return a one-node cluster on free ports with a short election timeout. Without a directory it is ephemeral."""
     ports = Ports.free(2)
     peer = next(
         port for port in ports.peer if not str(settings.get("client")).endswith(f":{port}")
-    )  # that of an ended node is free
+    )  # A stopped node's client port counts as free, so avoid it explicitly.
     places = {"client": f"{HOST}:{ports.client[0]}", "peer": f"{HOST}:{peer}", "election_timeout_ms": 200}
-    made = Node(directory, **{**places, **settings})  # type: ignore[arg-type]  # the settings of a test are what Node takes
+    made = Node(directory, **{**places, **settings})  # type: ignore[arg-type]
     made._settings.pretence.new_peer_address = "peer" not in settings
     return made
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory, own_logging: None) -> Iterator[Node]:
-    """One that runs."""
+    """A running node that all tests of a module share."""
     with node_at(tmp_path_factory.mktemp("node")) as running:
         yield running
 
 
 @pytest.fixture
 def make_node(tmp_path: Path, own_logging: None) -> Iterator[MakeNode]:
-    """Makes nodes on the directory of the test, which end with it."""
+    """A factory for nodes in the test's directory. They are closed after the test."""
     made: list[Node] = []
 
     def make(directory: str = "data", **settings: object) -> Node:

@@ -1,4 +1,4 @@
-"""Machines for tests: a bank in two versions, and one that does whatever a command must not."""
+"""Machines for tests: a bank in three versions, and machines that each break one rule for commands."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import raftkv
 
 @dataclass
 class Account:
-    """What somebody has."""
+    """One customer's account."""
 
     balance: int = 0
     notes: list[str] = field(default_factory=list)
@@ -27,7 +27,7 @@ class Bank(raftkv.Machine):
 
     @raftkv.command
     def deposit(self, who: str, amount: int) -> int:
-        """Change a balance, and only then look whether that may be."""
+        """Change the balance before validating it, which exercises rollback."""
         self.opened = self.opened or self.now
         account = self.accounts.setdefault(who, Account())
         account.balance += amount
@@ -37,22 +37,22 @@ class Bank(raftkv.Machine):
 
     @raftkv.command
     def accounts_of(self, names: list[str]) -> dict[str, Account]:
-        """Accounts as they are in the state."""
+        """Return accounts that alias the state."""
         return {name: self.accounts[name] for name in names}
 
     @raftkv.query
     def balance(self, who: str) -> int:
-        """What somebody has."""
+        """Return the balance of `who`."""
         return self.accounts[who].balance
 
     @raftkv.query
     def since(self) -> datetime | None:
-        """When the first deposit was."""
+        """Return the time of the first deposit."""
         return self.opened
 
 
 class NewBank(raftkv.Machine):
-    """The second version: a deposit has a note, and there is one command more."""
+    """The second version: a deposit has a note, and `end` is new."""
 
     accounts: dict[str, Account] = field(default_factory=dict)
     opened: datetime | None = None
@@ -60,7 +60,7 @@ class NewBank(raftkv.Machine):
 
     @raftkv.command(version=2)
     def deposit(self, who: str, amount: int, note: str = "") -> int:
-        """Change a balance, and say why."""
+        """Change the balance and record a note."""
         account = self.accounts.setdefault(who, Account())
         account.balance += amount
         account.notes.append(note)
@@ -73,7 +73,7 @@ class NewBank(raftkv.Machine):
 
     @raftkv.command
     def accounts_of(self, names: list[str]) -> dict[str, Account]:
-        """Accounts as they are in the state."""
+        """Return accounts that alias the state."""
         return {name: self.accounts[name] for name in names}
 
     @raftkv.command
@@ -83,7 +83,7 @@ class NewBank(raftkv.Machine):
 
 
 class NewestBank(raftkv.Machine):
-    """The third version: it no longer has the first version of a deposit."""
+    """The third version, which drops version 1 of `deposit`."""
 
     accounts: dict[str, Account] = field(default_factory=dict)
     closed: bool = False
@@ -105,7 +105,7 @@ class NewestBank(raftkv.Machine):
 
 
 class Names(raftkv.Machine):
-    """What the careless machines below have in common, which is right: the order of a set does not count."""
+    """The correct base of the faulty machines below. It has a set, whose order must not count as a difference."""
 
     names: set[str] = field(default_factory=set)
     first: list[int] = field(default_factory=list)
@@ -113,78 +113,78 @@ class Names(raftkv.Machine):
 
     @raftkv.command
     def join(self, names: list[str]) -> None:
-        """More names."""
+        """Add names."""
         self.names |= set(names)
 
 
 class Clock(Names):
-    """Asks this machine for the time."""
+    """Reads the wall clock."""
 
     @raftkv.command
     def act(self) -> float:
-        """With all its digits."""
+        """Return the time at full precision."""
         return time.time()
 
 
 class Seconds(Names):
-    """Asks for a time that is the same for a second."""
+    """Reads the wall clock at a resolution of one second."""
 
     @raftkv.command
     def act(self) -> None:
-        """Only the state knows it."""
+        """Store the time without returning it."""
         self.first = [int(time.time())]
 
 
 class Unmarked(raftkv.Machine):
-    """Its only method is no command."""
+    """Has a method but no command."""
 
     def act(self) -> int:
-        """Nobody can call it."""
+        """Lacks the decorator."""
         return 1
 
 
 class Today(Names):
-    """Asks for a date."""
+    """Reads the date."""
 
     @raftkv.command
     def act(self) -> str:
-        """Of the time zone in which the process runs."""
+        """Return the date in the process's time zone."""
         return date.today().isoformat()
 
 
 class Chance(Names):
-    """Draws a number."""
+    """Uses a random number."""
 
     @raftkv.command
     def act(self) -> None:
-        """Only the state knows it."""
+        """Store the number without returning it."""
         self.first.append(random.getrandbits(60))
 
 
 class Order(Names):
-    """Relies on the order of a set."""
+    """Depends on the iteration order of a set."""
 
     @raftkv.command
     def act(self) -> str:
-        """All names."""
+        """Return the names in iteration order."""
         return " ".join(self.names)
 
 
 class Identity(Names):
-    """Asks where an object lies."""
+    """Depends on an object's address."""
 
     @raftkv.command
     def act(self) -> int:
-        """It is elsewhere in each process."""
+        """Return an id(), which differs between processes."""
         return id(self.first)
 
 
 class Aliases(Names):
-    """Has one object in two fields, until the state is restored."""
+    """Shares one list between two fields, which a restore would separate."""
 
     @raftkv.command
     def act(self) -> None:
-        """The second call changes both, or one."""
+        """The second call changes both fields, or only one after a restore."""
         if self.first:
             self.first.append(2)
         else:
@@ -192,48 +192,48 @@ class Aliases(Names):
 
 
 class Hidden(Names):
-    """Keeps something in no field, so that it is in no checkpoint."""
+    """Keeps state outside its fields, so snapshots miss it."""
 
     @raftkv.command
     def act(self) -> int:
-        """How often it was called."""
+        """Return the number of calls."""
         self.calls: int = getattr(self, "calls", 0) + 1
         return self.calls
 
 
 class Writing(Names):
-    """Has a query that writes."""
+    """Has a query that changes the state."""
 
     @raftkv.query
     def act(self) -> int:
-        """How often it was called."""
+        """Return the number of calls."""
         self.second.append(3)
         return len(self.second)
 
 
 class Unsaved(Names):
-    """Comes to a state that cannot be saved."""
+    """Reaches a state that cannot be saved."""
 
     @raftkv.command
     def act(self) -> None:
-        """msgspec stores integers of up to 64 bits."""
+        """Store an integer beyond msgspec's 64 bits."""
         self.first.append(2**64)
 
 
 class Endless(Names):
-    """Does not come to an end."""
+    """Never returns."""
 
     @raftkv.command
     def act(self) -> None:
-        """For ever."""
+        """Loop forever."""
         while True:
             pass
 
 
 class Deadly(Names):
-    """Ends its process."""
+    """Kills its process."""
 
     @raftkv.command
     def act(self) -> None:
-        """At once."""
+        """Exit without cleanup."""
         os._exit(1)

@@ -1,7 +1,7 @@
-"""Answers `syncobj_admin`, and whoever else uses PySyncObj's TcpUtility: at the peer port of the node, which is the address that they know.
+"""Serve `syncobj_admin` and other users of PySyncObj's TcpUtility on the peer port, the only address they know.
 
-A connection is a stranger of that port until its request is complete and proved, with the port's bounds and deadline (`server.peer_transport`). All
-that is no request goes to the node's own protocol, which refuses it.
+Until its request is complete and authenticated, a connection counts as an unauthenticated peer connection, with the
+peer port's limits and deadline. Anything that is not an admin request is passed to the peer protocol.
 """
 
 from __future__ import annotations
@@ -20,22 +20,23 @@ from raftkv.objects.syncobj.admin_protocol import FIRST_BYTES, Request, Words, i
 from raftkv.server.peer_transport import Incoming
 
 ANSWER_SECONDS: Final = 60.0
-"""A change of the members may take half of that."""
+"""Time limit for a request. A membership change may take half of it."""
 CLOSE_SECONDS: Final = 3.0
-"""How long who has his answer may take to close the connection. If this side did it, he would drop what he has not read."""
+"""Time allowed for the client to close after the reply. If the server closed first, the client would drop unread data.
+"""
 MOST_REQUESTS: Final = 16
-"""Which are under way at a time."""
+"""Maximum number of concurrent requests."""
 
 Answer = Callable[[object], None]
-"""Is given what to tell who has asked, from any thread."""
+"""Sends the reply to a request. May be called from any thread."""
 
 
 class Admin:
-    """The requests to one node.
+    """The admin request handler of one node.
 
     Args:
-        perform: does what it is asked for, in a thread of its own.
-        password: that of the cluster.
+        perform: Executes a request. It is called in a new thread.
+        password: The cluster's password.
     """
 
     def __init__(self, perform: Callable[[Words, Answer], None], password: str | bytes | None) -> None:
@@ -45,19 +46,19 @@ class Admin:
         self._asked: set[_Visitor] = set()
 
     def prepare(self) -> None:
-        """Before the node listens: to make a key of the password takes some hundredths of a second."""
+        """Derive the encryption key, which takes tens of milliseconds. Call this before the node listens."""
         if self._password is not None and HAS_CRYPTO:
             self._cipher = getEncryptor(self._password)
 
     def greet(self, connection: Incoming) -> asyncio.Protocol:
-        """See `PeerNetwork`."""
+        """Wrap a new peer-port connection in a protocol that detects admin requests."""
         return _Visitor(self, connection)
 
     def request(self) -> Request:
-        """Of somebody who has just come.
+        """Return a parser for a new admin connection.
 
         Raises:
-            ProtocolError: it could not be read.
+            ProtocolError: A password is set, but the cryptography package is missing.
         """
         if self._password is not None and self._cipher is None:
             raise ProtocolError(
@@ -66,10 +67,10 @@ class Admin:
         return Request(self._cipher)
 
     def ask(self, visitor: _Visitor, words: Words) -> None:
-        """Have `visitor` told what `words` come to.
+        """Start executing the request `words`. The reply goes to `visitor`.
 
         Raises:
-            ProtocolError: too many have asked.
+            ProtocolError: Too many requests are running.
         """
         if len(self._asked) >= MOST_REQUESTS:
             raise ProtocolError(f"{MOST_REQUESTS} requests of syncobj_admin are under way")
@@ -79,17 +80,17 @@ class Admin:
         self._asked.add(visitor)
 
     def over(self, visitor: _Visitor) -> None:
-        """What `visitor` asked for is done and told, or takes too long."""
+        """Release the request of `visitor`, which has been answered or has timed out."""
         self._asked.discard(visitor)
 
     def close(self) -> None:
-        """Before the node ends: let nobody wait for it."""
+        """Abort all connections with a running request. Call this before the node stops."""
         for visitor in tuple(self._asked):
             visitor.end_soon()
 
 
 class _Visitor(asyncio.Protocol):
-    """A connection to the peer port, which may be that of another node: then that is `connection`."""
+    """A connection to the peer port. If it turns out to come from a peer, `connection` takes over."""
 
     def __init__(self, admin: Admin, connection: Incoming) -> None:
         self._admin = admin
@@ -108,11 +109,11 @@ class _Visitor(asyncio.Protocol):
         if self._timer is None:
             self._connection.connection_lost(exc)
         elif self._answered:
-            self._end()  # else what it has asked for is still under way
+            self._end()  # an unanswered request keeps its slot until it finishes
 
     def data_received(self, data: bytes) -> None:
         if self._timer is not None:
-            self._transport.abort()  # it has asked, and says something more
+            self._transport.abort()  # data after a complete request
             return
         if self._request is None:
             self._first = data = self._first + data
@@ -127,21 +128,21 @@ class _Visitor(asyncio.Protocol):
             self._transport.write(request.receive(data))
             if request.words is not None:
                 self._admin.ask(self, request.words)
-                self._connection.connection_lost(None)  # it is no stranger any more
+                self._connection.connection_lost(None)  # stop counting it as an unauthenticated peer
                 self._end_in(ANSWER_SECONDS)
         except ProtocolError as error:
             self._connection.network.refused(self._connection, str(error))
             self._transport.abort()
 
     def answer_soon(self, value: object) -> None:
-        """Tell `value`. Any thread may call it; what cannot be told raises there, and not in the node."""
+        """Send the reply `value`, from any thread. Pickling errors are raised in the caller, not in the node's loop."""
         if self._request is not None:
             data = self._request.answer(value)
-            with suppress(RuntimeError):  # the node has ended
+            with suppress(RuntimeError):  # the node has stopped
                 self._loop.call_soon_threadsafe(self._answer, data)
 
     def end_soon(self) -> None:
-        """Tell nothing. Any thread may call it."""
+        """Abort the connection without a reply, from any thread."""
         with suppress(RuntimeError):
             self._loop.call_soon_threadsafe(self._transport.abort)
 
@@ -166,7 +167,7 @@ class _Visitor(asyncio.Protocol):
 
 
 def perform(node: Any, words: Words, answer: Answer) -> None:
-    """Have `node`, a `SyncObj`, do what `syncobj_admin` asks for, and say what PySyncObj would."""
+    """Execute an admin request on `node`, a `SyncObj`, and reply as PySyncObj would."""
     command, *arguments = words
 
     def done(result: object, reason: object) -> None:
@@ -190,5 +191,5 @@ def perform(node: Any, words: Words, answer: Answer) -> None:
                 node.transferLeadership(address or None, done)
             case _:
                 answer(f"there is no command {command}")
-    except Exception as error:  # whatever it is, it concerns who has asked
+    except Exception as error:  # report any failure to the admin client
         answer(str(error) or type(error).__name__)

@@ -1,12 +1,13 @@
-"""What `syncobj_admin` says to a node, byte by byte: the messages of PySyncObj's TcpUtility, read without unpickling them.
+"""The wire protocol of PySyncObj's TcpUtility, which `syncobj_admin` uses, parsed without unpickling.
 
-A message is its length in four bytes of the machine's own order, and a pickle that is compressed and, where there is a password, encrypted.
-What always holds:
+A message is a 4-byte length in native byte order, followed by a compressed pickle that is encrypted if there is a
+password.
 
-- Nothing is unpickled. The steps of a pickle are listed, and compared with those that a list of words would have; anything else is refused.
-- With a password a request has to be encrypted with it, and to repeat a number that was drawn for this connection: one that was recorded
-  elsewhere is of no use.
-- A message is bounded before and after it is unpacked.
+Invariants:
+- Nothing is unpickled. The pickle's opcodes are compared with those of the expected list of words, and anything else is
+  rejected.
+- With a password, a request must be encrypted and must echo this connection's nonce, which prevents replay.
+- The size of a message is limited both before and after decompression.
 """
 
 from __future__ import annotations
@@ -25,42 +26,44 @@ Words = list[str | int]
 """A command and its arguments."""
 
 MOST_BYTES: Final = 4096
-"""What a message has at most, packed or not."""
+"""Maximum size of a message, compressed or not."""
 FIRST_BYTES: Final = 5
 _PROTOCOL: Final = 2
 _LENGTH: Final = struct.Struct("=i")
 _OPENINGS: Final = b"xg"
-"""The first byte of what is compressed, and of what is encrypted."""
+"""The first byte of a zlib stream and of an encrypted message."""
 _KEY_BYTES: Final = 32
 _WORDS: Final = frozenset({"BINUNICODE", "BININT", "BININT1", "BININT2"})
 
 
 def is_request(first: bytes) -> bool:
-    """Whether a connection that begins with `first`, of FIRST_BYTES, is that of a TcpUtility. In a frame of another node the last of these
-    bytes begins the number of its group, which is below a billion."""
+    """Return whether the `first` bytes of a connection come from a TcpUtility. FIRST_BYTES are needed.
+
+    In a peer frame, the last of these bytes is the high byte of the Raft group number, which is below one billion.
+    """
     return first[_LENGTH.size] in _OPENINGS
 
 
 class Request:
-    """One connection of a TcpUtility: it asks for one thing, and is given one answer.
+    """The server side of one TcpUtility connection: one request and one reply.
 
     Args:
-        cipher: pysyncobj's encryptor for the password of the cluster, None if there is none.
+        cipher: PySyncObj's encryptor for the cluster's password, or None.
     """
 
     def __init__(self, cipher: Any | None) -> None:
         self.words: Words | None = None
-        """What is asked for, once that is known and proved."""
+        """The request, once it is complete and authenticated."""
         self._cipher = cipher
         self._pending = b""
         self._theirs: bytes | None = None
         self._own = secrets.token_bytes(_KEY_BYTES)
 
     def receive(self, data: bytes) -> bytes:
-        """The other side sent `data`. What to send.
+        """Process received `data` and return the bytes to send.
 
         Raises:
-            ProtocolError: it is no request, or comes from somebody who does not know the password.
+            ProtocolError: The request is malformed or the password is wrong.
         """
         self._pending += data
         if len(self._pending) < _LENGTH.size:
@@ -88,7 +91,7 @@ class Request:
         return b""
 
     def answer(self, value: object) -> bytes:
-        """What to send when the outcome is `value`."""
+        """Encode the reply `value`."""
         return self._packed(value)
 
     def _packed(self, value: object) -> bytes:
@@ -99,21 +102,21 @@ class Request:
 
     def _decrypted(self, message: bytes) -> bytes:
         try:
-            data: bytes = self._cipher.decrypt(message)  # type: ignore[union-attr]  # there is one
-        except Exception as error:  # that of a package that may not be installed
+            data: bytes = self._cipher.decrypt(message)  # type: ignore[union-attr]
+        except Exception as error:  # the exception class is in an optional package
             raise ProtocolError("syncobj_admin asked without the password of the cluster, or with another") from error
         return data
 
 
 Message = tuple[bytes, Words | None]
-"""A key, empty if there is none, and words, if there are some."""
+"""A nonce (empty if absent) and a list of words (None if absent)."""
 
 
 def read_message(data: bytes) -> Message:
-    """What `data` is the pickle of: a list of words, a key, or a pair of a key and such a list.
+    """Parse the pickle of a list of words, a nonce, or a (nonce, words) pair.
 
     Raises:
-        ProtocolError: it is that of something else.
+        ProtocolError: `data` is anything else.
     """
     try:
         steps = _steps(data)
@@ -123,15 +126,16 @@ def read_message(data: bytes) -> Message:
         key = str(words[0]).encode("latin1") if words else b""
         if steps == _steps(pickled(key, _PROTOCOL)):
             return key, None
-        if steps == _steps(pickled((key, words[2:]), _PROTOCOL)):  # behind a key stands how it is spelled
+        # protocol 2 pickles bytes as two strings: data and codec
+        if steps == _steps(pickled((key, words[2:]), _PROTOCOL)):
             return key, words[2:]
-    except (ValueError, Warning) as error:  # a warning, where the program has made errors of them
+    except (ValueError, Warning) as error:  # the program may have turned warnings into errors
         raise ProtocolError(f"a request of syncobj_admin is no pickle: {error}") from error
     raise ProtocolError("a request of syncobj_admin is the pickle of something else than a few words")
 
 
 def _steps(pickle: bytes) -> list[tuple[str, Any]]:
-    """The steps by which `pickle` would be read, but for those that only keep something for later. None is taken."""
+    """List the opcodes of `pickle` without executing them, omitting memo stores."""
     return [(step.name, argument) for step, argument, _ in pickletools.genops(pickle) if step.name != "BINPUT"]
 
 

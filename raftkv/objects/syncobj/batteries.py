@@ -1,5 +1,8 @@
-"""The batteries: pysyncobj's own, but for one method that does not do the same everywhere there, and one that always raises. Programs
-import them from here or from the package, as they did from `pysyncobj.batteries`."""
+"""The replacement for `pysyncobj.batteries`.
+
+These are PySyncObj's own containers with two fixes: `ReplSet.pop` is deterministic, and `ReplList.pop` works without an
+argument.
+"""
 
 from __future__ import annotations
 
@@ -15,28 +18,30 @@ __all__ = ["ReplCounter", "ReplDict", "ReplList", "ReplLockManager", "ReplPriori
 
 
 class ReplList(batteries.ReplList):  # type: ignore[misc]  # pysyncobj has no types
-    """A list. PySyncObj's own gives away no item unless it is told at which position."""
+    """A replicated list. Unlike PySyncObj's, its `pop` works without a position."""
 
     @replicated  # type: ignore[untyped-decorator]
     def pop(self, position: int | None = None) -> Any:
-        """Take the item at `position` out and return it; the last, if none is named.
+        """Remove and return the item at `position`, by default the last.
 
         Raises:
-            IndexError: there is none.
+            IndexError: The list is empty or `position` is out of range.
         """
         return self.rawData().pop(-1 if position is None else position)
 
 
 class ReplSet(batteries.ReplSet):  # type: ignore[misc]  # pysyncobj has no types
-    """A set. Python's own gives away the member that comes first in its table, which is another one in each process; then the processes
-    would have different sets from there on."""
+    """A replicated set with a deterministic `pop`.
+
+    The built-in `set.pop` follows hash table order, which differs between processes, so replicas would diverge.
+    """
 
     @replicated  # type: ignore[untyped-decorator]
     def pop(self) -> Any:
-        """Take a member out and return it: the first by what it holds. That looks at all of them.
+        """Remove and return the member with the smallest encoding. This takes time linear in the size of the set.
 
         Raises:
-            KeyError: there is none.
+            KeyError: The set is empty.
         """
         members: set[Any] = self.rawData()
         if not members:
@@ -50,4 +55,4 @@ def _spelled(member: object) -> bytes:
     try:
         return b"0" + comparable(member)
     except (TypeError, OverflowError):
-        return b"1" + pickled(member, 2)  # which any Python writes in the same way
+        return b"1" + pickled(member, 2)  # protocol 2 is the same in every Python version

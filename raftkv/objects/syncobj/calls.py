@@ -1,7 +1,7 @@
-"""The decorators, and what a call that waits for its outcome is told.
+"""The `replicated` decorators, and the delivery of outcomes to synchronous callers.
 
-They are pysyncobj's own, and do three things more: what a method raises comes to its caller as itself, the `timeout` of a decorator counts,
-and a call that was given up says whether it may have happened.
+The decorators wrap PySyncObj's and add three things: a method's exception reaches the caller unchanged, a decorator's
+`timeout` is honoured, and a call that times out reports whether it may have been applied.
 """
 
 from __future__ import annotations
@@ -21,34 +21,37 @@ from raftkv.objects.syncobj.state import Outcome
 
 Function = Callable[..., Any]
 Callback = Callable[[Any, Any], object]
-"""Is given what a method returned, or None, and a `FAIL_REASON`, or what the method raised."""
+"""Receives the method's result (or None) and a `FAIL_REASON` (or the exception that the method raised)."""
 
 UNKNOWN_OUTCOME: Final[int] = getattr(FAIL_REASON, "UNKNOWN_OUTCOME", 7)
 
 
 class AsyncResult(_AsyncResult):  # type: ignore[misc]  # pysyncobj has no types
-    """What a program waits with by itself: its `onResult` is a callback, `event` is set when `result` and `error` are there."""
+    """A waitable result. Pass `onResult` as a callback; `event` is set once `result` and `error` are available."""
 
 
 class MethodRaised(SyncObjException):  # type: ignore[misc]  # pysyncobj has no types
-    """The method raised `__cause__`, everywhere. It came from one of pysyncobj's own decorators, as those of the batteries are."""
+    """The method raised `__cause__` on every replica.
+
+    Callers see this wrapper only for methods with PySyncObj's own decorators, such as those of the batteries.
+    """
 
 
 class Waiting(threading.Event):
-    """Takes the place of the event by which a decorator waits for a result: only there is known how long."""
+    """Replaces the event on which PySyncObj's decorator waits, because only its `wait` call knows the timeout."""
 
     def __init__(self) -> None:
         super().__init__()
         self.withdraw: Callable[[float], object] = lambda timeout_s: None
-        """Called when the time is over, with that time: it brings an outcome."""
+        """Called with the timeout when it expires. It must produce an outcome."""
         self.outcome: object = None
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Wait for the outcome, for `timeout` seconds at most.
+        """Wait up to `timeout` seconds for the outcome.
 
         Raises:
-            MethodRaised: the method did.
-            SyncObjException: there is none in time, and `__cause__` says whether the call may have happened.
+            MethodRaised: The method raised an exception.
+            SyncObjException: The call failed or timed out. Its `__cause__` says whether it may have been applied.
         """
         if not super().wait(timeout):
             self.withdraw(timeout or 0.0)
@@ -63,7 +66,7 @@ class Waiting(threading.Event):
 
 
 def reason_of(outcome: object) -> Any:
-    """What a callback is told as the reason."""
+    """Return the callback's second argument for `outcome`: a `FAIL_REASON` or the method's exception."""
     if isinstance(outcome, Outcome):
         return FAIL_REASON.SUCCESS if outcome.error is None else outcome.error
     if isinstance(outcome, Busy):
@@ -82,14 +85,18 @@ def replicated(*, ver: int = 0) -> Callable[[Function], Function]: ...
 
 
 def replicated(function: Function | None = None, /, *, ver: int = 0) -> Any:
-    """Have a method called everywhere, with or without brackets. It is called later, and returns None, unless it is told to wait.
+    """Mark a method as replicated, so that every replica runs it. Use it with or without parentheses.
+
+    By default a call returns None at once and is applied later. The method accepts three extra keyword arguments:
+
+    - `callback` receives the result and a `FAIL_REASON`.
+    - `sync=True` waits, then returns the method's result or raises its exception. If replication fails, the call raises
+      `SyncObjException`, whose `__cause__` is `Uncertain` if the call may have been applied.
+    - `timeout` limits that wait, in seconds.
 
     Args:
-        function: the method, where there are no brackets.
-        ver: from which version of the code on it takes the place of the one before.
-
-    The method takes three arguments more: `callback`, which is given the result and a `FAIL_REASON`; `sync`, to wait for the result; and
-    `timeout`, for so many seconds. With `sync` it returns and raises what the method does, or a `SyncObjException`.
+        function: The method, when the decorator is used without parentheses.
+        ver: The code version from which this implementation replaces the previous one.
     """
     if function is not None:
         return _decorated(function, ver, {}, sys._getframe(1).f_locals)
@@ -105,7 +112,7 @@ def replicated_sync(*, ver: int = 0, timeout: float | None = None) -> Callable[[
 
 
 def replicated_sync(function: Function | None = None, /, *, ver: int = 0, timeout: float | None = None) -> Any:
-    """As `replicated`, but the method waits unless it is told not to, for `timeout` seconds if it is not told for how many."""
+    """Like `replicated`, but calls wait by default. `timeout` is their default limit in seconds."""
     usual: dict[str, object] = {"sync": True, "timeout": timeout}
     if function is not None:
         return _decorated(function, ver, usual, sys._getframe(1).f_locals)
@@ -113,7 +120,7 @@ def replicated_sync(function: Function | None = None, /, *, ver: int = 0, timeou
 
 
 def _decorated(function: Function, ver: int, usual: dict[str, object], namespace: dict[str, Any]) -> Function:
-    """`function` for its class, in whose `namespace` it is left under the name of its version too: the next version takes its own name."""
+    """Wrap `function`, and also store it in the class `namespace` as ``name_vN``, since later versions shadow it."""
     call = pysyncobj.replicated(ver=ver)(function)
 
     def made(name: str) -> Function:

@@ -1,12 +1,12 @@
-"""What makes an object of PySyncObj's kind follow the cluster: a node, a state that follows a journal there, and ticks.
+"""The runtime of a `SyncObj`: it starts the node, follows the journal and runs ticks.
 
-What always holds:
-
-- Methods are applied, and callbacks called, by the thread that ticks, one after the other. Only what waits for the network and the disk
-  happens elsewhere.
-- Nothing is applied before the constructors are through, or the object is first used: they set what the state begins with.
-- Whoever waits for an outcome is told one when the object ends.
-- A program that ticks by itself, and has stopped, leads no more if there is another who can: by who leads, programs tell who is to act.
+Invariants:
+- The ticking thread applies methods and runs callbacks, one at a time. Other threads only wait for network and disk.
+- Nothing is applied until the constructors have finished or the object is first used, because the constructors define
+  the initial state.
+- Closing the object delivers an outcome to every waiting caller.
+- If a program with manual ticks stops ticking, its node transfers leadership when it can. Programs use leadership to
+  decide which of them does the work.
 """
 
 from __future__ import annotations
@@ -51,21 +51,21 @@ _CATCH_UP_SECONDS: Final = 5.0
 _WATCH_SECONDS: Final = 0.25
 _MOST_DOUBLINGS: Final = 6
 _END_SECONDS: Final = 5.0
-"""How long the end of an object waits for a method or a callback that runs."""
+"""How long `close` waits for a running method or callback."""
 _ROLES: Final = {"leader": 2, "candidate": 1, "pre_candidate": 1}
-"""As `onStateChanged` and `getStatus` number them; all others are followers."""
+"""PySyncObj's role numbers, for `onStateChanged` and `getStatus`. Every other role is 0, a follower."""
 
 _events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
 
 
 class Engine:
-    """See the module.
+    """Drives one `SyncObj`.
 
     Args:
-        member: the node.
-        state: the object and its consumers.
-        seal: that of the journal.
-        conf: the configuration of PySyncObj, which the program may change at any time.
+        member: The embedded node.
+        state: The state of the object and its consumers.
+        seal: Signs the journal's entries.
+        conf: The PySyncObj configuration, which the program may change at any time.
     """
 
     def __init__(self, member: Member, state: ObjectState, seal: Seal, conf: Any) -> None:
@@ -73,10 +73,10 @@ class Engine:
         self.state = state
         self.conf = conf
         self.ready = False
-        """Whether the state has been up to date once."""
+        """Whether the state has caught up at least once."""
         self.on_tick: list[Callable[[], object]] = []
         self.bound = threading.Event()
-        """The node can be reached, or will never be: see `failure`."""
+        """Set once the node listens or has failed to start. See `failure`."""
         self.failure: Exception | None = None
         self._journal = Journal(member.node, JOURNAL, seal)
         self.host = Host(self._journal, state, patient=True)
@@ -89,26 +89,28 @@ class Engine:
         """When the last tick ended."""
         self._turn = threading.Lock()
         self._late: deque[tuple[Callable[..., object], tuple[object, ...]]] = deque()
-        """What waits for the next tick."""
+        """Callbacks deferred to a tick, with their arguments."""
         self._calling = False
-        """Whether a tick is in the middle of a callback."""
+        """Whether a tick is running a callback."""
         self._closing = threading.Event()
         self.compacts = False
-        """Whether the next tick is to have the state saved: only between two entries is it whole."""
+        """Whether the next tick should take a snapshot. The state is consistent only between entries."""
         self._thread: threading.Thread | None = None
         self._tried = threading.Event()
-        """The first attempt to start is over."""
+        """Set after the first attempt to start the node."""
         _engines.add(self)
 
-    # The beginning.
+    # Startup and shutdown.
 
     def start(self) -> None:
-        """Start the node, and come back when it can be reached. If its address or directory is in use, that is tried again: meanwhile an
-        object that ticks by itself goes on, and others wait. One that only follows may have to wait for a cluster, and comes back at once.
+        """Start the node in the background, retrying while its address or directory is in use.
+
+        With `autoTick`, return after the first attempt. Without it, return once the node listens. A read-only node may
+        have to wait for a cluster, so it returns at once.
 
         Raises:
-            RaftkvError: it will never start.
-            SyncObjException: that was so too often, and the object has no thread that could tell later.
+            RaftkvError: The node failed permanently.
+            SyncObjException: The bind retries ran out, and `autoTick` is off.
         """
         threading.Thread(target=self._live, name=f"syncobj-{self.member.name}", daemon=True).start()
         if not self.member.reads_only:
@@ -116,12 +118,12 @@ class Engine:
                 self._tried.wait(_START_SECONDS)
             else:
                 while not self.bound.wait(_PAUSE_SECONDS):
-                    pass  # on Windows Ctrl-C is heard only between two waits
+                    pass  # on Windows, Ctrl-C is delivered only between waits
         if isinstance(self.failure, RaftkvError) or (self.failure is not None and not self.conf.autoTick):
             raise self.failure
 
     def _live(self) -> None:
-        """Everything that waits for the network or the disk."""
+        """Main function of the background thread: start the node, catch up, then send records."""
         if not self._bind():
             return
         if not self.conf.autoTick:
@@ -130,10 +132,10 @@ class Engine:
             try:
                 self.member.node.wait(_CATCH_UP_SECONDS)
                 self.host.catch_up(_CATCH_UP_SECONDS)
-                self.member.cluster(now=True)  # who is ready knows who leads
+                self.member.cluster(now=True)  # a ready object must know the leader
             except (Refused, Uncertain):
                 self._closing.wait(_PAUSE_SECONDS)
-            except Exception as error:  # the node has failed, as when its disk has
+            except Exception as error:  # the node has failed, for example from a disk error
                 self.host.fail(error)
                 return
             else:
@@ -144,7 +146,7 @@ class Engine:
                 self.host.keep_sending()
 
     def _bind(self) -> bool:
-        """Start the node, as often as it takes; False if that is over."""
+        """Start the node, with retries. Return False if it failed for good or the engine was closed."""
         attempts = 0
         while not self._closing.is_set():
             try:
@@ -156,7 +158,7 @@ class Engine:
                 attempts += 1
                 in_use = isinstance(
                     error, CannotListen | DirectoryInUse
-                )  # as by one that was destroyed, and still ends
+                )  # A destroyed object may still be shutting down.
                 if not in_use or attempts == self.conf.maxBindRetries:
                     self.failure = error
                     if in_use:
@@ -172,7 +174,7 @@ class Engine:
         return False
 
     def begin(self) -> None:
-        """The object is as its constructor has left it: follow the others from here on."""
+        """Record the current state as the initial one and start ticking. Later calls do nothing."""
         with self._beginning:
             if self._begun:
                 return
@@ -185,8 +187,8 @@ class Engine:
             self._thread.start()
 
     def close(self) -> None:
-        """End it, and the node. Who waits for something is told so."""
-        if self not in _engines:  # this process was forked, and has neither the node nor the threads
+        """Stop the engine and its node, and deliver an outcome to every waiting caller."""
+        if self not in _engines:  # a forked child has neither the node nor the threads
             return
         self._closing.set()
         self.host.close()
@@ -200,7 +202,7 @@ class Engine:
         if self.in_tick:
             self._call_late()
             return
-        held = self._turn.acquire(timeout=_END_SECONDS)  # no two callbacks at a time
+        held = self._turn.acquire(timeout=_END_SECONDS)  # callbacks must not overlap
         try:
             self._call_late()
         finally:
@@ -210,14 +212,14 @@ class Engine:
     # Calls.
 
     def submit(self, command: bytes, callback: Callback | None, kind: Kind) -> None:
-        """Have `command` applied everywhere. A call in the middle of another record is a part of that: everybody is at the same place.
+        """Replicate `command`. A call made while a record is being applied runs inline, as it does on every replica.
 
         Raises:
-            SyncObjException: it is too large, or would wait for itself.
+            SyncObjException: The command is too large, or waiting for it from a tick would deadlock.
         """
         waiting = None
         result: Any = getattr(callback, "__self__", None)
-        if type(result) is AsyncResult:  # that of a decorator, which waits
+        if type(result) is AsyncResult:  # PySyncObj's decorator is about to wait on this
             waiting = result.event = Waiting()
         done = self._done(callback, waiting)
         if self.state.applying and kind is Kind.CALL:
@@ -227,7 +229,7 @@ class Engine:
             raise SyncObjException(
                 "a callback waits for a call that can only be applied when it has returned; give the call a callback"
             )
-        own(command)  # what cannot be read here would stop all others too
+        own(command)  # fail now if it cannot be unpickled, before it stops every replica
         if waiting is not None:
             self.begin()
         self.host.most_queued = self.conf.commandsQueueSize or sys.maxsize
@@ -246,14 +248,14 @@ class Engine:
                 waiting.withdraw = lambda timeout_s: self.host.withdraw(name, timeout_s)
 
     def call(self, command: bytes, kind: Kind, timeout_s: float) -> Any:
-        """As `submit`, and wait for the result. Raises what the decorators do."""
+        """Like `submit`, but wait for the result. Raises the same errors as a synchronous decorated call."""
         result = AsyncResult()
         self.submit(command, result.onResult, kind)
         result.event.wait(timeout_s)
         return result.result
 
     def _done(self, callback: Callback | None, waiting: Waiting | None) -> Callable[[object], None]:
-        """Tells `callback` what a call came to, in a tick; who waits is told at once."""
+        """Return a function that passes an outcome to `callback`: at once for a synchronous call, else in a tick."""
 
         def done(outcome: object) -> None:
             if callback is None:
@@ -270,8 +272,11 @@ class Engine:
         return done
 
     def later(self, function: Callable[..., object], *arguments: object) -> None:
-        """Call `function` in a tick: in this one, if this is one. What a callback brings about waits for the next: it may try again what is
-        refused at once."""
+        """Call `function` in the current tick, or in the next one if this thread is not ticking.
+
+        Calls scheduled by a callback also wait for the next tick. Otherwise a callback that retries an immediately
+        refused call would loop forever.
+        """
         self.in_next_tick(function, *arguments)
         if self._ticking == threading.get_ident() and not self.state.applying and not self._calling:
             self._calling = True
@@ -281,26 +286,26 @@ class Engine:
                 self._calling = False
 
     def in_next_tick(self, function: Callable[..., object], *arguments: object) -> None:
-        """Call `function` when this tick, or the next, is through with what has come."""
+        """Call `function` after the current or next tick has applied its records."""
         self._late.append((function, arguments))
 
     def _call_late(self) -> None:
         for _ in range(len(self._late)):
             try:
                 function, arguments = self._late.popleft()
-            except IndexError:  # who ends the object has called the rest
+            except IndexError:  # close() has run the rest
                 return
             try:
                 function(*arguments)
-            except (Exception, SystemExit) as error:  # it concerns nobody else
+            except (Exception, SystemExit) as error:  # one callback must not break the others
                 if isinstance(error, SystemExit) and not self.conf.autoTick:
-                    raise  # the thread that ticks is the program's own
+                    raise  # the ticking thread belongs to the program
                 _events.exception("callback_failed", journal=JOURNAL, reason=repr(error))
 
     # Ticks.
 
     def tick(self, wait_s: float) -> None:
-        """Apply what has come and call who waits for it; wait `wait_s` seconds if there is nothing. In a callback this does nothing."""
+        """Apply new records and run callbacks, waiting up to `wait_s` seconds for a record. A nested tick is a no-op."""
         thread = threading.get_ident()
         if self._ticking == thread:
             return
@@ -313,7 +318,7 @@ class Engine:
                     self.compacts = False
                     self.host.checkpoint()
                 if self._closing.is_set():
-                    self.later(_nothing)  # and all that waits
+                    self.later(_nothing)  # flush the deferred callbacks
                 else:
                     self._tell()
             finally:
@@ -321,12 +326,12 @@ class Engine:
 
     @property
     def in_tick(self) -> bool:
-        """Whether this thread is in the middle of a tick, as in a callback."""
+        """Whether the current thread is inside a tick, for example in a callback."""
         return self._ticking == threading.get_ident()
 
     @contextmanager
     def ticked(self) -> Iterator[None]:
-        """While this lasts somebody ticks, also where that is for the program, which waits now."""
+        """Keep ticks running during the block, in a temporary thread if the program normally ticks by hand."""
         if self.conf.autoTick:
             yield
             return
@@ -345,8 +350,11 @@ class Engine:
             thread.join()
 
     def _watch_ticks(self) -> None:
-        """Hand over while the program does not tick for as long as PySyncObj gives a leader. If nobody ticks, one has to lead all the same:
-        so that happens ever more seldom, until the program has ticked in time for a while."""
+        """Transfer leadership away when the program has not ticked for `raftMaxTimeout` seconds.
+
+        If no program ticks, some node must still lead, so the attempts back off exponentially. The backoff resets once
+        the program has ticked on time for a while.
+        """
         tries, again_s, late_s = 0, 0.0, time.monotonic()
         while not self._closing.wait(_WATCH_SECONDS):
             now_s, limit_s = time.monotonic(), self.conf.raftMaxTimeout
@@ -358,11 +366,11 @@ class Engine:
             if now_s >= again_s and self.role() == _ROLES["leader"]:
                 tries += 1
                 again_s = now_s + limit_s * 2 ** min(tries, _MOST_DOUBLINGS)
-                with suppress(RaftkvError):  # that one cannot lead now
+                with suppress(RaftkvError):  # the target cannot lead now
                     self.member.give_way(tries)
 
     def _follow(self, wait_s: float) -> None:
-        if self._closing.is_set():  # nothing will come, and a program that ticks in a loop is not to spin
+        if self._closing.is_set():  # sleep, so that a program that ticks in a loop does not spin
             time.sleep(min(max(wait_s, 0.0), _PAUSE_SECONDS))
             return
         if not self.bound.wait(wait_s):
@@ -390,7 +398,7 @@ class Engine:
                 self.later(self.conf.onStateChanged, before, self._role)
         for callback in tuple(self.on_tick):
             self.later(callback)
-        self.later(_nothing)  # and all that waits
+        self.later(_nothing)  # flush the deferred callbacks
 
     def _keep_ticking(self) -> None:
         while not self._closing.is_set():
@@ -398,17 +406,17 @@ class Engine:
 
     @property
     def ticks_alone(self) -> bool:
-        """Whether it has a thread that ticks."""
+        """Whether the automatic tick thread is running."""
         return self._thread is not None and self._thread.is_alive()
 
     def role(self) -> int:
-        """What the node is, as PySyncObj numbers it."""
+        """Return PySyncObj's number for the node's role."""
         seen = self.member.cluster().node(self.member.name)
         return _ROLES.get(seen.role, 0) if seen is not None else 0
 
     @property
     def journal_length(self) -> int:
-        """How many entries there are behind the last checkpoint; 0 where the node has nothing to show."""
+        """The number of journal entries since the last snapshot, or 0 if the node's state is unavailable."""
         try:
             found = self.member.node.state.read((b"XLEN", JOURNAL.encode()))
         except RaftkvError:
@@ -416,7 +424,7 @@ class Engine:
         return found if isinstance(found, int) else 0
 
     def in_background(self, work: Callable[..., None], *arguments: object, callback: Callback | None) -> None:
-        """Do `work`, which waits for others, and tell `callback` in a tick whether it was done."""
+        """Run the blocking `work` in a new thread, then pass a `FAIL_REASON` to `callback` in a tick."""
 
         def run() -> None:
             reason: object = FAIL_REASON.SUCCESS
@@ -434,7 +442,7 @@ class Engine:
 
 
 def _nothing() -> None:
-    """What is called where the program has named nothing."""
+    """Stand-in for a callback that is not configured."""
 
 
 _engines: Final[WeakSet[Engine]] = WeakSet()
@@ -442,13 +450,13 @@ _engines: Final[WeakSet[Engine]] = WeakSet()
 
 def _end_all() -> None:
     for engine in tuple(_engines):
-        with suppress(RaftkvError):  # its disk hangs, which keeps no other
+        with suppress(RaftkvError):  # one hung disk must not keep the other engines open
             engine.close()
 
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_engines.clear)
 
-# Programs seldom call `destroy` when they end. What is registered last is called first: so this comes before the nodes end by themselves,
-# which an object would take for a failure.
+# Programs rarely call `destroy` before exiting. Exit handlers run in reverse order, so this one runs before the handler
+# that stops the nodes, which an engine would treat as a failure.
 getattr(threading, "_register_atexit", atexit.register)(_end_all)

@@ -1,7 +1,9 @@
-"""What PySyncObj has left in its files: the state in the dump, and the calls in the journal that came after it.
+"""Read PySyncObj's own files for migration: the state in the dump and the later calls in the journal.
 
-A method is a number there: its place among all methods of the object and its consumers, ordered by version, consumer and name. So the
-classes must be as they were when the files were written.
+PySyncObj identifies a method by its index among all methods of the object and its consumers, sorted by version,
+consumer and name. The classes must therefore be unchanged since the files were written.
+
+Journal records pickle `Left` by its qualified name, so neither the class nor this module may be renamed.
 """
 
 from __future__ import annotations
@@ -20,13 +22,20 @@ from raftkv.errors import InvalidRequest
 from raftkv.objects.syncobj.signed_pickle import Kind, own
 
 _BEFORE_ALL: Final = 1
-"""The entry with which every log begins."""
+"""The index of the entry with which every PySyncObj log begins."""
 _VERSION: Final = "_SyncObj__enabledCodeVersion"
-"""The member by which a dump says which version of the code was in use."""
+"""The attribute in which a dump stores the active code version."""
 
 
 class Left(Struct, frozen=True):
-    """The members of the object, and what each consumer has; then what was called: a kind and a command each. `last` is the last entry."""
+    """The contents of PySyncObj's files.
+
+    Attributes:
+        members: The object's attributes.
+        parts: The state of each consumer.
+        calls: The (kind, command) of each journal entry after the dump.
+        last: The index of the last entry.
+    """
 
     members: dict[str, Any]
     parts: list[Any]
@@ -35,24 +44,24 @@ class Left(Struct, frozen=True):
 
 
 def read_files(journal: Path | None, dump: Path | None, methods: Sequence[str], newest: int, consumers: int) -> Left:
-    """Read them, and change nothing.
+    """Read the files without modifying them.
 
     Args:
-        journal: the `journalFile` of the node that was furthest along.
-        dump: its `fullDumpFile`.
-        methods: the names of the methods, in the order in which PySyncObj numbers them.
-        newest: the newest version of the code that the program has.
-        consumers: how many the object has.
+        journal: The `journalFile` of the most up-to-date node.
+        dump: The `fullDumpFile` of the same node.
+        methods: The method names in PySyncObj's numbering order.
+        newest: The program's newest code version.
+        consumers: The number of consumers.
 
     Raises:
-        InvalidRequest: something is missing, or not what PySyncObj writes.
-        OSError: a file cannot be read.
+        InvalidRequest: The files are incomplete, malformed or do not match the classes.
+        OSError: A file cannot be read.
     """
     try:
         left = _read(journal, dump, methods, newest)
     except (InvalidRequest, OSError):
         raise
-    except Exception as error:  # a file that is cut off, or a pickle, may raise anything
+    except Exception as error:  # a truncated file or a pickle may raise anything
         hint = (
             "; what belongs to a script, and to no module, is found by takeOver in that script alone"
             if "__main__" in str(error)
@@ -88,7 +97,7 @@ def _read(journal: Path | None, dump: Path | None, methods: Sequence[str], newes
             version = own(command[1:])
             calls.append((Kind.VERSION, version))
         else:
-            calls.append((Kind.VERSION, version))  # changes nothing, and keeps the later calls at their indexes
+            calls.append((Kind.VERSION, version))  # a no-op that keeps later calls at their indexes
     if version > newest:
         raise InvalidRequest(
             f"version {version} of the code was in use, and there is {newest}; are the classes as they were?"
@@ -104,7 +113,7 @@ def _dumped(dump: Path) -> tuple[dict[str, Any], list[Any], int]:
 
 
 def _entries(journal: Path) -> list[tuple[bytes, int, int]]:
-    """All of a journal. PySyncObj reads it, which may lengthen the file, so it is given a copy."""
+    """Return all entries of a journal. PySyncObj's reader may extend the file, so it reads a copy."""
     if not journal.is_file():
         raise FileNotFoundError(f"there is no file {journal}")
     with journal.open("rb") as file:

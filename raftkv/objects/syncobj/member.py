@@ -1,7 +1,7 @@
-"""The node that an object of PySyncObj's kind runs in its process: where it is, who the others are, and how it sees the cluster.
+"""The embedded node of a `SyncObj`: its address, its peers, membership changes and its view of the cluster.
 
-An address is a node's identity for PySyncObj; the name that it has here is made of it. The node takes no clients unless it is told to: what
-the cluster keeps is reached by its members alone.
+PySyncObj identifies a node by its address, so the raftkv node name is derived from the address. The node has no client
+port unless one is configured, so only members can reach the data.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _CHANGE_SECONDS: Final = 30.0
 _ASK_SECONDS: Final = 2.0
 _LOOK_SECONDS: Final = 0.5
 _STATUS_SECONDS: Final = 0.1
-"""For so long, what the node has said of the cluster is not asked again."""
+"""How long the cluster status is cached."""
 _LEAST_ELECTION_MS: Final = 200
 _MOST_ELECTION_MS: Final = 10_000
 
@@ -40,18 +40,19 @@ _events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
 
 
 class SyncObjConf(pysyncobj.SyncObjConf):  # type: ignore[misc]  # pysyncobj has no types
-    """PySyncObj's configuration, with two more arguments.
+    """PySyncObj's configuration with two additional options.
 
     Args:
-        clientAddress: where the node takes clients, such as the command `raftkv`; nowhere, if it is not said.
-        maxMachineVersion: the setting `max_machine_version`, which keeps a rollback of raftkv possible; see docs/upgrading.md.
-        kwargs: see PySyncObj.
+        clientAddress: The ``host:port`` on which the node accepts clients such as the `raftkv` CLI. By default it
+            accepts none.
+        maxMachineVersion: The `max_machine_version` setting, which keeps a rollback of raftkv possible.
+        kwargs: PySyncObj's own options.
     """
 
     def __init__(
         self,
         *,
-        clientAddress: str | None = None,  # noqa: N803 - as the others are named
+        clientAddress: str | None = None,  # noqa: N803
         maxMachineVersion: int = Tuning.max_machine_version,  # noqa: N803
         **kwargs: Any,
     ) -> None:
@@ -61,7 +62,7 @@ class SyncObjConf(pysyncobj.SyncObjConf):  # type: ignore[misc]  # pysyncobj has
 
 
 class Seen(Struct, frozen=True):
-    """A node of the cluster, as this one sees it. What it has not heard is None."""
+    """The status of one member as this node sees it. Unknown values are None."""
 
     name: str
     role: str
@@ -73,17 +74,17 @@ class Seen(Struct, frozen=True):
 
     @property
     def votes(self) -> bool:
-        """Whether it belongs to those of whom a majority is needed. One that has just come, or come back without its data, does not yet."""
+        """Whether it is a voter. A node that has just joined, or returned without its data, is not one yet."""
         return self.membership == "voter"
 
     @property
     def only_follows(self) -> bool:
-        """Whether it does not vote, and is not going to."""
+        """Whether it is a standby, which never becomes a voter."""
         return self.membership == "standby"
 
 
 class Cluster(Struct, frozen=True):
-    """The cluster, as this node sees it."""
+    """The cluster status as this node sees it."""
 
     leader: str | None = None
     term: int = 0
@@ -92,38 +93,38 @@ class Cluster(Struct, frozen=True):
     changing: bool = False
 
     def node(self, name: str | None) -> Seen | None:
-        """The node `name`, if it is a member."""
+        """Return the member called `name`, or None."""
         return next((node for node in self.nodes if node.name == name), None)
 
     def at(self, address: str) -> Seen | None:
-        """The node at `address`, if it is a member."""
+        """Return the member with the peer address `address`, or None."""
         return next((node for node in self.nodes if node.peer == address), None)
 
 
 def name_of(address: str) -> str:
-    """The name of the node at `address`: the same for all who write the address in the same way."""
+    """Derive a node name from `address`. All nodes that spell the address alike derive the same name."""
     name = re.sub(r"[^A-Za-z0-9.]", "-", address).strip("-.")
     return name if len(name) <= 63 else name[-63:].strip("-.")
 
 
 def in_brackets(address: str) -> str:
-    """`address` as it is written here. PySyncObj has no brackets around the host, also where that is one of IPv6."""
+    """Return `address` with brackets around an IPv6 host, which PySyncObj writes without them."""
     host, _, port = address.rpartition(":")
     return f"[{host}]:{port}" if ":" in host and not host.startswith("[") else address
 
 
 class Member:
-    """The node of an object.
+    """The embedded node of one `SyncObj`.
 
     Args:
-        own: its address; None for one that only follows.
-        others: the addresses of the others.
-        conf: the configuration of PySyncObj.
-        secret: what the nodes prove to each other.
-        admin: answers `syncobj_admin`.
+        own: The node's address, or None for a read-only node.
+        others: The addresses of the other nodes.
+        conf: The PySyncObj configuration.
+        secret: The shared secret for peer authentication.
+        admin: The handler for `syncobj_admin`.
 
     Raises:
-        InvalidSettings: they cannot be used.
+        InvalidSettings: An address or option is invalid.
     """
 
     def __init__(self, own: str | None, others: Collection[str], conf: Any, secret: bytes | None, admin: Admin) -> None:
@@ -139,7 +140,8 @@ class Member:
         self._closed = threading.Event()
         self._runs = False
         self._seen: tuple[float, Cluster] = (-1.0, Cluster())
-        self._directory = None if self.reads_only else _directory(conf)  # it has another name each time
+        # A read-only node has a new name on every start, so it cannot reuse a directory.
+        self._directory = None if self.reads_only else _directory(conf)
         known = self._known_name()
         self.name = known or name_of(str(self._address))
         self._client: str | None = getattr(conf, "clientAddress", None)
@@ -157,7 +159,7 @@ class Member:
             self.node.elsewhere = self._others
 
     def _known_name(self) -> str | None:
-        """That of the node whose files there are: it may have had another address then."""
+        """Return the node name stored in the data directory, if any. The node's address may have changed since."""
         if self._directory is None or not self._directory.exists():
             return None
         from raftkv.server.join import owner_of
@@ -165,7 +167,7 @@ class Member:
         return owner_of(self._directory)
 
     def _node(self, join: Address | None) -> Node:
-        """The node, as a member of a new cluster or as one that joins that of `join`."""
+        """Create the node: as an initial member of a new cluster, or to join the cluster at `join`."""
         members = {name_of(str(address)): str(address) for address in self._others} | {self.name: str(self._address)}
         if len({name_of(str(address)) for address in (self._address, *self._others)}) <= len(self._others):
             raise InvalidSettings(
@@ -191,12 +193,12 @@ class Member:
         return node
 
     def start(self) -> None:
-        """Run the node, as soon as others can reach it. Returns when they can, or after `close`.
+        """Start the node. Return once its peers can reach it, or after `close`.
 
         Raises:
-            CannotListen: its address is in use.
-            InvalidSettings: there is something wrong that will stay so.
-            StorageError: the directory cannot be used.
+            CannotListen: The address is in use.
+            InvalidSettings: The configuration is invalid, so retrying will not help.
+            StorageError: The data directory is unusable.
         """
         begins = self._directory is None or not self._directory.exists()
         if begins and self._others and (self.reads_only or self._conf.dynamicMembershipChange):
@@ -207,7 +209,7 @@ class Member:
         if self._closed.is_set():
             return
         self.node.start(serving=False)
-        if self._closed.is_set():  # which may have been before there was anything to close
+        if self._closed.is_set():  # close() may have run before there was a node to close
             self.node.close()
             return
         self._runs = True
@@ -215,8 +217,11 @@ class Member:
             threading.Thread(target=self._keep_taking_back, name=f"syncobj-{self.name}-members", daemon=True).start()
 
     def _running_cluster(self) -> Address | None:
-        """Where a cluster runs that this node is to join. Who only follows waits for one. Others begin one if nobody listens. Who listens
-        and gives no answer is asked again for a while, because to begin one beside another would be for good."""
+        """Return the address of a running cluster to join, or None to bootstrap from the configured members.
+
+        A read-only node waits until it finds a cluster. Other nodes bootstrap if no peer listens. A peer that listens
+        but does not reply is retried for a while, because bootstrapping a second cluster cannot be undone.
+        """
         from raftkv.server.join import inquire, new_identity
 
         members = {name_of(str(address)): address for address in (self._address, *self._others)}
@@ -251,19 +256,22 @@ class Member:
         return None
 
     def _keep_taking_back(self) -> None:
-        """While this node leads, have those who have lost their directory take the places that they had, which is for operators elsewhere:
-        none reaches a node that takes no clients. What was promised before does not count: it is another member, which votes when it
-        has caught up. Nodes that keep nothing need no help."""
+        """While this node leads, replace members that have come back without their data directory.
+
+        Normally an operator does this, but no operator can reach a node without a client port. The replacement is a new
+        member: its earlier votes and acknowledgements do not count, and it votes once it has caught up. Ephemeral nodes
+        do not need this.
+        """
         while not self._closed.wait(_LOOK_SECONDS):
             seen = self.cluster()
             for node in seen.nodes if seen.leader == self.name and not seen.changing else ():
                 if node.name != self.name:
-                    with suppress(RaftkvError):  # as a rule it is still the one that it was
+                    with suppress(RaftkvError):  # usually refused, because the member has not lost its data
                         self._ask("RAFTKV.CHANGE", str(seen.configuration), "replace", node.name)
 
     @property
     def ended(self) -> RaftkvError | None:
-        """Why the node runs no more, if it does not: its disk has failed, or it was removed from the cluster."""
+        """Why the node has stopped, such as a disk failure or removal from the cluster, or None while it runs."""
         try:
             _ = self.node.client
         except RaftkvError as error:
@@ -271,31 +279,31 @@ class Member:
         return None
 
     def close(self) -> None:
-        """End the node, and the start of it."""
+        """Stop the node and cancel a start in progress."""
         self._closed.set()
         self._runs, self._seen = False, (0.0, Cluster())
         self._admin.close()
         self.node.close()
 
     def cluster(self, *, now: bool = False) -> Cluster:
-        """How the node sees the cluster: as it is `now`, or was some moments ago. Before it runs it sees nobody."""
+        """Return the cluster status, cached briefly unless `now` is set. It is empty before the node runs."""
         when, seen = self._seen
         if self._runs and (now or time.monotonic() - when > _STATUS_SECONDS):
             try:
                 seen = msgspec.json.decode(self.node.client.within(_ASK_SECONDS).execute("RAFTKV.STATUS"), type=Cluster)
             except RaftkvError:
-                if self.ended is not None:  # then it leads no more, whatever it knew
+                if self.ended is not None:  # a stopped node must not appear to lead
                     seen = Cluster()
             if self._runs:
                 self._seen = time.monotonic(), seen
         return seen
 
     def transfer(self, to: str | None) -> None:
-        """Have the node at the address `to` lead, or the one that is furthest along.
+        """Transfer leadership to the node at the address `to`, or to the most up-to-date node if it is None.
 
         Raises:
-            NotLeader: this node does not lead.
-            RaftkvError: it was refused.
+            NotLeader: This node is not the leader.
+            RaftkvError: The transfer was refused.
         """
         leader = self.cluster().leader
         if leader != self.name:
@@ -303,8 +311,10 @@ class Member:
         self._ask("RAFTKV.TRANSFER", *([] if to is None else [self._name_at(to)]))
 
     def give_way(self, tries: int) -> None:
-        """Have another one lead: with each of the `tries` that it takes the next voter in a circle, for that may be no better. Raises what
-        `transfer` does."""
+        """Transfer leadership to another voter. See `transfer` for errors.
+
+        `tries` counts the attempts and rotates the target, because the previous one may not be ticking either.
+        """
         others = [
             node
             for node in sorted(self.cluster().nodes, key=lambda node: node.name)
@@ -315,21 +325,22 @@ class Member:
             self.transfer(to)
 
     def change(self, verb: str, address: str) -> None:
-        """Have the node at `address` added to the cluster, or removed, and wait until it is done. Only a leader can do that, so this node
-        becomes one.
+        """Add or remove a member and wait until the change is complete.
+
+        Only the leader can change the membership, so this node takes over leadership first.
 
         Args:
             verb: ``add`` or ``remove``.
-            address: that of the node.
+            address: The member's address.
 
         Raises:
-            RaftkvError: it was refused, or not done in time.
+            RaftkvError: The change was refused or timed out.
         """
         name, end_s = self._name_at(address), time.monotonic() + _CHANGE_SECONDS
         if verb == "remove" and name == self.name:
             raise InvalidRequest(f"{address} is this node; another one can remove it")
         if verb == "remove":
-            self.node.wait(_CHANGE_SECONDS)  # then it knows of all changes that are done
+            self.node.wait(_CHANGE_SECONDS)  # catch up with all completed changes
             seen, name = self.cluster(now=True), self._name_at(address)
             if seen.nodes and seen.node(name) is None:
                 raise InvalidRequest(f"{address} does not belong to the cluster")
@@ -357,10 +368,10 @@ class Member:
         raise error
 
     def _name_at(self, address: str) -> str:
-        """The name of the node at `address`, which may have come there from elsewhere.
+        """Return the name of the node at `address`, which may have moved there from another address.
 
         Raises:
-            InvalidRequest: a node has gone from there, and has taken the name along.
+            InvalidRequest: The name derived from `address` belongs to a node that has moved away.
         """
         seen, name = self.cluster(), name_of(address)
         known, named = seen.at(address), seen.node(name)
@@ -375,22 +386,25 @@ class Member:
 
 
 def _everywhere(address: Address) -> Address:
-    """Its port on all addresses of this machine: the one that others know may belong to a router before it."""
-    return Address("::" if ":" in address.host else "0.0.0.0", address.port)  # noqa: S104 - others are to reach it, with the password
+    """Return the wildcard address with the port of `address`. The advertised host may be that of a NAT router."""
+    return Address("::" if ":" in address.host else "0.0.0.0", address.port)  # noqa: S104 # a password is required
 
 
 def _place_near(other: Address) -> Address:
-    """A free port where `other` can reach this process."""
+    """Return a free port on the local interface that routes to `other`."""
     family = socket.AF_INET6 if ":" in other.host else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as way, socket.socket(family) as port:
-        way.connect((other.host, other.port))  # which sends nothing, and tells from where it would
+        way.connect((other.host, other.port))  # a UDP connect sends nothing but selects the source address
         port.bind((way.getsockname()[0], 0))
         return Address(*port.getsockname()[:2])
 
 
 def _directory(conf: Any) -> Path | None:
-    """Where the node keeps its data: beside the file that PySyncObj would have written, which stays as it is. Without one, nowhere. Who
-    names a journal later than a dump has his data beside that."""
+    """Return the data directory, or None for an ephemeral node if no file is configured.
+
+    The directory is next to PySyncObj's journal or dump file, which is left untouched. An existing directory wins, so a
+    program that adds `journalFile` later keeps the data next to its dump.
+    """
     files = [file for file in (conf.journalFile, conf.fullDumpFile) if file]
     directories = [Path(f"{file}.raftkv") for file in files]
     known = next((directory for directory in directories if directory.exists()), None)

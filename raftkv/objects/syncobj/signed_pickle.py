@@ -1,7 +1,7 @@
-"""Pickles that prove to come from a member of the cluster. To read a pickle is to run what is in it, so nothing else is ever read.
+"""Signed pickles. Unpickling can run arbitrary code, so only data signed by a cluster member is loaded.
 
-Each begins with what it is for, and comes in something sealed: an entry of the journal, or a checkpoint. That carries a code which only
-those can compute who know the secret of the cluster.
+Each pickle is prefixed with its `Kind` and stored in a journal entry or a snapshot. These carry an HMAC keyed with the
+cluster's secret.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ _CODE_BYTES: Final = 32
 
 
 class Kind(enum.IntEnum):
-    """What a pickle is for."""
+    """The type tag that precedes a pickle. The values are stored data."""
 
     CALL = 0
-    """A call of a method: its name, and arguments if it has any."""
+    """A method call: its name and any arguments."""
     VERSION = 3
-    """The number of the code that is to be used from now on."""
+    """The code version to activate."""
     LEFT = 76
-    """What PySyncObj has left in its files: the state without any call, and calls."""
+    """The state and calls imported from PySyncObj's files."""
     STATE = 83
-    """All of the state."""
+    """A snapshot of the whole state."""
 
 
 def secret_of(password: str | bytes | None) -> bytes | None:
-    """What the nodes prove to each other that they know: made slowly, because people choose short passwords."""
+    """Derive the cluster secret with scrypt, because passwords are often short. The salt must never change."""
     if password is None:
         return None
     text = password if isinstance(password, bytes) else password.encode()
@@ -39,20 +39,20 @@ def secret_of(password: str | bytes | None) -> bytes | None:
 
 
 class Seal:
-    """Closes and opens what pickles come in. Without a `secret` the code proves nothing: then all who reach the cluster are believed."""
+    """Signs and verifies data with HMAC-SHA256. Without a `secret`, every client of the cluster can sign."""
 
     def __init__(self, secret: bytes | None) -> None:
         self._key = hmac.digest(secret or b"", b"pickles", "sha256")
 
     def close(self, data: bytes) -> bytes:
-        """`data`, with its proof."""
+        """Return `data` prefixed with its signature."""
         return hmac.digest(self._key, data, "sha256") + data
 
     def open(self, sealed: bytes) -> bytes:
-        """The data in `sealed`.
+        """Verify the signature and return the data.
 
         Raises:
-            Corrupt: it does not come from a member.
+            Corrupt: The signature is invalid.
         """
         code, data = sealed[:_CODE_BYTES], sealed[_CODE_BYTES:]
         if not hmac.compare_digest(code, hmac.digest(self._key, data, "sha256")):
@@ -61,15 +61,15 @@ class Seal:
 
 
 def marked(kind: Kind, pickled: bytes) -> bytes:
-    """`pickled`, behind what it is for."""
+    """Return `pickled` prefixed with `kind`."""
     return bytes((kind,)) + pickled
 
 
 def pickled(value: object, protocol: int | None = None) -> bytes:
-    """`value` in bytes, by the usual protocol if none is named. Raises whatever its class does if it cannot be pickled."""
+    """Pickle `value`, by default with Python's default protocol. An unpicklable value may raise any exception."""
     return pickle.dumps(value, protocol)
 
 
 def own(pickled: bytes) -> Any:
-    """What this process has pickled itself, or another that has proved to be a member, or what is in a file that the program names."""
-    return pickle.loads(pickled)  # noqa: S301 - see above
+    """Unpickle trusted data: from this process, signed by a member, or from a file that the program named."""
+    return pickle.loads(pickled)  # noqa: S301 # trusted input only

@@ -1,10 +1,9 @@
-"""What an object and its consumers hold, as a state that follows a journal.
+"""The replicated state of a `SyncObj` and its consumers, as a state machine over journal records.
 
-What always holds:
-
-- A record is applied in the same way by every program that has the same code, whether the method returns or raises.
-- A program that does not know a record's method, or the version of the code that the cluster has gone to, stops before it.
-- Methods are known by name, so one may be added without harm to what the journal holds.
+Invariants:
+- Programs with the same code apply a record identically, whether the method returns or raises.
+- A program stops before a record whose method or code version it lacks.
+- Records identify methods by name, so adding a method does not invalidate the journal.
 """
 
 from __future__ import annotations
@@ -24,11 +23,11 @@ from raftkv.objects.syncobj.signed_pickle import Kind, Seal, marked, own, pickle
 
 Members = dict[str, object]
 FunctionKey = str | tuple[int, str]
-"""How pysyncobj's decorators ask for a function: by its name, with the id() of the consumer that it belongs to."""
+"""How PySyncObj's decorators identify a function: by name, or for a consumer, by (id(consumer), name)."""
 
 
 class Outcome(Struct, frozen=True):
-    """What a call came to: what the method returned, or what it raised."""
+    """The outcome of a call: the method's result or its exception."""
 
     value: object
     error: BaseException | None = None
@@ -36,17 +35,17 @@ class Outcome(Struct, frozen=True):
 
 _NOTHING: Final = Outcome(None)
 _TAKEN_OVER: Final = "_SyncObj__takenOver"
-"""A member of each object whose state came from PySyncObj's files."""
+"""The attribute that marks an object whose state was imported from PySyncObj's files."""
 
 
 class ObjectState:
-    """The state of `owner`, which is what it has set for itself after the constructor of `SyncObj`, and of `consumers`.
+    """The state of `owner` and `consumers`. The owner's state is the attributes set after `SyncObj.__init__`.
 
     Args:
-        owner: the object.
-        consumers: what else is replicated.
-        seal: that of checkpoints.
-        version_changed: told the old and the new version of the code.
+        owner: The `SyncObj`.
+        consumers: The other replicated objects.
+        seal: Signs snapshots.
+        version_changed: Called with the old and the new code version.
     """
 
     def __init__(
@@ -57,13 +56,13 @@ class ObjectState:
         version_changed: Callable[[int, int], None],
     ) -> None:
         self.version = 0
-        """That of the code that is in use."""
+        """The active code version."""
         self.newest = 0
-        """The newest that this program has."""
+        """The newest code version that this program has."""
         self.ids: dict[FunctionKey, str] = {}
-        """How the methods, of which there is one for each version of a function, are called in records."""
+        """The name that records use for each versioned method."""
         self.last_index = 0
-        """The position of the last record that was applied; see `positions`."""
+        """The position of the last applied record. See `positions`."""
         self._position = CallPosition(0, 0)
         self._owner = owner
         self.consumers = consumers
@@ -72,7 +71,7 @@ class ObjectState:
         self._methods: dict[str, Callable[..., object]] = {}
         self._versions: dict[FunctionKey, list[int]] = {}
         self._numbers: list[tuple[int, int, str]] = []
-        """Version, consumer and name of each method."""
+        """The (version, consumer number, name) of each method."""
         self._applying: int | None = None
         self._first = b""
         for number, part in enumerate((owner, *consumers)):
@@ -89,27 +88,27 @@ class ObjectState:
         self.newest = max(self.newest, function.ver)
 
     def exclude(self, names: Sequence[str]) -> None:
-        """The owner's members `names`, and those that it has now, are no part of the state."""
+        """Exclude `names` and the owner's current attributes from the state."""
         self._own.update(names, vars(self._owner))
 
     def begin(self) -> None:
-        """The constructors are through: what there is now is the state without any record.
+        """Record the current state as the initial one, after the constructors have run.
 
         Raises:
-            SyncObjException: a member cannot be pickled.
+            SyncObjException: An attribute cannot be pickled.
         """
         self._first = self._pickled()
 
     @property
     def is_first(self) -> bool:
-        """Whether the state is what it began with, whatever was called since: lock managers prolong locks also when there are none."""
+        """Whether the state equals the initial one. An empty journal is no test: lock managers log calls while idle."""
         return self._pickled() == self._first
 
     def method_for(self, function: FunctionKey) -> str:
-        """The name of the method that is `function` in the version in use.
+        """Return the name of the method that implements `function` in the active code version.
 
         Raises:
-            SyncObjException: there is none yet.
+            SyncObjException: The function exists only in later versions.
         """
         versions = [version for version in self._versions[function] if version <= self.version]
         name = function if isinstance(function, str) else function[1]
@@ -122,26 +121,26 @@ class ObjectState:
 
     @property
     def numbered(self) -> list[str]:
-        """The methods in the order in which PySyncObj numbers them."""
+        """The method names in PySyncObj's numbering order."""
         return [f"{number}.{name}" for _, number, name in sorted(self._numbers)]
 
     @property
     def applying(self) -> bool:
-        """Whether this thread is in the middle of a record."""
+        """Whether the current thread is applying a record."""
         return self._applying == threading.get_ident()
 
     @property
     def running_call(self) -> CallPosition | None:
-        """The position of the call that this thread is applying, if it is. A nested call has that of the outer one."""
+        """The position of the call that this thread is applying, or None. A nested call shares the outer position."""
         return self._position if self.applying else None
 
-    # What `Host` asks for.
+    # The journal follower's State interface.
 
     def apply(self, record: bytes, time_ms: int) -> Outcome:
-        """Apply a record, which a member has written.
+        """Apply a record whose signature has been verified.
 
         Raises:
-            InvariantBroken: only newer code than this can apply it.
+            InvariantBroken: The record needs newer code.
         """
         try:
             kind, command = Kind(record[0]), own(record[1:])
@@ -159,22 +158,22 @@ class ObjectState:
         return self.call(command)
 
     def _take_over(self, left: Left) -> Outcome:
-        """Come to where PySyncObj was; how many calls that took; None if it was done before, for all programs may ask for it."""
+        """Import PySyncObj's state. The outcome is the number of calls replayed, or None if it was already imported."""
         if _TAKEN_OVER in vars(self._owner):
             return _NOTHING
         vars(self._owner).update(left.members, **{_TAKEN_OVER: True})
         for consumer, part in zip(self.consumers, left.parts, strict=False):
             consumer._deserialize(part)
         for index, (kind, command) in enumerate(left.calls, left.last - len(left.calls) + 1):
-            self._position = CallPosition(index, 0)  # the index that the call had in PySyncObj's log
+            self._position = CallPosition(index, 0)  # the call's index in PySyncObj's log
             self._do(kind, command)
         return Outcome(sum(kind == Kind.CALL for kind, _ in left.calls))
 
     def call(self, command: object) -> Outcome:
-        """Do what `command` says, in the form that pysyncobj's decorators give it: a method, or a tuple with its arguments.
+        """Run `command`, which PySyncObj's decorators encode as a method name or as (name, args[, kwargs]).
 
         Raises:
-            InvariantBroken: there is no such method.
+            InvariantBroken: The method does not exist.
         """
         said: list[Any] = [*command] if isinstance(command, tuple) else [command]
         name, args, kwargs = said + [(), {}][len(said) - 1 :]
@@ -186,20 +185,18 @@ class ObjectState:
         before, self._applying = self._applying, threading.get_ident()
         try:
             return Outcome(method(*args, **kwargs, _doApply=True))
-        except KeyboardInterrupt:  # somebody has interrupted this program, and no other
+        except KeyboardInterrupt:  # local to this process, so not a deterministic outcome
             raise
-        except (
-            BaseException
-        ) as error:  # it is what the call came to, everywhere; sys.exit() too would stop one after the other
+        except BaseException as error:  # a deterministic outcome; even sys.exit() would stop every replica
             return Outcome(None, error)
         finally:
             self._applying = before
 
     def _use(self, version: int) -> None:
-        """Go to another version of the code.
+        """Activate a newer code version.
 
         Raises:
-            InvariantBroken: this program does not have it.
+            InvariantBroken: This program lacks that version.
         """
         if version > self.newest:
             raise InvariantBroken(
@@ -210,25 +207,28 @@ class ObjectState:
             self._version_changed(before, version)
 
     def snapshot(self) -> bytes:
-        """All of the state."""
+        """Return the signed pickle of the whole state."""
         return self._seal.close(marked(Kind.STATE, with_number(self._pickled(), self.last_index)))
 
     def restore(self, snapshot: bytes) -> None:
-        """Become what `snapshot` was made of. What it does not know, because it is older than the code, begins anew. What the program has
-        set since then and only this process can have, such as a lock, stays."""
+        """Replace the state with `snapshot`.
+
+        Attributes that an older snapshot lacks get their initial values. Unpicklable attributes such as locks, which
+        the program has set since, are kept.
+        """
         data = self._seal.open(snapshot)
         if data[0] != Kind.STATE:
             raise Corrupt("a checkpoint holds something else")
         _, first, first_parts = own(self._first)
         version, members, parts = own(data[1:])
         members = {**first, **members}
-        vars(self._owner).update(members)  # at once, for other threads may read meanwhile
+        vars(self._owner).update(members)  # in one step, because other threads may be reading
         for name in [name for name, value in self._members().items() if name not in members and _may_be_state(value)]:
             del vars(self._owner)[name]
         for consumer, begun, part in zip(
             self.consumers, first_parts, [*parts, *first_parts[len(parts) :]], strict=False
         ):
-            if type(consumer)._serialize is SyncObjConsumer._serialize:  # else only the consumer knows what `part` is
+            if type(consumer)._serialize is SyncObjConsumer._serialize:  # a custom format cannot be merged
                 part = {**begun, **part}
             consumer._deserialize(part)
         self.last_index = appended_number(data)
@@ -238,7 +238,7 @@ class ObjectState:
         return {name: value for name, value in vars(self._owner).items() if name not in self._own}
 
     def _pickled(self) -> bytes:
-        """Raises `SyncObjException`, which names the member, if one cannot be pickled."""
+        """Pickle the state. Raise a `SyncObjException` that names the attribute if one cannot be pickled."""
         members, parts = self._members(), [consumer._serialize() for consumer in self.consumers]
         try:
             return pickled((self.version, members, parts))
@@ -248,7 +248,7 @@ class ObjectState:
 
 
 def _replicated(part: object) -> Iterator[tuple[str, Any]]:
-    """The methods of `part` that records may name: a decorator leaves one for each version of a function."""
+    """Yield the versioned methods of `part`. The decorators define one for each version of a function."""
     for name in dir(type(part)):
         function = getattr(type(part), name, None)
         if (
@@ -268,7 +268,7 @@ def _may_be_state(value: object) -> bool:
 
 
 def _unpicklable(owners: Sequence[tuple[object, Members]]) -> str | None:
-    """Which member cannot be pickled, and what to do."""
+    """Return an error message for the first attribute that cannot be pickled, or None."""
     for owner, members in owners:
         for name, value in members.items() if isinstance(members, dict) else ():
             try:

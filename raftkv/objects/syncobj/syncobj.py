@@ -1,7 +1,7 @@
-"""`SyncObj`, for programs that were written for PySyncObj. See docs/from-pysyncobj.md.
+"""`SyncObj`: the drop-in replacement for PySyncObj's class.
 
-It is a subclass of pysyncobj's for the sake of its decorators and consumers, which look for one. Nothing of that runs: no port, no journal
-and no thread of pysyncobj's. Its constructor is never called, and each of its methods has another here.
+It subclasses the original only because PySyncObj's decorators and consumers check the type. The original's constructor
+is never called and all its methods are overridden, so it opens no port, journal or thread.
 """
 
 from __future__ import annotations
@@ -39,23 +39,23 @@ _events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
 
 
 class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no types
-    """An object that is the same in several processes. Derive from it, and mark the methods that change it with `replicated`.
+    """An object replicated across processes. Subclass it, and mark the methods that change it with `replicated`.
 
     Args:
-        selfNode: where the other nodes reach this one, ``host:port``; None to follow them without a vote.
-        otherNodes: where they are.
-        conf: the configuration.
-        consumers: what else is replicated, as `ReplDict`.
+        selfNode: This node's ``host:port``, or None for a read-only node that does not vote.
+        otherNodes: The addresses of the other nodes.
+        conf: The configuration.
+        consumers: Other objects to replicate, such as a `ReplDict`.
 
     Raises:
-        InvalidSettings: something is asked for that cannot be had here; the message says what.
-        StorageError: the directory cannot be used.
-        SyncObjException: a member cannot be replicated.
+        InvalidSettings: An option is invalid or unsupported, such as a custom `nodeClass` or transport.
+        StorageError: The data directory is unusable.
+        SyncObjException: An attribute cannot be replicated.
     """
 
     def __init__(
         self,
-        selfNode: str | Node | None,  # noqa: N803 - these are the names of the arguments
+        selfNode: str | Node | None,  # noqa: N803 # PySyncObj's names
         otherNodes: Iterable[str | Node],  # noqa: N803
         conf: SyncObjConf | None = None,
         consumers: Iterable[object] | None = None,
@@ -98,7 +98,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             raise
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
-        """Have the object begin to follow the others when the constructor of its own class is through."""
+        """Wrap the subclass's constructor, so that replication starts when the outermost constructor returns."""
         super().__init_subclass__(**kwargs)
         construct = cls.__init__
 
@@ -106,16 +106,17 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         def constructed(self: SyncObj, *args: Any, **arguments: Any) -> None:
             try:
                 construct(self, *args, **arguments)
-                if type(self) is cls and "_SyncObj__engine" in vars(self):  # else it is no member yet, and may never be
+                # The subclass may not have called SyncObj.__init__.
+                if type(self) is cls and "_SyncObj__engine" in vars(self):
                     self.__engine.begin()
             except BaseException:
                 if "_SyncObj__engine" in vars(self):
                     self.__engine.close()
                 raise
 
-        cls.__init__ = constructed  # type: ignore[method-assign]  # whatever arguments it takes
+        cls.__init__ = constructed  # type: ignore[method-assign]
 
-    # What the decorators ask for.
+    # Hooks that PySyncObj's decorators call.
 
     def _getFuncName(self, funcName: FunctionKey) -> str:  # noqa: N802, N803
         return self.__engine.state.method_for(funcName)
@@ -126,9 +127,10 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         self.__engine.submit(command, callback, Kind.CALL)
 
     def __node_local(self, name: str) -> None:
-        """Warn, once for each `name`, when a replicated method reads what differs between nodes.
+        """Warn, once per `name`, when a replicated method reads a value that differs between nodes.
 
-        It is not refused: programs use it to log, or to act on the leader alone, and their stored calls must replay as before.
+        The read is allowed: programs use such values for logging or leader-only work, and their stored calls must
+        replay as before.
         """
         if self.__engine.state.applying and name not in self.__reported:
             self.__reported.add(name)
@@ -138,69 +140,71 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
                 reason="it differs between nodes; keep it out of the replicated state",
             )
 
-    # The life of the object.
+    # Lifecycle.
 
     def destroy(self) -> None:
-        """End it. With `autoTick`, that happens soon; `destroy_synchronous` waits for it."""
+        """Stop the object. With `autoTick`, this returns at once; use `destroy_synchronous` to wait."""
         if self.conf.autoTick:
             threading.Thread(target=self.__engine.close, name="syncobj-destroy", daemon=True).start()
         else:
             self.__engine.close()
 
     def destroy_synchronous(self) -> None:
-        """End it, and come back when its port and its directory are free."""
+        """Stop the object and wait until its port and data directory are released."""
         self.__engine.close()
 
     def waitReady(self) -> None:  # noqa: N802
-        """Wait until others can reach this node.
+        """Wait until the other nodes can reach this one.
 
         Raises:
-            TransportNotReadyError: they never will.
+            TransportNotReadyError: The node failed to start.
         """
         self.__engine.bound.wait()
         if self.__engine.failure is not None:
             raise TransportNotReadyError(str(self.__engine.failure)) from self.__engine.failure
 
     def waitBinded(self) -> None:  # noqa: N802
-        """The same; raises a `SyncObjException`."""
+        """Like `waitReady`, but raise `SyncObjException` on failure."""
         try:
             self.waitReady()
         except TransportNotReadyError as error:
             raise SyncObjException("BindError") from error
 
     def isReady(self) -> bool:  # noqa: N802
-        """Whether the object has had everything that was acknowledged when it came."""
+        """Return whether the object has applied every call that was acknowledged before it started."""
         self.__node_local("isReady")
         self.__engine.begin()
         return self.__engine.ready
 
     def tick_thread_alive(self) -> bool:
-        """Whether the object ticks by itself."""
+        """Return whether the automatic tick thread is running."""
         self.__node_local("tick_thread_alive")
         return self.__engine.ticks_alone
 
     def doTick(self, timeToWait: float = 0.0) -> None:  # noqa: N802, N803
-        """Apply what has come, and call who waits for it. For `autoTick=False`.
+        """Apply new calls and run their callbacks.
 
         Args:
-            timeToWait: for how many seconds to wait for something, where there is nothing. When the object was destroyed, that is a moment
-                at most.
+            timeToWait: Seconds to wait if there is nothing to apply. After `destroy`, the wait is at most 50 ms.
+
+        Raises:
+            SyncObjException: `autoTick` is on.
         """
         if self.conf.autoTick:
             raise SyncObjException("the object ticks by itself: doTick is for autoTick=False")
         self.__engine.tick(timeToWait)
 
     def addOnTickCallback(self, callback: Callable[[], object]) -> None:  # noqa: N802
-        """Have `callback` called in every tick."""
+        """Call `callback` in every tick."""
         self.__engine.on_tick.append(callback)
 
     def removeOnTickCallback(self, callback: Callable[[], object]) -> None:  # noqa: N802
-        """No longer."""
+        """Remove a callback that `addOnTickCallback` added."""
         if callback in self.__engine.on_tick:
             self.__engine.on_tick.remove(callback)
 
     def forceLogCompaction(self) -> None:  # noqa: N802
-        """Have a checkpoint take the place of the calls until now. It is made in the next tick, or at the end of this one."""
+        """Replace the calls logged so far with a snapshot, at the end of the current or next tick."""
         self.__engine.compacts = True
 
     def takeOver(  # noqa: N802
@@ -209,21 +213,23 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         fullDumpFile: str | os.PathLike[str] | None = None,  # noqa: N803
         timeout: float = 60.0,
     ) -> int:
-        """Come to the state that PySyncObj has left in its files, on all nodes. Before anything else is called; the files stay as they are.
+        """Import the state from PySyncObj's own files into the cluster.
+
+        Call this before any replicated method. The files are not modified.
 
         Args:
-            journalFile: that of the node that was furthest along.
-            fullDumpFile: the same.
-            timeout: how many seconds it may take.
+            journalFile: The journal of the most up-to-date PySyncObj node.
+            fullDumpFile: The dump of the same node.
+            timeout: Seconds allowed.
 
         Returns:
-            How many calls there were in the journal after the dump.
+            The number of calls replayed from the journal after the dump.
 
         Raises:
-            SyncObjException: something was called before, or it was not done in time.
-            Unavailable: the node has ended, or could not be started.
-            InvalidRequest: something is missing in the files.
-            OSError: they cannot be read.
+            SyncObjException: The cluster already has a state, or the import timed out and may still be applied.
+            Unavailable: The node has stopped or failed to start. Nothing was imported.
+            InvalidRequest: The files are incomplete or do not match the classes. Nothing was imported.
+            OSError: A file cannot be read. Nothing was imported.
         """
         end_s = time.monotonic() + timeout
         engine = self.__engine
@@ -248,21 +254,21 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             calls: int | None = engine.call(
                 pickled(zlib.compress(pickled(left))), Kind.LEFT, max(end_s - time.monotonic(), 0.0)
             )
-        if calls is None:  # another program was quicker
+        if calls is None:  # another program imported first
             raise SyncObjException(_HAS_STATE)
         return calls
 
-    # The version of the code.
+    # Code versions.
 
     def getCodeVersion(self) -> int:  # noqa: N802
-        """That which is in use."""
+        """Return the active code version."""
         return self.__engine.state.version
 
     def setCodeVersion(self, newVersion: int, callback: Callback | None = None) -> None:  # noqa: N802, N803
-        """Have all go to a newer version of the methods. A program that does not have it follows no more until it is brought up to date.
+        """Activate a newer code version on all replicas. A program that lacks it stops applying calls until upgraded.
 
         Raises:
-            SyncObjException: this program does not have it, or a newer one is in use.
+            SyncObjException: This program lacks the version, or a newer one is active. Nothing happened.
         """
         state = self.__engine.state
         if not state.version <= newVersion <= state.newest:
@@ -278,15 +284,15 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     # The cluster.
 
     def addNodeToCluster(self, node: str | Node, callback: Callback | None = None) -> None:  # noqa: N802
-        """Have a node belong to the cluster. `callback` is told when it does.
+        """Add `node` to the cluster in the background. `callback` receives None and a `FAIL_REASON` at the end.
 
         Raises:
-            SyncObjException: `dynamicMembershipChange` is not set.
+            SyncObjException: `dynamicMembershipChange` is off. Nothing happened.
         """
         self.__change("add", node, callback)
 
     def removeNodeFromCluster(self, node: str | Node, callback: Callback | None = None) -> None:  # noqa: N802
-        """Have a node belong to it no longer; it stops by itself. Else as `addNodeToCluster`."""
+        """Remove `node` from the cluster, which makes it stop. Otherwise like `addNodeToCluster`."""
         self.__change("remove", node, callback)
 
     def __change(self, verb: str, node: str | Node, callback: Callback | None) -> None:
@@ -295,12 +301,15 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         self.__engine.in_background(self.__engine.member.change, verb, _address(node), callback=callback)
 
     def transferLeadership(self, node: str | Node | None = None, callback: Callback | None = None) -> None:  # noqa: N802
-        """Have `node` lead, or the one that is furthest along. Only the leader can hand over."""
+        """Transfer leadership to `node`, by default the most up-to-date one, in the background.
+
+        `callback` receives None and a `FAIL_REASON`, which is NOT_LEADER unless this node is the leader.
+        """
         to = None if node is None else _address(node)
         self.__engine.in_background(self.__engine.member.transfer, to, callback=callback)
 
     def isNodeConnected(self, node: Node) -> bool:  # noqa: N802
-        """Whether this node hears from `node`."""
+        """Return whether `node` is reachable from this node."""
         self.__node_local("isNodeConnected")
         seen = self.__seen.at(_address(node))
         return seen is not None and seen.role != "unreachable"
@@ -324,35 +333,35 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
 
     @property
     def selfNode(self) -> TCPNode | None:  # noqa: N802
-        """This node."""
+        """This node, or None if it is read-only."""
         self.__node_local("selfNode")
         return self.__self
 
     @property
     def otherNodes(self) -> set[TCPNode]:  # noqa: N802
-        """The others that vote, or will as soon as they have caught up."""
+        """The other voters, including those that are still catching up."""
         self.__node_local("otherNodes")
         return self.__others(follow=False) if self.__seen.nodes else set(self.__given)
 
     @property
     def readonlyNodes(self) -> set[TCPNode]:  # noqa: N802
-        """Those that only follow, while they are there: any number may come and go."""
+        """The other read-only nodes that are currently reachable."""
         self.__node_local("readonlyNodes")
         gone = {_node(node.peer) for node in self.__seen.nodes if node.role == "unreachable" and node.peer}
         return self.__others(follow=True) - gone
 
     @property
     def raftLastApplied(self) -> int:  # noqa: N802
-        """The position of the last call that this object has applied. Positions increase, but are not consecutive.
+        """The position of the last call that this object has applied. Positions increase but are not consecutive.
 
-        In a replicated method, ``raftLastApplied + 1`` is the position of that call, and is the same on all replicas.
+        In a replicated method, ``raftLastApplied + 1`` is the position of that call and is equal on all replicas.
         """
         call = self.__engine.state.running_call
         return max(self.__engine.state.last_index, self.__own.applied or 0) if call is None else call.index - 1
 
     @property
     def raftCommitIndex(self) -> int:  # noqa: N802
-        """`raftLastApplied`, plus the committed entries that the node has yet to apply. In a replicated method, the call's position."""
+        """`raftLastApplied` plus the committed entries not yet applied. In a replicated method, the call's position."""
         call = self.__engine.state.running_call
         if call is not None:
             return call.index
@@ -360,34 +369,34 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         return (own.committed or 0) + self.__offset(own)
 
     def __offset(self, own: Seen) -> int:
-        """What turns an index of the node's log into a position, so that differences between the two stay as they are."""
+        """Return the offset that converts the node's log indexes to positions and preserves their differences."""
         return max(self.__engine.state.last_index - (own.applied or 0), 0)
 
     @property
     def raftCurrentTerm(self) -> int:  # noqa: N802
-        """The node's term. In a replicated method, the term in which the call was made, which is the same on all replicas."""
+        """The node's term. In a replicated method, the term in which the call was made, equal on all replicas."""
         call = self.__engine.state.running_call
         return self.__seen.term if call is None else call.term
 
     @property
     def hasQuorum(self) -> bool:  # noqa: N802
-        """Whether it hears from a majority."""
+        """Whether a majority of the voters is reachable."""
         self.__node_local("hasQuorum")
         voters = [node for node in self.__seen.nodes if node.votes]
         return 2 * sum(node.role != "unreachable" for node in voters) > len(voters)
 
     @property
     def conf(self) -> SyncObjConf:
-        """The configuration. What it says is looked up when it matters, so it may be changed."""
+        """The configuration. Options are read when they are needed, so they may be changed at run time."""
         conf: SyncObjConf = self.__engine.conf
         return conf
 
     @property
     def encryptor(self) -> None:
-        """There is none: the nodes prove that they know the password."""
+        """Always None. Peers authenticate with the password and do not use PySyncObj's encryptor."""
 
     def getStatus(self) -> dict[str, Any]:  # noqa: N802
-        """What this node knows of itself and the others, under the names that PySyncObj gives it."""
+        """Return the status of this node and its peers, with PySyncObj's keys."""
         self.__node_local("getStatus")
         seen = self.__engine.member.cluster(now=True)
         own, others, readers = self.__own, self.otherNodes, self.readonlyNodes
@@ -434,11 +443,11 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         }
 
     def printStatus(self) -> None:  # noqa: N802
-        """Log it."""
+        """Log the result of `getStatus`."""
         status = {name: str(value) for name, value in self.getStatus().items()}
         _events.info("syncobj_status", node=status.pop("self"), **status)
 
-    # Older names, which programs use.
+    # PySyncObj's older method names, which programs still use.
 
     def _isLeader(self) -> bool:  # noqa: N802
         self.__node_local("_isLeader")
@@ -477,7 +486,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     def _onTick(self, timeToWait: float = 0.0) -> None:  # noqa: N802, N803
         self.__engine.tick(timeToWait)
 
-    # What had no other name than a private one, which programs use too.
+    # PySyncObj's private attributes, which programs access by their mangled names.
     __conf, __selfNode, __otherNodes, __readonlyNodes = conf, selfNode, otherNodes, readonlyNodes
     __raftCommitIndex, __raftCurrentTerm, __raftLastApplied = raftCommitIndex, raftCurrentTerm, raftLastApplied
 
@@ -487,17 +496,13 @@ def _address(node: str | Node) -> str:
 
 
 def _node(address: str) -> TCPNode:
-    """The node at `address`, named as by PySyncObj."""
+    """Return the `TCPNode` for `address`, spelled as PySyncObj does."""
     host, _, port = address.rpartition(":")
     return TCPNode(f"{host.strip('[]')}:{port}")
 
 
 def _consumer(given: Any) -> SyncObjConsumer:
-    """The consumer that `given` is, or has.
-
-    Raises:
-        SyncObjException: it is none.
-    """
+    """Return `given` if it is a consumer, or the consumer that it wraps. Otherwise raise `SyncObjException`."""
     found = given if isinstance(given, SyncObjConsumer) else getattr(given, "_consumer", lambda: None)()
     if not isinstance(found, SyncObjConsumer):
         raise SyncObjException("Consumers must be inherited from SyncObjConsumer")

@@ -1,4 +1,4 @@
-"""A program that adds, and tells what each call came to and whether its node leads."""
+"""A program that increments a replicated counter and prints each result and whether its node is the leader."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.objects.syncobj.conftest import QUICK, Counter
 
 
 def main(calls: str, own: str, *others: str) -> None:
-    """Call so many times, then wait to be ended."""
+    """Make `calls` calls, then wait until standard input closes."""
     counter = Counter(own, [*others], conf=SyncObjConf(**QUICK))
     for _ in range(int(calls)):
         sys.stdout.write(f"{counter.add(sync=True)} {counter._isLeader()}\n")

@@ -1,4 +1,4 @@
-"""Objects in the process of the tests, which end with them."""
+"""Fixtures for `SyncObj` instances in the test process."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ QUICK: dict[str, Any] = {
     "appendEntriesPeriod": 0.05,
     "bindRetryTime": 0.05,
 }
-"""A leader within moments."""
+"""Options for a fast election."""
 SECONDS = 30
-"""What nothing here takes, however busy the machine is."""
+"""A timeout that is generous even on a busy machine."""
 
 MakeObject = Callable[..., Any]
 
 
 def addresses(count: int) -> list[str]:
-    """Where so many nodes can be."""
+    """Return `count` free peer addresses."""
     return [f"{HOST}:{port}" for port in Ports.free(count).peer]
 
 
 class Counter(SyncObj):
-    """Counts, and fails on demand."""
+    """A counter whose methods can also raise, exit and nest."""
 
     def __init__(self, own: str | None, others: list[str], **arguments: Any) -> None:
         super().__init__(own, others, **arguments)
@@ -39,25 +39,25 @@ class Counter(SyncObj):
 
     @replicated
     def add(self, number: int = 1) -> int:
-        """More."""
+        """Add `number` and return the total."""
         self.count += number
         return self.count
 
     @replicated
     def leave(self) -> None:
-        """What would end a program."""
+        """Raise SystemExit."""
         sys.exit(1)
 
     @replicated
     def add_twice(self) -> int:
-        """Call another, without and with waiting for it."""
+        """Call another replicated method, asynchronously and then synchronously."""
         self.add()
         result: int = self.add(sync=True)
         return result
 
     @replicated_sync(timeout=SECONDS)
     def divide(self, by: int) -> int:
-        """Less. It counts the attempt first."""
+        """Increment, then divide, so that dividing by zero raises after a change."""
         self.count += 1
         self.count //= by
         return self.count
@@ -65,8 +65,10 @@ class Counter(SyncObj):
 
 @pytest.fixture
 def make(tmp_path: Path, own_logging: None) -> Iterator[MakeObject]:
-    """Makes objects of a class, `Counter` if none is named, whose configuration has the arguments; alone, if nobody else is named. They end
-    before their files do."""
+    """A factory for objects, by default a one-node `Counter`. Keyword arguments go to `SyncObjConf`.
+
+    The objects are destroyed before the test's directory is removed.
+    """
     made: list[SyncObj] = []
 
     def one(
@@ -83,6 +85,6 @@ def make(tmp_path: Path, own_logging: None) -> Iterator[MakeObject]:
 
 @pytest.fixture
 def three(make: MakeObject) -> list[Any]:
-    """A cluster, each with a dict."""
+    """A three-node cluster of counters, each with a `ReplDict` consumer."""
     places = addresses(3)
     return [make(own=place, others=places, consumers=[ReplDict()]) for place in places]
