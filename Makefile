@@ -47,7 +47,7 @@ help:
 	@echo "make test-slow    the slow tests: simulator seeds, clusters of real processes (also: make storms)"
 	@echo "make test-all     every test, with all of its cases and random examples"
 	@echo "make test-lowest  the quick and slow tests with the lowest allowed versions of the dependencies"
-	@echo "make lint         ruff, and mypy --strict on the source"
+	@echo "make lint         ruff, import-linter, and mypy --strict on the source"
 	@echo "make fuzz         fuzz every parser; SECONDS=60 for each target"
 	@echo "make simulate     simulated clusters under faults; SEEDS=100 FIRST=1 choose the seeds"
 	@echo "make explore      every interleaving of three cores, STATES=1000000 states from each start"
@@ -118,6 +118,7 @@ test-lowest:
 lint: install
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	$(BIN)/lint-imports --no-cache
 	$(BIN)/mypy -p raftkv -p raftkv_cli -p raftkv_bench
 	$(BIN)/mypy --follow-imports=silent examples tests/client/test_typing.py
 

@@ -6,7 +6,6 @@ Each rule reads the sources with `ast`; nothing of the project is imported. A ru
 from __future__ import annotations
 
 import ast
-import configparser
 import re
 import subprocess
 import sys
@@ -19,39 +18,6 @@ import pytest
 
 ROOT = Path(__file__).resolve().parent.parent
 MAX_FUNCTION_LINES = 75
-
-VALUES = {"errors", "raft", "kv", "storage", "codec"}
-REPLICA = {
-    "admission", "applying", "autopilot", "catching_up", "compaction", "copies", "divergence", "fence", "ports", "recover", "repair",
-    "clock_drift", "old_copy", "replica", "slow_reads", "space", "startup", "transfer", "upgrade",
-}  # fmt: skip
-"""The replica and its pieces."""
-OURS: dict[str, set[str]] = {
-    "__init__": {"aio", "connecting", "errors", "objects", "on_demand"},
-    "__main__": set(),
-    "errors": set(),
-    "raft": {"errors"},
-    "kv": {"errors"},
-    "codec": {"errors", "raft", "kv"},
-    "storage": {"errors", "raft.types", "kv.store", "codec"},
-    "router": VALUES,
-    **dict.fromkeys(REPLICA, VALUES | REPLICA),
-    "turns": {*VALUES, *REPLICA, "router"},
-    "resolver": set(),
-    "hosts": {"resolver"},
-    "server": {*VALUES, *REPLICA, "router", "turns", "hosts"},
-    "sim": {*VALUES, *REPLICA, "router", "turns", "client"},
-    "client": {"errors", "codec", "hosts"},
-    "connecting": {"client"},
-    "links": {"errors", "codec"},
-    "loopback": set(),
-    "testing": {"errors", "client", "objects", "links", "loopback", "server.settings", "storage.vanishing"},
-    "pytest_plugin": {"testing"},
-    "objects": {"errors", "server", "client"},
-    "on_demand": {"objects"},
-    "aio": {"objects"},
-}
-"""What a part may import of the package, besides itself. `kv.store` is the interface that storage implements."""
 
 PURE: dict[str, set[str]] = {
     "raft": {"msgspec"},
@@ -83,9 +49,6 @@ FILES_ALLOWED: dict[str, str] = {
 }
 PICKLES_ALLOWED = {
     "raftkv/objects/syncobj/signed_pickle.py": "PySyncObj's programs replicate any object; what it reads has proved to come from a member",
-}
-STARTS_THE_COMMAND_LINE = {
-    "raftkv/__main__.py": "`python -m raftkv` is the command line; it is no part of the library, and nothing may import it",
 }
 BROAD = {"Exception", "BaseException"}
 FORBIDDEN_NAMES = {"utils", "util", "helpers", "helper", "common", "misc"}
@@ -172,46 +135,6 @@ def check(findings: list[str]) -> None:
         pytest.fail("\n".join(["", *findings]), pytrace=False)
 
 
-def inside(target: str, allowed: set[str]) -> bool:
-    """Whether the dotted path `target` is one of `allowed` or below one."""
-    return any(target == one or target.startswith(one + ".") for one in allowed)
-
-
-def test_parts_import_only_what_lies_below_them() -> None:
-    """Inside the package, imports point downwards only, as the table of the architecture says."""
-    findings = []
-    for source in sources("raftkv"):
-        if source.part not in OURS:
-            findings.append(f"{source.path}: {source.part} has no row in the table of import directions")
-            continue
-        for node, module, name in imports(source):
-            if module == "raftkv" and name is not None and name != "__version__":
-                module = f"raftkv.{name}"
-            if not module.startswith("raftkv."):
-                continue
-            target = module.removeprefix("raftkv.")
-            if target.split(".")[0] != source.part and not inside(target, OURS[source.part]):
-                findings.append(source.at(node, f"{source.part} may not import raftkv.{target}"))
-    check(findings)
-
-
-def test_nothing_imports_the_command_line_or_the_benchmarks() -> None:
-    """The package does not know of its command line nor of its benchmarks, and these two not of each other: the list of commands names the
-    module of `raftkv bench`, and no more."""
-    outside = {"cli", "benchmarks", "raftkv_cli", "raftkv_bench", "tests"}
-    own = {"raftkv": set(), "cli": {"raftkv_cli"}, "benchmarks": {"raftkv_bench"}}
-    check(
-        [
-            source.at(node, f"may not import {module}")
-            for top, permitted in own.items()
-            for source in sources(top)
-            for node, module, _ in imports(source)
-            if module.split(".")[0]
-            in outside - permitted - ({"raftkv_cli"} if source.path in STARTS_THE_COMMAND_LINE else set())
-        ]
-    )
-
-
 def test_pure_parts_import_nothing_that_acts() -> None:
     """The core, the state machine, the codecs and the router import no clock, disk, socket, thread, randomness or log."""
     findings = []
@@ -289,22 +212,17 @@ def test_package_files_hold_no_logic() -> None:
     check(findings)
 
 
-def test_every_package_is_typed_and_installed() -> None:
-    """Each directory of modules has an __init__.py and a py.typed, and setup.cfg installs it."""
-    config = configparser.ConfigParser()
-    config.read(ROOT / "setup.cfg", encoding="utf-8")
-    directories = dict(
-        line.replace(" ", "").split("=") for line in config["options"]["package_dir"].split("\n") if line
-    )
-    installed = config["options"]["packages"].split()
+def test_every_package_maps_its_modules():
+    """Each package of the source has an __init__.py whose docstring names every public module and subpackage in it."""
     findings = []
-    for package, top in directories.items():
-        for directory in sorted({Path(source.path).parent for source in sources(top)}):
-            name = ".".join([package, *directory.parts[1:]])
-            if name not in installed:
-                findings.append(f"{directory}: setup.cfg does not list the package {name}")
-            missing = [file for file in ("__init__.py", "py.typed") if not (ROOT / directory / file).is_file()]
-            findings += [f"{directory}: no {file}" for file in missing]
+    for directory in sorted({(ROOT / source.path).parent for source in sources("raftkv", "cli", "benchmarks")}):
+        text = ast.get_docstring(ast.parse((directory / "__init__.py").read_text(encoding="utf-8"))) or ""
+        names = [path.stem for path in directory.glob("*.py")] + [
+            path.parent.name for path in directory.glob("*/__init__.py")
+        ]
+        missing = sorted(name for name in names if not name.startswith("_") and not re.search(rf"\b{name}\b", text))
+        if missing:
+            findings.append(f"{directory.relative_to(ROOT)}/__init__.py does not mention {', '.join(missing)}")
     check(findings)
 
 
