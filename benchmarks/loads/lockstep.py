@@ -31,7 +31,7 @@ from raftkv.raft.types import Member, NodeId
 from raftkv.recovery.startup import snapshot_meta_of, stored_state
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.replica.replica import Replica
-from raftkv.router.interfaces import Alone, RouterSettings
+from raftkv.router.interfaces import RouterSettings, SingleRequest
 from raftkv.router.router import Router
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, cluster_id, create_identity
@@ -157,7 +157,7 @@ class Node:
         for client in range(len(self._parsers), len(sent)):
             self._router.open(client, f"client:{client}")
             self._parsers.append(RequestParser(RequestLimits()))
-        alone: list[Alone] = []
+        alone: list[SingleRequest] = []
         for client, data in enumerate(sent):
             requests = self._parsers[client].feed(data)
             if len(requests) == 1:

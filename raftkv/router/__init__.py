@@ -22,22 +22,22 @@
 from __future__ import annotations
 
 from raftkv.router.interfaces import (
-    ClockPort,
-    MachinePort,
+    ClockInterface,
+    MachineInterface,
     NodeFacts,
     PeerFacts,
-    ReplicaPort,
+    ReplicaInterface,
     RouterSettings,
     SocketFacts,
 )
 from raftkv.router.router import Router
 
 __all__ = [
-    "ClockPort",
-    "MachinePort",
+    "ClockInterface",
+    "MachineInterface",
     "NodeFacts",
     "PeerFacts",
-    "ReplicaPort",
+    "ReplicaInterface",
     "Router",
     "RouterSettings",
     "SocketFacts",

@@ -76,7 +76,7 @@ def blocking_in(command: Command) -> Blocking | None:
     return None
 
 
-def lines_of(command: Blocking) -> int:
+def queue_entries(command: Blocking) -> int:
     """How many entries of a table its client takes while he waits in line."""
     return len(command.sources) * (1 if _by_key(command) else 2)
 
@@ -111,7 +111,7 @@ class Waiter:
 
     def __init__(
         self,
-        line: Line,
+        line: BlockedClients,
         connection: Connection,
         ticket: int,
         asked: Command,
@@ -172,7 +172,7 @@ class Waiter:
         self._line.attempt_ended(self, replies[0], index)
 
 
-class Line:
+class BlockedClients:
     """All who wait at this node.
 
     `refusal` is what those are told who would wait from now on; None while they may.

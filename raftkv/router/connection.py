@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from raftkv.router.blocked_clients import Waiter
     from raftkv.router.commands.stats import Tally
     from raftkv.router.commands.transactions import ClientTransaction
-    from raftkv.router.reads import OwnReads
+    from raftkv.router.reads import ReadRun
 
 
 class _Pending:
@@ -37,7 +37,7 @@ class _Pending:
 _PENDING: Final = cast(Reply, _Pending())
 
 
-class Lone(Struct, eq=False, gc=False):
+class FastRequest(Struct, eq=False, gc=False):
     """What is known of the only request of a connection (see `lone.py`): how many bytes it is `held` for, where and since when it is
     counted, and whether it `writes`. `reply` is there once it has been made."""
 
@@ -48,7 +48,7 @@ class Lone(Struct, eq=False, gc=False):
     reply: Reply = _PENDING
 
 
-class Chunk:
+class PendingRequests:
     """Requests that arrived together and wait for their turn. `position` is the first one that has not been taken up.
 
     With `refusal`, nothing of them is taken up but what concerns the connection or the node.
@@ -85,8 +85,8 @@ class Connection:
     `freshness` and `safety` are what it asks for of its reads and writes, `muted` how many of the replies
     that leave next are not wanted (-1: all of them), `command` what was asked for last. `transaction` is what it has watched and queued,
     `asked` where the requests that have no reply delivered will be counted. `lone` is a request that came while nothing else was under way:
-    until `place_lone` it is in none of these counts and lists, and `idle` and `delivered` do not know of it. `plain` says that `look` has
-    found nothing unusual, and that only such requests have come since: whatever else is done for a client begins with `place_lone`.
+    until `leave_fast_path` it is in none of these counts and lists, and `idle` and `delivered` do not know of it. `plain` says that `look` has
+    found nothing unusual, and that only such requests have come since: whatever else is done for a client begins with `leave_fast_path`.
     `subscribed` says that it listens to a channel, `waiter` what it waits for in a blocking pop, and `ended` that the client will ask
     nothing more. `read_bytes` were read for him in the last turn in which any were.
     """
@@ -169,13 +169,13 @@ class Connection:
         self.subscribed = False
         self.ended = False
         self.waiter: Waiter | None = None
-        self.chunks: list[Chunk] = []
+        self.chunks: list[PendingRequests] = []
         self.asked: deque[Asked] = deque()
         self.writes_out = 0
         self.reads_out = 0
         self.read_bytes = 0
-        self.last_reads: OwnReads | None = None
-        self.lone: Lone | None = None
+        self.last_reads: ReadRun | None = None
+        self.lone: FastRequest | None = None
         self.plain = False
         self.transaction = transaction
         self.reply_window = reply_window
@@ -257,7 +257,7 @@ class Connection:
         """The number of the request that is taken up next."""
         return self._base + len(self._slots)
 
-    def place_lone(self) -> None:
+    def leave_fast_path(self) -> None:
         """Something else comes: what is under way alone has its place in the order from now on, as all that comes together."""
         self.plain = False
         lone, self.lone = self.lone, None
@@ -371,7 +371,7 @@ class Connection:
         self.reads_out -= len(replies)
         self._fill(ticket, replies)
 
-    def lone_answered(self, lone: Lone, reply: Reply) -> None:
+    def lone_answered(self, lone: FastRequest, reply: Reply) -> None:
         """The reply to `lone`, its only request."""
         self.gave_up = False
         lone.reply = reply
@@ -388,7 +388,7 @@ class Connection:
         """Tell the client something that he has not asked for."""
         if self.closing or self.closed:
             return
-        self.place_lone()
+        self.leave_fast_path()
         slots = self._slots
         place = slots.index(_PENDING) if self.writes_out or self.reads_out else len(slots)
         self.pushes.append((self._base + place, pushes))

@@ -1,8 +1,8 @@
 """Requests of clients who wait for nothing else, as most clients do: they ask, read the reply, and ask again.
 
 Such a request has no place in an order, and needs nothing that keeps one: those that have come in an iteration of the loop are taken up
-together, and each reply leaves as it was made. All that is kept of a request is a `Lone` at its connection. When anything else is to happen
-there before the reply has left, the request gets its place (`Connection.place_lone`), and the reply goes the long way.
+together, and each reply leaves as it was made. All that is kept of a request is a `FastRequest` at its connection. When anything else is to happen
+there before the reply has left, the request gets its place (`Connection.leave_fast_path`), and the reply goes the long way.
 
 What always holds: a client cannot tell which way his request has gone, and neither can INFO.
 """
@@ -18,18 +18,18 @@ from raftkv.kv.commands.table import fits, needed_version, parse_as
 from raftkv.kv.replies import Reply
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.commands.stats import CommandStatistics
-from raftkv.router.connection import Connection, Lone
-from raftkv.router.interfaces import ARGUMENT_BYTES, Alone, ReplicaPort, RouterSettings
-from raftkv.router.issuer import Room
-from raftkv.router.overload.admission_queue import COMMAND_WEIGHT
-from raftkv.router.pipeline_batching import PLAIN
-from raftkv.router.reads import OwnReads, Reads
-from raftkv.router.writes.session import OwnWrites, Run
+from raftkv.router.connection import Connection, FastRequest
+from raftkv.router.interfaces import ARGUMENT_BYTES, ReplicaInterface, RouterSettings, SingleRequest
+from raftkv.router.issuer import OverloadControl
+from raftkv.router.overload.admission_queue import COMMAND_COST
+from raftkv.router.pipeline_batching import SIMPLE_COMMANDS
+from raftkv.router.reads import ReadRun, ReadScheduler
+from raftkv.router.writes.session import WriteRun, WriteSession
 
 _WRITE: Final = Kind.WRITE
 
 
-class LoneRequests:
+class FastPath:
     """The short way.
 
     Args:
@@ -46,12 +46,12 @@ class LoneRequests:
 
     def __init__(
         self,
-        replica: ReplicaPort,
+        replica: ReplicaInterface,
         settings: RouterSettings,
         connections: Mapping[int, Connection],
-        room: Room,
-        writes: OwnWrites,
-        reads: Reads,
+        room: OverloadControl,
+        writes: WriteSession,
+        reads: ReadScheduler,
         statistics: CommandStatistics,
         draw: Callable[[], int],
         hand_over: Callable[[Connection, list[Reply], bool], None],
@@ -60,7 +60,7 @@ class LoneRequests:
         self._settings = settings
         self._connections = connections
         self._max_bytes = min(
-            settings.max_entry_bytes, settings.bulk_weight - COMMAND_WEIGHT, MAX_KEY_BYTES
+            settings.max_entry_bytes, settings.large_write_cost - COMMAND_COST, MAX_KEY_BYTES
         )  # see `parse_as`
         self._room = room
         self._writes = writes
@@ -71,22 +71,22 @@ class LoneRequests:
         self.answered: list[Connection] = []
         """Whose request has a reply that has not left."""
 
-    def take(self, asked: Sequence[Alone], now_ms: int) -> Sequence[Alone]:
+    def take(self, asked: Sequence[SingleRequest], now_ms: int) -> Sequence[SingleRequest]:
         """Take up what clients have `asked` for, each for one thing, where nothing else is under way for the client, and nothing about it
         is unusual. The others are returned: they have to go the long way, of which nothing has been done then."""
         if not self._replica.ready_to_serve:
             return asked
-        others: list[Alone] = []
+        others: list[SingleRequest] = []
         commands: list[Command] = []
         sizes: list[int] = []
-        runs: list[Run] = []
+        runs: list[WriteRun] = []
         connections, tally_of, add_reads = self._connections, self._statistics.tally_of, self._reads.add
         deadline_ms = now_ms + self._settings.timeout_ms
         room, most, version = self._room, self._settings, self._replica.machine.machine_version
         for one in asked:
             connection_id, request = one
             connection = connections.get(connection_id)
-            spec = PLAIN.get(request[0])
+            spec = SIMPLE_COMMANDS.get(request[0])
             if (
                 connection is None
                 or spec is None
@@ -97,23 +97,27 @@ class LoneRequests:
                 continue
             size = sum(map(len, request))
             held = size + ARGUMENT_BYTES * len(request)
-            crowded = (
+            has_concurrent_writers = (
                 room.commands >= most.max_commands or room.bytes + held > most.max_bytes
             )  # the long way may make room
-            if crowded or size > self._max_bytes or (command := self._parse(spec, request, version)) is None:
+            if (
+                has_concurrent_writers
+                or size > self._max_bytes
+                or (command := self._parse(spec, request, version)) is None
+            ):
                 others.append(one)
                 continue
             room.commands += 1
             room.bytes += held
             connection.command = request[0]
             writes = spec.kind is _WRITE
-            connection.lone = Lone(held, tally_of(request), now_ms, writes)
+            connection.lone = FastRequest(held, tally_of(request), now_ms, writes)
             if writes:
                 commands.append(command)
                 sizes.append(size)
-                runs.append(Run(connection, connection.next_ticket, 1, deadline_ms, connection.id))
+                runs.append(WriteRun(connection, connection.next_ticket, 1, deadline_ms, connection.id))
             else:
-                connection.last_reads = reads = OwnReads(
+                connection.last_reads = reads = ReadRun(
                     connection, connection.next_ticket, [command], deadline_ms, connection.freshness
                 )
                 add_reads(reads, now_ms)

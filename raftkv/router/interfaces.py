@@ -21,11 +21,11 @@ from raftkv.raft.types import EntryId, Index, NodeId, Term
 ARGUMENT_BYTES: Final = 48
 """What an argument takes in memory besides its bytes: a short one takes many times what it says."""
 
-Alone = tuple[int, list[bytes]]
+SingleRequest = tuple[int, list[bytes]]
 """A client who waits for nothing, by the number of his connection, and the one thing that he asks for."""
 
 
-class MachinePort(Protocol):
+class MachineInterface(Protocol):
     """The key-value machine, as the router sees it."""
 
     @property
@@ -65,7 +65,7 @@ class MachinePort(Protocol):
         """The replies that the session keeps of commands `first` … `first + count - 1`; None when one of them is not kept."""
 
 
-class VersionsPort(Protocol):
+class VersionsInterface(Protocol):
     """The machine versions of the cluster; see `raftkv.membership.upgrade`."""
 
     @property
@@ -86,7 +86,7 @@ class VersionsPort(Protocol):
         """What an operator must do before the cluster can reach `version`; None if it has, is about to, or it is too early to say."""
 
 
-class ReplicaPort(Protocol):
+class ReplicaInterface(Protocol):
     """The replica, as the router sees it."""
 
     @property
@@ -129,11 +129,11 @@ class ReplicaPort(Protocol):
         """Whether an entry is on its way to this node's disk."""
 
     @property
-    def machine(self) -> MachinePort:
+    def machine(self) -> MachineInterface:
         """The state machine; another object after a snapshot has been installed."""
 
     @property
-    def versions(self) -> VersionsPort:
+    def versions(self) -> VersionsInterface:
         """The machine versions of the cluster."""
 
     def propose(self, payload: bytes) -> EntryId:
@@ -149,7 +149,7 @@ class ReplicaPort(Protocol):
         """Execute a long read on a consistent view of the present state, away from the caller; `done` is called later."""
 
 
-class ClockPort(Protocol):
+class ClockInterface(Protocol):
     """The log's clock; see `kv.log_clock.LogClock`."""
 
     def start(self, term: Term, log_ms: int, recorded: WallOffsets, mono_ms: int, *, log_is_applied: bool) -> bool:
@@ -171,7 +171,7 @@ class ClockPort(Protocol):
         """The connection to `node` broke."""
 
 
-class OperationsPort(Protocol):
+class OperationsInterface(Protocol):
     """What an operator may ask of a node."""
 
     def status(self) -> bytes:
@@ -282,7 +282,7 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     peers: tuple[PeerFacts, ...] = ()
 
 
-class ReplyPort(Protocol):
+class ReplyCallback(Protocol):
     """Takes replies to a connection: in order, in RESP version `protocol`; with `close`, the connection ends after them. As many as
     `unasked` of them are pushes that answer no request."""
 
@@ -312,13 +312,13 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     """Arguments of one request. Each may take a few bytes more in an entry than it had when it came."""
     transaction_sets: int = 100_000
     """How long one transaction may take, in SETs of short values: some tenths of a second, in which no node applies anything else."""
-    bulk_weight: int = 8 << 10
+    large_write_cost: int = 8 << 10
     """Writes of a connection that come together are bulk (bulk.py) if they weigh more: their bytes, and some for each command."""
-    bulk_window: int = 2 << 20
+    admission_window: int = 2 << 20
     """The weight of bulk writes under way at which further ones wait. A short write waits for about so much."""
     huge_bytes: int = 512 << 10
     """A command of so many bytes is huge (bulk.py)."""
-    crowd: int = 16
+    shed_min_clients: int = 16
     """So many connections whose bulk writes wait may be a sign of overload (gate.py)."""
     group_commands: int = 1024
     window_groups: int = 512

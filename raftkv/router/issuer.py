@@ -1,7 +1,7 @@
 """What becomes of a request that has been taken up: a write goes to the node's session, a read to its state, a blocking pop in line.
 
 How new the state must be that is read, and how many must have what is written before the client hears of it, is the connection's to say
-(`guarantees`). `Room` is how much all clients together may have asked for and not been answered.
+(`guarantees`). `OverloadControl` is how much all clients together may have asked for and not been answered.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from raftkv.kv.command import Command, Kind
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.deferral import is_unconditional
 from raftkv.kv.replies import Failure
-from raftkv.router.blocked_clients import WAITING_KEY_BYTES, Line, Waiter, lines_of
-from raftkv.router.connection import Chunk, Connection
+from raftkv.router.blocked_clients import WAITING_KEY_BYTES, BlockedClients, Waiter, queue_entries
+from raftkv.router.connection import Connection, PendingRequests
 from raftkv.router.consistency import Ack
-from raftkv.router.deferred import Postponed
+from raftkv.router.delayed_replies import DelayedReplies
 from raftkv.router.interfaces import RouterSettings
-from raftkv.router.overload.quotas import guaranteed_share, is_fair
-from raftkv.router.reads import NOT_HERE, OwnReads, Reads
-from raftkv.router.writes.ack_levels import AckedByAll, AckedByLeader, Everywhere
-from raftkv.router.writes.session import Asker, OwnWrites, Run
+from raftkv.router.overload.quotas import guaranteed_quota, within_quota
+from raftkv.router.reads import NO_LOCAL_READ, ReadRun, ReadScheduler
+from raftkv.router.writes.ack_levels import AckedByAll, AckedByLeader, ReplicationWaits
+from raftkv.router.writes.session import ReplyTarget, WriteRun, WriteSession
 
 OVERLOADED: Final = Failure("OVERLOADED", "this node holds as many requests as it may; wait and try again")
 
@@ -51,7 +51,7 @@ _KEPT_PART: Final = 32
 _GREEDY: Final = Failure("OVERLOADED", "the blocking command exceeds the per-client memory quota; block on fewer keys")
 
 
-def place_of(request: list[bytes]) -> list[bytes]:
+def placeholder_for(request: list[bytes]) -> list[bytes]:
     """What is kept of `request`, which has to wait and finds no room.
 
     It is one of few lists that all clients share. Some requests say how those behind them are to be understood, or which replies the client
@@ -67,11 +67,11 @@ def place_of(request: list[bytes]) -> list[bytes]:
     return _FREE.get(tuple(map(bytes.lower, request)), REFUSED)
 
 
-class Room:
+class OverloadControl:
     """The requests that a node holds for all its clients, within the bounds of its settings.
 
     What a client has asked for behind a request that may wait for ever could take the room for as long. So when none is left, only the
-    places of that are kept (`place_of`): it did not happen, and the client is told so when its turn comes.
+    places of that are kept (`placeholder_for`): it did not happen, and the client is told so when its turn comes.
 
     Args:
         settings: the bounds.
@@ -81,7 +81,9 @@ class Room:
 
     __slots__ = ("_connections", "_postponed", "_settings", "bytes", "commands", "relieved")
 
-    def __init__(self, settings: RouterSettings, connections: Mapping[int, Connection], postponed: Postponed) -> None:
+    def __init__(
+        self, settings: RouterSettings, connections: Mapping[int, Connection], postponed: DelayedReplies
+    ) -> None:
         self._settings = settings
         self._connections = connections
         self._postponed = postponed
@@ -93,18 +95,18 @@ class Room:
     def has(self, commands: int, size: int) -> bool:
         """Whether there is room for so many more requests of so many bytes. The last of it is kept for those who ask for little."""
         settings = self._settings
-        kept = settings.max_bytes // _KEPT_PART if self.bytes and size > settings.bulk_weight else 0
+        kept = settings.max_bytes // _KEPT_PART if self.bytes and size > settings.large_write_cost else 0
         if self.commands + commands <= settings.max_commands and self.bytes + size + kept <= settings.max_bytes:
             return True
         if self.relieved:
             return False
         self.relieved = True
-        self._relieve()
+        self._shed_blocked_backlogs()
         return self.has(commands, size)
 
-    def _relieve(self) -> None:
+    def _shed_blocked_backlogs(self) -> None:
         """Keep little behind requests that may wait for ever."""
-        share = guaranteed_share(self._settings.max_bytes)
+        share = guaranteed_quota(self._settings.max_bytes)
         for connection in self._connections.values():
             held = self._postponed.holds(
                 connection.id
@@ -127,13 +129,15 @@ def _let_go(connection: Connection, first: int) -> int:
     """Keep only the places of the requests that wait for their turn, but for the `first` ones; how many bytes that are less."""
     chunk = connection.chunks[0]
     begin, end = chunk.position, chunk.position + first
-    places = [place_of(request) for each in connection.chunks for request in each.requests[each.position :]][first:]
-    kept = Chunk(chunk.requests[begin:end], chunk.sizes[begin:end], chunk.deadline_ms, 0, chunk.refusal)
-    connection.chunks[:] = [kept, Chunk(places, [0] * len(places), chunk.deadline_ms, 0, OVERLOADED)]
+    places = [placeholder_for(request) for each in connection.chunks for request in each.requests[each.position :]][
+        first:
+    ]
+    kept = PendingRequests(chunk.requests[begin:end], chunk.sizes[begin:end], chunk.deadline_ms, 0, chunk.refusal)
+    connection.chunks[:] = [kept, PendingRequests(places, [0] * len(places), chunk.deadline_ms, 0, OVERLOADED)]
     return connection.shrink_waiting(first)
 
 
-class Issuing:
+class Issuer:
     """Hands over what has been taken up.
 
     Args:
@@ -148,11 +152,11 @@ class Issuing:
     def __init__(
         self,
         settings: RouterSettings,
-        room: Room,
-        writes: OwnWrites,
-        reads: Reads,
-        line: Line,
-        everywhere: Everywhere,
+        room: OverloadControl,
+        writes: WriteSession,
+        reads: ReadScheduler,
+        line: BlockedClients,
+        everywhere: ReplicationWaits,
     ) -> None:
         self._settings = settings
         self._room = room
@@ -166,7 +170,7 @@ class Issuing:
         limit = self._settings.max_entry_bytes
         if max(sizes) <= limit:
             ticket = connection.expect_writes(len(commands))
-            run = Run(self._asker(connection, ticket, commands, deadline_ms), ticket, len(commands), deadline_ms)
+            run = WriteRun(self._asker(connection, ticket, commands, deadline_ms), ticket, len(commands), deadline_ms)
             self._writes.add(connection.id, run, commands, sizes)
             return
         for command, one in zip(commands, sizes, strict=True):
@@ -175,7 +179,7 @@ class Issuing:
             else:
                 connection.reply(_too_large(one, limit))
 
-    def _asker(self, connection: Connection, ticket: int, commands: list[Command], deadline_ms: int) -> Asker:
+    def _asker(self, connection: Connection, ticket: int, commands: list[Command], deadline_ms: int) -> ReplyTarget:
         """Who is told what became of writes: the connection, or who answers for it earlier or later."""
         ack, ms = connection.safety.ack, connection.safety.ms
         if ack is Ack.QUORUM:
@@ -201,11 +205,11 @@ class Issuing:
         if size > limit:
             connection.reply(_too_large(size, limit))
             return
-        waiting = WAITING_KEY_BYTES * (lines_of(command) + (asked is not command))
+        waiting = WAITING_KEY_BYTES * (queue_entries(command) + (asked is not command))
         if not self._room.has(0, waiting):
             connection.reply(OVERLOADED)
             return
-        if not is_fair(
+        if not within_quota(
             size + waiting, self._line.held_bytes, self._settings.max_bytes // 2
         ):  # the other half is for requests that end
             connection.reply(_GREEDY)
@@ -223,18 +227,18 @@ class Issuing:
         look = waiter.command.look()
         if look is not None and waiter.once is None and waiter.connection.writes_out == 1:
             reply = self._reads.here(waiter.connection, look, deadline_ms - self._settings.timeout_ms)
-            if reply is not NOT_HERE:
+            if reply is not NO_LOCAL_READ:
                 waiter.writes_answered(waiter.ticket, [reply], 0)
                 return
         self._writes.add(
-            waiter.connection.id, Run(waiter, waiter.ticket, 1, deadline_ms), [waiter.attempt()], [waiter.size]
+            waiter.connection.id, WriteRun(waiter, waiter.ticket, 1, deadline_ms), [waiter.attempt()], [waiter.size]
         )
 
     def read(self, connection: Connection, commands: list[Command], deadline_ms: int) -> None:
         """Consecutive reads."""
         ticket = connection.expect_reads(len(commands))
         before = connection.last_reads
-        reads = OwnReads(
+        reads = ReadRun(
             connection,
             ticket,
             commands,

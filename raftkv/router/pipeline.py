@@ -16,15 +16,15 @@ from raftkv.kv.replies import CommandError, Failure, Reply
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.blocked_clients import blocking_in
 from raftkv.router.commands.client import changes_replies, is_greeting
-from raftkv.router.commands.dispatch import Desk
-from raftkv.router.commands.pubsub import PUBLISHING, Channels, refusal_in_context
+from raftkv.router.commands.dispatch import LocalCommands
+from raftkv.router.commands.pubsub import PUBLISHING, PubSub, refusal_in_context
 from raftkv.router.commands.transactions import NAMES as TRANSACTION_NAMES
 from raftkv.router.commands.transactions import Transactions
 from raftkv.router.connection import Connection
-from raftkv.router.deferred import Postponed
+from raftkv.router.delayed_replies import DelayedReplies
 from raftkv.router.interfaces import RouterSettings
-from raftkv.router.issuer import REFUSED, Issuing
-from raftkv.router.pipeline_batching import run_of
+from raftkv.router.issuer import REFUSED, Issuer
+from raftkv.router.pipeline_batching import collect_run
 from raftkv.router.version_gate import WAIT, VersionGate, refused_in_session
 
 _CONNECTION, _WRITE = Kind.CONNECTION, Kind.WRITE  # members of an enum cost more to look up than names
@@ -44,7 +44,7 @@ _PATTERNS_OF_ONE = 2_000
 """A message that is compared with so many patterns counts as one of them."""
 
 
-class Order:
+class PipelineDispatcher:
     """Takes up requests, for all connections of a node.
 
     Args:
@@ -62,10 +62,10 @@ class Order:
     def __init__(
         self,
         settings: RouterSettings,
-        issuing: Issuing,
-        desk: Desk,
-        channels: Channels,
-        postponed: Postponed,
+        issuing: Issuer,
+        desk: LocalCommands,
+        channels: PubSub,
+        postponed: DelayedReplies,
         draw: Callable[[], int],
         size_of: Callable[[Command], int],
         report: Callable[[Exception], None],
@@ -177,7 +177,7 @@ class Order:
     ) -> list[Command]:
         rewritten_bytes = connection.rewritten_bytes if connection.writes_out else 0
         window = connection.reply_window
-        run, connection.rewritten_bytes = run_of(
+        run, connection.rewritten_bytes = collect_run(
             requests, position, command, self._draw, self._size_of, window, rewritten_bytes, version
         )
         return run

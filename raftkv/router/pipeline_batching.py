@@ -24,7 +24,7 @@ from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.blocked_clients import blocking_in
 from raftkv.router.overload.reply_window import ReplyWindow, returns_values
 
-QUICK: Final = frozenset(
+POINT_READS: Final = frozenset(
     b"exists get getbit hexists hget hlen hmget hstrlen llen mget pttl scard sismember smismember".split()
     + b"strlen ttl type xlen zcard zmscore zscore".split()
 )
@@ -36,7 +36,7 @@ _TELL_VALUES: Final = frozenset((b"get", b"hget", b"hmget", b"mget"))
 EDITS: Final = frozenset((b"append", b"bitfield", b"setbit", b"setrange"))
 """Writes that change a part of the string at their first argument."""
 
-PLAIN: Final[dict[bytes, Spec]] = {
+SIMPLE_COMMANDS: Final[dict[bytes, Spec]] = {
     spelling: spec
     for name, spec in SPECS.items()
     if spec.kind is not Kind.CONNECTION
@@ -50,11 +50,11 @@ PLAIN: Final[dict[bytes, Spec]] = {
 REWRITTEN_BYTES: Final = 16 << 20
 """So many bytes of long strings one client may have written anew at a time: some hundredths of a second."""
 
-MOST_BETWEEN: Final = 16
+MAX_READS_BETWEEN_WRITES: Final = 16
 """So many reads in a row may stand between two writes. For more of them a round of their own is cheaper than the log."""
 
 
-def run_of(
+def collect_run(
     requests: list[list[bytes]],
     position: int,
     command: Command,
@@ -93,7 +93,7 @@ def run_of(
     edits = _Edits(size_of, rewritten_bytes)
     edits.add(requests[position])
     name, count = requests[position][0], len(requests[position])
-    spec = None if type(command) is Once else PLAIN.get(name)  # that may hold any other
+    spec = None if type(command) is Once else SIMPLE_COMMANDS.get(name)  # that may hold any other
     for request in requests[position + 1 :]:
         if edits.total_bytes >= REWRITTEN_BYTES or window.full:
             break
@@ -116,7 +116,7 @@ def run_of(
             break
         if command.kind is not kind:
             read = request[0].lower()
-            if kind is not Kind.WRITE or len(commands) - end == MOST_BETWEEN or read not in QUICK:
+            if kind is not Kind.WRITE or len(commands) - end == MAX_READS_BETWEEN_WRITES or read not in POINT_READS:
                 break
             if read in _TELL_VALUES and size_of(command) > LONG_BYTES:
                 break

@@ -32,25 +32,25 @@ from raftkv.kv.command import Command
 from raftkv.kv.cost_limits import TakesLong
 from raftkv.kv.replies import Failure, Reply, reply_bytes
 from raftkv.raft.types import Index, NodeId
-from raftkv.router.connection import Connection, Lone
+from raftkv.router.connection import Connection, FastRequest
 from raftkv.router.consistency import LINEARIZABLE, Freshness, Level
-from raftkv.router.interfaces import ReplicaPort, RouterSettings
+from raftkv.router.interfaces import ReplicaInterface, RouterSettings
 
-BYTES_PER_CLIENT: Final = 1 << 20
+READ_BYTES_PER_CLIENT: Final = 1 << 20
 """So many bytes of values the reads of one client read before it is another's turn: a few milliseconds. A long value is read whole, however
 little of it is asked for."""
 
 UNREACHED: Final = 1 << 63
 """An entry that no state has."""
 
-NOT_HERE: Final[Reply] = Failure("CLUSTERDOWN", "the state of this node will not do")
+NO_LOCAL_READ: Final[Reply] = Failure("CLUSTERDOWN", "the state of this node will not do")
 """No reply to anybody."""
 
-BYTES_PER_TURN: Final = 4 << 20
+READ_BYTES_PER_ITERATION: Final = 4 << 20
 """So many bytes the reads of all clients read in one turn of the loop."""
 
 
-class OwnReads(Struct, eq=False):
+class ReadRun(Struct, eq=False):
     """Consecutive reads of one connection; a slow one is on its own. `commands` are those not answered yet, `before` the reads of the
     connection before them as long as they wait. `away` says that the first of them is being executed in another thread. Times to live count
     from `clock_ms` (0: from the log's clock). `freshness` is what the connection asked for."""
@@ -60,7 +60,7 @@ class OwnReads(Struct, eq=False):
     commands: list[Command]
     deadline_ms: int
     freshness: Freshness
-    before: OwnReads | None = None
+    before: ReadRun | None = None
     away: bool = False
     clock_ms: int = 0
 
@@ -110,7 +110,7 @@ class _Round:
 
     __slots__ = ("asked_ms", "clock_ms", "expiry_point", "lease", "number", "others", "point", "reads")
 
-    def __init__(self, number: int, reads: list[OwnReads], asked_ms: int = 0) -> None:
+    def __init__(self, number: int, reads: list[ReadRun], asked_ms: int = 0) -> None:
         self.number = number
         self.reads = reads
         self.asked_ms = asked_ms
@@ -121,7 +121,7 @@ class _Round:
         self.clock_ms = 0
 
 
-class Reads:
+class ReadScheduler:
     """All the reads that wait at this node.
 
     Args:
@@ -135,7 +135,7 @@ class Reads:
 
     def __init__(
         self,
-        replica: ReplicaPort,
+        replica: ReplicaInterface,
         settings: RouterSettings,
         send: Callable[[NodeId, object], bool],
         wake: Callable[[], None],
@@ -148,26 +148,26 @@ class Reads:
         self._wake = wake
         self._next_id = seed
         self._clock_ms = clock_ms
-        self._early: list[OwnReads] = []
+        self._early: list[ReadRun] = []
         """What the state does not have the least entry for yet."""
         self._early_at: Index = -1
         """What the state had when this was looked at last."""
         self._fresh: tuple[int, Index] = (0, UNREACHED)
         """When a read point was asked for that has been applied, and which: whatever was acknowledged before is in a state that has it."""
-        self._collected: list[OwnReads] = []
+        self._collected: list[ReadRun] = []
         self._others: dict[NodeId, ReadPointWant] = {}
         """The questions of other nodes that wait for the next round, by the node."""
         self._asked: _Round | None = None
         self._pointed: list[_Round] = []
-        self._line: list[OwnReads] = []
+        self._line: list[ReadRun] = []
         """The reads whose point has been applied, in the order of their next turns."""
-        self._parked: dict[Connection, list[OwnReads]] = {}
+        self._parked: dict[Connection, list[ReadRun]] = {}
         """Those of clients who are to read first: there may be very many, for very long, and no turn goes through them."""
         self._lined_at: Index = 0
         """What the state had then, at least. One that was wrong may have been replaced by an older one since."""
         self._waited = 0
         """How many of them, the first ones, were there in the last turn."""
-        self._left_bytes = BYTES_PER_TURN
+        self._left_bytes = READ_BYTES_PER_ITERATION
         """What may yet be read in this turn of the loop."""
         self._spent_bytes: dict[Connection, int] = {}
         """What has been read in it for each client."""
@@ -189,7 +189,7 @@ class Reads:
         """Reads of this node's clients that wait."""
         return sum(len(reads.commands) for reads in (*self._waiting(), *self._lined_up()) if not reads.over)
 
-    def add(self, reads: OwnReads, now_ms: int) -> None:
+    def add(self, reads: ReadRun, now_ms: int) -> None:
         """Reads of a client of this node have come in."""
         if reads.freshness is LINEARIZABLE and not (reads.connection.logged or self._missed):
             self._collected.append(
@@ -197,7 +197,7 @@ class Reads:
             )  # a read point is as new as all that the client was told is on a majority's disks
         elif reads.least > self._replica.applied_index and self._may_come(reads):
             self._early.append(reads)
-        elif self._may_read_here(reads.freshness, now_ms):
+        elif self._may_read_locally(reads.freshness, now_ms):
             self._line_up([reads], self._clock_ms(now_ms))
             self._execute(reads)
             if reads.over:
@@ -209,30 +209,30 @@ class Reads:
         else:
             self._collected.append(reads)
 
-    def _may_come(self, reads: OwnReads) -> bool:
+    def _may_come(self, reads: ReadRun) -> bool:
         """Whether the state, which lacks an entry that `reads` need, will have it."""
         machine = self._replica.machine
         reads.connection.forget_lost(machine.applied_index, machine.applied_term)
         return reads.least > machine.applied_index
 
     def here(self, connection: Connection, command: Command, now_ms: int) -> Reply:
-        """What the state answers to `command` as it is; `NOT_HERE` if it will not do for `connection`, the answer takes long, or this turn
+        """What the state answers to `command` as it is; `NO_LOCAL_READ` if it will not do for `connection`, the answer takes long, or this turn
         of the loop has no time left for it."""
         replica = self._replica
         if (
             not replica.ready_to_serve
             or self._left_bytes <= 0
-            or self._spent_bytes.get(connection, 0) > BYTES_PER_CLIENT
+            or self._spent_bytes.get(connection, 0) > READ_BYTES_PER_CLIENT
         ):
-            return NOT_HERE
+            return NO_LOCAL_READ
         newest = max(connection.freshness.index, connection.newest)
-        if newest > replica.applied_index or not self._may_read_here(connection.freshness, now_ms):
-            return NOT_HERE
+        if newest > replica.applied_index or not self._may_read_locally(connection.freshness, now_ms):
+            return NO_LOCAL_READ
         before = replica.machine.read_bytes
         try:
             return replica.machine.read(command, self._clock_ms(now_ms))
         except TakesLong:
-            return NOT_HERE
+            return NO_LOCAL_READ
         finally:
             self._spend(connection, replica.machine.read_bytes - before)
 
@@ -241,7 +241,7 @@ class Reads:
         self._left_bytes -= read_bytes
         self._spent_bytes[connection] = self._spent_bytes.get(connection, 0) + read_bytes
 
-    def _may_read_here(self, freshness: Freshness, now_ms: int) -> bool:
+    def _may_read_locally(self, freshness: Freshness, now_ms: int) -> bool:
         """Whether the state as it is will do."""
         match freshness.level:
             case Level.LINEARIZABLE | Level.LEASE:
@@ -252,14 +252,14 @@ class Reads:
             case _:
                 return True
 
-    def _waiting(self) -> Iterator[OwnReads]:
+    def _waiting(self) -> Iterator[ReadRun]:
         """What waits for the state."""
         yield from self._early
         yield from self._collected
         for round_ in (*self._pointed, *([self._asked] if self._asked else [])):
             yield from round_.reads
 
-    def _lined_up(self) -> Iterator[OwnReads]:
+    def _lined_up(self) -> Iterator[ReadRun]:
         """What waits for its client, or for its turn."""
         return chain(*self._parked.values(), self._line)
 
@@ -356,13 +356,13 @@ class Reads:
         try:
             return reply_bytes(self._replica.machine.read(command))
         except TakesLong:
-            return BYTES_PER_TURN
+            return READ_BYTES_PER_ITERATION
 
     # Executing.
 
     def serve(self, now_ms: int) -> None:
         """Tell other nodes their read points, and execute reads whose point has been applied."""
-        self._left_bytes = BYTES_PER_TURN
+        self._left_bytes = READ_BYTES_PER_ITERATION
         self._spent_bytes.clear()
         if not self._replica.ready_to_serve:
             return
@@ -403,7 +403,7 @@ class Reads:
                     round_.reads = []
         self._pointed = [round_ for round_ in self._pointed if round_.reads or round_.others]
 
-    def _line_up(self, several: list[OwnReads], clock_ms: int) -> None:
+    def _line_up(self, several: list[ReadRun], clock_ms: int) -> None:
         for reads in several:
             reads.clock_ms = clock_ms
         self._lined_at = max(self._lined_at, self._replica.applied_index)
@@ -416,7 +416,7 @@ class Reads:
         new = self._line[self._waited :]
         if self._waited:
             new.sort(key=lambda reads: reads.connection.read_bytes)
-        begun = self._execute_some(new, BYTES_PER_TURN // 2)
+        begun = self._execute_some(new, READ_BYTES_PER_ITERATION // 2)
         line = self._line[: self._waited] + new[begun:]
         served = self._execute_some(line, 0)
         self._line = []
@@ -427,7 +427,7 @@ class Reads:
         if any(reads.may_go_on for reads in self._line):
             self._wake()
 
-    def _execute_some(self, line: list[OwnReads], least_bytes: int) -> int:
+    def _execute_some(self, line: list[ReadRun], least_bytes: int) -> int:
         """Execute `line` until no more than `least_bytes` may be read in this turn; how many of it had theirs."""
         for served, reads in enumerate(line):
             if self._left_bytes <= least_bytes:
@@ -439,7 +439,7 @@ class Reads:
                 self._execute_lone(reads, connection, connection.lone)
         return len(line)
 
-    def _execute_lone(self, reads: OwnReads, connection: Connection, lone: Lone) -> None:
+    def _execute_lone(self, reads: ReadRun, connection: Connection, lone: FastRequest) -> None:
         """As `_execute`, for the only request of a client (lone.py): he is there, nothing is before it, and nothing else was read for
         him in this turn."""
         machine = self._replica.machine
@@ -452,18 +452,18 @@ class Reads:
         self._spent_bytes[connection] = connection.read_bytes = read_bytes = machine.read_bytes - before
         self._left_bytes -= read_bytes
 
-    def _execute(self, reads: OwnReads) -> None:
+    def _execute(self, reads: ReadRun) -> None:
         """Answer as many of `reads` as this turn of the loop has time for, if it is their turn."""
         connection = reads.connection
         spent_bytes = self._spent_bytes.get(connection, 0)
-        if not reads.may_go_on or spent_bytes > BYTES_PER_CLIENT or self._left_bytes <= 0:
+        if not reads.may_go_on or spent_bytes > READ_BYTES_PER_CLIENT or self._left_bytes <= 0:
             return
         machine = self._replica.machine
         before = machine.read_bytes
         replies = (
             []
             if reads.commands[0].slow
-            else self._read(reads.commands, reads.clock_ms, before + BYTES_PER_CLIENT - spent_bytes)
+            else self._read(reads.commands, reads.clock_ms, before + READ_BYTES_PER_CLIENT - spent_bytes)
         )
         read_bytes = machine.read_bytes - before
         self._left_bytes -= read_bytes
@@ -473,7 +473,7 @@ class Reads:
         else:
             self._execute_slow(reads)
 
-    def _execute_slow(self, reads: OwnReads) -> None:
+    def _execute_slow(self, reads: ReadRun) -> None:
         def done(reply: Reply) -> None:
             reads.away = False
             reads.answer([reply])

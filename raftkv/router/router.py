@@ -13,9 +13,9 @@ What always holds:
 - Everything that waits is bounded in number, bytes and time.
 - Nothing that a client's connection does disturbs applying: replies are kept, and leave in `flush`.
 
-`OwnWrites` (writes.py) is the session of this node's writes, `Proposals` (proposals.py) the leader's batch, `Dispatch` (dispatch.py) how
-writes leave, `Reads` (reads.py) the linearizable reads, `Desk` (desk.py) the commands that concern a connection or the node,
-`Transactions` (transactions.py) what is watched and queued until EXEC, `Channels` (channels.py) who is told what is published, `Line`
+`WriteSession` (writes.py) is the session of this node's writes, `Proposer` (proposals.py) the leader's batch, `WriteSender` (dispatch.py) how
+writes leave, `ReadScheduler` (reads.py) the linearizable reads, `LocalCommands` (desk.py) the commands that concern a connection or the node,
+`Transactions` (transactions.py) what is watched and queued until EXEC, `PubSub` (channels.py) who is told what is published, `BlockedClients`
 (waiting.py) the blocking pops that wait for an element.
 """
 
@@ -39,39 +39,39 @@ from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.state_machine import GroupReplies
 from raftkv.raft.ready import Role, RoleChange
 from raftkv.raft.types import Index, NodeId
-from raftkv.router.blocked_clients import Line, Watched
-from raftkv.router.commands.context import Surroundings
-from raftkv.router.commands.dispatch import Desk
+from raftkv.router.blocked_clients import BlockedClients, Watched
+from raftkv.router.commands.context import CommandContext
+from raftkv.router.commands.dispatch import LocalCommands
 from raftkv.router.commands.info import Counts
 from raftkv.router.commands.monitor import Monitors
-from raftkv.router.commands.pubsub import Channels
+from raftkv.router.commands.pubsub import PubSub
 from raftkv.router.commands.stats import CommandStatistics
-from raftkv.router.connection import Chunk, Connection
-from raftkv.router.deferred import Postponed
-from raftkv.router.fast_path import LoneRequests
+from raftkv.router.connection import Connection, PendingRequests
+from raftkv.router.delayed_replies import DelayedReplies
+from raftkv.router.fast_path import FastPath
 from raftkv.router.interfaces import (
     ARGUMENT_BYTES,
-    Alone,
-    ClockPort,
+    ClockInterface,
     NodeFacts,
     NoOperations,
-    OperationsPort,
-    ReplicaPort,
-    ReplyPort,
+    OperationsInterface,
+    ReplicaInterface,
+    ReplyCallback,
     RouterSettings,
+    SingleRequest,
     SocketFacts,
 )
-from raftkv.router.issuer import OVERLOADED, Issuing, Room, place_of
-from raftkv.router.overload.large_writes import BulkWrites
+from raftkv.router.issuer import OVERLOADED, Issuer, OverloadControl, placeholder_for
+from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.overload.reply_window import ReplyWindow, returns_values
-from raftkv.router.pipeline import Order
-from raftkv.router.pipeline_batching import PLAIN
-from raftkv.router.reads import Reads
+from raftkv.router.pipeline import PipelineDispatcher
+from raftkv.router.pipeline_batching import SIMPLE_COMMANDS
+from raftkv.router.reads import ReadScheduler
 from raftkv.router.version_gate import VersionGate
-from raftkv.router.writes.ack_levels import Everywhere
-from raftkv.router.writes.dispatch import Dispatch
-from raftkv.router.writes.proposer import Proposals
-from raftkv.router.writes.session import OwnWrites
+from raftkv.router.writes.ack_levels import ReplicationWaits
+from raftkv.router.writes.proposer import Proposer
+from raftkv.router.writes.sender import WriteSender
+from raftkv.router.writes.session import WriteSession
 
 _NAME_BYTES = 64
 """So much of the name of a command is kept for CLIENT LIST; none has so many."""
@@ -103,16 +103,16 @@ class Router:
 
     def __init__(
         self,
-        replica: ReplicaPort,
+        replica: ReplicaInterface,
         settings: RouterSettings,
         session: bytes,
         send: Callable[[NodeId, object], bool],
-        reply: ReplyPort,
-        clock: ClockPort,
+        reply: ReplyCallback,
+        clock: ClockInterface,
         new_session: Callable[[], bytes],
         wake: Callable[[], None],
         facts: Callable[[], NodeFacts] = NodeFacts,
-        operations: OperationsPort | None = None,
+        operations: OperationsInterface | None = None,
         sockets: Callable[[int], SocketFacts] = lambda connection_id: SocketFacts(),
         after: Callable[[int, Callable[[], None]], None] = lambda delay_ms, act: None,
     ) -> None:
@@ -122,8 +122,8 @@ class Router:
         self._reply = reply
         self._connections: dict[int, Connection] = {}
         self._changed: list[Connection] = []
-        self._postponed = Postponed(replica)
-        self._room = Room(settings, self._connections, self._postponed)
+        self._postponed = DelayedReplies(replica)
+        self._room = OverloadControl(settings, self._connections, self._postponed)
         self._wake = wake
         self._stopping = False
         self._leader: NodeId | None = None
@@ -132,23 +132,23 @@ class Router:
         self._term = 0
         self._leading = False
         self._leaderless_since_ms: int | None = None
-        self._bulk = BulkWrites(settings, lambda delay_ms: after(delay_ms, wake))
-        self._writes = OwnWrites(settings, session, new_session, self._bulk)
-        self._proposals = Proposals(replica, settings, clock, self._writes)
-        self._reads = Reads(replica, settings, send, wake, int.from_bytes(session[:6]) << 15, self._clock_ms)
+        self._bulk = WriteAdmission(settings, lambda delay_ms: after(delay_ms, wake))
+        self._writes = WriteSession(settings, session, new_session, self._bulk)
+        self._proposals = Proposer(replica, settings, clock, self._writes)
+        self._reads = ReadScheduler(replica, settings, send, wake, int.from_bytes(session[:6]) << 15, self._clock_ms)
         self._draw = partial(Random(session).getrandbits, 63)
-        self._line = Line()
-        self._everywhere = Everywhere(replica)
-        self._issuing = Issuing(settings, self._room, self._writes, self._reads, self._line, self._everywhere)
-        self._dispatch = Dispatch(settings, self._writes, self._proposals, send, wake)
-        self._channels = Channels(settings, send, (int.from_bytes(session[:8]) >> 1) or 1, self._close_subscribers)
+        self._line = BlockedClients()
+        self._everywhere = ReplicationWaits(replica)
+        self._issuing = Issuer(settings, self._room, self._writes, self._reads, self._line, self._everywhere)
+        self._dispatch = WriteSender(settings, self._writes, self._proposals, send, wake)
+        self._channels = PubSub(settings, send, (int.from_bytes(session[:8]) >> 1) or 1, self._close_subscribers)
         self._broadcast = self._channels.broadcast
         self._subscribers_closed = 0
         self.on_subscribers_closed: Callable[[int, str], None] = lambda count, reason: None
         """Called when subscribers were closed because they may have missed messages."""
         self._statistics = CommandStatistics()
         self._monitors = Monitors(facts)
-        self._lone = LoneRequests(
+        self._lone = FastPath(
             replica,
             settings,
             self._connections,
@@ -159,8 +159,8 @@ class Router:
             self._draw,
             self._hand_over,
         )
-        desk = Desk(
-            Surroundings(
+        desk = LocalCommands(
+            CommandContext(
                 replica=replica,
                 facts=facts,
                 sockets=sockets,
@@ -177,7 +177,7 @@ class Router:
         )
         self._version_gate = gate = VersionGate(replica, settings.timeout_ms)
         size_of = self._reads.size_of
-        self._order = Order(
+        self._order = PipelineDispatcher(
             settings, self._issuing, desk, self._channels, self._postponed, self._draw, size_of, self._report, gate
         )
         self.busy = self._writes.busy
@@ -258,7 +258,7 @@ class Router:
             self.on_subscribers_closed(len(connection_ids), reason)
 
     def _give_up(self, connection: Connection) -> None:
-        connection.place_lone()
+        connection.leave_fast_path()
         self._room.leave(connection)
         if connection.writes_out:
             self._writes.client_gone()
@@ -272,9 +272,9 @@ class Router:
     def refuses(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
         """A client has begun to send the command `name`, of about `size` bytes: whether it is a write that would be refused for overload.
         Then it need not be parsed: `SKIPPED` may be submitted in its place, and is answered so."""
-        spec = PLAIN.get(name)
+        spec = SIMPLE_COMMANDS.get(name)
         writes = spec is not None and spec.kind is Kind.WRITE
-        return writes and self._bulk.turns_away(connection_id, size, now_ms + self._settings.timeout_ms)
+        return writes and self._bulk.sheds(connection_id, size, now_ms + self._settings.timeout_ms)
 
     def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:
         """A client asks for `requests`, each a list of at least one argument, in this order."""
@@ -285,7 +285,7 @@ class Router:
                 self._bulk.asked([connection_id])
             self._submit(connection_id, requests, now_ms)
 
-    def submit_each(self, asked: Sequence[Alone], now_ms: int) -> None:
+    def submit_each(self, asked: Sequence[SingleRequest], now_ms: int) -> None:
         """Each of several clients has `asked` for one thing."""
         others = asked if self._stopping or self._monitors.watching else self._lone.take(asked, now_ms)
         if self._bulk.timed is not None:
@@ -300,7 +300,7 @@ class Router:
         if self._monitors.watching:
             self._monitors.asked(connection, requests)
         connection.command = requests[-1][0][:_NAME_BYTES]
-        connection.place_lone()
+        connection.leave_fast_path()
         self._statistics.asked(connection.asked, requests, now_ms)
         sizes = [sum(map(len, request)) for request in requests]
         held = [size + ARGUMENT_BYTES * len(request) for size, request in zip(sizes, requests, strict=True)]
@@ -309,17 +309,19 @@ class Router:
         refusal = None if self._room.has(count, total) else OVERLOADED
         if refusal is not None and (connection.chunks or not connection.idle):
             connection.hold([0] * count)
-            connection.chunks.append(Chunk(list(map(place_of, requests)), [0] * count, deadline_ms, 0, refusal))
+            connection.chunks.append(
+                PendingRequests(list(map(placeholder_for, requests)), [0] * count, deadline_ms, 0, refusal)
+            )
             self._room.take(count, 0)
             return
         self._room.take(count, total)
         connection.hold(held)
         if connection.chunks or connection.full:
-            connection.chunks.append(Chunk(requests, sizes, deadline_ms, 0, refusal))
+            connection.chunks.append(PendingRequests(requests, sizes, deadline_ms, 0, refusal))
             return
         position = self._order.take(connection, requests, sizes, 0, deadline_ms, now_ms, self._refusal or refusal)
         if position < count and not connection.closing:
-            connection.chunks.append(Chunk(requests, sizes, deadline_ms, position, refusal))
+            connection.chunks.append(PendingRequests(requests, sizes, deadline_ms, position, refusal))
 
     # Taking up requests in their order.
 

@@ -17,7 +17,7 @@ from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import needed_version, parse_request
 from raftkv.kv.replies import Failure
 from raftkv.router.connection import Connection
-from raftkv.router.interfaces import ReplicaPort
+from raftkv.router.interfaces import ReplicaInterface
 
 WAIT: Final = Failure("CLUSTERDOWN", "the command waits for the machine version")
 """Not a reply: the request stays at the head of its connection."""
@@ -31,7 +31,7 @@ class VersionGate:
         timeout_ms: how long requests may wait.
     """
 
-    def __init__(self, replica: ReplicaPort, timeout_ms: int) -> None:
+    def __init__(self, replica: ReplicaInterface, timeout_ms: int) -> None:
         self._replica = replica
         self._timeout_ms = timeout_ms
         self.waiting: dict[Connection, None] = {}

@@ -20,7 +20,7 @@ from raftkv.codec.resp import (
 from raftkv.codec.resp_chunked import NESTED, Pieces
 from raftkv.kv.replies import Reply
 from raftkv.router.interfaces import SocketFacts
-from raftkv.server.read_throttle import MUCH_BYTES, PASSED_AS_ONE
+from raftkv.server.read_throttle import LARGE_READ_BYTES, SKIPPED_BYTES_DISCOUNT
 from raftkv.server.sockets import as_text, has_hung_up
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ AUTHENTICATION_SECONDS = 10
 """How long a client may take to authenticate where that is asked for."""
 
 
-class Client(asyncio.Protocol):
+class ClientConnection(asyncio.Protocol):
     """One connection.
 
     `in_flight` counts requests that were taken and not answered, `alone` says that there is one, and nothing else to do for the client;
@@ -150,10 +150,10 @@ class Client(asyncio.Protocol):
         """`size` bytes have been read: if that is much, more are when it is his turn. A turn lasts to the end of the argument that he has
         begun, for halves of many values would fill the memory, and be of use to nobody."""
         self._granted_bytes -= size
-        if self._granted_bytes >= 0 or size <= MUCH_BYTES or self._ending:
+        if self._granted_bytes >= 0 or size <= LARGE_READ_BYTES or self._ending:
             return
         self._granted_bytes = self._parser.missing_bytes
-        cost = size // PASSED_AS_ONE if self._passes_over else size
+        cost = size // SKIPPED_BYTES_DISCOUNT if self._passes_over else size
         if not self._server.intake.admits(cost + self._granted_bytes, self._unthrottle):
             self.throttled = True
             self._read(on=False)

@@ -1,4 +1,4 @@
-"""The client port: sockets that speak RESP, joined to the router. One of them is a `Client`; what they share is here.
+"""The client port: sockets that speak RESP, joined to the router. One of them is a `ClientConnection`; what they share is here.
 
 Requests go to the router in the order in which they came, replies come back in the same order, one for each. What always holds:
 
@@ -31,10 +31,10 @@ import structlog
 
 from raftkv.codec.resp import RequestLimits, encode_reply
 from raftkv.kv.replies import Failure, Reply
-from raftkv.router.interfaces import Alone, SocketFacts
-from raftkv.server.client_connection import Client
+from raftkv.router.interfaces import SingleRequest, SocketFacts
+from raftkv.server.client_connection import ClientConnection
 from raftkv.server.process.rlimit import REFUSED_AT_ONCE, room_for_connections
-from raftkv.server.read_throttle import Intake
+from raftkv.server.read_throttle import ReadThrottle
 from raftkv.server.settings import Address, Limits
 from raftkv.server.sockets import accept_all, as_text, descriptors, keep_alive, own_addresses, ports_of
 
@@ -74,7 +74,7 @@ class RequestSink(Protocol):
     def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:
         """A client asks for `requests`."""
 
-    def submit_each(self, asked: Sequence[Alone], now_ms: int) -> None:
+    def submit_each(self, asked: Sequence[SingleRequest], now_ms: int) -> None:
         """Each of several clients has `asked` for one thing."""
 
     def ended(self, connection_id: int) -> None:
@@ -127,7 +127,7 @@ class ClientServer:
         )
         self.max_in_flight = limits.max_commands_per_connection
         self.free_in_flight = limits.max_commands_in_flight
-        self.intake = Intake()
+        self.intake = ReadThrottle()
         self.taken = 0
         """Requests taken in this turn, where a long one counts as several."""
         self.share = REQUESTS_AT_ONCE
@@ -140,21 +140,21 @@ class ClientServer:
         self.slow_clients = 0
         self.max_connections = room_for_connections(limits.max_connections)
         self._max_arriving_bytes = max(limits.max_bytes_in_flight, limits.max_request_bytes)
-        self._clients: dict[int, Client] = {}
-        self._all: set[Client] = set()
+        self._clients: dict[int, ClientConnection] = {}
+        self._all: set[ClientConnection] = set()
         self._next_id = 1
         self._arriving_bytes = 0
-        self._dirty: dict[Client, None] = {}
+        self._dirty: dict[ClientConnection, None] = {}
         """Who has something to write, or may go on."""
-        self._line: deque[Client] = deque()
+        self._line: deque[ClientConnection] = deque()
         """Who has sent more than was taken."""
         self._most_in_turn: int | None = None
         """How many requests may be taken in this turn in all; None until that matters."""
-        self.inbox: list[Alone] = []
+        self.inbox: list[SingleRequest] = []
         """What clients who wait for nothing have asked for in this iteration of the loop: who, and the one request."""
         self.inbox_ms = 0
         """When the first of that came."""
-        self.outbox: list[tuple[Client, bytes]] = []
+        self.outbox: list[tuple[ClientConnection, bytes]] = []
         """The answers to clients for whom there is nothing else to do."""
         self._progress = False  # whether anybody was answered since the last `flush`
         self._flush_soon = flush_soon or self._flush_next
@@ -179,7 +179,7 @@ class ClientServer:
             raise RuntimeError("ClientServer.sink must be set before listen()")
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(
-            lambda: Client(self), await own_addresses(address.host), address.port, backlog=BACKLOG
+            lambda: ClientConnection(self), await own_addresses(address.host), address.port, backlog=BACKLOG
         )
         self._ports = ports_of(self._server)
         self.open()
@@ -217,7 +217,7 @@ class ClientServer:
 
         async def accept() -> None:
             with contextlib.suppress(OSError):  # the client has gone again
-                await asyncio.get_running_loop().connect_accepted_socket(lambda: Client(self), connection)
+                await asyncio.get_running_loop().connect_accepted_socket(lambda: ClientConnection(self), connection)
 
         connection.setblocking(False)
         accepting = asyncio.ensure_future(accept())
@@ -301,7 +301,7 @@ class ClientServer:
         """The event loop's clock, in seconds."""
         return asyncio.get_running_loop().time()
 
-    def client_connected(self, client: Client) -> None:
+    def client_connected(self, client: ClientConnection) -> None:
         if not self._accepting:
             for connection in accept_all(self._ports, max(self.max_connections - len(self._all), REFUSED_AT_ONCE)):
                 self._take(connection)
@@ -333,14 +333,14 @@ class ClientServer:
             asked, self.inbox = self.inbox, []
             self.sink.submit_each(asked, self.now_ms())
 
-    def client_ended(self, client: Client) -> None:
+    def client_ended(self, client: ClientConnection) -> None:
         self.submit_inbox()
         self.mark(client)
         if client.id in self._clients:
             self.sink.ended(client.id)
             self.arrived()
 
-    def client_lost(self, client: Client) -> None:
+    def client_lost(self, client: ClientConnection) -> None:
         self._all.discard(client)
         self._arriving_bytes -= client.arriving_bytes
         client.arriving_bytes = 0
@@ -352,7 +352,7 @@ class ClientServer:
         if self._gone is not None and not self._all:
             self._gone.set()
 
-    def arriving(self, client: Client, pending: int) -> None:
+    def arriving(self, client: ClientConnection, pending: int) -> None:
         """`pending` bytes of `client` have arrived and are no whole request yet."""
         self._arriving_bytes += pending - client.arriving_bytes
         client.arriving_bytes = pending
@@ -368,24 +368,24 @@ class ClientServer:
                 largest.stop()
             self.events.warning("too_much_arriving", client=self.address_of(largest))
 
-    def _most_dispensable(self) -> Client:
+    def _most_dispensable(self) -> ClientConnection:
         """Who has to go when too much arrives: he of whom most has. But where those who wait for their turns have half of the room it is
         one of them, or else nobody would come to the end of his request."""
         waiting = [client for client in self._all if client.throttled]
         crowded = 2 * sum([client.arriving_bytes for client in waiting]) > self._max_arriving_bytes
         return max(waiting if crowded else self._all, key=lambda client: client.arriving_bytes)
 
-    def may_keep(self, client: Client) -> bool:
+    def may_keep(self, client: ClientConnection) -> bool:
         """Whether more may be kept of what `client` sends before he reads: never more than there is room left for others."""
         return client.arriving_bytes < self._max_arriving_bytes - self._arriving_bytes
 
-    def mark(self, client: Client) -> None:
+    def mark(self, client: ClientConnection) -> None:
         """`client` has something to write, or may go on: `flush` will see to it."""
         if not self._flush_due:
             self._flush_later()
         self._dirty[client] = None
 
-    def address_of(self, client: Client) -> str:
+    def address_of(self, client: ClientConnection) -> str:
         """Where `client` comes from, as text."""
         return as_text(client.transport.get_extra_info("peername"))
 
@@ -427,7 +427,7 @@ class ClientServer:
             except Exception as error:
                 self._reply_failed(client, error)
 
-    def _reply_failed(self, client: Client, error: Exception) -> None:
+    def _reply_failed(self, client: ClientConnection, error: Exception) -> None:
         self.events.error("reply_failed", client=self.address_of(client), reason=repr(error))
         client.transport.abort()
 
@@ -448,7 +448,7 @@ class ClientServer:
         if self._line and not busy:  # else there is a turn when something has been done, and is answered
             self._flush_later()
 
-    def line_up(self, client: Client) -> None:
+    def line_up(self, client: ClientConnection) -> None:
         """`client` has sent more than was taken: he may go on when those who came before him have."""
         if not client.in_line:
             client.in_line = True

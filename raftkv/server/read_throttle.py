@@ -13,18 +13,18 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-MUCH_BYTES: Final = 8 << 10
+LARGE_READ_BYTES: Final = 8 << 10
 """Who sends more than this at a time sends much."""
 
 BYTES_PER_ITERATION: Final = 1 << 20
 """About a millisecond of reading and parsing."""
 
-PASSED_AS_ONE: Final = 8
+SKIPPED_BYTES_DISCOUNT: Final = 8
 """So many bytes of refused requests, which are only passed over, count as one. They have to be read quickly, for others wait behind
 them."""
 
 
-class Intake:
+class ReadThrottle:
     """The turns of all clients of a node. For the thread of its event loop."""
 
     def __init__(self) -> None:

@@ -186,9 +186,9 @@ def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:
     )
     drawn = replace(drawn, subscribers=random.Random(f"subscribers of {seed}").random() < SUBSCRIBED)
     if random.Random(f"bulk of {seed}").random() < CROWDED:
-        router = replace(drawn.tuning.router, bulk_weight=1_024, bulk_window=2_048)
+        router = replace(drawn.tuning.router, large_write_cost=1_024, admission_window=2_048)
         if random.Random(f"huge of {seed}").random() < HUGE:
-            router = replace(router, huge_bytes=1_024, crowd=2)
+            router = replace(router, huge_bytes=1_024, shed_min_clients=2)
         drawn = replace(drawn, tuning=replace(drawn.tuning, router=router))
     entry_load = random.Random(f"entry load of {seed}").choice((None, None, 4, 32))
     if entry_load is not None:

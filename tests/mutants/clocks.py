@@ -5,7 +5,7 @@ from raftkv.kv.batch import WallOffsets
 from raftkv.kv.keyspace_values import Values
 from raftkv.kv.log_clock import LogClock
 from raftkv.kv.wall_clocks import WallClocks
-from raftkv.router.writes.proposer import Proposals
+from raftkv.router.writes.proposer import Proposer
 from tests.kv import test_absolute_times, test_log_clock
 from tests.mutants import scenarios
 from tests.mutants.cluster import found
@@ -32,7 +32,7 @@ def a_leader_believes_its_own_clock(patch):
 @plant("104", by=Checks((router_tests.test_a_read_waits_until_the_downtime_is_known,)))
 def reads_do_not_wait_for_the_clock(patch):
     """A read after a restart sees keys that expired during the downtime."""
-    patch.setattr(Proposals, "clock_runs", lambda proposals, now_ms: True)
+    patch.setattr(Proposer, "clock_runs", lambda proposals, now_ms: True)
 
 
 @plant("clock 1", by=found(scenarios.JUMPS, "log's clock"))

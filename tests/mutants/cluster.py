@@ -34,17 +34,17 @@ from raftkv.raft.leader import Leader
 from raftkv.raft.membership import View
 from raftkv.raft.messages import AppendResponse, Message
 from raftkv.raft.node import Raft
-from raftkv.raft.read_index import Reads as Rounds
+from raftkv.raft.read_index import ReadScheduler as Rounds
 from raftkv.raft.ready import Ready
 from raftkv.raft.types import HardState, Index, SnapshotMeta
 from raftkv.recovery import startup
 from raftkv.replica import consistency_check, replica
 from raftkv.replica.applier import apply_entry
 from raftkv.router.blocked_clients import Waiter
-from raftkv.router.reads import Reads
+from raftkv.router.reads import ReadScheduler
 from raftkv.router.router import Router
-from raftkv.router.writes.dispatch import Dispatch
-from raftkv.router.writes.session import OwnWrites, Sealed
+from raftkv.router.writes.sender import WriteSender
+from raftkv.router.writes.session import PendingBatch, WriteSession
 from raftkv.sim.checkers.observed_machine import WatchedMachine
 from raftkv.sim.cluster import Outcome
 from raftkv.sim.env.disk import SimDisk
@@ -255,19 +255,19 @@ def numbers_of_a_clients_commands_are_ignored(patch: pytest.MonkeyPatch) -> None
 @plant("57", by=found(scenarios.ELECTIONS, "exactly once", "acknowledged writes", "counters", "linearizable reads"))
 def a_new_session_for_what_is_sent_again(patch: pytest.MonkeyPatch) -> None:
     """What is sent again after a failover gets another session and other numbers."""
-    resend = OwnWrites.resend
+    resend = WriteSession.resend
 
-    def forgetful(writes: OwnWrites) -> None:
+    def forgetful(writes: WriteSession) -> None:
         resend(writes)
         _renumber(writes)
 
-    patch.setattr(OwnWrites, "resend", forgetful)
+    patch.setattr(WriteSession, "resend", forgetful)
 
 
 @plant("65", by=found(scenarios.ABANDONING, "exactly once", "acknowledged writes", "counters", "linearizable reads"))
 def a_lost_session_takes_its_window_along(patch: pytest.MonkeyPatch) -> None:
     """When a session cannot go on, what was in flight in it starts anew in the next one, although it may have happened."""
-    patch.setattr(OwnWrites, "_abandon", _renumber)
+    patch.setattr(WriteSession, "_abandon", _renumber)
 
 
 def _renumber(writes: Any) -> None:
@@ -288,28 +288,28 @@ def a_process_goes_on_in_the_session_of_the_last(patch: pytest.MonkeyPatch) -> N
 @plant("82", by=found(scenarios.QUIET, "acknowledged writes", "reply", "order of replies"))
 def answers_leave_before_the_entry_is_applied(patch: pytest.MonkeyPatch) -> None:
     """A client is told OK when its write has been sent."""
-    transmitted = OwnWrites.transmitted
+    transmitted = WriteSession.transmitted
 
-    def hasty(writes: OwnWrites, sealed: Sealed, now_ms: int) -> None:
+    def hasty(writes: WriteSession, sealed: PendingBatch, now_ms: int) -> None:
         transmitted(writes, sealed, now_ms)
         replies: list[Reply] = [OK] * sealed.group.count
         sealed.answer(replies, 0)
 
-    patch.setattr(OwnWrites, "transmitted", hasty)
+    patch.setattr(WriteSession, "transmitted", hasty)
 
 
 @plant("83", by=found(scenarios.HURRIED, "definite refusal", "counters"))
 def no_is_said_of_what_may_have_happened(patch: pytest.MonkeyPatch) -> None:
     """A write that left this node is answered CLUSTERDOWN when its time is over."""
-    expire = OwnWrites.expire
+    expire = WriteSession.expire
 
-    def certain(writes: OwnWrites, now_ms: int, unsent: Any) -> None:
+    def certain(writes: WriteSession, now_ms: int, unsent: Any) -> None:
         for sealed in writes._window:
             if sealed.deadline_ms is not None and sealed.deadline_ms <= now_ms:
                 sealed.answer_all(unsent)
         expire(writes, now_ms, unsent)
 
-    patch.setattr(OwnWrites, "expire", certain)
+    patch.setattr(WriteSession, "expire", certain)
 
 
 @plant("28", by=Storms(("no failure",), scenarios.QUIET, scenarios.broken_clients))
@@ -329,7 +329,7 @@ def clients_are_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) ->
 @plant("72", by=Storms(("outcome",), scenarios.MANY_WRITERS, judge=nothing_refused))
 def what_is_held_back_is_never_flushed(patch: pytest.MonkeyPatch) -> None:
     """Writes that wait for others to join them wait for ever."""
-    patch.setattr(Dispatch, "_gathering", lambda dispatch: dispatch._writes.crowded)
+    patch.setattr(WriteSender, "_lingering", lambda dispatch: dispatch._writes.has_concurrent_writers)
 
 
 # Reads.
@@ -354,9 +354,9 @@ def reads_before_the_first_commit_of_a_term(patch: pytest.MonkeyPatch) -> None:
 @plant("73", by=found(scenarios.SLOW_DISKS, "linearizable reads"))
 def reads_do_not_wait_for_their_index(patch: pytest.MonkeyPatch) -> None:
     """A confirmed read is executed whatever has been applied; entries that are applied in later turns are missing."""
-    read_point = Reads.read_point
+    read_point = ReadScheduler.read_point
     patch.setattr(
-        Reads, "read_point", lambda reads, number, index, clock_ms=None: read_point(reads, number, 0, clock_ms)
+        ReadScheduler, "read_point", lambda reads, number, index, clock_ms=None: read_point(reads, number, 0, clock_ms)
     )
 
 
@@ -364,10 +364,10 @@ def reads_do_not_wait_for_their_index(patch: pytest.MonkeyPatch) -> None:
 def a_read_point_needs_no_round(patch: pytest.MonkeyPatch) -> None:
     """A leader that was paused or cut off tells other nodes at once what it believes to be committed."""
 
-    def asked_by(reads: Reads, node: str, want: ReadPointWant) -> None:
+    def asked_by(reads: ReadScheduler, node: str, want: ReadPointWant) -> None:
         reads._send(node, ReadPointFound(want.id, reads._replica.applied_index, 0))
 
-    patch.setattr(Reads, "asked_by", asked_by)
+    patch.setattr(ReadScheduler, "asked_by", asked_by)
 
 
 @plant("24", by=Storms(("linearizable reads",), scenarios.LEASES, scenarios.lease_reads))

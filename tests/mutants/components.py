@@ -38,14 +38,14 @@ from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 from raftkv.kv.types.zset_bounds_cache import Edges, Ends
 from raftkv.membership.autopilot import AutopilotSettings, Pilot
 from raftkv.raft import Raft
-from raftkv.raft.read_index import Reads as Rounds
+from raftkv.raft.read_index import ReadScheduler as Rounds
 from raftkv.replica.applier import Applier
 from raftkv.replica.log_retention import CatchingUp
 from raftkv.replica.snapshot_transfer import SnapshotSender
 from raftkv.router import router as router_module
 from raftkv.router.commands import pubsub, transactions
-from raftkv.router.issuer import REFUSED, Room
-from raftkv.router.reads import Reads
+from raftkv.router.issuer import REFUSED, OverloadControl
+from raftkv.router.reads import ReadScheduler
 from raftkv.router.router import Router
 from raftkv.router.writes import proposer
 from raftkv.server import peer_transport
@@ -385,12 +385,12 @@ def the_model_store_loses_nothing(patch: pytest.MonkeyPatch) -> None:
 @plant("81", by=Checks((test_reads.test_two_processes_never_use_the_same_numbers,)))
 def numbers_of_reads_begin_at_nothing(patch: pytest.MonkeyPatch) -> None:
     """Each process numbers its reads from 1, so an answer to the one before it fits."""
-    original = Reads.__init__
+    original = ReadScheduler.__init__
 
-    def init(reads: Reads, replica: Any, settings: Any, send: Any, wake: Any, seed: int, clock_ms: Any) -> None:
+    def init(reads: ReadScheduler, replica: Any, settings: Any, send: Any, wake: Any, seed: int, clock_ms: Any) -> None:
         original(reads, replica, settings, send, wake, 0, clock_ms)
 
-    patch.setattr(Reads, "__init__", init)
+    patch.setattr(ReadScheduler, "__init__", init)
 
 
 @plant("77", by=Checks((partial(test_scan.test_a_scan_returns_every_key_once, 3),)))
@@ -668,7 +668,7 @@ def who_comes_first_takes_all(patch: pytest.MonkeyPatch) -> None:
 )
 def what_waits_for_ever_is_kept(patch: pytest.MonkeyPatch) -> None:
     """Requests behind a blocking pop are kept though there is no room for those of others."""
-    patch.setattr(Room, "_relieve", lambda room: None)
+    patch.setattr(OverloadControl, "_shed_blocked_backlogs", lambda room: None)
 
 
 @plant("85", by=Checks((test_limits.test_who_wants_no_replies_gets_none_of_refusals_either,)))

@@ -6,7 +6,7 @@ from raftkv.kv import state_machine
 from raftkv.kv.deferral import EntryCapacity
 from raftkv.kv.sessions import SessionChanges
 from raftkv.router.writes.resubmission import Resubmission
-from raftkv.router.writes.session import OwnWrites, Sealed
+from raftkv.router.writes.session import PendingBatch, WriteSession
 from tests.mutants import scenarios
 from tests.mutants.cluster import found
 from tests.mutants.mutant import Checks, Shelf
@@ -59,9 +59,9 @@ def a_deferred_command_has_been_applied(patch):
 @plant("deferral 2", by=Checks((test_resubmission.test_a_pipeline_keeps_its_order,)))
 def applied_commands_are_resubmitted(patch):
     """The node submits again the last command that did fit, too."""
-    requeue = OwnWrites._requeue
+    requeue = WriteSession._requeue
     patch.setattr(
-        OwnWrites,
+        WriteSession,
         "_requeue",
         lambda writes, sealed, applied, now_ms: requeue(writes, sealed, max(applied - 1, 0), now_ms),
     )
@@ -79,4 +79,4 @@ def a_full_entry_takes_nothing(patch):
 )
 def the_leader_acknowledges_what_may_be_deferred(patch):
     """`RAFTKV.ACK leader` ignores the commands before a write."""
-    patch.setattr(Sealed, "count_undeferrable", lambda sealed: sealed.group.count)
+    patch.setattr(PendingBatch, "count_undeferrable", lambda sealed: sealed.group.count)

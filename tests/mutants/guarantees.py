@@ -9,14 +9,14 @@ from raftkv.raft.ready import RoleChange
 from raftkv.replica import match_index
 from raftkv.router.connection import Connection
 from raftkv.router.consistency import Level
-from raftkv.router.reads import OwnReads, Reads
+from raftkv.router.reads import ReadRun, ReadScheduler
 from raftkv.router.router import Router
 from tests.mutants import scenarios
 from tests.mutants.cluster import found
 from tests.mutants.mutant import Checks, Shelf
 from tests.raft import test_reads
 from tests.replica import test_match_index
-from tests.router import test_consistency, test_deferred
+from tests.router import test_consistency, test_delayed_replies
 
 SHELF = Shelf()
 plant = SHELF.plant
@@ -25,10 +25,10 @@ plant = SHELF.plant
 @plant("101", by=found(scenarios.RELAXED, "linearizable reads"))
 def old_states_have_no_age(patch: pytest.MonkeyPatch) -> None:
     """The state as it is will do for a read that may be old, however old it is."""
-    original = Reads._may_read_here
+    original = ReadScheduler._may_read_locally
     patch.setattr(
-        Reads,
-        "_may_read_here",
+        ReadScheduler,
+        "_may_read_locally",
         lambda reads, freshness, now_ms: freshness.level is Level.BOUNDED or original(reads, freshness, now_ms),
     )
 
@@ -36,7 +36,7 @@ def old_states_have_no_age(patch: pytest.MonkeyPatch) -> None:
 @plant("102", by=found(scenarios.RELAXED, "linearizable reads"))
 def what_was_written_elsewhere_is_not_waited_for(patch: pytest.MonkeyPatch) -> None:
     """A read is executed whether or not the state has the entry that its client named."""
-    patch.setattr(OwnReads, "least", property(lambda reads: 0))
+    patch.setattr(ReadRun, "least", property(lambda reads: 0))
 
 
 @plant("103", by=Checks((test_reads.test_only_who_has_heard_of_leases_promises_anything,)))
@@ -57,7 +57,7 @@ def whatever_is_on_disks_is_told(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(match_index, "min", lambda index, committed: index, raising=False)
 
 
-@plant("107", by=Checks((test_deferred.test_wait_tells_once_that_the_outcome_of_a_write_is_not_known,)))
+@plant("107", by=Checks((test_delayed_replies.test_wait_tells_once_that_the_outcome_of_a_write_is_not_known,)))
 def wait_counts_copies_of_an_earlier_write(patch: pytest.MonkeyPatch) -> None:
     """After a write whose outcome is not known, WAIT tells who has the one before it."""
     patch.setattr(Connection, "in_doubt", False)

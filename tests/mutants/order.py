@@ -14,8 +14,8 @@ from raftkv.kv.execute import read_one
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply
 from raftkv.router.connection import Connection
-from raftkv.router.overload.admission_queue import Gate
-from raftkv.router.overload.large_writes import BulkWrites
+from raftkv.router.overload.admission_queue import AdmissionQueue
+from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.router import Router
 from tests.mutants import scenarios
 from tests.mutants.cluster import found
@@ -67,13 +67,13 @@ def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
 @plant("58", by=Checks((test_huge_writes.test_nothing_passes_a_huge_write_of_its_own_connection,)))
 def a_write_overtakes_a_huge_one_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """No gate knows of whom it has something."""
-    patch.setattr(Gate, "holds", lambda gate, sender: False)
+    patch.setattr(AdmissionQueue, "holds", lambda gate, sender: False)
 
 
 @plant("58", by=Checks((test_large_writes.test_a_short_write_does_not_pass_bulk_of_its_own_connection,)))
 def a_short_write_overtakes_the_bulk_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """Each write waits, or does not, as if it were the only one of its connection."""
-    holds_back = BulkWrites.holds_back
+    holds_back = WriteAdmission.holds_back
     patch.setattr(
-        BulkWrites, "holds_back", lambda writes, bulk: holds_back(writes, replace(bulk, sender=bulk.run.ticket))
+        WriteAdmission, "holds_back", lambda writes, bulk: holds_back(writes, replace(bulk, sender=bulk.run.ticket))
     )

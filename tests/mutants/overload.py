@@ -23,7 +23,7 @@ plant = SHELF.plant
 @plant("costs 3", by=Checks((partial(test_load_shedding.test_who_would_wait_long_is_refused_at_once, {}),)))
 def all_wait_until_it_is_too_late(patch: pytest.MonkeyPatch) -> None:
     """Nobody is refused as he comes."""
-    patch.setattr(admission_queue.Gate, "turns_away", lambda *arguments: False)
+    patch.setattr(admission_queue.AdmissionQueue, "sheds", lambda *arguments: False)
 
 
 @plant(
@@ -31,9 +31,9 @@ def all_wait_until_it_is_too_late(patch: pytest.MonkeyPatch) -> None:
 )
 def who_asks_again_counts_again(patch: pytest.MonkeyPatch) -> None:
     """Each refusal counts as another client, so that a few keep up an overload."""
-    add = admission_queue._Refused.add
+    add = admission_queue._RejectedClients.add
     patch.setattr(
-        admission_queue._Refused,
+        admission_queue._RejectedClients,
         "add",
         lambda refused, sender, weight, ms: add(refused, -hash((sender, ms)), weight, ms),
     )

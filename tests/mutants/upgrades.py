@@ -11,7 +11,7 @@ from raftkv.kv.commands.table import decode_applied
 from raftkv.membership.join import Admission
 from raftkv.membership.upgrade import Versions
 from raftkv.router import fast_path, pipeline_batching, version_gate
-from raftkv.router.writes.proposer import Proposals
+from raftkv.router.writes.proposer import Proposer
 from raftkv.sim.swarm import Rates
 from tests.kv import test_command_versions
 from tests.membership import test_upgrade
@@ -107,7 +107,7 @@ def an_old_node_is_admitted(patch):
 @plant("upgrade 5", by=Checks((test_version_gate.test_an_idle_leader_raises_the_version,)))
 def an_idle_cluster_keeps_its_version(patch):
     """Only a client's write raises the version."""
-    patch.setattr(Proposals, "raise_version", lambda self, now_ms: None)
+    patch.setattr(Proposer, "raise_version", lambda self, now_ms: None)
 
 
 @plant("upgrade 5", by=Checks((test_upgrade.test_a_new_cluster_delays_its_first_batch_for_missing_reports,)))

@@ -9,7 +9,7 @@ import pytest
 from raftkv.kv import cost_limits
 from raftkv.kv.commands.consumer_groups import AwaitGroup
 from raftkv.kv.replies import Failure, Named, Reply
-from raftkv.router.blocked_clients import Line
+from raftkv.router.blocked_clients import BlockedClients
 from tests.router.test_blocked_clients import Node, in_session, numbered
 
 GONE = Failure("UNBLOCKED", "the stream key no longer exists")
@@ -139,7 +139,7 @@ def stand_in_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def tell_nobody_of_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
     """When all keys are deleted, nobody tries again."""
-    monkeypatch.setattr(Line, "skipped", lambda self: None)
+    monkeypatch.setattr(BlockedClients, "skipped", lambda self: None)
 
 
 @pytest.mark.parametrize(

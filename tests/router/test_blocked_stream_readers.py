@@ -57,7 +57,7 @@ def test_a_reader_sees_what_he_has_written_before(node: Node, level: str) -> Non
 
 def test_readers_of_streams_share_the_time_of_a_turn(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whom this turn of the loop has no time for, be it that he asks for much or that many wait, is answered through the log."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 200_000)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 200_000)
     node.run("XADD s 5-0 f old")
     for number in range(1, 6):
         node.run("READONLY", connection=number)
@@ -67,7 +67,7 @@ def test_readers_of_streams_share_the_time_of_a_turn(node: Node, monkeypatch: py
     node.settle()
     assert node.answers()[2:] == [added(b"s", (b"5-0", [b"f", b"old"]))] * 20
     assert entries < len(node.replica.log) < entries + 10
-    monkeypatch.setattr(reads, "BYTES_PER_TURN", 100_000)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 100_000)
     for number in range(2, 6):
         node.run("XREAD BLOCK 0 STREAMS s $", connection=number)
     node.other("XADD s 6-0 f v")

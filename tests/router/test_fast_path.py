@@ -12,7 +12,7 @@ from raftkv.errors import Unavailable
 from raftkv.kv.command import MAX_KEY_BYTES
 from raftkv.kv.replies import OK, Failure
 from raftkv.router.connection import Connection
-from raftkv.router.fast_path import LoneRequests
+from raftkv.router.fast_path import FastPath
 from raftkv.router.issuer import OVERLOADED
 from tests.router.harness import Stand
 
@@ -187,7 +187,7 @@ def test_both_ways_look_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
         "raftkv.router.pipeline._SLOW_PER_TURN", 1 << 30
     )  # only what goes the long way waits for a turn without so many
     short = [Run(seed).go() for seed in range(SEEDS)]
-    monkeypatch.setattr(LoneRequests, "take", lambda self, asked, now_ms: asked)
+    monkeypatch.setattr(FastPath, "take", lambda self, asked, now_ms: asked)
     for seed, found in enumerate(short):
         assert Run(seed).go() == found, f"seed {seed}"
 
@@ -266,7 +266,7 @@ def test_what_comes_together_shares_the_room(bound: dict[str, int]) -> None:
 
 def test_a_key_that_is_too_long_is_refused_however_long_a_short_request_may_be() -> None:
     """The short way does not look at keys."""
-    stand = Stand(bulk_weight=1 << 20)
+    stand = Stand(large_write_cost=1 << 20)
     stand.lead()
     stand.do(f"SET {'k' * (MAX_KEY_BYTES + 1)} 1")
     assert [type(reply) for reply in stand.replies[1]] == [Failure]

@@ -56,7 +56,7 @@ def test_a_long_read_leaves_the_loop_and_keeps_its_place() -> None:
 def test_short_replies_from_long_values_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     """A value is read whole, however little of it is asked for: so the reads of a pipeline go on in another turn of the loop when they have
     read much, and all are answered in their order."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 3000)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 3000)
     stand = with_hash()
     stand.do("SET long " + "x" * 1000)
     stand.commit()
@@ -75,7 +75,7 @@ def test_short_replies_from_long_values_take_turns(monkeypatch: pytest.MonkeyPat
 
 def test_reads_of_small_collections_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each visits few elements, and all of a long pipeline many: so it goes on in another turn of the loop."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 100 * VISIT_BYTES)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 100 * VISIT_BYTES)
     stand = with_hash()
     stand.do(*["HGETALL small"] * 20)
     stand.confirm()

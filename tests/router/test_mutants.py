@@ -19,12 +19,12 @@ from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.sessions import SessionChanges
 from raftkv.kv.state_machine import GroupReplies
 from raftkv.raft.types import Index, NodeId
-from raftkv.router.blocked_clients import Line, Waiter
+from raftkv.router.blocked_clients import BlockedClients, Waiter
 from raftkv.router.connection import Connection
-from raftkv.router.interfaces import MachinePort
-from raftkv.router.reads import OwnReads, Reads
+from raftkv.router.interfaces import MachineInterface
+from raftkv.router.reads import ReadRun, ReadScheduler
 from raftkv.router.router import Router
-from raftkv.router.writes.session import OwnWrites, Sealed
+from raftkv.router.writes.session import PendingBatch, WriteSession
 from tests.router import test_blocked_clients
 from tests.router.cluster import Cluster, random_schedule
 from tests.router.harness import Stand
@@ -45,9 +45,9 @@ def complaint(most_runs: int) -> tuple[str, int]:
 
 def resend_under_another_session(monkeypatch: pytest.MonkeyPatch) -> None:
     """Hazards 23 and 57: what is sent again after a change of leader is numbered anew, in a new session."""
-    resend = OwnWrites.resend
+    resend = WriteSession.resend
 
-    def faulty(self: OwnWrites) -> None:
+    def faulty(self: WriteSession) -> None:
         if self._window:
             self._begin_session()
             for sealed in self._window:
@@ -56,43 +56,43 @@ def resend_under_another_session(monkeypatch: pytest.MonkeyPatch) -> None:
                 self._next_sequence += old.count
         resend(self)
 
-    monkeypatch.setattr(OwnWrites, "resend", faulty)
+    monkeypatch.setattr(WriteSession, "resend", faulty)
 
 
 def never_send_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """A frame that is lost is lost for good."""
     for name in ("resend", "check_stall", "refused", "_rejected"):
-        monkeypatch.setattr(OwnWrites, name, lambda self, *args: None)
+        monkeypatch.setattr(WriteSession, name, lambda self, *args: None)
 
 
 def call_what_left_definite(monkeypatch: pytest.MonkeyPatch) -> None:
     """A write that left this node fails with CLUSTERDOWN when its time is over."""
 
-    def faulty(self: Sealed, now_ms: int) -> None:
+    def faulty(self: PendingBatch, now_ms: int) -> None:
         for run in self.runs:
             if run.deadline_ms <= now_ms:
                 run.answer([Failure("CLUSTERDOWN", "it did not happen")] * run.count, 0)
 
-    monkeypatch.setattr(Sealed, "expire", faulty)
+    monkeypatch.setattr(PendingBatch, "expire", faulty)
 
 
 def send_what_was_called_definite(monkeypatch: pytest.MonkeyPatch) -> None:
     """A write that was told CLUSTERDOWN while it waited stays in the queue."""
 
-    def faulty(self: OwnWrites, now_ms: int, unsent: Failure) -> None:
+    def faulty(self: WriteSession, now_ms: int, unsent: Failure) -> None:
         for sealed in self._window:
             sealed.expire(now_ms)
         for run in self._runs:
             if run.deadline_ms <= now_ms:
                 run.answer([unsent] * run.count, 0)
 
-    monkeypatch.setattr(OwnWrites, "expire", faulty)
+    monkeypatch.setattr(WriteSession, "expire", faulty)
 
 
 def give_back_numbers_that_left(monkeypatch: pytest.MonkeyPatch) -> None:
     """A group that left once and cannot leave again is taken apart as if it had never left."""
 
-    def faulty(self: OwnWrites, sealed: Sealed) -> None:
+    def faulty(self: WriteSession, sealed: PendingBatch) -> None:
         self._next -= 1
         while len(self._window) > self._next:
             sealed = self._window.pop()
@@ -100,37 +100,37 @@ def give_back_numbers_that_left(monkeypatch: pytest.MonkeyPatch) -> None:
             for run in reversed(sealed.runs):
                 run.answer([Failure("CLUSTERDOWN", "it did not happen")] * run.count, 0)
 
-    monkeypatch.setattr(OwnWrites, "put_back", faulty)
+    monkeypatch.setattr(WriteSession, "put_back", faulty)
 
 
 def forget_what_could_not_leave(monkeypatch: pytest.MonkeyPatch) -> None:
     """A group that could not leave is dropped, and its clients wait for ever."""
 
-    def faulty(self: OwnWrites, sealed: Sealed) -> None:
+    def faulty(self: WriteSession, sealed: PendingBatch) -> None:
         self._next -= 1
         if sealed.transmissions == 0:
             self._window.pop()
             self._next_sequence = sealed.group.first
 
-    monkeypatch.setattr(OwnWrites, "put_back", faulty)
+    monkeypatch.setattr(WriteSession, "put_back", faulty)
 
 
 def answer_the_wrong_group(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replies to a repeated group are taken for those to the lowest one in flight."""
-    answered = OwnWrites.answered
+    answered = WriteSession.answered
 
-    def faulty(self: OwnWrites, replies: GroupReplies, index: int, now_ms: int) -> None:
+    def faulty(self: WriteSession, replies: GroupReplies, index: int, now_ms: int) -> None:
         if self._window and replies.problem is None and len(replies.replies) == self._window[0].group.count:
             replies = GroupReplies(replies.session, self._window[0].group.first, replies.replies)
         answered(self, replies, index, now_ms)
 
-    monkeypatch.setattr(OwnWrites, "answered", faulty)
+    monkeypatch.setattr(WriteSession, "answered", faulty)
 
 
 def take_what_a_snapshot_applied_for_new(monkeypatch: pytest.MonkeyPatch) -> None:
     """After a snapshot the session is left behind, and what was in flight starts anew."""
 
-    def faulty(self: OwnWrites, machine: MachinePort, now_ms: int) -> None:
+    def faulty(self: WriteSession, machine: MachineInterface, now_ms: int) -> None:
         if self._window:
             self._begin_session()
             for sealed in self._window:
@@ -139,7 +139,7 @@ def take_what_a_snapshot_applied_for_new(monkeypatch: pytest.MonkeyPatch) -> Non
                 self._next_sequence += old.count
         self._next = 0
 
-    monkeypatch.setattr(OwnWrites, "state_jumped", faulty)
+    monkeypatch.setattr(WriteSession, "state_jumped", faulty)
 
 
 def read_without_waiting_for_writes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -154,51 +154,51 @@ def write_without_waiting_for_reads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def use_numbers_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """Hazard 25: all questions for a read point have one number, so the answer to an earlier one is taken for that to a later."""
-    monkeypatch.setattr(Reads, "_number", lambda self: 1)
+    monkeypatch.setattr(ReadScheduler, "_number", lambda self: 1)
 
 
 def read_without_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
     """Hazard 26: whoever believes to lead reads at once what it has applied."""
-    ask = Reads.ask_core
+    ask = ReadScheduler.ask_core
 
-    def faulty(self: Reads, expiry_point: Index, clock_ms: int, now_ms: int) -> None:
+    def faulty(self: ReadScheduler, expiry_point: Index, clock_ms: int, now_ms: int) -> None:
         ask(self, 0, clock_ms, now_ms)
         if self._asked is not None:
             self._asked.others, self._others = {}, self._asked.others
             self.read_point(self._asked.number, 0)
             self.serve(now_ms)
 
-    monkeypatch.setattr(Reads, "ask_core", faulty)
+    monkeypatch.setattr(ReadScheduler, "ask_core", faulty)
 
 
 def give_a_read_point_without_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
     """Hazard 24: whoever believes to lead tells another node at once what it has applied."""
 
-    def faulty(self: Reads, node: NodeId, want: ReadPointWant) -> None:
+    def faulty(self: ReadScheduler, node: NodeId, want: ReadPointWant) -> None:
         self._send(node, ReadPointFound(want.id, self._replica.applied_index, 0))
 
-    monkeypatch.setattr(Reads, "asked_by", faulty)
+    monkeypatch.setattr(ReadScheduler, "asked_by", faulty)
 
 
 def read_before_the_point_is_applied(monkeypatch: pytest.MonkeyPatch) -> None:
     """A read is executed when its point is known, whatever has been applied."""
-    read_point = Reads.read_point
+    read_point = ReadScheduler.read_point
     monkeypatch.setattr(
-        Reads, "read_point", lambda self, number, index, clock_ms=None: read_point(self, number, 0, clock_ms)
+        ReadScheduler, "read_point", lambda self, number, index, clock_ms=None: read_point(self, number, 0, clock_ms)
     )
 
 
 def let_later_reads_share_a_question(monkeypatch: pytest.MonkeyPatch) -> None:
     """What comes in while a question is under way is answered with it."""
-    add = Reads.add
+    add = ReadScheduler.add
 
-    def faulty(self: Reads, reads: OwnReads, now_ms: int) -> None:
+    def faulty(self: ReadScheduler, reads: ReadRun, now_ms: int) -> None:
         add(self, reads, now_ms)
         if self._asked is not None:
             self._asked.reads += self._collected
             self._collected = []
 
-    monkeypatch.setattr(Reads, "add", faulty)
+    monkeypatch.setattr(ReadScheduler, "add", faulty)
 
 
 def deliver_replies_as_they_come(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -228,7 +228,7 @@ def take_what_a_client_retries_for_new(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def forget_what_came_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     """What goes the short way has no place among what comes after it."""
-    monkeypatch.setattr(Connection, "place_lone", lambda self: None)
+    monkeypatch.setattr(Connection, "leave_fast_path", lambda self: None)
 
 
 PLANTS: tuple[Plant, ...] = (
@@ -286,50 +286,50 @@ def test_a_callback_in_the_middle_of_applying_is_caught(monkeypatch: pytest.Monk
 
 def wake_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who waits is not told that its key has gained elements."""
-    monkeypatch.setattr(Line, "_wake_first", lambda self, keys: None)
+    monkeypatch.setattr(BlockedClients, "_wake_first", lambda self, keys: None)
 
 
 def stand_in_line_later(monkeypatch: pytest.MonkeyPatch) -> None:
     """A waiter stands in line at the end of the turn in which its attempt found nothing, and misses what is pushed until then."""
-    park, take = Line._park, Line.take_woken
+    park, take = BlockedClients._park, BlockedClients.take_woken
     late: list[Waiter] = []
 
-    def faulty(self: Line) -> list[Waiter]:
+    def faulty(self: BlockedClients) -> list[Waiter]:
         while late:
             park(self, late.pop())
         return take(self)
 
-    monkeypatch.setattr(Line, "_park", lambda self, waiter: late.append(waiter))
-    monkeypatch.setattr(Line, "take_woken", faulty)
+    monkeypatch.setattr(BlockedClients, "_park", lambda self, waiter: late.append(waiter))
+    monkeypatch.setattr(BlockedClients, "take_woken", faulty)
 
 
 def wake_one_for_many(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who has taken an element does not wake the next one, for whom there may be another."""
-    ended = Line.attempt_ended
+    ended = BlockedClients.attempt_ended
 
-    def faulty(self: Line, waiter: Waiter, reply: Reply, index: int) -> None:
+    def faulty(self: BlockedClients, waiter: Waiter, reply: Reply, index: int) -> None:
         with monkeypatch.context() as patch:
             wake_nobody(patch)
             ended(self, waiter, reply, index)
 
-    monkeypatch.setattr(Line, "attempt_ended", faulty)
+    monkeypatch.setattr(BlockedClients, "attempt_ended", faulty)
 
 
 def forget_who_was_trying(monkeypatch: pytest.MonkeyPatch) -> None:
     """When a client leaves whose attempt never left this node, nobody takes its place."""
-    forget = Line.forget
+    forget = BlockedClients.forget
 
-    def faulty(self: Line, connection: Connection) -> None:
+    def faulty(self: BlockedClients, connection: Connection) -> None:
         with monkeypatch.context() as patch:
             wake_nobody(patch)
             forget(self, connection)
 
-    monkeypatch.setattr(Line, "forget", faulty)
+    monkeypatch.setattr(BlockedClients, "forget", faulty)
 
 
 def end_while_trying(monkeypatch: pytest.MonkeyPatch) -> None:
     """The time of a waiter ends at once, whatever its attempt under way is about to take."""
-    monkeypatch.setattr(Line, "_end", Line._answer)
+    monkeypatch.setattr(BlockedClients, "_end", BlockedClients._answer)
 
 
 def wake_one_reader(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ from raftkv.kv.commands.table import SPECS, parse_request
 from raftkv.kv.cost_limits import LONG_BYTES, MAX_ANSWERED_BYTES
 from raftkv.kv.replies import OK, Simple
 from raftkv.router.overload.reply_window import ReplyWindow
-from raftkv.router.pipeline_batching import MOST_BETWEEN, QUICK, REWRITTEN_BYTES, run_of
+from raftkv.router.pipeline_batching import MAX_READS_BETWEEN_WRITES, POINT_READS, REWRITTEN_BYTES, collect_run
 from tests.router.harness import Stand
 
 SESSION = "5e" * 16
@@ -19,7 +19,7 @@ SESSION = "5e" * 16
 def length(*texts: str) -> int:
     """How many of the requests the first one's run has, when the value of `long` is long."""
     requests = [text.encode().split() for text in texts]
-    return len(run_of(requests, 0, parse_request(requests[0]), lambda: 0, size_of, ReplyWindow(1 << 20))[0])
+    return len(collect_run(requests, 0, parse_request(requests[0]), lambda: 0, size_of, ReplyWindow(1 << 20))[0])
 
 
 def size_of(read: Command) -> int:
@@ -54,8 +54,8 @@ def size_of(read: Command) -> int:
         ((*["setbit a 1 1"] * 40, "set a 1"), 41),
         (("set a 1", *["setbit longest 1 1"] * 4), 3),
         (("append longest x", "set a 1", "setrange longest 1 x", "set a 1"), 3),
-        (("set a 1", *["get a"] * MOST_BETWEEN, "set a 2"), MOST_BETWEEN + 2),
-        (("set a 1", *["get a"] * (MOST_BETWEEN + 1), "set a 2"), 1),
+        (("set a 1", *["get a"] * MAX_READS_BETWEEN_WRITES, "set a 2"), MAX_READS_BETWEEN_WRITES + 2),
+        (("set a 1", *["get a"] * (MAX_READS_BETWEEN_WRITES + 1), "set a 2"), 1),
     ],
 )
 def test_a_run_of_writes_has_the_quick_reads_between_them(requests: tuple[str, ...], taken: int) -> None:
@@ -65,7 +65,7 @@ def test_a_run_of_writes_has_the_quick_reads_between_them(requests: tuple[str, .
 
 def test_quick_reads_are_reads_that_visit_nothing() -> None:
     """Each is in the table, is a read, and is not for another thread."""
-    for name in QUICK:
+    for name in POINT_READS:
         spec = SPECS[name.decode()]
         assert spec.kind is Kind.READ
         assert "fast" in spec.flags

@@ -294,7 +294,7 @@ def test_a_read_that_came_to_ask_late_says_nothing_of_the_state() -> None:
 
 def test_large_replies_leave_in_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replies of one pipeline are made in portions, so that a client cannot make the node hold them all at once."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 1000)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
     stand = with_value()
     stand.do("SET b " + "x" * 600)
     stand.commit()
@@ -312,7 +312,7 @@ def test_large_replies_leave_in_several_turns(monkeypatch: pytest.MonkeyPatch) -
 def test_reads_in_line_wait_when_the_state_has_gone_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node whose state was wrong gets another one, which may be older than what it had applied. Reads whose turn had not come wait until
     it has applied that again."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 1000)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
     stand = with_value()
     for value in ("x" * 600, "y" * 600):
         stand.do(f"SET b {value}")
@@ -337,7 +337,7 @@ def test_reads_in_line_wait_no_longer_than_their_time_for_a_state_that_has_gone_
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It may come forward no more, as long as nobody leads. Those that come later are read when it has."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 1000)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
     stand = with_value(timeout_ms=100)
     stand.do("SET b " + "x" * 600)
     stand.commit()
@@ -358,7 +358,7 @@ def test_reads_in_line_wait_no_longer_than_their_time_for_a_state_that_has_gone_
 
 def test_what_another_node_asked_holds_up_no_local_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     """A leader has answered another node, and its own state has gone back since: who takes the state as it is gets all of his replies."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 1000)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1000)
     stand = Stand()
     stand.lead()
     for letter in "xy":
@@ -615,7 +615,7 @@ def test_a_later_round_does_not_overtake_reads_of_the_same_connection() -> None:
 
 def test_the_rest_of_large_reads_keeps_its_place(monkeypatch: pytest.MonkeyPatch) -> None:
     """When the replies to reads are so large that some wait for the next turn, the reads behind them wait, too."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 50)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 50)
     stand = with_value()
     stand.do([b"SET", b"big", b"x" * 60])
     stand.commit()
@@ -633,8 +633,8 @@ def test_the_rest_of_large_reads_keeps_its_place(monkeypatch: pytest.MonkeyPatch
 
 def test_a_short_read_does_not_wait_for_many_long_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     """What has just come is read in the first turn after its round, however many clients wait for the rest of what they asked for."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 50)
-    monkeypatch.setattr(reads, "BYTES_PER_TURN", 120)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 50)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 120)
     stand = with_value()
     stand.do([b"SET", b"big", b"x" * 60])
     stand.commit()

@@ -6,7 +6,7 @@ from raftkv.kv.commands.table import SPECS
 from raftkv.kv.replies import OK, Failure
 from raftkv.router import fast_path, pipeline, pipeline_batching
 from raftkv.router.commands import transactions
-from raftkv.router.commands.dispatch import Desk
+from raftkv.router.commands.dispatch import LocalCommands
 from raftkv.router.pipeline import REQUEST_FAILED
 from tests.router.harness import Stand
 
@@ -89,6 +89,6 @@ def test_a_parser_bug_aborts_its_transaction(stand):
 
 def test_a_bug_in_a_local_command_ends_only_its_connection(stand, monkeypatch):
     """Commands that the node answers itself parse their arguments as they run."""
-    monkeypatch.setattr(Desk, "attend", lambda *args: 1 // 0)
+    monkeypatch.setattr(LocalCommands, "attend", lambda *args: 1 // 0)
     assert stand.do("PING", "PING") == [REQUEST_FAILED]
     assert stand.deliveries[-1][3]

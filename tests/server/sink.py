@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from raftkv.kv.replies import Reply
-from raftkv.router.interfaces import Alone
+from raftkv.router.interfaces import SingleRequest
 from raftkv.server.client_listener import ClientServer
 from tests.server.journal import Journal
 
@@ -43,7 +43,7 @@ class Sink:
         if self._answer is not None:
             self.release(connection_id, len(requests), self._answer)
 
-    def submit_each(self, asked: Sequence[Alone], now_ms: int) -> None:
+    def submit_each(self, asked: Sequence[SingleRequest], now_ms: int) -> None:
         for connection_id, request in asked:
             self.submit(connection_id, [request], now_ms)
 

@@ -19,7 +19,7 @@ from raftkv.server.client_connection import (
     INFLIGHT_BYTES,
     OUTPUT_HARD_FACTOR,
     STALLED_SECONDS,
-    Client,
+    ClientConnection,
 )
 from raftkv.server.client_listener import ClientServer
 from raftkv.server.settings import Address, Limits
@@ -370,9 +370,9 @@ class Wire(asyncio.Transport):
         pass
 
 
-def attach(server: ClientServer) -> tuple[Client, Wire]:
+def attach(server: ClientServer) -> tuple[ClientConnection, Wire]:
     wire = Wire()
-    client = Client(server)
+    client = ClientConnection(server)
     client.connection_made(wire)
     return client, wire
 

@@ -8,7 +8,7 @@ import socket
 from raftkv.codec.resp import SKIPPED
 from raftkv.server.client_connection import FEWEST_AT_ONCE
 from raftkv.server.client_listener import REQUESTS_PER_TURN
-from raftkv.server.read_throttle import BYTES_PER_ITERATION, PASSED_AS_ONE
+from raftkv.server.read_throttle import BYTES_PER_ITERATION, SKIPPED_BYTES_DISCOUNT
 from tests.server.conftest import Run
 from tests.server.sink import Sink
 from tests.server.test_client_listener import attach, make, request, start
@@ -199,11 +199,13 @@ def test_what_is_refused_is_read_sooner_than_what_is_kept() -> None:
     async def main() -> None:
         sink = Sink(None)
         server = make(sink)
-        clients = [attach(server)[0] for _ in range(2 * PASSED_AS_ONE)]
+        clients = [attach(server)[0] for _ in range(2 * SKIPPED_BYTES_DISCOUNT)]
         unwanted = request(b"UNWANTED", bytes(BYTES_PER_ITERATION))
         for client in clients:
             client.data_received(unwanted[:BYTES_PER_ITERATION])
-        assert [client.throttled for client in clients] == [False] * PASSED_AS_ONE + [True] * PASSED_AS_ONE
+        assert [client.throttled for client in clients] == [False] * SKIPPED_BYTES_DISCOUNT + [
+            True
+        ] * SKIPPED_BYTES_DISCOUNT
         assert max(client.arriving_bytes for client in clients) == 1
         clients[0].data_received(unwanted[BYTES_PER_ITERATION:] + request(b"GET", b"one"))
         assert sink.waiting[1] == [SKIPPED, [b"GET", b"one"]]

@@ -13,7 +13,7 @@ from raftkv.kv.arguments import SYNTAX_ERROR, integer, parse_integer, printable
 from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.commands.table import find_spec, find_subcommand
 from raftkv.kv.replies import OK, Reply, SetReply, Verbatim, fail
-from raftkv.router.commands.context import Surroundings
+from raftkv.router.commands.context import CommandContext
 from raftkv.router.connection import Connection, Handler
 
 USER: Final = b"default"
@@ -48,7 +48,7 @@ class ClientCommands:
         around: whose connections they are, and who ends them or their waiting.
     """
 
-    def __init__(self, around: Surroundings) -> None:
+    def __init__(self, around: CommandContext) -> None:
         self._connections = around.connections
         self._sockets = around.sockets
         self._disconnect = around.disconnect

@@ -18,7 +18,7 @@ from raftkv.kv.arguments import integer, printable
 from raftkv.kv.replies import Reply, Verbatim, fail
 from raftkv.raft.types import Index
 from raftkv.router.connection import Connection, Handler
-from raftkv.router.interfaces import NodeFacts, PeerFacts, ReplicaPort
+from raftkv.router.interfaces import NodeFacts, PeerFacts, ReplicaInterface
 
 SLOTS: Final = 16384
 
@@ -64,7 +64,7 @@ class ClusterView:
         facts: tells what the server knows of the nodes.
     """
 
-    def __init__(self, replica: ReplicaPort, facts: Callable[[], NodeFacts]) -> None:
+    def __init__(self, replica: ReplicaInterface, facts: Callable[[], NodeFacts]) -> None:
         self._replica = replica
         self._facts = facts
         self.handlers: dict[str, Handler] = {

@@ -15,7 +15,7 @@ from raftkv.kv.arguments import SYNTAX_ERROR, printable
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.router.commands.tuning import Tuning
 from raftkv.router.connection import Connection, Handler
-from raftkv.router.interfaces import NodeFacts, ReplicaPort
+from raftkv.router.interfaces import NodeFacts, ReplicaInterface
 
 _FIXED: Final = {
     "activedefrag": "no",
@@ -58,7 +58,9 @@ class Configuration:
         begin_anew: forgets what was counted.
     """
 
-    def __init__(self, facts: Callable[[], NodeFacts], replica: ReplicaPort, begin_anew: Callable[[], None]) -> None:
+    def __init__(
+        self, facts: Callable[[], NodeFacts], replica: ReplicaInterface, begin_anew: Callable[[], None]
+    ) -> None:
         self._facts = facts
         self._replica = replica
         self._begin_anew = begin_anew

@@ -8,14 +8,14 @@ from msgspec import Struct
 
 from raftkv.router.commands.info import Counts
 from raftkv.router.commands.monitor import Monitors
-from raftkv.router.commands.pubsub import Channels
+from raftkv.router.commands.pubsub import PubSub
 from raftkv.router.commands.stats import CommandStatistics
 from raftkv.router.connection import Connection
-from raftkv.router.deferred import Postponed
-from raftkv.router.interfaces import NodeFacts, OperationsPort, ReplicaPort, SocketFacts
+from raftkv.router.delayed_replies import DelayedReplies
+from raftkv.router.interfaces import NodeFacts, OperationsInterface, ReplicaInterface, SocketFacts
 
 
-class Surroundings(Struct, frozen=True, kw_only=True):
+class CommandContext(Struct, frozen=True, kw_only=True):
     """What the desk has of the router and of what is around it.
 
     `facts` and `sockets` tell what the server knows of the node and of a connection, `counts` what the router counts; `operations` does
@@ -23,15 +23,15 @@ class Surroundings(Struct, frozen=True, kw_only=True):
     error or as if its time were over: False when it does not wait.
     """
 
-    replica: ReplicaPort
+    replica: ReplicaInterface
     facts: Callable[[], NodeFacts]
     sockets: Callable[[int], SocketFacts]
     counts: Callable[[], Counts]
-    operations: OperationsPort
+    operations: OperationsInterface
     connections: Mapping[int, Connection]
     disconnect: Callable[[Connection], None]
     unblock: Callable[[int, bool], bool]
-    postponed: Postponed
-    channels: Channels
+    postponed: DelayedReplies
+    channels: PubSub
     statistics: CommandStatistics
     monitors: Monitors

@@ -22,21 +22,21 @@ from raftkv.router.commands.client import USER, ClientCommands, set_name
 from raftkv.router.commands.cluster import ClusterView
 from raftkv.router.commands.command import CATALOGUE, help_lines
 from raftkv.router.commands.config import Configuration
-from raftkv.router.commands.context import Surroundings
+from raftkv.router.commands.context import CommandContext
 from raftkv.router.commands.info import REDIS_VERSION, Since, info_text, role_reply
 from raftkv.router.commands.scripting import SCRIPTING
 from raftkv.router.commands.server import diagnostics
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.consistency import LINEARIZABLE, LOCAL, freshness_of, safety_of
-from raftkv.router.deferred import wait_arguments
+from raftkv.router.delayed_replies import wait_arguments
 
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
 
-class Desk:
+class LocalCommands:
     """Attends to these commands."""
 
-    def __init__(self, around: Surroundings) -> None:
+    def __init__(self, around: CommandContext) -> None:
         self._replica = around.replica
         self._facts = around.facts
         self._counts = around.counts

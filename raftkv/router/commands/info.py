@@ -19,7 +19,7 @@ from raftkv.kv.replies import Reply
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.ready import Role
 from raftkv.router.commands.stats import CommandStatistics
-from raftkv.router.interfaces import NodeFacts, PeerFacts, ReplicaPort
+from raftkv.router.interfaces import NodeFacts, PeerFacts, ReplicaInterface
 
 REDIS_VERSION = "7.0.15"
 """The version of Redis whose behaviour this node has."""
@@ -84,7 +84,7 @@ def human(size: int) -> str:
     return f"{value:.2f}{unit}"
 
 
-def leader_facts(replica: ReplicaPort, facts: NodeFacts) -> PeerFacts:
+def leader_facts(replica: ReplicaInterface, facts: NodeFacts) -> PeerFacts:
     """What is known of the leader, another node or none."""
     for peer in facts.peers:
         if peer.node == replica.leader:
@@ -97,7 +97,7 @@ def connected_peers(facts: NodeFacts) -> list[PeerFacts]:
     return [peer for peer in facts.peers if peer.connected]
 
 
-def role_reply(replica: ReplicaPort, facts: NodeFacts) -> Reply:
+def role_reply(replica: ReplicaInterface, facts: NodeFacts) -> Reply:
     """ROLE, in the shape that Redis has for masters and for replicas."""
     offset = replica.applied_index
     if replica.role is Role.LEADER:
@@ -113,7 +113,7 @@ def role_reply(replica: ReplicaPort, facts: NodeFacts) -> Reply:
 
 def info_text(
     names: Sequence[bytes],
-    replica: ReplicaPort,
+    replica: ReplicaInterface,
     facts: NodeFacts,
     counts: Counts,
     since: Since,
@@ -217,7 +217,7 @@ def _stats(facts: NodeFacts, counts: Counts, since: Since, errors: int) -> Field
     yield "total_error_replies", errors
 
 
-def _replication(replica: ReplicaPort, facts: NodeFacts) -> Fields:
+def _replication(replica: ReplicaInterface, facts: NodeFacts) -> Fields:
     offset = replica.applied_index
     peers = connected_peers(facts)
     leading = replica.role is Role.LEADER
@@ -252,7 +252,7 @@ def _cpu(facts: NodeFacts) -> Fields:
     yield "used_cpu_user", f"{facts.cpu_user_seconds:.6f}"
 
 
-def _raft(replica: ReplicaPort, facts: NodeFacts, counts: Counts) -> Fields:
+def _raft(replica: ReplicaInterface, facts: NodeFacts, counts: Counts) -> Fields:
     machine = replica.machine
     yield "raft_node", replica.node
     yield "raft_cluster", facts.cluster_name

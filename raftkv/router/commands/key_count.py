@@ -12,7 +12,7 @@ from typing import Final
 
 from raftkv.kv.commands.keyspace import DescribeKeys
 from raftkv.kv.replies import Reply
-from raftkv.router.interfaces import ReplicaPort
+from raftkv.router.interfaces import ReplicaInterface
 
 REST: Final = 20
 PATIENCE_MS: Final = 100
@@ -28,7 +28,7 @@ class KeyCount:
         replica: counts.
     """
 
-    def __init__(self, replica: ReplicaPort) -> None:
+    def __init__(self, replica: ReplicaInterface) -> None:
         self._replica = replica
         self.text: str | None = None
         """As in INFO; None when nothing is known, or there are no keys."""

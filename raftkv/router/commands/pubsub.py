@@ -32,7 +32,7 @@ from raftkv.raft.types import NodeId
 from raftkv.router.commands.pubsub_broadcast import Broadcast
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import RouterSettings
-from raftkv.router.overload.quotas import is_fair
+from raftkv.router.overload.quotas import within_quota
 
 SUBSCRIPTION_BYTES: Final = 512
 """About what a subscription takes beyond its name."""
@@ -134,7 +134,7 @@ class _Names:
         return len(listeners)
 
 
-class Channels:
+class PubSub:
     """Attends to the commands of this module, and hands messages over.
 
     Args:
@@ -248,10 +248,14 @@ class Channels:
         """Whether `connection` may listen to so many more names, of `size` bytes together."""
         kinds = (self._channels, self._patterns, self._shards)
         own = sum(self._weight(each, each.count(connection), each.sizes[connection.id]) for each in kinds)
-        if not is_fair(own + self._weight(names, count, size), self._size - own, self._settings.max_subscription_bytes):
+        if not within_quota(
+            own + self._weight(names, count, size), self._size - own, self._settings.max_subscription_bytes
+        ):
             return False
         own = self._patterns.sizes[connection.id]  # others may listen to the same
-        return names is not self._patterns or is_fair(own + size, max(self._pattern_bytes - own, 0), MOST_PATTERN_BYTES)
+        return names is not self._patterns or within_quota(
+            own + size, max(self._pattern_bytes - own, 0), MOST_PATTERN_BYTES
+        )
 
     def _count(self, names: _Names, connection: Connection) -> int:
         """What a confirmation tells: channels and patterns together, or shard channels."""

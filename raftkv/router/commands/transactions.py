@@ -25,8 +25,8 @@ from raftkv.kv.commands.transactions import Revisions, Transaction
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, Simple
 from raftkv.router.commands.pubsub import PUBLISHING
 from raftkv.router.interfaces import ARGUMENT_BYTES, RouterSettings
-from raftkv.router.overload.admission_queue import TOO_LATE
-from raftkv.router.overload.quotas import is_fair
+from raftkv.router.overload.admission_queue import WRITE_SHED
+from raftkv.router.overload.quotas import within_quota
 from raftkv.router.writes.ack_levels import UNDER_REPLICATED
 from raftkv.router.writes.proposer import OVERHEAD_BYTES
 
@@ -273,7 +273,7 @@ class Transactions:
         """The reply to a request that is no command, or has wrong arguments, or was skipped. Such an EXEC is the end of everything, as in
         Redis."""
         if args is SKIPPED:
-            return TOO_LATE
+            return WRITE_SHED
         if args[0].lower() == b"exec":
             client.transaction.abandon()
             return Failure("EXECABORT", f"Transaction discarded because of: {error.failure.message}")
@@ -348,7 +348,7 @@ class Transactions:
         """Whether `transaction` may hold so much more."""
         settings, account = self._settings, self.account
         queued, held = len(transaction.items or ()), transaction.held_bytes
-        return is_fair(queued + commands, account.commands - queued, settings.max_commands) and is_fair(
+        return within_quota(queued + commands, account.commands - queued, settings.max_commands) and within_quota(
             held + held_bytes, account.held_bytes - held, settings.max_bytes
         )
 

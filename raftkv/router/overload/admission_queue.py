@@ -1,8 +1,8 @@
 """Where writes wait that would have others wait too long if they went into the log as they come. What always holds:
 
-- Writes are let in while those that were, and have no outcome yet, weigh less than `bulk_window`. The others wait, in a fair queue.
+- Writes are let in while those that were, and have no outcome yet, weigh less than `admission_window`. The others wait, in a fair queue.
 - What waits here has not happened. It is refused while that can be said for certain, rather than let in too late to be answered.
-- A burst may wait. But when a `crowd` is in the queue, and half of one has been for twice `patience_ms`, who would have to wait longer
+- A burst may wait. But when a `shed_min_clients` is in the queue, and half of one has been for twice `patience_ms`, who would have to wait longer
   than `patience_ms` is refused as he comes: a queue that stands serves nobody sooner (Nichols and Jacobson, "Controlling Queue Delay",
   2012). A few clients are never refused so, for each sends little more before he is answered.
 - Who was refused within `patience_ms`, and is still connected, counts as if he stood in the queue, once; while anybody does, the queue
@@ -24,12 +24,12 @@ from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.fair_queue import FairQueue
 
 if TYPE_CHECKING:
-    from raftkv.router.writes.session import Run
+    from raftkv.router.writes.session import WriteRun
 
-COMMAND_WEIGHT: Final = 512
+COMMAND_COST: Final = 512
 """What a command weighs beyond its bytes: so many of those take the cluster as long."""
 
-TOO_LATE: Final = Failure("OVERLOADED", "more is written than the cluster can take; the request did not happen")
+WRITE_SHED: Final = Failure("OVERLOADED", "more is written than the cluster can take; the request did not happen")
 
 _SHORT_PART: Final = 8
 """Nobody is refused as he comes who would wait for less than one in so many parts of `patience_ms`."""
@@ -37,29 +37,29 @@ _SHORT_PART: Final = 8
 _UNBOUNDED: Final = 1 << 62
 
 
-class Bulk(Struct, frozen=True):
+class QueuedWrite(Struct, frozen=True):
     """The writes of `run`, which the connection `sender` asked for, of `sizes` bytes each and `size` together. They cost as much as
-    `weight` bytes: see `COMMAND_WEIGHT`."""
+    `weight` bytes: see `COMMAND_COST`."""
 
     sender: int
-    run: Run
+    run: WriteRun
     commands: list[Command]
     sizes: list[int]
     size: int
     weight: int
 
 
-class Gate:
+class AdmissionQueue:
     """One queue and its window. `commands` and `size` say how many wait, and with how many bytes."""
 
     def __init__(self, settings: RouterSettings) -> None:
         self._settings = settings
         self._patience_ms = settings.patience_ms
-        self._queue: FairQueue[Bulk] = FairQueue()
-        self._under_way: deque[tuple[Run, int]] = deque()
+        self._queue: FairQueue[QueuedWrite] = FairQueue()
+        self._under_way: deque[tuple[WriteRun, int]] = deque()
         self._weight_under_way = 0
         self._flow = _Flow(settings.patience_ms)
-        self._refused = _Refused()
+        self._refused = _RejectedClients()
         self._latest_ms = 0  # the latest deadline of all that have waited
         self._excused_ms = (
             0  # what that was when the leader changed last: who has no later one may have waited for the election
@@ -78,21 +78,21 @@ class Gate:
         """Whether that connection has."""
         return sender in self._queue.senders
 
-    def passes(self, bulk: Bulk) -> bool:
+    def passes(self, bulk: QueuedWrite) -> bool:
         """Let `bulk` in at once if nobody waits and there is room; whether that was so."""
         if self.commands or not self._has_room():
             return False
         self._enters(bulk)
         return True
 
-    def turns_away(self, sender: int, weight: int, deadline_ms: int) -> bool:
+    def sheds(self, sender: int, weight: int, deadline_ms: int) -> bool:
         """Whether writes of so much `weight`, which come now and have time until `deadline_ms`, are to be refused. If so, they count as
         refused."""
         queue, refused, flow = self._queue, self._refused, self._flow.weight
         refused.forget(sender)
         refused.expire(deadline_ms - self._patience_ms)
-        if self.senders < self._settings.crowd or queue.ahead_of(sender, weight) <= max(
-            flow // _SHORT_PART, self._settings.bulk_window
+        if self.senders < self._settings.shed_min_clients or queue.ahead_of(sender, weight) <= max(
+            flow // _SHORT_PART, self._settings.admission_window
         ):
             return False
         if queue.ahead_of(sender, weight, refused.senders, refused.weight) <= flow:
@@ -100,12 +100,12 @@ class Gate:
         refused.add(sender, weight, deadline_ms)
         return True
 
-    def keep(self, bulk: Bulk) -> None:
+    def keep(self, bulk: QueuedWrite) -> None:
         """Have `bulk` wait until `let_in` gives it, or refuse it now."""
-        if self.turns_away(bulk.sender, bulk.weight, bulk.run.deadline_ms):
-            bulk.run.give_up(TOO_LATE)
+        if self.sheds(bulk.sender, bulk.weight, bulk.run.deadline_ms):
+            bulk.run.give_up(WRITE_SHED)
             return
-        if 2 * self.senders < self._settings.crowd and not self._refused.senders:
+        if 2 * self.senders < self._settings.shed_min_clients and not self._refused.senders:
             self._flow.forget()
         self._queue.push(bulk.sender, bulk.weight, bulk)
         self.commands += len(bulk.commands)
@@ -113,14 +113,14 @@ class Gate:
         self._latest_ms = max(self._latest_ms, bulk.run.deadline_ms)
         self._look_ms = min(self._look_ms, bulk.run.deadline_ms)
 
-    def let_in(self, now_ms: int) -> Iterator[Bulk]:
+    def let_in(self, now_ms: int) -> Iterator[QueuedWrite]:
         """What has waited, and finds room now."""
         while self.commands and self._has_room():
             bulk = self._queue.pop()
             self._waits_no_more(bulk)
             # Who has left is done with by this too: another gate may have it under way.
             if bulk.run.survives(
-                lambda run: TOO_LATE if self._excused_ms < run.deadline_ms < now_ms + self._patience_ms else None
+                lambda run: WRITE_SHED if self._excused_ms < run.deadline_ms < now_ms + self._patience_ms else None
             ):
                 self._enters(bulk)
                 self._moved_ms = now_ms
@@ -146,13 +146,13 @@ class Gate:
         if not moves:
             self._flow.forget()
         if now_ms >= self._look_ms:
-            failure = TOO_LATE if moves else unsent
+            failure = WRITE_SHED if moves else unsent
             self.sift(lambda run: failure if run.deadline_ms <= now_ms else None)
 
-    def sift(self, verdict: Callable[[Run], Failure | None]) -> None:
+    def sift(self, verdict: Callable[[WriteRun], Failure | None]) -> None:
         """Keep what waits if `verdict` is None; answer the rest with it; forget that of clients who left."""
 
-        def stays(bulk: Bulk) -> bool:
+        def stays(bulk: QueuedWrite) -> bool:
             if bulk.run.survives(verdict):
                 self._look_ms = min(self._look_ms, bulk.run.deadline_ms)
                 return True
@@ -165,18 +165,18 @@ class Gate:
     def _has_room(self) -> bool:
         while self._under_way and self._under_way[0][0].connection is None:
             self._weight_under_way -= self._under_way.popleft()[1]
-        return self._weight_under_way < self._settings.bulk_window
+        return self._weight_under_way < self._settings.admission_window
 
-    def _enters(self, bulk: Bulk) -> None:
+    def _enters(self, bulk: QueuedWrite) -> None:
         self._under_way.append((bulk.run, bulk.weight))
         self._weight_under_way += bulk.weight
 
-    def _waits_no_more(self, bulk: Bulk) -> None:
+    def _waits_no_more(self, bulk: QueuedWrite) -> None:
         self.commands -= len(bulk.commands)
         self.size -= bulk.size
 
 
-class _Refused:
+class _RejectedClients:
     """Who was refused lately: how many `senders`, and the `weight` of what each asked for last."""
 
     def __init__(self) -> None:

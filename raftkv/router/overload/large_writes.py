@@ -19,16 +19,16 @@ from typing import TYPE_CHECKING, Final
 
 from raftkv.kv.replies import Failure
 from raftkv.router.interfaces import RouterSettings
-from raftkv.router.overload.admission_queue import COMMAND_WEIGHT, Bulk, Gate
+from raftkv.router.overload.admission_queue import COMMAND_COST, AdmissionQueue, QueuedWrite
 
 if TYPE_CHECKING:
-    from raftkv.router.writes.session import Run
+    from raftkv.router.writes.session import WriteRun
 
 OTHERS_COUNTED: Final = 4
 """So the gate is shut for four fifths of the time at most."""
 
 
-class BulkWrites:
+class WriteAdmission:
     """Those of one node. `commands` says how many wait.
 
     Args:
@@ -39,13 +39,13 @@ class BulkWrites:
     def __init__(self, settings: RouterSettings, wake_in: Callable[[int], None]) -> None:
         self._settings = settings
         self._wake_in = wake_in
-        self._huge = Gate(settings)
-        self._all = Gate(settings)
+        self._huge = AdmissionQueue(settings)
+        self._all = AdmissionQueue(settings)
         self._shut_until_ms = 0
         self._timed_since_ms = 0
         self._timed_sender = 0
         self._others: set[Hashable] = set()  # who has asked for something since then, as far as that matters
-        self.timed: Run | None = None
+        self.timed: WriteRun | None = None
         """A huge write under way, of which `applied` is to see how long it takes."""
         self.commands = 0
 
@@ -54,17 +54,17 @@ class BulkWrites:
         """How many commands of how many bytes wait that more bulk would have to wait for: huge ones let it pass."""
         return self._all.commands, self._all.size
 
-    def turns_away(self, sender: int, size: int, deadline_ms: int) -> bool:
-        """Whether one command of `size` bytes is to be refused as it comes; see `Gate`."""
-        weight = size + COMMAND_WEIGHT
-        if not self.commands or weight <= self._settings.bulk_weight:
+    def sheds(self, sender: int, size: int, deadline_ms: int) -> bool:
+        """Whether one command of `size` bytes is to be refused as it comes; see `AdmissionQueue`."""
+        weight = size + COMMAND_COST
+        if not self.commands or weight <= self._settings.large_write_cost:
             return False
         gate = self._huge if size >= self._settings.huge_bytes or self._huge.holds(sender) else self._all
-        return gate.turns_away(sender, weight, deadline_ms)
+        return gate.sheds(sender, weight, deadline_ms)
 
-    def holds_back(self, bulk: Bulk) -> bool:
+    def holds_back(self, bulk: QueuedWrite) -> bool:
         """Whether `bulk` is kept until `let_in` gives it, or has been refused. Otherwise it is let in now."""
-        if not self.commands and bulk.weight <= self._settings.bulk_weight:
+        if not self.commands and bulk.weight <= self._settings.large_write_cost:
             return False
         if self._is_huge(bulk) or self._huge.holds(bulk.sender):
             self._others.discard(bulk.sender)
@@ -74,7 +74,7 @@ class BulkWrites:
         self._count()
         return True
 
-    def let_in(self, now_ms: int) -> Iterator[Bulk]:
+    def let_in(self, now_ms: int) -> Iterator[QueuedWrite]:
         """What has waited, and finds room now."""
         passed = filter(self._passes, self._huge.let_in(now_ms)) if now_ms >= self._shut_until_ms else ()
         for bulk in chain(passed, self._all.let_in(now_ms)):
@@ -113,23 +113,23 @@ class BulkWrites:
         self._all.leader_changed()
 
     def forget(self, sender: int) -> None:
-        """See `Gate`."""
+        """See `AdmissionQueue`."""
         self._huge.forget(sender)
         self._all.forget(sender)
 
     def client_gone(self) -> None:
-        """See `Gate`."""
+        """See `AdmissionQueue`."""
         self._huge.client_gone()
         self._all.client_gone()
 
     def expire(self, now_ms: int, unsent: Failure) -> None:
-        """See `Gate`."""
+        """See `AdmissionQueue`."""
         self._all.expire(now_ms, unsent)
         self._huge.expire(now_ms, unsent)
         self._count()
 
-    def sift(self, verdict: Callable[[Run], Failure | None]) -> None:
-        """See `Gate`."""
+    def sift(self, verdict: Callable[[WriteRun], Failure | None]) -> None:
+        """See `AdmissionQueue`."""
         self._all.sift(verdict)
         self._huge.sift(verdict)
         self._count()
@@ -140,12 +140,12 @@ class BulkWrites:
                 return
             self._others.add(other)
 
-    def _is_huge(self, bulk: Bulk) -> bool:
+    def _is_huge(self, bulk: QueuedWrite) -> bool:
         return max(bulk.sizes) >= self._settings.huge_bytes
 
-    def _passes(self, bulk: Bulk) -> bool:
+    def _passes(self, bulk: QueuedWrite) -> bool:
         """Whether `bulk` passes the last gate at once. If not, that has it."""
-        short = bulk.weight <= self._settings.bulk_weight and not self._all.holds(bulk.sender)
+        short = bulk.weight <= self._settings.large_write_cost and not self._all.holds(bulk.sender)
         if short or self._all.passes(bulk):
             return True
         self._all.keep(bulk)

@@ -17,12 +17,12 @@ _GUARANTEED_PARTS: Final = 10_000
 _RESERVE_PARTS: Final = 32
 
 
-def guaranteed_share(budget: int) -> int:
+def guaranteed_quota(budget: int) -> int:
     """How much of `budget` every client may hold."""
     return budget // _GUARANTEED_PARTS
 
 
-def is_fair(own: int, others: int, budget: int) -> bool:
+def within_quota(own: int, others: int, budget: int) -> bool:
     """Whether one client may hold `own` of `budget` while the other clients hold `others`."""
     free = budget - others
-    return 2 * own <= free or own <= max((free + budget // 2) // _RESERVE_PARTS, guaranteed_share(budget))
+    return 2 * own <= free or own <= max((free + budget // 2) // _RESERVE_PARTS, guaranteed_quota(budget))

@@ -14,7 +14,7 @@ from raftkv.kv.commands.strings import SetMany
 from raftkv.kv.replies import OK, Failure, Reply, Simple, reply_bytes
 from raftkv.raft.types import Index, Term
 from raftkv.router.connection import Connection
-from raftkv.router.interfaces import ReplicaPort
+from raftkv.router.interfaces import ReplicaInterface
 
 NOTHING: Final = SetMany(())
 """A write that writes nothing."""
@@ -58,7 +58,7 @@ class _Stand:
 
 
 class AckedByLeader(_Stand):
-    """For writes that are answered OK anyhow, and are acknowledged when the leader has them on disk (`OwnWrites.logged`)."""
+    """For writes that are answered OK anyhow, and are acknowledged when the leader has them on disk (`WriteSession.logged`)."""
 
     __slots__ = ()
 
@@ -72,7 +72,9 @@ class AckedByAll(_Stand):
 
     __slots__ = ("_deadline_ms", "_everywhere", "_reads")
 
-    def __init__(self, everywhere: Everywhere, connection: Connection, deadline_ms: int, reads: frozenset[int]) -> None:
+    def __init__(
+        self, everywhere: ReplicationWaits, connection: Connection, deadline_ms: int, reads: frozenset[int]
+    ) -> None:
         super().__init__(connection)
         self._everywhere = everywhere
         self._deadline_ms = deadline_ms
@@ -114,14 +116,14 @@ class _Kept:
         return [reply if ticket in self.reads else _under_replicated(reply, missing) for ticket, reply in numbered]
 
 
-class Everywhere:
+class ReplicationWaits:
     """The replies that are kept until all have what they acknowledge.
 
     Args:
         replica: tells who has what.
     """
 
-    def __init__(self, replica: ReplicaPort) -> None:
+    def __init__(self, replica: ReplicaInterface) -> None:
         self._replica = replica
         self.kept: list[_Kept] = []
         """What waits for copies."""

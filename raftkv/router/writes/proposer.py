@@ -19,8 +19,8 @@ from raftkv.kv.commands.table import MAX_NESTING, may_enter_log
 from raftkv.kv.state_machine import GroupReplies
 from raftkv.kv.versions import FIRST_VERSION
 from raftkv.raft.types import Index, NodeId
-from raftkv.router.interfaces import ClockPort, ReplicaPort, RouterSettings
-from raftkv.router.writes.session import OwnWrites, Sealed
+from raftkv.router.interfaces import ClockInterface, ReplicaInterface, RouterSettings
+from raftkv.router.writes.session import PendingBatch, WriteSession
 
 OVERHEAD_BYTES = 64
 """What a group takes in an entry beyond its commands, at most."""
@@ -31,7 +31,7 @@ a number that had one digit, or half of what a key and the `$` behind it take wh
 
 
 class Outcome(enum.Enum):
-    """Why `Proposals.propose` stopped."""
+    """Why `Proposer.propose` stopped."""
 
     DONE = "done"
     """Nothing waits, or an append is on its way."""
@@ -52,7 +52,7 @@ class _Source:
         self.expected: int | None = None
 
 
-class Proposals:
+class Proposer:
     """The batch in the making.
 
     Args:
@@ -62,7 +62,9 @@ class Proposals:
         own: this node's writes.
     """
 
-    def __init__(self, replica: ReplicaPort, settings: RouterSettings, clock: ClockPort, own: OwnWrites) -> None:
+    def __init__(
+        self, replica: ReplicaInterface, settings: RouterSettings, clock: ClockInterface, own: WriteSession
+    ) -> None:
         self._replica = replica
         self._settings = settings
         self._clock = clock
@@ -185,11 +187,11 @@ class Proposals:
 
     def _propose_one(self, now_ms: int) -> Outcome:
         """Propose one batch; when it is refused, everything is as before."""
-        own: list[Sealed] = []
+        own: list[PendingBatch] = []
         foreign: list[tuple[_Source, Group]] = []
         groups: list[Group] = []
         for taken in self._collect(now_ms):
-            if isinstance(taken, Sealed):
+            if isinstance(taken, PendingBatch):
                 own.append(taken)
                 groups.append(taken.group)
             else:
@@ -242,7 +244,7 @@ class Proposals:
         self._last_index = entry.index
         return Outcome.DONE
 
-    def _collect(self, now_ms: int) -> Iterator[Sealed | tuple[_Source, Group]]:
+    def _collect(self, now_ms: int) -> Iterator[PendingBatch | tuple[_Source, Group]]:
         """Take groups for one batch from all sources in turn, until the batch is full or nothing waits."""
         settings = self._settings
         sources: deque[_Source | None] = deque([None, *[source for source in self._sources.values() if source.groups]])
@@ -251,7 +253,7 @@ class Proposals:
         size = count = 0
         while sources:
             source = sources.popleft()
-            taken: Sealed | tuple[_Source, Group]
+            taken: PendingBatch | tuple[_Source, Group]
             if source is None:
                 sealed = None if self._own.paused(now_ms) else self._own.take(now_ms)
                 if sealed is None:
@@ -264,7 +266,7 @@ class Proposals:
                 continue
             group_size = len(group.commands) + OVERHEAD_BYTES
             if count and (size + group_size > settings.batch_bytes or count + group.count > settings.batch_commands):
-                if isinstance(taken, Sealed):
+                if isinstance(taken, PendingBatch):
                     self._own.put_back(taken)
                 return
             if source is not None:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from raftkv.kv.command import Command
 
 if TYPE_CHECKING:
-    from raftkv.router.writes.session import Run
+    from raftkv.router.writes.session import WriteRun
 
 _MIN_COMMANDS: Final = 16
 
@@ -36,10 +36,10 @@ class Resubmission:
         """The limit on the commands of the next session batch."""
         self.active = False
         """Whether only one session batch may be in flight."""
-        self._returned: set[Run] = set()
+        self._returned: set[WriteRun] = set()
         self._expensive_sender: int | None = None
 
-    def deferred(self, applied: list[Run], returned: list[Run], queue: Iterable[Run]) -> int:
+    def deferred(self, applied: list[WriteRun], returned: list[WriteRun], queue: Iterable[WriteRun]) -> int:
         """Note that a session batch was split into runs that were `applied` and runs that are `returned` to `queue`.
 
         Returns:
@@ -58,7 +58,7 @@ class Resubmission:
         self.max_commands = min(2 * self.max_commands, self._usual_commands)
         self.active = self.max_commands < self._usual_commands
 
-    def reorder(self, runs: deque[Run], commands: list[Command], sizes: list[int]) -> None:
+    def reorder(self, runs: deque[WriteRun], commands: list[Command], sizes: list[int]) -> None:
         """Prepare the queue, in place, for the next session batch. Nothing is in flight."""
         sender, self._expensive_sender = self._expensive_sender, None
         self._returned.clear()

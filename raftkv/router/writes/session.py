@@ -33,9 +33,9 @@ from raftkv.kv.deferral import count_applied, is_unconditional
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.state_machine import GroupReplies
 from raftkv.raft.types import Index, Term
-from raftkv.router.interfaces import MachinePort, RouterSettings
-from raftkv.router.overload.admission_queue import COMMAND_WEIGHT, Bulk
-from raftkv.router.overload.large_writes import BulkWrites
+from raftkv.router.interfaces import MachineInterface, RouterSettings
+from raftkv.router.overload.admission_queue import COMMAND_COST, QueuedWrite
+from raftkv.router.overload.large_writes import WriteAdmission
 from raftkv.router.writes.ack_levels import NOTHING, AckedByLeader
 from raftkv.router.writes.resubmission import Resubmission
 
@@ -51,7 +51,7 @@ _SLOW_BYTES_PER_MS: Final = 64
 """The slowest replication, about 0.5 Mbit/s, that is not taken for a stall."""
 
 
-class Asker(Protocol):
+class ReplyTarget(Protocol):
     """Who is answered: a connection, or what stands for one."""
 
     gave_up: bool
@@ -64,11 +64,11 @@ class Asker(Protocol):
         """The replies to consecutive writes, the first of which is request `ticket`; the entry `index` brought them, or 0."""
 
 
-class Run(msgspec.Struct, eq=False):
+class WriteRun(msgspec.Struct, eq=False):
     """Consecutive writes of one connection. `connection` is None once they were dropped, or their client has been told an outcome; `logged`
     says that this was that the leader has them. `sender` is the connection's id."""
 
-    connection: Asker | None
+    connection: ReplyTarget | None
     ticket: int
     count: int
     deadline_ms: int
@@ -80,14 +80,14 @@ class Run(msgspec.Struct, eq=False):
         """Whether its client is there, and has not been told an outcome."""
         return self.connection is not None and not self.connection.closed
 
-    def split(self, count: int) -> Run:
+    def split(self, count: int) -> WriteRun:
         """Remove the first `count` writes, and return them as a run of their own."""
-        head = Run(self.connection, self.ticket, count, self.deadline_ms, self.sender)
+        head = WriteRun(self.connection, self.ticket, count, self.deadline_ms, self.sender)
         self.ticket += count
         self.count -= count
         return head
 
-    def survives(self, verdict: Callable[[Run], Failure | None]) -> bool:
+    def survives(self, verdict: Callable[[WriteRun], Failure | None]) -> bool:
         """Whether it is awaited, and `verdict` has nothing against it. If that has, the client is told."""
         if not self.awaited:
             self.connection = None
@@ -109,7 +109,7 @@ class Run(msgspec.Struct, eq=False):
             connection.gave_up = True
 
 
-class Sealed:
+class PendingBatch:
     """A group of the window, and who waits for its replies."""
 
     __slots__ = (
@@ -127,7 +127,9 @@ class Sealed:
         "undeferrable",
     )
 
-    def __init__(self, group: Group, runs: list[Run], commands: list[Command], sizes: list[int], size: int) -> None:
+    def __init__(
+        self, group: Group, runs: list[WriteRun], commands: list[Command], sizes: list[int], size: int
+    ) -> None:
         self.group = group
         self.runs = runs
         self.commands = commands
@@ -165,7 +167,7 @@ class Sealed:
                 self.undeferrable = sum(1 for _ in takewhile(is_unconditional, decode_logged(self.group.commands)))
         return self.undeferrable
 
-    def keep_first(self, count: int) -> list[Run]:
+    def keep_first(self, count: int) -> list[WriteRun]:
         """Keep the runs of the first `count` commands, and return the others."""
         runs, self.runs = deque(self.runs), []
         while count:
@@ -203,7 +205,7 @@ class Sealed:
         self.deadline_ms = later
 
 
-class OwnWrites:
+class WriteSession:
     """The queue, the session and its window.
 
     Args:
@@ -214,7 +216,7 @@ class OwnWrites:
     """
 
     def __init__(
-        self, settings: RouterSettings, session: bytes, new_session: Callable[[], bytes], bulk: BulkWrites
+        self, settings: RouterSettings, session: bytes, new_session: Callable[[], bytes], bulk: WriteAdmission
     ) -> None:
         self._settings = settings
         self._new_session = new_session
@@ -225,10 +227,10 @@ class OwnWrites:
         self._bulk = bulk
         self._commands: list[Command] = []
         self._sizes: list[int] = []
-        self._runs: deque[Run] = deque()
+        self._runs: deque[WriteRun] = deque()
         self._queued_bytes = 0
         self._queue_deadline_ms: int | None = None
-        self._window: deque[Sealed] = deque()
+        self._window: deque[PendingBatch] = deque()
         self._next = 0
         """The first group of the window that has to be sent (again); everything before it is on its way."""
         self._resume_ms = 0
@@ -253,7 +255,7 @@ class OwnWrites:
         return self.waiting or self._early
 
     @property
-    def crowded(self) -> bool:
+    def has_concurrent_writers(self) -> bool:
         """Whether writes have been coming in several runs at a time, as from several clients, and do not fill a group yet."""
         return (len(self._runs) > 1 or self._last_runs > 1) and len(self._commands) < self._settings.group_commands
 
@@ -295,20 +297,22 @@ class OwnWrites:
 
     # Queueing.
 
-    def add(self, connection_id: int, run: Run, commands: list[Command], sizes: list[int]) -> None:
+    def add(self, connection_id: int, run: WriteRun, commands: list[Command], sizes: list[int]) -> None:
         """Queue `run`, the consecutive writes `commands` of a connection, which have `sizes` bytes."""
         if type(run.connection) is AckedByLeader:
             self._early = True
         run.sender = connection_id
         size = sum(sizes)
-        bulk = Bulk(connection_id, run, commands, sizes, size, size + COMMAND_WEIGHT * len(commands))
+        bulk = QueuedWrite(connection_id, run, commands, sizes, size, size + COMMAND_COST * len(commands))
         if not self._bulk.holds_back(bulk):
             self._let_in(bulk)
 
-    def _let_in(self, bulk: Bulk) -> None:
+    def _let_in(self, bulk: QueuedWrite) -> None:
         self.add_runs([bulk.run], bulk.commands, bulk.sizes, bulk.size, bulk.run.deadline_ms)
 
-    def add_runs(self, runs: list[Run], commands: list[Command], sizes: list[int], size: int, deadline_ms: int) -> None:
+    def add_runs(
+        self, runs: list[WriteRun], commands: list[Command], sizes: list[int], size: int, deadline_ms: int
+    ) -> None:
         """Queue `runs`, of which `commands` are and which have the same deadline."""
         self._news = True
         self._runs += runs
@@ -333,11 +337,11 @@ class OwnWrites:
         self._sift(lambda run: failure)
         self._bulk.sift(lambda run: failure)
 
-    def _sift(self, verdict: Callable[[Run], Failure | None]) -> None:
+    def _sift(self, verdict: Callable[[WriteRun], Failure | None]) -> None:
         """Keep the runs of the queue for which `verdict` is None; answer the others with it; forget those of clients that left."""
         commands: list[Command] = []
         sizes: list[int] = []
-        runs: deque[Run] = deque()
+        runs: deque[WriteRun] = deque()
         deadline_ms: int | None = None
         start = 0
         for run in self._runs:
@@ -355,7 +359,7 @@ class OwnWrites:
 
     # Sending.
 
-    def take(self, now_ms: int) -> Sealed | None:
+    def take(self, now_ms: int) -> PendingBatch | None:
         """The next group to send: one of the window that has to be sent again, else a new one. None when there is nothing.
 
         The caller says what became of it: `transmitted` or `put_back`.
@@ -381,7 +385,7 @@ class OwnWrites:
         self._next += 1
         return sealed
 
-    def put_back(self, sealed: Sealed) -> None:
+    def put_back(self, sealed: PendingBatch) -> None:
         """`sealed`, the last one taken, did not leave this node."""
         self._next -= 1
         if self._window[self._next] is not sealed:
@@ -397,7 +401,7 @@ class OwnWrites:
                 if self._queue_deadline_ms is None or run.deadline_ms < self._queue_deadline_ms:
                     self._queue_deadline_ms = run.deadline_ms
 
-    def transmitted(self, sealed: Sealed, now_ms: int) -> None:
+    def transmitted(self, sealed: PendingBatch, now_ms: int) -> None:
         """`sealed` may have left this node: from here on it may happen."""
         if sealed.transmissions == 0:
             sealed.first_sent_ms = now_ms
@@ -406,7 +410,7 @@ class OwnWrites:
         sealed.transmissions += 1
         sealed.sent_ms = self._used_ms = now_ms
 
-    def _seal(self, now_ms: int) -> Sealed:
+    def _seal(self, now_ms: int) -> PendingBatch:
         settings = self._settings
         if not self._window and self._next_sequence > 1 and now_ms - self._used_ms > settings.session_renewal_ms:
             self._begin_session()
@@ -426,7 +430,7 @@ class OwnWrites:
         self._next_sequence = first + count
         runs = self._take_runs(count)
         self._last_runs = len(runs)
-        return Sealed(group, runs, commands, sizes, size)
+        return PendingBatch(group, runs, commands, sizes, size)
 
     def _cut(self) -> tuple[int, int]:
         """How many commands, of how many bytes together, the next group holds: at least one."""
@@ -438,8 +442,8 @@ class OwnWrites:
             size += one
         return min(len(self._sizes), self._resubmission.max_commands), size
 
-    def _take_runs(self, count: int) -> list[Run]:
-        taken: list[Run] = []
+    def _take_runs(self, count: int) -> list[WriteRun]:
+        taken: list[WriteRun] = []
         if not self._commands:  # so these are all of them
             taken += self._runs
             self._runs.clear()
@@ -562,7 +566,7 @@ class OwnWrites:
         self._used_ms = self._answered_ms = now_ms
         self._pause_ms = self._settings.retry_ms
 
-    def _answer(self, sealed: Sealed, replies: list[Reply], index: Index, now_ms: int) -> None:
+    def _answer(self, sealed: PendingBatch, replies: list[Reply], index: Index, now_ms: int) -> None:
         """Hand out the replies to `sealed`, which has left the window, and queue its deferred commands again."""
         applied = count_applied(replies)
         if applied < len(replies):
@@ -574,7 +578,7 @@ class OwnWrites:
         if self._window and self._window[0].on_disk is not None:
             self._acknowledge_on_disk()
 
-    def _requeue(self, sealed: Sealed, applied: int, now_ms: int) -> None:
+    def _requeue(self, sealed: PendingBatch, applied: int, now_ms: int) -> None:
         """Return all but the first `applied` commands of `sealed` to the queue. The cluster is making progress, so every queued write gets
         its full time again."""
         self._expect_deferrals()
@@ -588,7 +592,7 @@ class OwnWrites:
         self._sizes[start:start] = sizes
         self._runs = deque(runs[:place] + returned + runs[place:])
 
-        def extend(run: Run) -> None:
+        def extend(run: WriteRun) -> None:
             run.deadline_ms = max(run.deadline_ms, now_ms + self._settings.timeout_ms)
 
         self._sift(extend)
@@ -616,7 +620,7 @@ class OwnWrites:
         for if it opens the session it would apply twice."""
         return now_ms - self._window[0].first_sent_ms > self._settings.session_renewal_ms
 
-    def _pop(self) -> Sealed:
+    def _pop(self) -> PendingBatch:
         self._next = max(self._next - 1, 0)
         return self._window.popleft()
 
@@ -630,7 +634,7 @@ class OwnWrites:
         self.session = self._new_session()
         self._next_sequence = 1
 
-    def state_jumped(self, machine: MachinePort, now_ms: int) -> None:
+    def state_jumped(self, machine: MachineInterface, now_ms: int) -> None:
         """A snapshot took the place of the state, and entries were skipped: look up what became of the window.
 
         What the session says was applied is answered with the replies that it keeps; the rest is sent again. A session that the

@@ -34,7 +34,7 @@ def settle(stand: Stand) -> None:
 
 def test_nothing_is_read_for_a_client_who_does_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """His reads wait, those that are behind a write too, and others are served; when he has read, they go on by themselves."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 1)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1)
     stand = with_value()
     stand.do("GET a", "GET a", "SET a 1", "GET a")
     stand.confirm()
@@ -52,7 +52,7 @@ def test_nothing_is_read_for_a_client_who_does_not_read(monkeypatch: pytest.Monk
 
 def test_the_time_of_a_read_ends_when_the_state_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
     """What waits for its own client is not late, however long he takes."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 1)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1)
     stand = with_value(timeout_ms=1000)
     stand.do("GET a", "GET a")
     stand.ask("GET a")
@@ -68,7 +68,7 @@ def test_the_time_of_a_read_ends_when_the_state_is_there(monkeypatch: pytest.Mon
 
 def test_a_client_has_one_allowance_in_a_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """However many pieces his pipeline came in."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 3500)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 3500)
     stand = with_value()
     for _ in range(5):
         stand.ask("GET a", "GET a")
@@ -95,8 +95,8 @@ def asked_by(clients: range, *lines: str) -> Stand:
 
 def test_all_clients_together_have_one_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who got nothing in a turn of the loop is first in the next, so that everybody goes on."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 1)
-    monkeypatch.setattr(reads, "BYTES_PER_TURN", 2500)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 1)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 2500)
     clients = range(1, 6)
     stand = asked_by(clients, "GET a", "GET a")
     assert [len(stand.answers(client)) for client in clients] == [1, 1, 1, 0, 0]
@@ -108,7 +108,7 @@ def test_all_clients_together_have_one_too(monkeypatch: pytest.MonkeyPatch) -> N
 
 def test_reads_that_come_alone_count_for_the_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """They go a way of their own, on which a turn has no more time."""
-    monkeypatch.setattr(reads, "BYTES_PER_TURN", 2500)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 2500)
     clients = range(1, 6)
     stand = asked_by(clients, "GET a")
     assert [len(stand.answers(client)) for client in clients] == [1, 1, 1, 0, 0]
@@ -143,8 +143,8 @@ def test_whoever_reads_in_the_end_is_answered(actions: list[tuple[int, str, int]
     stand = with_value(size=3)
     expected: dict[int, list[Reply]] = {1: [], 2: []}
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(reads, "BYTES_PER_CLIENT", 40)
-        patch.setattr(reads, "BYTES_PER_TURN", 60)
+        patch.setattr(reads, "READ_BYTES_PER_CLIENT", 40)
+        patch.setattr(reads, "READ_BYTES_PER_ITERATION", 60)
         for client, action, number in actions:
             if action == "ask":
                 lines = [f"SET k{client} {number}", *[f"GET k{client}"] * number, "PING", "GET a", "GET a"]
@@ -186,7 +186,7 @@ def test_the_reads_of_a_client_who_does_not_read_cost_no_turn_anything(monkeypat
 
 def test_a_short_read_does_not_wait_for_long_ones_that_came_with_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """Where there is a line, a client who read little last time is not sent to its end by those who ask for much again."""
-    monkeypatch.setattr(reads, "BYTES_PER_TURN", 2_000)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_ITERATION", 2_000)
     stand = with_value()
     for number in range(3, 23):
         stand.router.open(number, "")

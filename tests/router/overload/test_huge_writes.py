@@ -21,7 +21,7 @@ TOOK_MS = 50
 
 def after_a_huge_write(others: int, *, took_ms: int = TOOK_MS, writers: int = 1) -> Stand:
     """A leader that has just answered a huge write of client 1, while so many `others` read, and all other `writers` came with theirs."""
-    stand = Stand(huge_bytes=len(HUGE), bulk_window=10_000)
+    stand = Stand(huge_bytes=len(HUGE), admission_window=10_000)
     stand.lead()
     for number in range(2, 30):
         stand.router.open(number, "")
@@ -210,7 +210,7 @@ STEPS = st.sampled_from([*VALUES, "leaves", "commit", "time", "election"])
 @example([("bulk", 1), ("huge", 2), ("leaves", 2), ("commit", 1)])
 def test_whatever_clients_do_the_gates_open_again(steps: list[tuple[str, int]]) -> None:
     """All who stay are answered, and nothing is taken for under way for ever: not a write of one who left between the two gates."""
-    stand = Stand(huge_bytes=len(HUGE), bulk_window=10_000)
+    stand = Stand(huge_bytes=len(HUGE), admission_window=10_000)
     stand.lead()
     numbers, asked = {client: client + 1 for client in (1, 2, 3)}, Counter[int]()
     for number in numbers.values():

@@ -7,15 +7,15 @@ import pytest
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.replies import OK, Failure
 from raftkv.router.issuer import OVERLOADED
-from raftkv.router.overload.admission_queue import TOO_LATE
+from raftkv.router.overload.admission_queue import WRITE_SHED
 from tests.router.harness import Stand
 
 LONG = "x" * 10_000
 
 
-def crowded(**settings: int) -> Stand:
+def has_concurrent_writers(**settings: int) -> Stand:
     """A leader with clients 1 to 4. The first has a long value under way, which fills the window; the second one that waits."""
-    stand = Stand(bulk_window=10_000, **settings)
+    stand = Stand(admission_window=10_000, **settings)
     stand.lead()
     for number in (2, 3, 4):
         stand.router.open(number, "")
@@ -39,7 +39,7 @@ def assert_never_happens(stand: Stand) -> None:
 
 def test_a_short_write_passes_bulk_that_waits() -> None:
     """A long pipeline is bulk too. Each is let in when that before it has been answered."""
-    stand = crowded()
+    stand = has_concurrent_writers()
     stand.do(*["SET many 1"] * 50, connection=3)
     stand.do("SET short 1", connection=4)
     assert stand.router.counts().queued == 51
@@ -51,7 +51,7 @@ def test_a_short_write_passes_bulk_that_waits() -> None:
 
 def test_a_short_write_does_not_pass_bulk_of_its_own_connection() -> None:
     """Neither does a blocking pop."""
-    stand = crowded()
+    stand = has_concurrent_writers()
     stand.do("SET second short", connection=2)
     stand.do("BLPOP second 0", connection=2)
     commit_all(stand)
@@ -61,7 +61,7 @@ def test_a_short_write_does_not_pass_bulk_of_its_own_connection() -> None:
 
 def test_short_writes_do_not_shut_out_bulk() -> None:
     """However many of them are under way."""
-    stand = crowded()
+    stand = has_concurrent_writers()
     for _ in range(100):
         stand.do("SET short 1", connection=3)
     stand.commit(1)
@@ -70,17 +70,17 @@ def test_short_writes_do_not_shut_out_bulk() -> None:
 
 def test_what_is_too_late_to_be_answered_is_not_begun() -> None:
     """It would take the cluster's time, and its client would be told UNCERTAIN. Who came later has the room."""
-    stand = crowded()
+    stand = has_concurrent_writers()
     stand.pass_time(4_100)
     stand.do(f"SET third {LONG}x", connection=3)
     assert_never_happens(stand)
-    assert stand.replies == {1: [OK], 2: [TOO_LATE], 3: [OK]}
+    assert stand.replies == {1: [OK], 2: [WRITE_SHED], 3: [OK]}
 
 
 @pytest.mark.parametrize(("leads", "code"), [(True, "OVERLOADED"), (False, "CLUSTERDOWN")])
 def test_bulk_waits_no_longer_than_its_time(leads: bool, code: str) -> None:
     """And its outcome is certain then."""
-    stand = crowded()
+    stand = has_concurrent_writers()
     if not leads:
         stand.follow(None, 2)
     stand.pass_time(5_000)
@@ -92,14 +92,14 @@ def test_bulk_waits_no_longer_than_its_time(leads: bool, code: str) -> None:
 
 def test_bulk_of_a_client_who_left_is_dropped() -> None:
     """It has not left the node."""
-    stand = crowded()
+    stand = has_concurrent_writers()
     stand.router.closed(2)
     assert_never_happens(stand)
 
 
 def test_bulk_is_refused_by_a_node_that_stops_without_a_leader() -> None:
     """At once, as all that is queued."""
-    stand = crowded()
+    stand = has_concurrent_writers()
     stand.follow(None, 2)
     stand.router.drain()
     stand.flush()
@@ -108,7 +108,7 @@ def test_bulk_is_refused_by_a_node_that_stops_without_a_leader() -> None:
 
 def test_bulk_goes_on_under_another_leader() -> None:
     """It is forwarded, one after the other."""
-    stand = crowded()
+    stand = has_concurrent_writers()
     stand.replica.log.clear()
     stand.follow("n2", 2)
     for number in (1, 2):
@@ -119,7 +119,7 @@ def test_bulk_goes_on_under_another_leader() -> None:
 
 def test_bulk_that_the_leader_alone_acknowledges_waits_for_no_commit() -> None:
     """What has been answered makes room."""
-    stand = Stand(bulk_window=10_000)
+    stand = Stand(admission_window=10_000)
     stand.lead()
     stand.do("RAFTKV.ACK leader")
     for _ in range(3):
@@ -131,7 +131,7 @@ def test_bulk_that_the_leader_alone_acknowledges_waits_for_no_commit() -> None:
 
 def test_bulk_leaves_room_for_those_who_ask_for_little() -> None:
     """It is refused although it would just fit."""
-    stand = crowded(max_bytes=30_500)
+    stand = has_concurrent_writers(max_bytes=30_500)
     assert stand.do(f"SET third {LONG}", connection=3) == [OVERLOADED]
     stand.do("SET short 1", connection=4)
     stand.commit()
@@ -140,7 +140,7 @@ def test_bulk_leaves_room_for_those_who_ask_for_little() -> None:
 
 def test_who_has_waited_for_an_election_may_use_all_of_his_time() -> None:
     """A cluster that has nothing to do is not overloaded."""
-    stand = crowded()
+    stand = has_concurrent_writers()
     stand.follow(None, 2)
     stand.pass_time(4_100)
     stand.lead(3)
@@ -150,7 +150,7 @@ def test_who_has_waited_for_an_election_may_use_all_of_his_time() -> None:
 
 def test_a_leader_that_answers_is_not_blamed_for_overload() -> None:
     """CLUSTERDOWN would send the client to another node."""
-    stand = crowded()
+    stand = has_concurrent_writers()
     stand.do(f"SET third {LONG * 2}", connection=3)
     stand.replica.log.clear()
     stand.follow("n2", 2)
@@ -158,12 +158,12 @@ def test_a_leader_that_answers_is_not_blamed_for_overload() -> None:
     stand.pass_time(4_500)
     stand.commit_groups(*groups)
     stand.pass_time(500)
-    assert stand.answers(3) == [TOO_LATE]
+    assert stand.answers(3) == [WRITE_SHED]
 
 
 def test_who_leaves_makes_no_room_while_his_bulk_is_under_way() -> None:
     """Or clients who give up and come again would fill the log."""
-    stand = crowded()
+    stand = has_concurrent_writers()
     stand.router.closed(1)
     stand.flush()
     assert stand.router.counts().queued == 1
@@ -173,7 +173,7 @@ def test_who_leaves_makes_no_room_while_his_bulk_is_under_way() -> None:
 
 def test_bulk_that_is_dropped_before_it_has_left_makes_room() -> None:
     """Nobody will ever answer it."""
-    stand = Stand(bulk_window=10_000)
+    stand = Stand(admission_window=10_000)
     stand.router.open(2, "")
     stand.do(f"SET first {LONG}")
     stand.do(f"SET second {LONG}", connection=2)

@@ -32,7 +32,7 @@ def test_what_takes_long_at_a_node_is_spread_over_turns() -> None:
 
 def test_what_a_turn_has_spent_is_not_held_against_a_later_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """A turn in which nobody asks for anything is one, too: who comes after it has the time of a whole turn."""
-    monkeypatch.setattr(reads, "BYTES_PER_CLIENT", 10)
+    monkeypatch.setattr(reads, "READ_BYTES_PER_CLIENT", 10)
     stand = Stand()
     stand.lead()
     stand.router.open(2, "")

@@ -9,7 +9,7 @@ import pytest
 from raftkv.codec.resp import SKIPPED
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.replies import OK, Failure, Reply
-from raftkv.router.overload.admission_queue import TOO_LATE
+from raftkv.router.overload.admission_queue import WRITE_SHED
 from tests.router.harness import Stand
 
 LONG = "x" * 10_000
@@ -20,7 +20,7 @@ class Crowd:
     """A leader that does one long write in each step, and clients who come with one each."""
 
     def __init__(self, **settings: int) -> None:
-        self.stand = Stand(bulk_window=10_000, **settings)
+        self.stand = Stand(admission_window=10_000, **settings)
         self.stand.lead()
         self._numbers = itertools.count(2)
         self._waiting: dict[int, int] = {}
@@ -67,8 +67,8 @@ def test_who_would_wait_long_is_refused_at_once(settings: dict[str, int]) -> Non
     crowd = overloaded(**settings)
     crowd.go_on(2_000, 3)
     assert len(crowd.waited_ms(OK)) == 2_000 // STEP_MS
-    assert max(crowd.waited_ms(OK)) <= (crowd.stand.settings.crowd + 2) * STEP_MS
-    assert set(crowd.waited_ms(TOO_LATE)) == {0}
+    assert max(crowd.waited_ms(OK)) <= (crowd.stand.settings.shed_min_clients + 2) * STEP_MS
+    assert set(crowd.waited_ms(WRITE_SHED)) == {0}
     crowd.go_on(2_000, 3)
     told = list(crowd.told)
     crowd.go_on(2_000, 0)
@@ -105,7 +105,7 @@ def test_who_could_all_wait_are_not_refused_for_asking_again(reconnect: bool) ->
                 stand.do(f"SET again {LONG}", connection=number)
         stand.pass_time(STEP_MS)
         stand.commit()
-    assert told[0][1] == [TOO_LATE]
+    assert told[0][1] == [WRITE_SHED]
     assert {replies[0] for ms, replies in told if ms > stand.now_ms - 1_500} == {OK}
 
 
@@ -143,7 +143,7 @@ def test_what_was_skipped_is_refused_in_its_place() -> None:
     crowd.go_on(100, 0)
     crowd.stand.confirm()
     before, skipped, sent, _, _, inside, executed, read = crowd.stand.answers(number)
-    assert (before, skipped, inside, read) == (OK, TOO_LATE, TOO_LATE, None)
+    assert (before, skipped, inside, read) == (OK, WRITE_SHED, WRITE_SHED, None)
     assert [reply.code for reply in (sent, executed) if isinstance(reply, Failure)] == ["ERR", "EXECABORT"]
 
 
@@ -171,7 +171,7 @@ def test_a_burst_waits_behind_a_few_who_always_do() -> None:
 
 def test_a_few_clients_are_not_refused_for_what_they_keep_waiting() -> None:
     """They send no more than they are answered."""
-    crowd = Crowd(crowd=200)
+    crowd = Crowd(shed_min_clients=200)
     for _ in range(150):
         crowd.come()
     crowd.go_on(4_000, 1)
@@ -193,7 +193,7 @@ def test_one_stall_is_not_taken_for_what_the_cluster_can_do(stall_ms: int, phase
 
 def test_who_asks_for_much_less_than_the_crowd_is_served() -> None:
     """A short write, and bulk that the fair queue takes soon."""
-    crowd = overloaded(bulk_weight=1_000)
+    crowd = overloaded(large_write_cost=1_000)
     while not crowd.stand.answers(crowd.come()):
         pass
     numbers = [crowd.come("SET short 1"), crowd.come(f"SET light {'x' * 1_000}")]
@@ -223,4 +223,4 @@ def test_a_cluster_that_stands_still_is_not_overloaded(election: bool) -> None:
     else:
         crowd.go_on(1_000, 0, commits=False)
     crowd.go_on(200, 3, commits=False)
-    assert 0 not in crowd.waited_ms(TOO_LATE)
+    assert 0 not in crowd.waited_ms(WRITE_SHED)

@@ -8,7 +8,7 @@ from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Reply
 from raftkv.router.commands import pubsub
 from raftkv.router.commands.pubsub import MATCHING_STEPS, MAX_PATTERN_BYTES, MOST_PATTERN_BYTES
 from raftkv.router.commands.transactions import QUEUED
-from raftkv.router.overload.quotas import is_fair
+from raftkv.router.overload.quotas import within_quota
 from tests.router.harness import Stand
 
 
@@ -29,11 +29,11 @@ def refused(replies: list[Reply]) -> bool:
 
 def test_everybody_has_a_small_part() -> None:
     """However much the others hold; and nobody more than he leaves."""
-    assert is_fair(1, 20_000, 10_000)
-    assert not is_fair(2, 20_000, 10_000)
-    assert is_fair(50, 0, 100)
-    assert not is_fair(51, 0, 100)
-    assert not is_fair(41, 20, 100)
+    assert within_quota(1, 20_000, 10_000)
+    assert not within_quota(2, 20_000, 10_000)
+    assert within_quota(50, 0, 100)
+    assert not within_quota(51, 0, 100)
+    assert not within_quota(41, 20, 100)
 
 
 def test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one():
@@ -43,7 +43,7 @@ def test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one():
     held = 0
     for number in range(2, 14):
         stand.router.open(number, "")
-        most = max(count for count in range(4000) if is_fair(count, held, 4000))
+        most = max(count for count in range(4000) if within_quota(count, held, 4000))
         assert stand.do("MULTI", *["INCR a"] * most, connection=number)[-1] == QUEUED
         held += most
     assert stand.do("MULTI", *["INCR b"] * 40)[-1] == QUEUED

@@ -103,7 +103,7 @@ def test_a_long_pipeline_outlasts_the_timeout_without_filling_the_log():
 
 def test_the_rest_of_a_pipeline_waits_before_the_log_without_timing_out():
     """Admission control holds it back while the deferred commands are applied."""
-    stand = small_entries(load=1, bulk_weight=1024, bulk_window=2048)
+    stand = small_entries(load=1, large_write_cost=1024, admission_window=2048)
     stand.lead()
     for _ in range(3):
         stand.do(*pushes(20))

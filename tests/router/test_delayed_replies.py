@@ -10,7 +10,7 @@ from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.replies import OK, Failure, Simple
 from raftkv.router.connection import Connection
-from raftkv.router.deferred import Postponed
+from raftkv.router.delayed_replies import DelayedReplies
 from tests.router.commands.test_client import listed
 from tests.router.harness import WALL_MS, Stand
 
@@ -219,7 +219,7 @@ def test_no_time_is_no_sleep() -> None:
 
 def count_whoever_is_known(patch: pytest.MonkeyPatch) -> None:
     """Every node that is known is taken for one that holds the write."""
-    patch.setattr(Postponed, "nodes_with", lambda postponed, index: len(postponed._replica.copies))
+    patch.setattr(DelayedReplies, "nodes_with", lambda postponed, index: len(postponed._replica.copies))
 
 
 def forget_what_was_written(patch: pytest.MonkeyPatch) -> None:
@@ -242,12 +242,12 @@ def claim_the_first_write(patch: pytest.MonkeyPatch) -> None:
 
 def wait_for_nobody(patch: pytest.MonkeyPatch) -> None:
     """WAIT is answered as soon as it is met."""
-    patch.setattr(Postponed, "may_answer", lambda postponed, connection, command, now_ms: True)
+    patch.setattr(DelayedReplies, "may_answer", lambda postponed, connection, command, now_ms: True)
 
 
 def look_at_nothing_new(patch: pytest.MonkeyPatch) -> None:
     """Acknowledgements that arrive end no wait."""
-    patch.setattr(Postponed, "look", lambda postponed, now_ms: None)
+    patch.setattr(DelayedReplies, "look", lambda postponed, now_ms: None)
 
 
 TESTS = (

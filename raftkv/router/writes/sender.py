@@ -9,11 +9,11 @@ from raftkv.kv.batch import Group
 from raftkv.kv.replies import Failure
 from raftkv.raft.types import NodeId
 from raftkv.router.interfaces import RouterSettings
-from raftkv.router.writes.proposer import Outcome, Proposals
-from raftkv.router.writes.session import OwnWrites
+from raftkv.router.writes.proposer import Outcome, Proposer
+from raftkv.router.writes.session import WriteSession
 
 
-class Dispatch:
+class WriteSender:
     """Lets writes leave at the end of a turn, or holds them back for others to join.
 
     Args:
@@ -27,8 +27,8 @@ class Dispatch:
     def __init__(
         self,
         settings: RouterSettings,
-        writes: OwnWrites,
-        proposals: Proposals,
+        writes: WriteSession,
+        proposals: Proposer,
         send: Callable[[NodeId, object], bool],
         wake: Callable[[], None],
     ) -> None:
@@ -44,7 +44,7 @@ class Dispatch:
 
     def flush(self, leader: NodeId | None, now_ms: int, *, leading: bool) -> None:
         """Let leave what may now. `leader` leads as far as known; `leading`: this node does."""
-        if self._gathering():
+        if self._lingering():
             return
         if leading:
             self._propose(leader, now_ms)
@@ -70,11 +70,11 @@ class Dispatch:
             )
         return Failure("CLUSTERDOWN", f"there was no leader for {seconds:g} s; the request did not happen")
 
-    def _gathering(self) -> bool:
+    def _lingering(self) -> bool:
         """Whether the writes that wait are held back until the next turn, because others are likely to join them."""
         if (
             not self._writes.take_news()
-            or not self._writes.crowded
+            or not self._writes.has_concurrent_writers
             or self._gathered + 1 >= self._settings.gather_flushes
         ):
             self._gathered = 0

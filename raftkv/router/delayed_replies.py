@@ -19,7 +19,7 @@ from raftkv.raft.types import Index
 from raftkv.router.blocked_clients import UNBLOCKED
 from raftkv.router.commands.key_count import PATIENCE_MS, KeyCount
 from raftkv.router.connection import Connection
-from raftkv.router.interfaces import ReplicaPort
+from raftkv.router.interfaces import ReplicaInterface
 
 _FOR_EVER: Final = 1 << 62
 """A number of nodes that there never are, and a time that never comes."""
@@ -43,14 +43,14 @@ class _Held:
         self.failure: Failure | None = None
 
 
-class Postponed:
+class DelayedReplies:
     """The requests that are held.
 
     Args:
         replica: tells which nodes have what.
     """
 
-    def __init__(self, replica: ReplicaPort) -> None:
+    def __init__(self, replica: ReplicaInterface) -> None:
         self._replica = replica
         self.held: dict[int, _Held] = {}
         """By their connections."""
