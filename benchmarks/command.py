@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple, NoReturn
 import click
 import msgspec
 
-from raftkv.server.process.signals import take_for_ctrl_c
+from raftkv.server.process.signals import interrupt_on_termination
 from raftkv_bench import legacy_labels
 from raftkv_bench.polling import BenchmarkFailed
 
@@ -230,7 +230,7 @@ def _measure(
     from raftkv_bench.scenarios import run
     from raftkv_bench.suites import LIMIT_S
 
-    take_for_ctrl_c()  # on a stop signal, kill the servers and write the partial results
+    interrupt_on_termination()  # on a stop signal, kill the servers and write the partial results
     directory = output or Path(f"raftkv-bench-{datetime.now():%Y%m%d-%H%M%S}")
     directory.mkdir(parents=True, exist_ok=True)  # fail on an unwritable path now, not after the whole run
     parent = Path(tempfile.mkdtemp(prefix="raftkv-bench-", dir=data_dir))

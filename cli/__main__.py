@@ -10,14 +10,14 @@ import gc
 import os
 import sys
 
-from raftkv.server.process.signals import hold_back
+from raftkv.server.process.signals import block_stop_signals
 
 
 def main() -> None:
     """The command `raftkv`."""
     _open_what_is_closed()
     if sys.argv[1:2] == ["node"]:
-        hold_back()
+        block_stop_signals()
         gc.disable()
         # structlog loads rich where it is installed, and shows errors with it: slowly, in colours, with the values of all variables.
         sys.modules["rich"] = None  # type: ignore[assignment]  # this is how Python is told that there is no such module

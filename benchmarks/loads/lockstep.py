@@ -22,7 +22,7 @@ from raftkv.codec.resp import RequestLimits, RequestParser, encode_replies
 from raftkv.kv.log_clock import LogClock
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
-from raftkv.membership.join import Admission, Place
+from raftkv.membership.join import JoinProtocol, MemberInfo
 from raftkv.node.driver import Turns
 from raftkv.raft import Raft, Role
 from raftkv.raft.config import Config
@@ -126,7 +126,7 @@ class Node:
             state=state,
             machine=machine,
             make_machine=KvMachine,
-            shell=self,
+            runtime=self,
             settings=SETTINGS,
             health=lambda digests: Health(digests, cluster.now_ms, self.replica.applied_index, None, ""),
             heard=lambda node, health: clock.observe(node, health.wall_ms, cluster.now_ms),
@@ -143,7 +143,7 @@ class Node:
             self._wal,
             self,
             lambda: cluster.now_ms,
-            Admission(self.replica, Place(incarnation=1, peer_address=f"{name}:1"), self.send, self),
+            JoinProtocol(self.replica, MemberInfo(incarnation=1, peer_address=f"{name}:1"), self.send, self),
             lambda to: None,
             tick_ms=SETTINGS.tick_ms,
             heartbeat_ticks=SETTINGS.heartbeat_ticks,
@@ -184,7 +184,7 @@ class Node:
     def _work(self) -> None:
         self._woken = False
         self._turns.work(self._cluster.now_ms)
-        if self.replica.applies_last:
+        if self.replica.apply_deferred:
             self._turns.finish(self._cluster.now_ms)
 
     def after(self, delay_ms: int, act: Callable[[], None]) -> None:

@@ -12,7 +12,7 @@ import click
 from msgspec import Struct
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.process.signals import take_for_ctrl_c
+from raftkv.server.process.signals import interrupt_on_termination
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
 from raftkv_cli.chaos.checker import judged_history
 from raftkv_cli.chaos.history import read_history
@@ -79,7 +79,7 @@ def chaos(
         return
     if sys.platform == "win32":
         raise InvalidSettings("Windows has no SIGSTOP: raftkv chaos runs on Linux and macOS only")
-    take_for_ctrl_c()  # a node that is paused, or a mounted disk, would outlive this process
+    interrupt_on_termination()  # a node that is paused, or a mounted disk, would outlive this process
     first = random.SystemRandom().randrange(1_000_000) if seed is None else seed
     reports = []
     for number in range(runs):

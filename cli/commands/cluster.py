@@ -95,7 +95,7 @@ def cluster() -> None:
     show_envvar=True,
     help="Client port of n1; n2 has the next. Peers listen 100 above, administration 200 above.",
 )
-@node_options(placing=False)
+@node_options(per_node=False)
 @click.pass_context
 def start(ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, **given: object) -> None:
     """Start a cluster and show its log until Ctrl-C, which stops it in order.

@@ -38,7 +38,7 @@ def config() -> None:
 
 @config.command(cls=SettingsCommand)
 @config_option
-@node_options(placing=True)
+@node_options(per_node=True)
 @click.pass_context
 def check(ctx: click.Context, /, **given: object) -> None:
     """Say whether a node could run with these settings.
@@ -97,7 +97,7 @@ def _summary(settings: NodeSettings) -> str:
 
 @config.command(cls=SettingsCommand)
 @config_option
-@node_options(placing=True)
+@node_options(per_node=True)
 @json_option
 @click.pass_context
 def show(ctx: click.Context, /, as_json: bool, **given: object) -> None:

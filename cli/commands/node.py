@@ -77,7 +77,7 @@ def _type_of(field: UserField) -> click.ParamType[Any]:
     return types[field.type]
 
 
-def node_options(*, placing: bool) -> Callable[[_Function], _Function]:
+def node_options(*, per_node: bool) -> Callable[[_Function], _Function]:
     """Gives a command the options for what users may set of a node.
 
     Args:
@@ -87,7 +87,7 @@ def node_options(*, placing: bool) -> Callable[[_Function], _Function]:
     def decorate(function: _Function) -> _Function:
         for owner in reversed(_OWNERS):
             defaults = {one.name: one.default for one in fields(owner)}
-            for field in reversed([one for one in user_fields(owner) if placing or not one.about.placing]):
+            for field in reversed([one for one in user_fields(owner) if per_node or not one.about.per_node]):
                 default = defaults[field.name]
                 option = flag(_given_as(field))
                 decorator = click.option(
@@ -133,7 +133,7 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
 
 @click.command(cls=SettingsCommand)
 @config_option
-@node_options(placing=True)
+@node_options(per_node=True)
 @click.option(
     "--stop-at-end-of-input", is_flag=True, hidden=True
 )  # for a process that starts nodes: see raftkv.server.process.stdin_watch

@@ -19,7 +19,7 @@ from typing import IO
 from msgspec import Struct
 
 from raftkv.net.loopback import HOST, Ports
-from raftkv.server.process.signals import held_back_here
+from raftkv.server.process.signals import stop_signals_blocked
 from raftkv_cli.config.options import PREFIX
 
 __all__ = ["HOST", "STOP_SECONDS", "STOP_WITH_PARENT", "NodeProcess", "NodeSpec", "Nodes", "Ports", "plan"]
@@ -91,7 +91,7 @@ class NodeProcess:
 
     def __init__(self, spec: NodeSpec, cluster: list[NodeSpec], output: IO[bytes] | int) -> None:
         self.spec = spec
-        with held_back_here():  # a node that is asked to stop before it can understand that does so when it can
+        with stop_signals_blocked():  # a node that is asked to stop before it can understand that does so when it can
             self._process = subprocess.Popen(
                 [*spec.command(cluster), STOP_WITH_PARENT],
                 # What it is told is on its command line: settings in the environment of this process are for this process.

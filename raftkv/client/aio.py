@@ -43,7 +43,7 @@ from raftkv.client.subscription import ENDED, Listener, Message, Missed, heard
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import Address, check_timeout, parse_url
 from raftkv.errors import Busy, InvalidRequest, ProtocolError, Unavailable, WatchFailed
-from raftkv.net.addresses import notice_loss, reach
+from raftkv.net.addresses import enable_keepalive, reach
 
 _RECEIVE_BYTES = 1 << 16
 _SEND_BYTES = 1 << 18
@@ -105,7 +105,7 @@ async def _open(address: Address, here: Connect | None) -> _Streams:
     protocol = asyncio.StreamReaderProtocol(reader)
     if here is None:
         transport, _ = await loop.create_connection(lambda: protocol, address.host, address.port)
-        notice_loss(transport.get_extra_info("socket"), KEEP_ALIVE_S, 2 * KEEP_ALIVE_S)
+        enable_keepalive(transport.get_extra_info("socket"), KEEP_ALIVE_S, 2 * KEEP_ALIVE_S)
     else:
         # accepts a socket of any address family
         transport, _ = await loop.connect_accepted_socket(lambda: protocol, here())

@@ -59,7 +59,7 @@ def _connect(address: Address, timeout_s: float) -> socket.socket:
     """
     connection = addresses.connect(address.host, address.port, timeout_s)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    addresses.notice_loss(connection, KEEP_ALIVE_S, 2 * KEEP_ALIVE_S)
+    addresses.enable_keepalive(connection, KEEP_ALIVE_S, 2 * KEEP_ALIVE_S)
     return connection
 
 

@@ -1,6 +1,6 @@
 """What a leader does for its cluster by itself: members that are gone for good are removed, and the node leads that should.
 
-`Pilot` decides, from what it is told, and `Autopilot` carries that out by way of the replica, as an operator would. What always holds:
+`AutopilotPolicy` decides, from what it is told, and `Autopilot` carries that out by way of the replica, as an operator would. What always holds:
 
 - One step at a time, and none while the membership is being changed.
 - A member is removed when this leader has heard nothing of it for all of the grace time. A new leader counts anew. Fewer voters than the
@@ -64,7 +64,7 @@ class AutopilotSettings(Struct, frozen=True, kw_only=True):
     move_after_ms: int = 30_000
 
 
-class Condition(Struct, frozen=True):
+class MemberState(Struct, frozen=True):
     """How a member is, as far as its leader knows. `heard`: it was heard lately; `fit`: it votes, and could lead at once; `fsync_us`: what
     its disk usually takes for a write of the log, 0 if that is not known."""
 
@@ -94,7 +94,7 @@ class Done(Struct, frozen=True):
     wall_ms: int
 
 
-class Pilot:
+class AutopilotPolicy:
     """Decides for the leader `node`. It remembers what it was told in the present term, and when it has moved the leadership."""
 
     def __init__(self, node: NodeId, settings: AutopilotSettings) -> None:
@@ -111,7 +111,7 @@ class Pilot:
         """Since when the disk of this node is much slower than the quickest."""
         self._moves_ms: list[int] = []
 
-    def look(self, now_ms: int, term: Term, members: Mapping[NodeId, Condition]) -> list[Step]:
+    def look(self, now_ms: int, term: Term, members: Mapping[NodeId, MemberState]) -> list[Step]:
         """What to do, if all stays as it is, in the order in which it matters.
 
         Args:
@@ -149,7 +149,7 @@ class Pilot:
         self._since_ms = now_ms
         self._moves_ms.append(now_ms)
 
-    def _removals(self, now_ms: int, members: Mapping[NodeId, Condition]) -> Iterator[Step]:
+    def _removals(self, now_ms: int, members: Mapping[NodeId, MemberState]) -> Iterator[Step]:
         """The members that are missing, the longest first."""
         voters = sum(condition.votes for condition in members.values())
         for node, heard_ms in sorted(self._heard_ms.items(), key=lambda item: (item[1], item[0])):
@@ -162,7 +162,7 @@ class Pilot:
             else:
                 yield Step(REMOVE, node, reason, max(0, self._settings.remove_after_ms - silent_ms))
 
-    def _moves(self, now_ms: int, members: Mapping[NodeId, Condition]) -> list[Step]:
+    def _moves(self, now_ms: int, members: Mapping[NodeId, MemberState]) -> list[Step]:
         """To whom the leadership is to move, if to anybody: to the highest priority of those that are well for long enough."""
         self._moves_ms = [moved_ms for moved_ms in self._moves_ms if now_ms - moved_ms < MEMORY_MS]
         wait_ms = self._settings.move_after_ms
@@ -186,7 +186,7 @@ class Pilot:
 
 
 class Autopilot:
-    """Carries out what a `Pilot` decides, while this node leads.
+    """Carries out what a `AutopilotPolicy` decides, while this node leads.
 
     Args:
         replica: the replica.
@@ -203,7 +203,7 @@ class Autopilot:
         wall_ms: Callable[[], int],
     ) -> None:
         self._replica = replica
-        self._pilot = Pilot(replica.node, settings)
+        self._pilot = AutopilotPolicy(replica.node, settings)
         self._health = health
         self._wall_ms = wall_ms
         self._look_at_ms = 0
@@ -234,7 +234,7 @@ class Autopilot:
             self._rests_until_ms = now_ms + RETRY_MS
             self._take(due, now_ms)
 
-    def _members(self) -> dict[NodeId, Condition]:
+    def _members(self) -> dict[NodeId, MemberState]:
         raft = self._replica.raft
         progress, voters = raft.progress(), raft.configuration.voters
         members = {}
@@ -242,12 +242,12 @@ class Autopilot:
             peer, health = progress.get(node), self._health(node)
             heard = node == raft.node or (peer is not None and peer.recently_active)
             if health is None:
-                members[node] = Condition(node in voters, heard)
+                members[node] = MemberState(node in voters, heard)
                 continue
             current = health.fenced is None and not health.refusing_writes and health.applied + NEAR >= raft.committed
             counts = node == raft.node or (peer is not None and peer.counts and peer.match + NEAR >= raft.committed)
             fit = node in voters and current and counts
-            members[node] = Condition(node in voters, heard, fit, health.fsync_us, health.leader_priority)
+            members[node] = MemberState(node in voters, heard, fit, health.fsync_us, health.leader_priority)
         return members
 
     def _take(self, step: Step, now_ms: int) -> None:

@@ -14,7 +14,7 @@ lost or come twice. What always holds:
   configuration that is newer than the last one that it knows to be committed and to name it: who tells may have been a leader before the
   node joined, and not know yet that another one is.
 
-Pure, like the replica: frames leave through `send`, and the rest is for the `Neighbours`.
+Pure, like the replica: frames leave through `send`, and the rest is for the `MembershipListener`.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from raftkv.raft.types import Incarnation, Index, Member, NodeId
 from raftkv.replica.replica import Replica
 
 ASK_AGAIN_MS: Final = 500
-LONELY_MS: Final = 3_000
+LEADERLESS_ANNOUNCE_MS: Final = 3_000
 """After so long without a leader a node asks whether it is still a member."""
 HOPELESS_MS: Final = 6_000
 """After so long without a leader, and without an answer to that, a node that waits for one asks whether there can be any."""
@@ -43,18 +43,18 @@ HOPELESS_MS: Final = 6_000
 NOBODY: Final[Mapping[NodeId, str]] = MappingProxyType({})
 
 
-class Place(Struct, frozen=True, kw_only=True):
+class MemberInfo(Struct, frozen=True, kw_only=True):
     """Which node this is, and where the others reach it. `joins`: it was made to join a cluster that runs; `standby`: without a vote.
-    `keeps_nothing`: it has its data in memory alone, and so had who had its name before."""
+    `ephemeral`: it has its data in memory alone, and so had who had its name before."""
 
     incarnation: Incarnation
     peer_address: str
     joins: bool = False
     standby: bool = False
-    keeps_nothing: bool = False
+    ephemeral: bool = False
 
 
-def is_counted_on(raft: Raft) -> bool:
+def is_committed_member(raft: Raft) -> bool:
     """Whether the log says for good that this node, and none that had its name before, votes, or stands by."""
     configuration, known = raft.configuration, raft.view.member(raft.node)
     return (
@@ -66,7 +66,7 @@ def is_counted_on(raft: Raft) -> bool:
     )
 
 
-class Neighbours(Protocol):
+class MembershipListener(Protocol):
     """Who keeps the connections to other nodes, and the node running."""
 
     def members_changed(self, view: View) -> None:
@@ -79,7 +79,7 @@ class Neighbours(Protocol):
         """This node is a member no longer, and has nothing to do any more."""
 
 
-class Admission:
+class JoinProtocol:
     """Both sides of it for one node.
 
     Args:
@@ -93,9 +93,9 @@ class Admission:
     def __init__(
         self,
         replica: Replica,
-        place: Place,
+        place: MemberInfo,
         send: Callable[[NodeId, object], bool],
-        neighbours: Neighbours,
+        neighbours: MembershipListener,
         sought: Mapping[NodeId, str] = NOBODY,
     ) -> None:
         self._replica = replica
@@ -147,12 +147,12 @@ class Admission:
         alone_ms = now_ms - self._led_ms
         if raft.suspect is not None and alone_ms >= HOPELESS_MS:
             self._check_others(raft.suspect)
-        if (self._is_settled() and alone_ms < LONELY_MS) or now_ms - self._asked_ms < ASK_AGAIN_MS:
+        if (self._is_settled() and alone_ms < LEADERLESS_ANNOUNCE_MS) or now_ms - self._asked_ms < ASK_AGAIN_MS:
             return
         self._asked_ms = now_ms
         announce = self._announcement()
         if raft.role is Role.LEADER:
-            self._judge(raft.node, announce)
+            self._decide(raft.node, announce)
         else:  # also where no cluster is known that has formed: there may be one that this node belonged to
             if raft.leader is None:
                 for node, address in self._sought.items():
@@ -193,7 +193,7 @@ class Admission:
         member = self._last_naming > 0
         joins, standby = place.joins and not known, place.standby and not known
         version = self._replica.versions.supported
-        return Announce(place.incarnation, place.peer_address, joins, standby, member, place.keeps_nothing, version)
+        return Announce(place.incarnation, place.peer_address, joins, standby, member, place.ephemeral, version)
 
     @property
     def _last_naming(self) -> Index:
@@ -224,9 +224,9 @@ class Admission:
 
     def announced(self, sender: NodeId, announce: Announce) -> None:
         """A node announces itself."""
-        self._send(sender, self._judge(sender, announce))
+        self._send(sender, self._decide(sender, announce))
 
-    def _judge(self, node: NodeId, announce: Announce) -> Standing:
+    def _decide(self, node: NodeId, announce: Announce) -> Standing:
         """What `node` is, after the change that it takes has begun."""
         raft = self._replica.raft
         if raft.role is not Role.LEADER:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 from raftkv.net.resolver import RESOLVER
-from raftkv.net.resolver import in_numbers as in_numbers
+from raftkv.net.resolver import numeric_host as numeric_host
 
 _KEEP_IDLE = getattr(socket, "TCP_KEEPIDLE", getattr(socket, "TCP_KEEPALIVE", None))
 
@@ -133,7 +133,7 @@ def set_option(connection: Any, level: int, option: int | None, value: int) -> N
             connection.setsockopt(level, option, value)
 
 
-def notice_loss(connection: Any, idle_seconds: int, sent_seconds: int | None = None) -> None:
+def enable_keepalive(connection: Any, idle_seconds: int, sent_seconds: int | None = None) -> None:
     """Let TCP ask, after `idle_seconds` of silence and then a few times, whether the other machine is still there. It does not ask while
     something that was sent is on its way: with `sent_seconds` the connection breaks when that has not been taken for so long. They are not
     for who sends to others that may take their time."""

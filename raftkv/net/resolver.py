@@ -30,7 +30,7 @@ MAX_KNOWN_HOSTS: Final = 1024
 _NO_SUCH_NAME: Final = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
 
 
-def in_numbers(place: Sequence[object]) -> str:
+def numeric_host(place: Sequence[object]) -> str:
     """The numeric host of a socket address, with its IPv6 zone: a link-local address is unusable without it."""
     zone = place[3] if len(place) > 3 else 0
     return f"{place[0]}%{zone}" if zone else str(place[0])
@@ -114,7 +114,9 @@ class Resolver:
         outcome: list[str] | Exception
         try:
             outcome = list(
-                dict.fromkeys(in_numbers(found[4]) for found in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
+                dict.fromkeys(
+                    numeric_host(found[4]) for found in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+                )
             )
         except Exception as error:  # raised in the callers
             outcome = error

@@ -30,14 +30,14 @@ from raftkv.codec.peer_messages import (
 )
 from raftkv.kv.log_clock import LogClock
 from raftkv.membership.autopilot import Autopilot
-from raftkv.membership.join import Admission
+from raftkv.membership.join import JoinProtocol
 from raftkv.raft import Role
 from raftkv.raft.messages import MessageBase
 from raftkv.raft.types import Index, NodeId
 from raftkv.recovery.log_repair import ReadableLog, answer
 from raftkv.replica.clock_drift import DriftLog
-from raftkv.replica.interfaces import Shell
-from raftkv.replica.match_index import CopyNews
+from raftkv.replica.interfaces import Runtime
+from raftkv.replica.match_index import MatchIndexExchange
 from raftkv.replica.replica import Replica
 from raftkv.router.router import Router
 
@@ -72,9 +72,9 @@ class Turns:
         router: Router,
         clock: LogClock,
         log: ReadableLog,
-        shell: Shell,
+        runtime: Runtime,
         wall_ms: Callable[[], int],
-        admission: Admission,
+        admission: JoinProtocol,
         transfer: Callable[[NodeId | None], None],
         *,
         tick_ms: int,
@@ -89,7 +89,7 @@ class Turns:
         self._view = replica.raft.membership.view
         clock.keep(self._view.configuration.voters)
         self._log = log
-        self._shell = shell
+        self._runtime = runtime
         self._wall_ms = wall_ms
         self._admission = admission
         self._transfer = transfer
@@ -98,7 +98,7 @@ class Turns:
         self._autopilot = autopilot
         self.ticks = ticks
         """Ticks since the last heartbeat."""
-        self._copy_news = CopyNews(replica.raft, replica.known_copies, shell.send, heartbeat_ticks)
+        self._copy_news = MatchIndexExchange(replica.raft, replica.match_indexes, runtime.send, heartbeat_ticks)
         self._ticked_ms = 0
         self._observed_ms = 0
         self._news: Index = 0
@@ -109,9 +109,9 @@ class Turns:
         self._ticked_ms = now_ms
         self._clock.observe_own(self._wall_ms(), now_ms)
 
-    def due_ms(self, *, calm: bool) -> int:
-        """When there is something to do if nothing happens: at the next tick, or when it is `calm` at the next heartbeat."""
-        return self._ticked_ms + (self._heartbeat_ticks - self.ticks if calm else 1) * self._tick_ms
+    def due_ms(self, *, idle: bool) -> int:
+        """When there is something to do if nothing happens: at the next tick, or when it is `idle` at the next heartbeat."""
+        return self._ticked_ms + (self._heartbeat_ticks - self.ticks if idle else 1) * self._tick_ms
 
     def pass_time(self, now_ms: int) -> None:
         """Give the core the ticks that are due. After a long pause two election timeouts tell it all there is to know."""
@@ -129,23 +129,23 @@ class Turns:
             self._admission.tick(now_ms)
             if self._autopilot is not None:
                 self._autopilot.tick(now_ms)
-            self._shell.wake()
+            self._runtime.wake()
 
     def work(self, now_ms: int) -> None:
-        """Do what there is to do, all of it at once for whatever came in this iteration of the loop; but if `replica.applies_last` is true
+        """Do what there is to do, all of it at once for whatever came in this iteration of the loop; but if `replica.apply_deferred` is true
         then, `finish` does the rest."""
         if now_ms != self._observed_ms and self._replica.raft.role is Role.LEADER:
             self._observed_ms = now_ms  # a batch must not be stamped between a step and the heartbeat that notices it
             self._clock.observe_own(self._wall_ms(), now_ms)
         self.pass_time(now_ms)
-        self._replica.pump(now_ms)
-        if not self._replica.applies_last:
+        self._replica.process_ready(now_ms)
+        if not self._replica.apply_deferred:
             self._serve(now_ms)
 
     def finish(self, now_ms: int) -> None:
         """The log has begun with what the turn had for it, which may have taken a while: apply what waited for that, and do the rest."""
         self.pass_time(now_ms)
-        self._replica.apply_last(now_ms)
+        self._replica.resume_apply(now_ms)
         self._serve(now_ms)
 
     def _serve(self, now_ms: int) -> None:
@@ -157,10 +157,10 @@ class Turns:
             self._clock.keep(view.configuration.voters)
         self._router.flush(now_ms)
         if replica.has_work:  # the router has proposed something, or asked for a read point
-            if replica.pump(now_ms):
+            if replica.process_ready(now_ms):
                 self._router.flush(now_ms)
-            if replica.has_work or replica.applies_last:
-                self._shell.wake()
+            if replica.has_work or replica.apply_deferred:
+                self._runtime.wake()
         if raft.membership.view is not self._admission.view:
             self._admission.look()
         if self._clock.has_news:
@@ -177,14 +177,14 @@ class Turns:
         committed = self._replica.raft.committed
         self._news = committed if self._replica.raft.has_news(committed) else 0
         if self._news:
-            self._shell.after(NEWS_MS, self._tell_news)
+            self._runtime.after(NEWS_MS, self._tell_news)
 
     def _tell_news(self) -> None:
         """Tell the others what was committed when the timer was set, if no append has. What has been since has its own time."""
         if self._replica.raft.has_news(self._news):
             self._news = 0
             self._replica.raft.tell_commit()
-            self._shell.wake()
+            self._runtime.wake()
         else:
             self._look_for_news()
 
@@ -211,11 +211,11 @@ class Turns:
             if isinstance(value, Health):
                 self._admission.hears(sender, value)
             self._replica.receive(sender, value)
-        self._shell.wake()
+        self._runtime.wake()
 
     def _answer(self, sender: NodeId, want: EntriesWant) -> None:
         """A node whose log is rotten asks for entries."""
-        raft, leads = self._replica.raft, self._replica.vouches
+        raft, leads = self._replica.raft, self._replica.is_authoritative
         term, follows = raft.term, not leads and raft.leader is not None and raft.fenced is None
         can_serve_state = (
             self._replica.ready_to_serve
@@ -227,8 +227,8 @@ class Turns:
         def answered(result: EntriesFound | BaseException) -> None:
             if isinstance(result, BaseException):
                 raise result
-            self._shell.send(sender, result)
+            self._runtime.send(sender, result)
 
-        self._shell.background(
+        self._runtime.background(
             lambda: answer(self._log, want, leads=leads, term=term, follows=follows, applied=applied), answered
         )

@@ -17,7 +17,7 @@ from raftkv.client.pipeline import delivered
 from raftkv.client.replies import Answer, ReplyReader
 from raftkv.client.retry import shaped
 from raftkv.errors import ReplyError
-from raftkv.server.local_reads import NOT_AT_HAND, Encoded, NotAtHand, StateAtHand
+from raftkv.server.local_reads import NOT_LOCAL, Encoded, LocalReader, NotLocal
 
 
 class ClientHere(Client[bytes]):
@@ -28,20 +28,20 @@ class ClientHere(Client[bytes]):
         state: Read access to the node's state.
     """
 
-    def __init__(self, url: str, state: StateAtHand) -> None:
+    def __init__(self, url: str, state: LocalReader) -> None:
         super().__init__(url)
         self._state = state
 
     def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:
         """See `Client.run`."""
         found = _look(self._state, command, self._view)
-        return super().run(command, timeout=timeout) if found is NOT_AT_HAND else delivered(found, self._decode)
+        return super().run(command, timeout=timeout) if found is NOT_LOCAL else delivered(found, self._decode)
 
 
 class AsyncClientHere(AsyncClient[bytes]):
     """Asyncio client with direct local reads. The user does not own it, so it closes itself with its event loop."""
 
-    def __init__(self, url: str, state: StateAtHand) -> None:
+    def __init__(self, url: str, state: LocalReader) -> None:
         super().__init__(url)
         self._state = state
         self._end = self._close_at_the_end()
@@ -58,16 +58,16 @@ class AsyncClientHere(AsyncClient[bytes]):
     async def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:  # noqa: ASYNC109 # inherited
         """See `AsyncClient.run`."""
         found = _look(self._state, command, self._view)
-        return await super().run(command, timeout=timeout) if found is NOT_AT_HAND else delivered(found, self._decode)
+        return await super().run(command, timeout=timeout) if found is NOT_LOCAL else delivered(found, self._decode)
 
 
-def _look(state: StateAtHand, command: AnyCommand, view: View) -> object | NotAtHand:
-    """Return the result of `command` from the local state, or `NOT_AT_HAND` if it must be sent to the node."""
+def _look(state: LocalReader, command: AnyCommand, view: View) -> object | NotLocal:
+    """Return the result of `command` from the local state, or `NOT_LOCAL` if it must be sent to the node."""
     if view.reads != "local" or command.kind is not Kind.READ or command.waits_s:
-        return NOT_AT_HAND
+        return NOT_LOCAL
     found = state.read(command.args)
-    if found is NOT_AT_HAND:
-        return NOT_AT_HAND
+    if found is NOT_LOCAL:
+        return NOT_LOCAL
     answer = _decoded(found) if type(found) is Encoded else found
     return answer if isinstance(answer, ReplyError) else shaped(command, answer)  # type: ignore[arg-type]
 

@@ -32,8 +32,8 @@ from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError, StorageE
 from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, initial_members, user_fields
 
 if TYPE_CHECKING:
-    from raftkv.server.local_reads import StateAtHand
-    from raftkv.server.peer_transport import Greet
+    from raftkv.server.local_reads import LocalReader
+    from raftkv.server.peer_transport import ConnectionWrapper
 
 _LOOK_SECONDS: Final = 0.5
 """Timeout of each probe of a starting node. Between probes, the starter checks that the node still runs."""
@@ -140,7 +140,7 @@ class Node:
         self._timeout_s = check_timeout(timeout)
         self._changing = threading.Lock()
         self._run: _Run | None = None
-        self.greet: Greet | None = None
+        self.greet: ConnectionWrapper | None = None
         """Hook that wraps each peer-port connection, to serve another protocol there. It applies from the next start.
         """
         self.elsewhere: Sequence[Address] = ()
@@ -177,7 +177,7 @@ class Node:
         return self._live_run().async_client()
 
     @property
-    def state(self) -> StateAtHand:
+    def state(self) -> LocalReader:
         """Direct read access to the node's local state. Raises like `client`."""
         return self._live_run().state
 
@@ -272,20 +272,22 @@ class Node:
 class _Run:
     """One run of a node, from start to stop: its server, thread, event loop and clients."""
 
-    def __init__(self, settings: NodeSettings, url: str, greet: Greet | None, elsewhere: Sequence[Address]) -> None:
+    def __init__(
+        self, settings: NodeSettings, url: str, greet: ConnectionWrapper | None, elsewhere: Sequence[Address]
+    ) -> None:
         # Imported late, so that a program that only uses remote objects does not load RocksDB.
         from raftkv.objects.local_client import ClientHere
-        from raftkv.server.process.logging import log_to_program
+        from raftkv.server.process.logging import log_to_stdlib
         from raftkv.server.process.main import new_event_loop
-        from raftkv.server.server import Node as Server
+        from raftkv.server.server import Server
 
-        log_to_program()
+        log_to_stdlib()
         self.process = os.getpid()
         self._name = settings.name
         self._join = settings.join
         self._keeps_nothing = settings.data_dir is None
         self._server = Server(settings, greet, elsewhere)
-        self.state = self._server.state_at_hand()
+        self.state = self._server.local_reader()
         self.client = ClientHere(url, self.state)
         self.client.connect_by(lambda address, timeout_s: self._server.connect())
         self._url = url
@@ -392,7 +394,7 @@ class _Run:
             except RaftkvError as error:
                 reason = str(error)
             else:
-                if not self._server.old_copy_alarm and (self.state.is_counted_on or not self._keeps_nothing):
+                if not self._server.old_copy_alarm and (self.state.is_committed_member or not self._keeps_nothing):
                     return
                 reason = "the others do not count on it yet"
             self._thread.join(_PAUSE_SECONDS)  # a closed client fails immediately, so do not spin

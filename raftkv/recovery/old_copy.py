@@ -26,7 +26,7 @@ from raftkv.codec.history import MAX_STARTS, HistoryReport, PeerMemory
 from raftkv.errors import DiskFull
 from raftkv.raft import Raft
 from raftkv.raft.types import NodeId
-from raftkv.replica.interfaces import Shell
+from raftkv.replica.interfaces import Runtime
 from raftkv.storage.disk import Disk
 from raftkv.storage.history import History, Mark, load_history, store_history
 
@@ -55,14 +55,14 @@ class OldCopyGuard:
         self,
         raft: Raft,
         disk: Disk,
-        shell: Shell,
+        runtime: Runtime,
         wall_ms: Callable[[], int],
         rng: random.Random,
         events: FilteringBoundLogger,
     ) -> None:
         self._raft = raft
         self._disk = disk
-        self._shell = shell
+        self._runtime = runtime
         self._wall_ms = wall_ms
         self._rng = rng
         self._events = events
@@ -220,7 +220,7 @@ class OldCopyGuard:
     def _raise_alarm(self, mark: Mark) -> None:
         self._raft.mark_restored()
         self._events.warning("old_copy_suspected", reason=self.waiting, code=mark.code)
-        self._shell.after(CHECK_MS, lambda: self._check(CHECK_MS))
+        self._runtime.after(CHECK_MS, lambda: self._check(CHECK_MS))
 
     def _check(self, waited_ms: int) -> None:
         if self._raft.restored is None:
@@ -230,7 +230,7 @@ class OldCopyGuard:
             return
         if waited_ms % REMIND_MS == 0:
             self._events.warning("old_copy_waiting", reason=self.waiting)
-        self._shell.after(CHECK_MS, lambda: self._check(waited_ms + CHECK_MS))
+        self._runtime.after(CHECK_MS, lambda: self._check(waited_ms + CHECK_MS))
 
     def _end_mark(self) -> None:
         self._mark = None
@@ -249,13 +249,13 @@ class OldCopyGuard:
 
         if not self._save_planned and self._history() != self._saved:
             self._save_planned = True
-            self._shell.after(SAVE_MS, save)
+            self._runtime.after(SAVE_MS, save)
 
     def _save(self) -> None:
         history = self._history()
         if not self._saving and history != self._saved:
             self._saving = True
-            self._shell.background(
+            self._runtime.background(
                 lambda: store_history(self._disk, history), lambda result: self._written(history, result)
             )
 

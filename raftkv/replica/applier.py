@@ -12,7 +12,7 @@ import structlog
 
 from raftkv.kv.state_machine import Applied, KvMachine, Turn, Turns
 from raftkv.raft.types import Entry, EntryKind, Index
-from raftkv.replica.interfaces import Shell
+from raftkv.replica.interfaces import Runtime
 
 LONG_PAYLOAD_BYTES = 256 << 10
 """An entry of more bytes takes some milliseconds at least, whatever its commands are. Of shorter ones the machine tells."""
@@ -26,8 +26,8 @@ class Applier:
         events: the log of the node.
     """
 
-    def __init__(self, shell: Shell, events: structlog.typing.FilteringBoundLogger) -> None:
-        self._shell = shell
+    def __init__(self, runtime: Runtime, events: structlog.typing.FilteringBoundLogger) -> None:
+        self._runtime = runtime
         self._events = events
         self._begun: Turns | None = None
         self.computing = False
@@ -78,9 +78,9 @@ class Applier:
             if result is not None:
                 raise result
             self.computing = False
-            self._shell.wake()
+            self._runtime.wake()
 
-        self._shell.background(compute, done)
+        self._runtime.background(compute, done)
 
 
 def apply_entry(machine: KvMachine, entry: Entry, events: structlog.typing.FilteringBoundLogger) -> None:

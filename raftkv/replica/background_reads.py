@@ -7,13 +7,13 @@ from collections.abc import Callable
 from raftkv.kv.command import Command
 from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.state_machine import KvMachine, MachineView
-from raftkv.replica.interfaces import Shell
+from raftkv.replica.interfaces import Runtime
 
 SLOW_READS = 32
 """Long reads at a time; each holds a view of the state."""
 
 
-class SlowReads:
+class BackgroundReads:
     """The long reads of one node.
 
     Args:
@@ -21,8 +21,8 @@ class SlowReads:
         serves: whether a machine is still the node's, and no other state is to take its place: otherwise nothing is told of it.
     """
 
-    def __init__(self, shell: Shell, serves: Callable[[KvMachine], bool]) -> None:
-        self._shell = shell
+    def __init__(self, runtime: Runtime, serves: Callable[[KvMachine], bool]) -> None:
+        self._runtime = runtime
         self._serves = serves
         self._views: set[MachineView] = set()
 
@@ -43,7 +43,7 @@ class SlowReads:
             else:
                 done(result)
 
-        self._shell.background_read(lambda: view.read(command), finish)
+        self._runtime.background_read(lambda: view.read(command), finish)
 
     def give_up(self) -> None:
         """The node ends, and its directory is not free before its last read has ended."""

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 from raftkv.errors import Busy, DiskFull
 from raftkv.replica.disk_space import DiskSpace
-from raftkv.replica.interfaces import LogPort, ReplicaSettings, Shell
-from raftkv.replica.log_retention import CatchingUp
+from raftkv.replica.interfaces import DurableLog, ReplicaSettings, Runtime
+from raftkv.replica.log_retention import LogRetention
 from raftkv.replica.quarantine import PAUSE_TICKS
 from raftkv.storage.state.directory import StateDirectory
 
@@ -34,17 +34,17 @@ class Compaction:
     def __init__(
         self,
         replica: Replica,
-        log: LogPort,
+        log: DurableLog,
         state: StateDirectory,
-        shell: Shell,
+        runtime: Runtime,
         settings: ReplicaSettings,
-        catching_up: CatchingUp,
+        catching_up: LogRetention,
         space: DiskSpace,
     ) -> None:
         self._replica = replica
         self._log = log
         self._state = state
-        self._shell = shell
+        self._runtime = runtime
         self._settings = settings
         self._catching_up = catching_up
         self._space = space
@@ -99,4 +99,4 @@ class Compaction:
                 self._log.compact(meta)
                 replica.events.info("log_compacted", begin=meta.index, durable=durable)
 
-        self._shell.background(self._state.flush, flushed)
+        self._runtime.background(self._state.flush, flushed)

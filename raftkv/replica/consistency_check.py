@@ -15,7 +15,7 @@ from raftkv.kv.digest import Pair, Verdict, verdict
 from raftkv.raft.types import NodeId
 
 
-class DivergenceWatch:
+class ConsistencyChecker:
     """The reports of the other nodes, as one node has heard them last."""
 
     def __init__(self, node: NodeId) -> None:

@@ -16,7 +16,7 @@ from structlog.typing import FilteringBoundLogger
 from raftkv.codec.peer_messages import Health
 from raftkv.raft.types import NodeId
 from raftkv.recovery.startup import make_room
-from raftkv.replica.interfaces import Shell
+from raftkv.replica.interfaces import Runtime
 from raftkv.storage.state.directory import StateDirectory
 
 PATIENCE_LOOKS = 3
@@ -34,9 +34,11 @@ class DiskSpace:
         events: where it is told.
     """
 
-    def __init__(self, state: StateDirectory, shell: Shell, reserve_bytes: int, events: FilteringBoundLogger) -> None:
+    def __init__(
+        self, state: StateDirectory, runtime: Runtime, reserve_bytes: int, events: FilteringBoundLogger
+    ) -> None:
         self._state = state
-        self._shell = shell
+        self._runtime = runtime
         self._reserve_bytes = reserve_bytes
         self._events = events
         self._log_full = False
@@ -112,4 +114,4 @@ class DiskSpace:
             if isinstance(result, BaseException):
                 raise result
 
-        self._shell.background(lambda: make_room(self._state.give_up_damaged, reason, self._events), removed)
+        self._runtime.background(lambda: make_room(self._state.give_up_damaged, reason, self._events), removed)

@@ -1,4 +1,4 @@
-"""What a replica needs around it: somebody who sends, waits and wakes (`Shell`), the durable log (`LogPort`), and somebody who is told what
+"""What a replica needs around it: somebody who sends, waits and wakes (`Runtime`), the durable log (`DurableLog`), and somebody who is told what
 happened (`Listener`); and its settings. The server and the simulator each bring their own; tests bring less.
 """
 
@@ -31,8 +31,8 @@ class ReplicaSettings(Struct, frozen=True, kw_only=True):
     """The highest machine version to which this node lets the cluster be raised; None for the newest that it supports."""
 
 
-class Shell(Protocol):
-    """What surrounds a replica: a network, threads, and somebody who calls `pump`."""
+class Runtime(Protocol):
+    """What surrounds a replica: a network, threads, and somebody who calls `process_ready`."""
 
     def send(self, node: NodeId, value: object) -> bool:
         """Send `value` to `node`; False when it surely was not sent. Messages may be lost."""
@@ -44,13 +44,13 @@ class Shell(Protocol):
         """The same for long reads, which must not keep anything else waiting."""
 
     def wake(self) -> None:
-        """Call `Replica.pump` soon."""
+        """Call `Replica.process_ready` soon."""
 
     def after(self, delay_ms: int, act: Callable[[], None]) -> None:
         """Call `act` on the event loop in `delay_ms`."""
 
 
-class LogPort(Protocol):
+class DurableLog(Protocol):
     """The durable log. Reports through `Replica.persisted`, in order."""
 
     def submit(self, write: LogWrite) -> None:

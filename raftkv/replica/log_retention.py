@@ -14,7 +14,7 @@ from raftkv.replica.disk_space import DiskSpace
 from raftkv.replica.snapshot_transfer import SnapshotSender
 
 
-class CatchingUp:
+class LogRetention:
     """The nodes that get a snapshot, or have got one and are not at the end of the log yet.
 
     Args:

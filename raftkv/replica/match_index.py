@@ -1,7 +1,7 @@
 """Who has which entries on disk, as one node knows it: a leader from every acknowledgement, any other node from what the others tell at
 heartbeats. Nobody applies what he does not have on disk, so what a node has applied it has.
 
-A node whose clients wait for that does not wait for heartbeats: see `CopyNews`.
+A node whose clients wait for that does not wait for heartbeats: see `MatchIndexExchange`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from raftkv.raft import Raft, Role
 from raftkv.raft.types import Index, NodeId
 
 
-class Copies:
+class MatchIndexes:
     """What the other members have, as far as the node of `raft` knows."""
 
     def __init__(self, raft: Raft) -> None:
@@ -33,7 +33,7 @@ class Copies:
         for node, index in copies:
             self._told[node] = max(index, self._told.get(node, 0))
 
-    def forget_strangers(self) -> list[NodeId]:
+    def drop_former_members(self) -> list[NodeId]:
         """Forget those who are no members any more, or have been replaced by others of their names, and tell who that was."""
         before, self._incarnations = self._incarnations, self._raft.view.incarnations
         now = self._incarnations
@@ -76,7 +76,7 @@ class _Question:
         self.until = until
 
 
-class CopyNews:
+class MatchIndexExchange:
     """Tells a node whose clients wait for copies who has what, as soon as the leader knows.
 
     The node names the newest entry that they wait for. The leader answers at once, and again whenever one more has that entry, for one
@@ -91,7 +91,7 @@ class CopyNews:
     """
 
     def __init__(
-        self, raft: Raft, copies: Copies, send: Callable[[NodeId, object], bool], heartbeat_ticks: int
+        self, raft: Raft, copies: MatchIndexes, send: Callable[[NodeId, object], bool], heartbeat_ticks: int
     ) -> None:
         self._raft = raft
         self._copies = copies

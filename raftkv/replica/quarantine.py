@@ -9,14 +9,14 @@ from __future__ import annotations
 from structlog.typing import FilteringBoundLogger
 
 from raftkv.errors import DiskFull
-from raftkv.replica.interfaces import Shell
+from raftkv.replica.interfaces import Runtime
 from raftkv.storage.state.directory import StateDirectory
 
 PAUSE_TICKS = 250
 """How long nothing is tried again that found no space."""
 
 
-class FenceMark:
+class QuarantineMarker:
     """The mark of one node.
 
     Args:
@@ -25,9 +25,9 @@ class FenceMark:
         events: where to tell that there was no space.
     """
 
-    def __init__(self, state: StateDirectory, shell: Shell, events: FilteringBoundLogger) -> None:
+    def __init__(self, state: StateDirectory, runtime: Runtime, events: FilteringBoundLogger) -> None:
         self._state = state
-        self._shell = shell
+        self._runtime = runtime
         self._events = events
         self._due: str | None = None
         self._standing: str | None = None
@@ -66,4 +66,4 @@ class FenceMark:
             elif isinstance(result, BaseException):
                 raise result
 
-        self._shell.background(lambda: self._state.fence(generation, reason), recorded)
+        self._runtime.background(lambda: self._state.fence(generation, reason), recorded)

@@ -7,7 +7,7 @@ The order, for every Ready:
 2. *Send*: `messages` leave at once; `messages_after_persist` leave when the log has reported. What is addressed to the node itself
    goes back into the core.
 3. *Apply*: committed entries go to the state machine, one atomic write each; then the core is told.
-   A follower that is sent entries does this when its log has begun with them (`applies_last`): the leader waits for those.
+   A follower that is sent entries does this when its log has begun with them (`apply_deferred`): the leader waits for those.
 4. *Answer*: the listener (the router) is told what each entry answered. It is told only after the state machine has the entry, and
    nothing it does can make an entry apply twice.
 
@@ -15,8 +15,8 @@ What always holds: nothing that speaks of a write leaves before the write is dur
 the node's own durable log; an error of the machine underneath (disk, memory) stops the node and never becomes a reply. The one exception
 is a full disk: nothing is applied until there is space again, then the store is opened as it was at its last flush and the log replayed.
 
-What is not here: sockets, threads, clocks and files. They come as a `Shell`, a `LogPort` (both in `raftkv.replica.interfaces`) and a `StateDirectory`,
-so that the simulator runs this same class. What a method causes is left for `pump`, which ends a turn or comes after `wake`.
+What is not here: sockets, threads, clocks and files. They come as a `Runtime`, a `DurableLog` (both in `raftkv.replica.interfaces`) and a `StateDirectory`,
+so that the simulator runs this same class. What a method causes is left for `process_ready`, which ends a turn or comes after `wake`.
 """
 
 from __future__ import annotations
@@ -50,24 +50,24 @@ from raftkv.raft.quorum import majority
 from raftkv.raft.ready import Fetch, Ready, Role, RoleChange
 from raftkv.raft.types import Entry, EntryId, Index, NodeId, SnapshotMeta, Term
 from raftkv.replica.applier import Applier, apply_entry, forget_applied
-from raftkv.replica.background_reads import SlowReads
+from raftkv.replica.background_reads import BackgroundReads
 from raftkv.replica.compaction import Compaction
-from raftkv.replica.consistency_check import DivergenceWatch
+from raftkv.replica.consistency_check import ConsistencyChecker
 from raftkv.replica.disk_space import DiskSpace
-from raftkv.replica.interfaces import Listener, LogPort, ReplicaSettings, Shell
-from raftkv.replica.log_retention import CatchingUp
-from raftkv.replica.match_index import Copies
-from raftkv.replica.quarantine import FenceMark
+from raftkv.replica.interfaces import DurableLog, Listener, ReplicaSettings, Runtime
+from raftkv.replica.log_retention import LogRetention
+from raftkv.replica.match_index import MatchIndexes
+from raftkv.replica.quarantine import QuarantineMarker
 from raftkv.replica.snapshot_transfer import SnapshotReceiver, SnapshotSender, raise_error
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.snapshot_staging import Staging
 from raftkv.storage.wal.write_plan import LogWrite
 
-READIES_PER_PUMP = 16
-"""How many Readies one `pump` handles before it lets the event loop breathe."""
+MAX_READIES_PER_CALL = 16
+"""How many Readies one `process_ready` handles before it lets the event loop breathe."""
 
 APPLY_BYTES = 256 << 10
-"""Payload bytes of entries applied in one turn of the event loop, by which `pump` is bounded."""
+"""Payload bytes of entries applied in one turn of the event loop, by which `process_ready` is bounded."""
 APPLY_OVERHEAD_BYTES = 4 << 10
 """What an entry costs beyond its payload, in the bytes that cost as much."""
 APPLY_STEP_BYTES = APPLY_BYTES // STEPS_PER_TURN
@@ -101,11 +101,11 @@ class Replica:
         self,
         *,
         raft: Raft,
-        log: LogPort,
+        log: DurableLog,
         state: StateDirectory,
         machine: KvMachine,
         make_machine: Callable[[Store], KvMachine],
-        shell: Shell,
+        runtime: Runtime,
         settings: ReplicaSettings,
         health: Callable[[tuple[Pair, ...]], Health],
         heard: Callable[[NodeId, Health], None],
@@ -116,7 +116,7 @@ class Replica:
         self._log = log
         self._state = state
         self._make_machine = make_machine
-        self._shell = shell
+        self._runtime = runtime
         self._settings = settings
         self._health = health
         self._heard = heard
@@ -128,8 +128,8 @@ class Replica:
         )  # what the listener has heard of: applied, or skipped by a jump of the state
         self._installing: Ready | None = None
         self._installed = False
-        self.applies_last = False
-        """Whether committed entries wait for `apply_last`, because this turn has others for the log, for which a leader waits."""
+        self.apply_deferred = False
+        """Whether committed entries wait for `resume_apply`, because this turn has others for the log, for which a leader waits."""
         self._staged: Staging | None = None
         self._reopening = False
         self._closed = False  # the store of `machine`, to be opened again, which may fail as long as there is no space
@@ -143,24 +143,24 @@ class Replica:
         self._looked_ticks = 0
         self._seen: object = None  # how the node stood at its last look, if all was well
         self.events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=self.node)
-        self._divergence = DivergenceWatch(self.node)
-        self._applier = Applier(shell, self.events)
-        self.slow_reads = SlowReads(shell, lambda machine: self.ready_to_serve and self.is_live(machine))
-        self._fence_mark = FenceMark(state, shell, self.events)
-        self.known_copies = Copies(raft)
+        self._divergence = ConsistencyChecker(self.node)
+        self._applier = Applier(runtime, self.events)
+        self.background_reads = BackgroundReads(runtime, lambda machine: self.ready_to_serve and self.is_live(machine))
+        self._fence_mark = QuarantineMarker(state, runtime, self.events)
+        self.match_indexes = MatchIndexes(raft)
         self.versions = Versions(raft, lambda: self.machine, settings, self.events)
         self._sender = SnapshotSender(
-            state, shell.background, shell.send, self._snapshot_sent, settings.snapshot_bytes_per_second
+            state, runtime.background, runtime.send, self._snapshot_sent, settings.snapshot_bytes_per_second
         )
-        self._space = DiskSpace(state, shell, settings.reserve_bytes, self.events)
-        self._catching_up = CatchingUp(raft, self._sender, self._space)
-        self._compaction = Compaction(self, log, state, shell, settings, self._catching_up, self._space)
+        self._space = DiskSpace(state, runtime, settings.reserve_bytes, self.events)
+        self._catching_up = LogRetention(raft, self._sender, self._space)
+        self._compaction = Compaction(self, log, state, runtime, settings, self._catching_up, self._space)
         self._receiver = SnapshotReceiver(
-            state, shell.background, shell.send, self._snapshot_received, self._space.make_room
+            state, runtime.background, runtime.send, self._snapshot_received, self._space.make_room
         )
 
     def attach(self, listener: Listener) -> None:
-        """Name the listener. Called once, before the first `pump`."""
+        """Name the listener. Called once, before the first `process_ready`."""
         self._tell = listener
 
     # What the router asks.
@@ -192,7 +192,7 @@ class Replica:
         return not rebuilding and not self._closed
 
     @property
-    def vouches(self) -> bool:
+    def is_authoritative(self) -> bool:
         """Whether what this node cannot give of the log was never committed, or is in its state: it leads, and has a state."""
         return self.raft.role is Role.LEADER and self.raft.fenced is None
 
@@ -209,20 +209,20 @@ class Replica:
     @property
     def copies(self) -> Sequence[Index]:
         """For each other node of which it is known: the newest entry that it has on disk, together with all before it."""
-        return list(self.known_copies.all().values())
+        return list(self.match_indexes.all().values())
 
     def lacking(self, index: Index) -> Sequence[NodeId]:
         """The other voters and standbys that are not known to have the entry `index` on disk."""
-        return self.known_copies.lacking(index)
+        return self.match_indexes.lacking(index)
 
     @property
-    def calm(self) -> bool:
+    def idle(self) -> bool:
         """Whether nothing waits for the next tick in particular, so that several may pass at once."""
         return self.raft.leader is not None and not self._to_apply and self._sender.floor is None
 
     @property
     def has_work(self) -> bool:
-        """Whether the core has something that `pump` can handle now: not while a snapshot takes the place of the state."""
+        """Whether the core has something that `process_ready` can handle now: not while a snapshot takes the place of the state."""
         return self._installing is None and self.raft.has_ready()
 
     @property
@@ -231,7 +231,7 @@ class Replica:
         return self._space.out_of_space
 
     def propose(self, payload: bytes) -> EntryId:
-        """Append a batch to the replicated log, in a turn that has a `pump` yet to come.
+        """Append a batch to the replicated log, in a turn that has a `process_ready` yet to come.
 
         Args:
             payload: an encoded `Batch`.
@@ -253,17 +253,17 @@ class Replica:
         """Begin to change the membership: see the core, also for what is raised."""
         name = self.raft.propose_change(change)
         self.events.info("membership_change", index=name.index, **change.described())
-        self._shell.wake()
+        self._runtime.wake()
         return name
 
     def members_changed(self) -> None:
         """Other nodes are members than before. What those said who are gone is forgotten, also where others have their names."""
-        for node in self.known_copies.forget_strangers():
+        for node in self.match_indexes.drop_former_members():
             self._divergence.forget(node)
             self._space.forget(node)
 
     def read_index(self, context: int, *, lease: bool = True) -> None:
-        """Ask for a linearizable read point, in a turn that has a `pump` yet to come; the answer is `Listener.read_point`. See the core."""
+        """Ask for a linearizable read point, in a turn that has a `process_ready` yet to come; the answer is `Listener.read_point`. See the core."""
         self.raft.read_index(context, lease=lease)
 
     def tell_commit(self, node: NodeId, index: Index) -> None:
@@ -292,12 +292,12 @@ class Replica:
             to = max(voters)[2]
         self.raft.transfer_leadership(to)
         self.events.info("leadership_transfer", to=to)
-        self._shell.wake()
+        self._runtime.wake()
         return to
 
     def run_slow(self, command: Command, done: Callable[[Reply], None]) -> None:
         """Execute a long read on a consistent view, off the event loop. Of a state that is fenced or replaced by then nothing is told."""
-        self.slow_reads.run(self.machine, command, done)
+        self.background_reads.run(self.machine, command, done)
 
     def is_live(self, machine: KvMachine) -> bool:
         """Whether `machine` is the state machine, and is not being replaced: otherwise its store may be closed under it."""
@@ -322,11 +322,11 @@ class Replica:
         while self.machine.faults:
             self.events.error("command_failed", index=self.applied_index, reason=repr(self.machine.faults.popleft()))
         if self._to_apply or self.raft.has_ready():
-            self._shell.wake()
+            self._runtime.wake()
 
     def _begins_look(self) -> bool:
         """Whether to look at disk and health at this heartbeat. That is done at each, but while nothing happens only every `LULL_MS`."""
-        well = self.calm and self.ready_to_serve and self.out_of_space is None
+        well = self.idle and self.ready_to_serve and self.out_of_space is None
         seen = (self.raft.log.last, self.applied_index, self.raft.term, self.raft.leader) if well else None
         if well and seen == self._seen and (self._ticks - self._looked_ticks) * self._settings.tick_ms < LULL_MS:
             return False
@@ -346,15 +346,15 @@ class Replica:
                 self._space.heard(sender, value)
                 if value.refusing_writes:  # this node may be on the same disk
                     self._seen = None
-                self.known_copies.heard(sender, value.applied, value.last)
+                self.match_indexes.heard(sender, value.applied, value.last)
                 self._heard(sender, value)
             case Fence() if sender == self.raft.leader and value.index >= self._state_from:
-                self._fence(f"the state here differs from the majority's at index {value.index}: {value.reason}")
+                self._quarantine(f"the state here differs from the majority's at index {value.index}: {value.reason}")
             case SnapshotOffer():
                 if self._staged is None and self._installing is None:
                     self._receiver.offered(sender, value)
                 else:  # to stage another would remove the one that waits
-                    self._shell.send(sender, SnapshotDone(value.id, False, "another snapshot is being installed"))
+                    self._runtime.send(sender, SnapshotDone(value.id, False, "another snapshot is being installed"))
             case Fence():
                 self.raft.dropped["fence of no leader, or of a state that is gone"] += 1
             case SnapshotChunk():
@@ -369,13 +369,13 @@ class Replica:
             case InstallSnapshot():
                 self.raft.dropped["snapshot without files"] += 1
         if self.raft.has_ready():
-            self._shell.wake()
+            self._runtime.wake()
 
     def peer_connected(self, peer: NodeId) -> None:
         """There is a new connection to `peer`; what left before may be lost. The clock here is told before any vote, for a leader stamps
         its first entry by what it has heard of a majority."""
         self._sender.peer_lost(peer)
-        self._shell.send(peer, self._own_health())
+        self._runtime.send(peer, self._own_health())
 
     def peer_lost(self, peer: NodeId) -> None:
         """The connection to `peer` broke."""
@@ -384,13 +384,13 @@ class Replica:
         self._space.forget(peer)
         self.versions.forget(peer)
         self.raft.peer_lost(peer)
-        self._shell.wake()
+        self._runtime.wake()
 
     def persisted(self, number: int) -> None:
         """The log has made every Ready up to `number` durable."""
         self._acknowledge(number)
         if self.raft.has_ready() or self._tell.awaits_log:
-            self._shell.wake()
+            self._runtime.wake()
 
     def _acknowledge(self, number: int) -> None:
         """Every Ready up to `number` is durable: say so to whom it concerns."""
@@ -407,7 +407,7 @@ class Replica:
         """The log has no space (or has some again). Writes are refused meanwhile; reads go on."""
         self._space.log_full(full)
 
-    def pump(self, now_ms: int) -> bool:
+    def process_ready(self, now_ms: int) -> bool:
         """Handle what the core has ready, a bounded number of Readies; asks for another call if there is more. Returns whether the listener
         was told of anything that it may have waited for.
 
@@ -424,7 +424,7 @@ class Replica:
             self._resume(now_ms)
             told = True
         self._apply(now_ms)
-        for _ in range(READIES_PER_PUMP):
+        for _ in range(MAX_READIES_PER_CALL):
             if self._installing is not None or not raft.has_ready():
                 break
             ready = raft.ready()
@@ -434,10 +434,10 @@ class Replica:
             else:
                 self._execute(ready, now_ms)
                 if len(ready.committed) > 1:
-                    self._shell.wake()  # a page of entries is enough for one turn: what else waits is heartbeats
+                    self._runtime.wake()  # a page of entries is enough for one turn: what else waits is heartbeats
                     break
         else:
-            self._shell.wake()
+            self._runtime.wake()
         if self._staged is not None and self._installing is None and not raft.has_ready():
             self._discard_unwanted()
         if raft.log.persisted == raft.log.last:
@@ -461,7 +461,7 @@ class Replica:
         if ready.committed:
             self._to_apply.extend(ready.committed)
             if ready.entries and self.raft.role is not Role.LEADER:
-                self.applies_last = True
+                self.apply_deferred = True
             else:
                 self._apply(now_ms)
         for read in ready.reads:
@@ -477,16 +477,16 @@ class Replica:
                 else:  # there is no state to send at present; the core asks again
                     self.raft.snapshot_finished(message.to, False)
             else:
-                self._shell.send(message.to, message)
+                self._runtime.send(message.to, message)
 
     def _fetch(self, fetch: Fetch) -> None:
         def done(result: Sequence[Entry] | BaseException) -> None:
             if isinstance(result, BaseException):
                 raise result
             self.raft.fetched(fetch.peer, tuple(result))
-            self._shell.wake()
+            self._runtime.wake()
 
-        self._shell.background(lambda: self._log.read(fetch.first, fetch.last, fetch.max_bytes), done)
+        self._runtime.background(lambda: self._log.read(fetch.first, fetch.last, fetch.max_bytes), done)
 
     def _role_changed(self, change: RoleChange, now_ms: int) -> None:
         self.events.info("role_changed", role=str(change.role), term=change.term, leader=change.leader)
@@ -497,9 +497,9 @@ class Replica:
             self._alarm = None
         self._tell.role_changed(change, now_ms)
 
-    def apply_last(self, now_ms: int) -> None:
+    def resume_apply(self, now_ms: int) -> None:
         """The log has begun with what was for it: apply what waits for that."""
-        self.applies_last = False
+        self.apply_deferred = False
         self._apply(now_ms)
 
     def _apply(self, now_ms: int) -> None:
@@ -524,7 +524,7 @@ class Replica:
                 self._told_index = max(self._told_index, entry.index)
                 self._tell.applied(entry.index, applied.groups, now_ms, applied.pushed)
             if self._to_apply:
-                self._shell.wake()
+                self._runtime.wake()
         except Busy:
             self.events.debug("store_busy", waiting=len(self._to_apply))  # the next tick tries again
         except DiskFull as error:
@@ -583,30 +583,30 @@ class Replica:
             self._applier.forget()
             self._space.store_failed = self._closed = False
             self.events.info("store_reopened", applied=result.applied_index)
-            self._shell.wake()
+            self._runtime.wake()
 
-        self._shell.background(work, done)
+        self._runtime.background(work, done)
 
     # Snapshots.
 
     def _snapshot_sent(self, peer: NodeId, ok: bool) -> None:
         self.raft.snapshot_finished(peer, ok)
         self._catching_up.transfer_ended(peer, ok, self._log.size_bytes)
-        self._shell.wake()
+        self._runtime.wake()
 
     def _snapshot_received(self, message: InstallSnapshot, staging: Staging) -> None:
-        """Everything of a snapshot is here: ask the core whether it is wanted. `pump` drops it when it is not."""
+        """Everything of a snapshot is here: ask the core whether it is wanted. `process_ready` drops it when it is not."""
         if self._staged is not None or self._installing is not None:
-            self._shell.background(staging.discard, raise_error)
+            self._runtime.background(staging.discard, raise_error)
             return
         self._staged = staging
         self.raft.step(message)
-        self._shell.wake()
+        self._runtime.wake()
 
     def _discard_unwanted(self) -> None:
         staged, self._staged = self._staged, None
         if staged is not None:
-            self._shell.background(staged.discard, raise_error)
+            self._runtime.background(staged.discard, raise_error)
 
     def _install(self, ready: Ready, meta: SnapshotMeta) -> None:
         """Put the staged snapshot in the place of the state, off the event loop; the Ready goes on when that is done."""
@@ -622,7 +622,7 @@ class Replica:
             if isinstance(result, DiskFull) and next(attempts, None) is not None:
                 self.events.error("store_disk_full", reason=str(result), applied=self.machine.applied_index)
                 self._space.make_room(str(result))
-                self._shell.after(INSTALL_AGAIN_MS, install)
+                self._runtime.after(INSTALL_AGAIN_MS, install)
                 return
             if isinstance(result, BaseException):
                 raise result
@@ -635,10 +635,10 @@ class Replica:
             self._fence_mark.end()
             self._space.store_failed = self._closed = False
             self._installed = True
-            self._shell.wake()
+            self._runtime.wake()
 
         def install() -> None:
-            self._shell.background(lambda: self._make_machine(self._state.install(staged)), installed)
+            self._runtime.background(lambda: self._make_machine(self._state.install(staged)), installed)
 
         if self._reopening:
             self._install_waits = install  # it would close the store in which the log is being replayed
@@ -677,7 +677,7 @@ class Replica:
         health = self._own_health()
         for peer in self.raft.view.nodes:
             if peer != self.node:
-                self._shell.send(peer, health)
+                self._runtime.send(peer, health)
         if self.raft.role is Role.LEADER and self.ready_to_serve:
             self._judge()
 
@@ -694,12 +694,12 @@ class Replica:
             )
         for node in judged.wrong:
             if node == self.node:
-                self._fence(f"the state here differs from the majority's at index {judged.index}")
+                self._quarantine(f"the state here differs from the majority's at index {judged.index}")
                 return
-            self._shell.send(node, Fence(judged.index, f"{self.node} leads term {self.term}"))
+            self._runtime.send(node, Fence(judged.index, f"{self.node} leads term {self.term}"))
             self._divergence.forget(node)
 
-    def _fence(self, reason: str) -> None:
+    def _quarantine(self, reason: str) -> None:
         """The state is wrong: from now on it is not served, and from the next write to the disk on no restart changes that."""
         if self.raft.fenced is None and self.raft.snapshot is None and self._installing is None:
             self.events.error("fenced", reason=reason)
@@ -707,4 +707,4 @@ class Replica:
             self.raft.request_snapshot(reason)
             self._sender.distrust()
             self._fence_mark.put_up(reason)
-            self._shell.wake()
+            self._runtime.wake()

@@ -14,7 +14,7 @@ from raftkv.server.settings import Address, check_name
 from raftkv.server.status import Reporter
 
 
-class Operations:
+class AdminCommands:
     """Does it.
 
     Args:

@@ -33,7 +33,7 @@ from raftkv.codec.resp import RequestLimits, encode_reply
 from raftkv.kv.replies import Failure, Reply
 from raftkv.router.interfaces import SingleRequest, SocketFacts
 from raftkv.server.client_connection import ClientConnection
-from raftkv.server.process.rlimit import REFUSED_AT_ONCE, room_for_connections
+from raftkv.server.process.rlimit import REFUSED_AT_ONCE, max_client_connections
 from raftkv.server.read_throttle import ReadThrottle
 from raftkv.server.settings import Address, Limits
 from raftkv.server.sockets import accept_all, as_text, descriptors, keep_alive, own_addresses, ports_of
@@ -138,7 +138,7 @@ class ClientServer:
         self.connections_rejected = 0
         self.protocol_errors = 0
         self.slow_clients = 0
-        self.max_connections = room_for_connections(limits.max_connections)
+        self.max_connections = max_client_connections(limits.max_connections)
         self._max_arriving_bytes = max(limits.max_bytes_in_flight, limits.max_request_bytes)
         self._clients: dict[int, ClientConnection] = {}
         self._all: set[ClientConnection] = set()

@@ -29,8 +29,8 @@ from raftkv.server.peer_transport import (
     CONNECT_SECONDS,
     HANDSHAKE_SECONDS,
     LAST_RETRY_SECONDS,
-    Facts,
     Incoming,
+    NodeInfo,
     PeerNetwork,
 )
 from raftkv.server.settings import NodeSettings
@@ -49,7 +49,7 @@ _POLL_SECONDS: Final = 0.01
 
 def listen_seconds(settings: NodeSettings) -> float:
     """How long a founder has to listen until every running member has dialed it once; 0 if nobody can know its address."""
-    if settings.peer_address.port == 0 or settings.pretence.new_peer_address:
+    if settings.peer_address.port == 0 or settings.injected.new_peer_address:
         return 0.0
     return LOOPBACK_LISTEN_SECONDS if settings.peer_address.is_loopback else NETWORK_LISTEN_SECONDS
 
@@ -58,7 +58,7 @@ class _Listener(PeerNetwork):
     """A peer port that admits nobody, and notes the first member of any cluster that proves itself."""
 
     def __init__(self, settings: NodeSettings) -> None:
-        facts = Facts(
+        facts = NodeInfo(
             cluster_id=secrets.token_bytes(16),  # of no cluster, so that every member is foreign
             node=settings.name,
             incarnation=0,

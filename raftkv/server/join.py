@@ -145,7 +145,7 @@ def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
     return Identity(own, settings.cluster_name, settings.name, draw_incarnation(), 0, members)
 
 
-def as_told_now(disk: Disk, identity: Identity, settings: NodeSettings) -> Identity:
+def update_initial_members(disk: Disk, identity: Identity, settings: NodeSettings) -> Identity:
     """`identity`, of a node that has promised nobody anything and holds nothing yet, with the initial members that `settings` name: those
     that it was created with may have been a mistake, which kept the cluster from beginning.
 
@@ -159,7 +159,7 @@ def as_told_now(disk: Disk, identity: Identity, settings: NodeSettings) -> Ident
     return succeed_identity(disk, replace(told, incarnation=identity.incarnation))
 
 
-def in_epoch_of(disk: Disk, identity: Identity, contact: Hello) -> Identity:
+def adopt_epoch(disk: Disk, identity: Identity, contact: Hello) -> Identity:
     """`identity`, of a node that holds nothing yet, as one that joins the cluster of `contact`: that may have been begun anew since.
 
     Raises:

@@ -19,7 +19,7 @@ from raftkv.kv.commands.table import parse_request
 from raftkv.kv.cost_limits import TakesLong
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.state_machine import KvMachine
-from raftkv.membership.join import is_counted_on
+from raftkv.membership.join import is_committed_member
 from raftkv.raft import Role
 from raftkv.replica.replica import Replica
 
@@ -51,15 +51,15 @@ class Encoded(Struct, frozen=True):
     data: bytes
 
 
-class NotAtHand(Struct, frozen=True):
+class NotLocal(Struct, frozen=True):
     """The node is to be asked."""
 
 
-Answer = bytes | int | None | Encoded | NotAtHand
-NOT_AT_HAND: Final = NotAtHand()
+Answer = bytes | int | None | Encoded | NotLocal
+NOT_LOCAL: Final = NotLocal()
 
 
-class News:
+class KeyNotifier:
     """Counts how often elements may have come to a key, for threads that wait for some. The node calls it when it has applied them."""
 
     def __init__(self) -> None:
@@ -77,10 +77,10 @@ class News:
             self._changed.wait_for(lambda: self.count != known, timeout_s)
 
 
-class StateAtHand:
+class LocalReader:
     """What the node has, as far as `replica` has a state to show. It tells `news` what comes to their keys."""
 
-    def __init__(self, replica: Callable[[], Replica | None], news: dict[bytes, News]) -> None:
+    def __init__(self, replica: Callable[[], Replica | None], news: dict[bytes, KeyNotifier]) -> None:
         self._replica = replica
         self._news = news
         self._known: tuple[KvMachine | None, int, dict[Args, Answer]] = (None, 0, {})
@@ -92,10 +92,10 @@ class StateAtHand:
         for news in tuple(self._news.values()):
             news()
 
-    def news_of(self, key: bytes) -> News:
+    def notifier_for(self, key: bytes) -> KeyNotifier:
         """What there is to wait for at `key`. It is kept as long as the node runs."""
         news = self._news.get(key)
-        return self._news.setdefault(key, News()) if news is None else news
+        return self._news.setdefault(key, KeyNotifier()) if news is None else news
 
     @property
     def leads(self) -> bool:
@@ -104,25 +104,25 @@ class StateAtHand:
         return replica is not None and replica.raft.role is Role.LEADER
 
     @property
-    def is_counted_on(self) -> bool:
+    def is_committed_member(self) -> bool:
         """Whether the cluster counts on the node, and not on one that had its name before."""
         replica = self._replica()
-        return replica is not None and is_counted_on(replica.raft)
+        return replica is not None and is_committed_member(replica.raft)
 
     def read(self, args: Args) -> Answer:
-        """The reply to a read. `NOT_AT_HAND`: it takes long, or the node has no state that may be read, or is writing all the time."""
+        """The reply to a read. `NOT_LOCAL`: it takes long, or the node has no state that may be read, or is writing all the time."""
         replica = self._replica()
         if replica is None:
-            return NOT_AT_HAND
+            return NOT_LOCAL
         machine, moment, known = self._known
         if machine is not replica.machine or moment != machine.moment or not replica.ready_to_serve:
             return self._read(replica, args)
-        answer = known.get(args, NOT_AT_HAND)
-        return self._read(replica, args) if answer is NOT_AT_HAND else answer
+        answer = known.get(args, NOT_LOCAL)
+        return self._read(replica, args) if answer is NOT_LOCAL else answer
 
     def _read(self, replica: Replica, args: Args) -> Answer:
         if args[0].upper() in _OF_MORE:
-            return NOT_AT_HAND
+            return NOT_LOCAL
         for _ in range(_ATTEMPTS):
             machine = replica.machine
             moment = machine.moment
@@ -131,15 +131,15 @@ class StateAtHand:
             try:
                 command = parse_request(args)
                 if command.kind is not Kind.READ or command.slow:
-                    return NOT_AT_HAND
+                    return NOT_LOCAL
                 reply = machine.look(command)
             except CommandError as error:
                 return Encoded(encode_reply(error.failure, 3))
             except (TakesLong, RaftkvError):  # the node knows what to do about it
-                return NOT_AT_HAND
+                return NOT_LOCAL
             if machine.moment == moment and replica.machine is machine:
                 return self._kept(machine, moment, args, reply)
-        return NOT_AT_HAND
+        return NOT_LOCAL
 
     def _kept(self, machine: KvMachine, moment: int, args: Args, reply: Reply) -> Answer:
         """`reply` as an answer, which is kept for this moment if it is short and cannot be changed."""

@@ -63,7 +63,7 @@ WRITE_BYTES = 64 << 10
 """The size of a frame, and about how much is given to a transport in one write. A heartbeat may wait for this and `UNSENT_BYTES`: on a slow
 link, a larger size would cause elections during a large write."""
 
-Greet = Callable[["Incoming"], asyncio.Protocol]
+ConnectionWrapper = Callable[["Incoming"], asyncio.Protocol]
 NOBODY_KNOWN: Final[Mapping[NodeId, Incarnation]] = MappingProxyType({})
 
 PUBLISHED_BYTES = 4 << 20
@@ -77,7 +77,7 @@ SILENCE_SECONDS = 5
 """After so long without an acknowledgement by the other machine, TCP gives a connection up."""
 
 
-class Facts(Struct, frozen=True, kw_only=True):
+class NodeInfo(Struct, frozen=True, kw_only=True):
     """What this node says of itself to the others. `boot` grows with each start of the process; see `codec.handshake.Hello`."""
 
     cluster_id: bytes
@@ -491,14 +491,14 @@ class PeerNetwork:
 
     def __init__(
         self,
-        facts: Facts,
+        facts: NodeInfo,
         secret: bytes,
         on_value: Callable[[NodeId, Value], None],
         on_connected: Callable[[NodeId, Hello], None],
         on_disconnected: Callable[[NodeId], None],
         *,
         flush_soon: Callable[[], None] | None = None,
-        greet: Greet | None = None,
+        greet: ConnectionWrapper | None = None,
         rng: random.Random | None = None,
         logger: structlog.typing.FilteringBoundLogger | None = None,
     ) -> None:

@@ -23,7 +23,7 @@ from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.types import NodeId
 from raftkv.recovery.log_repair import Ending, Repair
 from raftkv.server.http import AdminPages, AdminServer, Check
-from raftkv.server.peer_transport import Facts, PeerNetwork
+from raftkv.server.peer_transport import NodeInfo, PeerNetwork
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at
 from raftkv.server.status import REPAIRING, ClusterStatus, NodeStatus
@@ -51,7 +51,7 @@ class RepairPhase:
         self,
         settings: NodeSettings,
         cluster: str,
-        facts: Facts,
+        facts: NodeInfo,
         members: dict[NodeId, str],
         log: RottenLog,
         stop: asyncio.Event,

@@ -74,10 +74,10 @@ class Pace:
         self._work_due = False
         self._act(self._begin)
         self._see_to_log()
-        if self._replica.applies_last:
+        if self._replica.apply_deferred:
             self._act(self._turns.finish, self._now_ms())
             self._see_to_log()
-        if self._calm and not self._replica.calm:
+        if self._calm and not self._replica.idle:
             self._guarded(self.tick_later)
 
     def _begin(self) -> None:
@@ -106,6 +106,6 @@ class Pace:
         """Come back for the next tick; in calm times only when a heartbeat is due. Whatever happens meanwhile passes the time first."""
         if self._ticking is not None:
             self._ticking.cancel()
-        self._calm = self._replica.calm
-        due_ms = self._turns.due_ms(calm=self._calm)
+        self._calm = self._replica.idle
+        due_ms = self._turns.due_ms(idle=self._calm)
         self._ticking = self._loop.call_later(max(due_ms - self._now_ms(), 1) / 1000, self._tick)

@@ -36,7 +36,7 @@ from raftkv.errors import (
 )
 from raftkv.kv.state_machine import KvMachine
 from raftkv.membership.autopilot import Autopilot, AutopilotSettings
-from raftkv.membership.join import Admission, Place
+from raftkv.membership.join import JoinProtocol, MemberInfo
 from raftkv.node.driver import Turns
 from raftkv.raft import Raft, Role
 from raftkv.raft.config import Config
@@ -60,15 +60,15 @@ from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.replica.replica import Replica
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.router import Router
-from raftkv.server.admin_commands import Operations
+from raftkv.server.admin_commands import AdminCommands
 from raftkv.server.client_listener import ClientServer
 from raftkv.server.founding import FounderGuard, find_existing_cluster
 from raftkv.server.http import AdminPages, AdminServer, Check
-from raftkv.server.join import as_told_now, find_cluster, in_epoch_of, new_identity, warn_of_other_cluster
-from raftkv.server.local_reads import News, StateAtHand
+from raftkv.server.join import adopt_epoch, find_cluster, new_identity, update_initial_members, warn_of_other_cluster
+from raftkv.server.local_reads import KeyNotifier, LocalReader
 from raftkv.server.monotonic import monotonic_ms
-from raftkv.server.peer_transport import Facts, Greet, PeerNetwork
-from raftkv.server.process.rlimit import room_for_tables
+from raftkv.server.peer_transport import ConnectionWrapper, NodeInfo, PeerNetwork
+from raftkv.server.process.rlimit import max_table_files
 from raftkv.server.readiness import Readiness
 from raftkv.server.repair import RepairPhase
 from raftkv.server.scheduler import Pace
@@ -109,11 +109,13 @@ ahead."""
 WAL_SETTINGS = WalSettings(segment_bytes=32 << 20)
 
 
-class Node:
+class Server:
     """One running node. `greet` is told of each connection to its peer port; see `PeerNetwork`. At the addresses `elsewhere` may be members
     that have moved."""
 
-    def __init__(self, settings: NodeSettings, greet: Greet | None = None, elsewhere: Sequence[Address] = ()) -> None:
+    def __init__(
+        self, settings: NodeSettings, greet: ConnectionWrapper | None = None, elsewhere: Sequence[Address] = ()
+    ) -> None:
         self._settings = settings
         self._elsewhere = elsewhere if settings.join is None else (settings.join,)
         self._greet = greet
@@ -124,7 +126,7 @@ class Node:
         self._dismissed = False
         self._contested: InvalidSettings | None = None
         """Why this founder stops, once another cluster has dialed it."""
-        self._news: dict[bytes, News] = {}
+        self._news: dict[bytes, KeyNotifier] = {}
         self._contact: Hello | None = None
         """Who was asked which cluster this node is to join."""
         self._pool = ThreadPoolExecutor(WORKERS, thread_name_prefix="raftkv-work")
@@ -199,9 +201,9 @@ class Node:
         """Whether a node that has stopped still does something in its data directory, because the disk hangs."""
         return self._leaving.is_alive()
 
-    def state_at_hand(self) -> StateAtHand:
+    def local_reader(self) -> LocalReader:
         """What the node has, for other threads of this process."""
-        return StateAtHand(lambda: getattr(self, "_replica", None) if self._failure is None else None, self._news)
+        return LocalReader(lambda: getattr(self, "_replica", None) if self._failure is None else None, self._news)
 
     def descriptors(self) -> list[int]:
         """The file descriptors by which the node holds its ports, its connections and its directory: what a process that is forked must not
@@ -218,7 +220,7 @@ class Node:
         if settings.data_dir is None:
             disk: OsDisk = VanishingDisk()
         else:
-            disk = OsDisk(settings.data_dir, lambda: settings.pretence.disk_full)
+            disk = OsDisk(settings.data_dir, lambda: settings.injected.disk_full)
         self._disk = disk
         check_place(settings.data_dir, disk.list(""))
         self._directory_lock = disk.lock(LOCK_PATH)
@@ -238,7 +240,7 @@ class Node:
             if self._contact is None:
                 return False
             if identity is not None:
-                identity = in_epoch_of(disk, identity, self._contact)
+                identity = adopt_epoch(disk, identity, self._contact)
         if identity is None:
             await self._check_ports()
             self._contact = self._contact or await find_existing_cluster(settings, self._stop, self._events)
@@ -248,7 +250,7 @@ class Node:
             self._events.info("node_created", cluster=identity.cluster_name, incarnation=identity.incarnation)
         self._identity = self._own(identity)
         if self._wal.hard_state == HardState() and self._wal.recovered.last.index == 0:
-            self._identity = as_told_now(disk, identity, settings)
+            self._identity = update_initial_members(disk, identity, settings)
             if self._identity != identity:
                 self._events.info(
                     "members_corrected", members=[f"{one.id}={one.peer_address}" for one in self._identity.members]
@@ -303,8 +305,8 @@ class Node:
             if address is not None:
                 await check_free(name, address)
 
-    def _facts(self, identity: Identity) -> Facts:
-        return Facts(
+    def _facts(self, identity: Identity) -> NodeInfo:
+        return NodeInfo(
             cluster_id=identity.cluster_id,
             node=identity.node,
             incarnation=identity.incarnation,
@@ -350,7 +352,7 @@ class Node:
             state=state,
             machine=machine,
             make_machine=KvMachine,
-            shell=self,
+            runtime=self,
             settings=ReplicaSettings(
                 heartbeat_ticks=tuning.heartbeat_ticks,
                 tick_ms=TICK_MS,
@@ -381,7 +383,7 @@ class Node:
         return guard
 
     def _open_state(self, *, only_copy: bool) -> tuple[StateDirectory, KvMachine]:
-        engine = RocksEngine(self._disk.root, StoreSettings(max_open_files=room_for_tables()))
+        engine = RocksEngine(self._disk.root, StoreSettings(max_open_files=max_table_files()))
         directory = partial(StateDirectory, self._disk, engine, snapshot_meta_of)
         return open_state(self._disk, directory, KvMachine, self._events, only_copy=only_copy)
 
@@ -411,7 +413,7 @@ class Node:
             lambda: secrets.token_bytes(16),
             self.wake,
             self._reporter.facts,
-            Operations(self._replica, self._reporter, self.send),
+            AdminCommands(self._replica, self._reporter, self.send),
             self._clients.facts_of,
             self.after,
         )
@@ -438,14 +440,14 @@ class Node:
             self._wal,
             self,
             self._reporter.wall_ms,
-            Admission(
+            JoinProtocol(
                 self._replica,
-                Place(
+                MemberInfo(
                     incarnation=identity.incarnation,
                     peer_address=str(settings.peer_address),
                     joins=identity.joins,
                     standby=identity.standby,
-                    keeps_nothing=settings.data_dir is None,
+                    ephemeral=settings.data_dir is None,
                 ),
                 self.send,
                 self,
@@ -715,7 +717,7 @@ class Node:
         for asking in getattr(self, "_asking", ()):
             asking.cancel()
         if hasattr(self, "_replica"):
-            self._replica.slow_reads.give_up()
+            self._replica.background_reads.give_up()
         self._leaving.start()
         await asyncio.to_thread(self._leaving.join, LEAVE_SECONDS)
         if self.at_work:

@@ -47,7 +47,7 @@ class UserSetting:
     help: str
     least: int | None = None
     most: int | None = None
-    placing: bool = False
+    per_node: bool = False
 
 
 @dataclass(frozen=True)
@@ -281,7 +281,7 @@ class Tuning:
 
 
 @dataclass
-class Pretence:
+class FaultInjection:
     """What a node is to believe of its machine. Tests of programs change it while the node runs."""
 
     clock_ahead_ms: int = 0
@@ -304,47 +304,47 @@ class NodeSettings:
         InvalidSettings: settings contradict each other; the message has a line for each contradiction.
     """
 
-    name: Annotated[str, UserSetting("The node's name, unique in its cluster, for example n1.", placing=True)]
-    data_dir: Annotated[Path | None, UserSetting("Where the node keeps its log and its state.", placing=True)]
-    client: Annotated[Address, UserSetting("Listen here for clients.", placing=True)]
-    peer: Annotated[Address, UserSetting("Listen here for the other nodes.", placing=True)]
-    admin: Annotated[Address | None, UserSetting("Listen here for health checks and metrics (HTTP).", placing=True)] = (
-        None
-    )
+    name: Annotated[str, UserSetting("The node's name, unique in its cluster, for example n1.", per_node=True)]
+    data_dir: Annotated[Path | None, UserSetting("Where the node keeps its log and its state.", per_node=True)]
+    client: Annotated[Address, UserSetting("Listen here for clients.", per_node=True)]
+    peer: Annotated[Address, UserSetting("Listen here for the other nodes.", per_node=True)]
+    admin: Annotated[
+        Address | None, UserSetting("Listen here for health checks and metrics (HTTP).", per_node=True)
+    ] = None
     advertise_client: Annotated[
-        Address | None, UserSetting("Where clients reach this node, if not where it listens.", placing=True)
+        Address | None, UserSetting("Where clients reach this node, if not where it listens.", per_node=True)
     ] = None
     advertise_peer: Annotated[
-        Address | None, UserSetting("Where the other nodes reach this one, if not where it listens.", placing=True)
+        Address | None, UserSetting("Where the other nodes reach this one, if not where it listens.", per_node=True)
     ] = None
     cluster_name: Annotated[str, UserSetting("The cluster's name, the same on every node.")] = "raftkv"
     cluster: Annotated[
         dict[str, Address] | None,
         UserSetting(
             "The initial members and their peer addresses, the same on every node; read until the cluster has begun.",
-            placing=True,
+            per_node=True,
         ),
     ] = None
     join: Annotated[
         Address | None,
         UserSetting(
             "Join a running cluster: the peer address of one of its nodes. A node with data asks there when it finds no leader.",
-            placing=True,
+            per_node=True,
         ),
     ] = None
-    standby: Annotated[bool, UserSetting("Join without a vote, until somebody promotes the node.", placing=True)] = (
+    standby: Annotated[bool, UserSetting("Join without a vote, until somebody promotes the node.", per_node=True)] = (
         False
     )
     restored: Annotated[
         bool,
         UserSetting(
-            "The data directory was restored from a backup or a snapshot of the machine; for one start.", placing=True
+            "The data directory was restored from a backup or a snapshot of the machine; for one start.", per_node=True
         ),
     ] = False
     trust_copy: Annotated[
         str | None,
         UserSetting(
-            "Override the old-copy alarm with this code; writes that the directory lacks may be lost.", placing=True
+            "Override the old-copy alarm with this code; writes that the directory lacks may be lost.", per_node=True
         ),
     ] = None
     secret: Annotated[
@@ -361,7 +361,7 @@ class NodeSettings:
     ] = "info"
     limits: Limits = field(default_factory=Limits)
     tuning: Tuning = field(default_factory=Tuning)
-    pretence: Pretence = field(default_factory=Pretence)
+    injected: FaultInjection = field(default_factory=FaultInjection)
     called: InitVar[Callable[[str], str]] = flag
 
     def __post_init__(self, called: Callable[[str], str]) -> None:

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
 from raftkv.errors import CannotListen
-from raftkv.net.addresses import await_addresses, is_numeric, notice_loss, resolved, set_option
+from raftkv.net.addresses import await_addresses, enable_keepalive, is_numeric, resolved, set_option
 from raftkv.server.settings import Address, flag
 
 _LINUX_NOTSENT_LOWAT = 25  # from <linux/tcp.h>; Python's socket module has no name for it before 3.12
@@ -152,7 +152,7 @@ def keep_alive(transport: asyncio.BaseTransport, idle_seconds: int) -> None:
     """Let TCP ask, after `idle_seconds` of silence and then a few times, whether the other machine is still there."""
     raw = _tcp_socket(transport)
     if raw is not None:
-        notice_loss(raw, idle_seconds)
+        enable_keepalive(raw, idle_seconds)
 
 
 def send_promptly(transport: asyncio.BaseTransport, unsent_bytes: int, give_up_ms: int) -> None:

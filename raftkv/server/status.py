@@ -122,11 +122,11 @@ class Reporter:
 
     def wall_ms(self) -> int:
         """Milliseconds since the epoch, by the clock of this machine."""
-        return time.time_ns() // 1_000_000 + self._settings.pretence.clock_ahead_ms
+        return time.time_ns() // 1_000_000 + self._settings.injected.clock_ahead_ms
 
     def _cluster_time_us(self) -> int:
         """The time for TIME: this machine's clock, unless the voters' majority disagrees. Clients compute absolute expiries from it."""
-        now_us = time.time_ns() // 1000 + 1000 * self._settings.pretence.clock_ahead_ms
+        now_us = time.time_ns() // 1000 + 1000 * self._settings.injected.clock_ahead_ms
         correction_ms = self.clock.walls.distance_ms(now_us // 1000 - monotonic_ms())
         return now_us + 1000 * correction_ms if abs(correction_ms) > TOLERANCE_MS else now_us
 

@@ -34,7 +34,7 @@ from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.membership.join import Admission, Place
+from raftkv.membership.join import JoinProtocol, MemberInfo
 from raftkv.node.driver import Turns
 from raftkv.raft.membership import View
 from raftkv.raft.messages import MessageBase
@@ -320,7 +320,7 @@ class SimNode(Host):
             state=state,
             machine=machine,
             make_machine=self.make_machine,
-            shell=self,
+            runtime=self,
             settings=replace(
                 tuning.replica, max_machine_version=tuning.replica.max_machine_version or self.max_version
             ),
@@ -347,7 +347,7 @@ class SimNode(Host):
             self.wal,
             self,
             lambda: self.wall_ms,
-            Admission(self.replica, self._place(identity), self.send, self, sought),
+            JoinProtocol(self.replica, self._place(identity), self.send, self, sought),
             self.transfer,
             tick_ms=tuning.replica.tick_ms,
             heartbeat_ticks=tuning.replica.heartbeat_ticks,
@@ -423,8 +423,8 @@ class SimNode(Host):
         )
         return create_identity(self.disk, identity)
 
-    def _place(self, identity: Identity) -> Place:
-        return Place(
+    def _place(self, identity: Identity) -> MemberInfo:
+        return MemberInfo(
             incarnation=identity.incarnation,
             peer_address=f"{self.name}:7000",
             joins=identity.joins,
@@ -568,7 +568,7 @@ class SimNode(Host):
         self._work_due = False
         if self.repair is None:
             self.turns.work(self.now_ms)
-            if self.replica.applies_last:
+            if self.replica.apply_deferred:
                 self.later(self._rng.randint(*self.world.tuning.turn_us), lambda: self.turns.finish(self.now_ms))
 
     def after(self, delay_ms: int, act: Callable[[], None]) -> None:

@@ -20,7 +20,7 @@ from raftkv.client import Client
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable
 from raftkv.net.loopback import HOST, Ports
 from raftkv.objects import Node
-from raftkv.server.settings import Pretence
+from raftkv.server.settings import FaultInjection
 from raftkv.storage.ephemeral_disk import VanishingDisk
 from raftkv.testing.fault_proxy import Impairment, Links
 
@@ -82,7 +82,7 @@ class Cluster:
                     timeout=PATIENCE_SECONDS,
                     **self._numbers,
                 )
-                node.pretence.new_peer_address = True
+                node.injected.new_peer_address = True
                 stack.callback(node.kill)
             self._start(self.nodes)
             self._url = "raftkv://" + ",".join(f"{HOST}:{port}" for port in ports.client)
@@ -168,12 +168,12 @@ class Cluster:
     def fill_disk(self, *nodes: Node) -> None:
         """Simulate a full disk on `nodes` until `free_disk`. They refuse writes, and a leader steps aside if it can."""
         for node in nodes:
-            self._member(node).pretence.disk_full = True
+            self._member(node).injected.disk_full = True
 
     def free_disk(self, *nodes: Node) -> None:
         """End the simulated full disk on `nodes`."""
         for node in nodes:
-            self._member(node).pretence.disk_full = False
+            self._member(node).injected.disk_full = False
 
     def skew_clock(self, seconds: float, *nodes: Node) -> None:
         """Set the wall clocks of `nodes` ahead of real time by `seconds`, or behind if negative. This survives
@@ -183,7 +183,7 @@ class Cluster:
         are down.
         """
         for node in nodes:
-            self._member(node).pretence.clock_ahead_ms = round(seconds * 1000)
+            self._member(node).injected.clock_ahead_ms = round(seconds * 1000)
 
     def restart(self, *nodes: Node) -> None:
         """Restart `nodes` from their data and wait until they serve. Running nodes are shut down gracefully first.
@@ -211,9 +211,9 @@ class _Member(Node):
     """A node that can be killed and paused."""
 
     @property
-    def pretence(self) -> Pretence:
+    def injected(self) -> FaultInjection:
         """The node's simulated machine faults."""
-        return self._settings.pretence
+        return self._settings.injected
 
     def leads(self) -> bool:
         """Return whether this node is the leader, as confirmed by a majority."""

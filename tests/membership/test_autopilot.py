@@ -11,7 +11,15 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from raftkv.codec.peer_messages import Health
-from raftkv.membership.autopilot import RETRY_MS, SLOW_US, Autopilot, AutopilotSettings, Condition, Pilot, Step
+from raftkv.membership.autopilot import (
+    RETRY_MS,
+    SLOW_US,
+    Autopilot,
+    AutopilotPolicy,
+    AutopilotSettings,
+    MemberState,
+    Step,
+)
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
 from raftkv.raft.config import Config
@@ -24,23 +32,23 @@ LOOK_MS = 100
 DEAD_MS, MOVE_MS = 20_000, 10_000
 SETTINGS = AutopilotSettings(remove_after_ms=DEAD_MS, min_voters=3, move_after_ms=MOVE_MS)
 
-WELL = Condition(votes=True, heard=True, fit=True, fsync_us=1_000, priority=10)
-GONE = Condition(votes=True, heard=False)
+WELL = MemberState(votes=True, heard=True, fit=True, fsync_us=1_000, priority=10)
+GONE = MemberState(votes=True, heard=False)
 SLOW = replace(WELL, fsync_us=8 * SLOW_US)
 PREFERRED = replace(WELL, priority=20)
 
-Members = dict[NodeId, Condition]
+Members = dict[NodeId, MemberState]
 
 
 class Flight:
     """A pilot of n1, whose time passes as the test says."""
 
     def __init__(self, settings: AutopilotSettings = SETTINGS) -> None:
-        self.pilot = Pilot("n1", settings)
+        self.pilot = AutopilotPolicy("n1", settings)
         self.now_ms = 1_000_000
         self.term = 1
 
-    def fly(self, ms: int, *others: Condition, own: Condition = WELL) -> list[Step]:
+    def fly(self, ms: int, *others: MemberState, own: MemberState = WELL) -> list[Step]:
         """What n1 would do after `ms` in which it and the others, n2 and so on, were like this."""
         members = {f"n{number}": condition for number, condition in enumerate((own, *others), 1)}
         steps: list[Step] = []
@@ -49,7 +57,7 @@ class Flight:
             steps = self.pilot.look(self.now_ms, self.term, members)
         return steps
 
-    def due(self, ms: int, *others: Condition, own: Condition = WELL) -> list[tuple[str, NodeId]]:
+    def due(self, ms: int, *others: MemberState, own: MemberState = WELL) -> list[tuple[str, NodeId]]:
         """The steps among them that are due."""
         return [(step.action, step.node) for step in self.fly(ms, *others, own=own) if step.in_ms == 0]
 
@@ -77,7 +85,7 @@ def test_a_leader_that_stood_still_blames_nobody() -> None:
     ],
     ids=["one of four", "one of three", "two of five", "a standby", "one that is ill"],
 )
-def test_who_is_silent_for_the_grace_time_is_removed(others: list[Condition], removed: list[NodeId]) -> None:
+def test_who_is_silent_for_the_grace_time_is_removed(others: list[MemberState], removed: list[NodeId]) -> None:
     """Not before, never a voter of the last three, and never one that can be heard, however it is."""
     flight = Flight()
     assert flight.due(DEAD_MS, *others) == []
@@ -139,7 +147,7 @@ def test_no_removal_leaves_less_room_for_failures() -> None:
         "preferred but not fit", "preferred but silent", "slow, to the preferred", "a slow disk outweighs a priority", "the highest",
     ],
 )  # fmt: skip
-def test_the_leadership_moves_after_a_while(own: Condition, others: list[Condition], to: NodeId | None) -> None:
+def test_the_leadership_moves_after_a_while(own: MemberState, others: list[MemberState], to: NodeId | None) -> None:
     """Away from a disk that is much slower, and to a higher priority that is well; not before there was reason to for long enough."""
     flight = Flight()
     assert flight.due(MOVE_MS, *others, own=own) == []
@@ -151,7 +159,7 @@ BLINKS = [(SLOW, WELL, (WELL, WELL)), (WELL, PREFERRED, (WELL, replace(PREFERRED
 
 @pytest.mark.parametrize(("own", "other", "blink"), BLINKS, ids=["the disk is quick once", "the other is behind once"])
 def test_a_reason_that_comes_and_goes_moves_nothing(
-    own: Condition, other: Condition, blink: tuple[Condition, Condition]
+    own: MemberState, other: MemberState, blink: tuple[MemberState, MemberState]
 ) -> None:
     """It has to hold without a break."""
     flight = Flight()
@@ -179,18 +187,18 @@ def test_each_move_doubles_the_time_until_the_next() -> None:
 
 
 _CONDITIONS = st.builds(
-    Condition, st.just(True), st.just(True), st.booleans(), st.integers(0, 10 * SLOW_US), st.integers(1, 4)
+    MemberState, st.just(True), st.just(True), st.booleans(), st.integers(0, 10 * SLOW_US), st.integers(1, 4)
 )
 
 
 @given(st.lists(_CONDITIONS, min_size=2, max_size=7))
-def test_nodes_that_stay_as_they_are_do_not_pass_the_leadership_round(conditions: list[Condition]) -> None:
+def test_nodes_that_stay_as_they_are_do_not_pass_the_leadership_round(conditions: list[MemberState]) -> None:
     """Wherever it begins, it comes to rest at a node that is as good as any, and no node has it twice."""
     members: Members = {f"n{number}": condition for number, condition in enumerate(conditions, 1)}
     leader, led = "n1", {"n1"}
     while True:
         own = {**members, leader: replace(members[leader], fit=True)}
-        pilot = Pilot(leader, AutopilotSettings(move_after_ms=0))
+        pilot = AutopilotPolicy(leader, AutopilotSettings(move_after_ms=0))
         steps = [step for step in pilot.look(0, 1, own) if step.in_ms == 0]
         if not steps:
             return
@@ -220,7 +228,7 @@ class Leading:
         raft = self.lone.replica.raft
         for node in nodes:
             self.lone.replica.receive(node, AppendResponse(node, "n1", raft.term, int(node[1:]), raft.last_index))
-        self.lone.replica.pump(0)
+        self.lone.replica.process_ready(0)
         self.lone.persist()
 
     def pass_time(self, ms: int, *heard: NodeId, until: Callable[[], object] = lambda: False) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.codec.peer_messages import Standing, Verdict
 from raftkv.errors import Corrupt
-from raftkv.membership.join import ASK_AGAIN_MS, HOPELESS_MS, Admission, Place
+from raftkv.membership.join import ASK_AGAIN_MS, HOPELESS_MS, JoinProtocol, MemberInfo
 from raftkv.raft.config import Config
 from raftkv.raft.messages import Heartbeat
 from raftkv.raft.node import Raft
@@ -40,8 +40,8 @@ def test_a_removal_is_older_than_the_node_or_believed(configuration: int, believ
     )
     replica: Any = SimpleNamespace(node="n4", raft=Raft(Config(), stored, random.Random(1)))
     surroundings: Any = Surroundings()
-    place = Place(incarnation=4, peer_address="host:4", joins=True)
-    admission = Admission(replica, place, lambda node, value: True, surroundings)
+    place = MemberInfo(incarnation=4, peer_address="host:4", joins=True)
+    admission = JoinProtocol(replica, place, lambda node, value: True, surroundings)
     admission.answered("n1", Standing(Verdict.REMOVED, "not in my log", configuration=configuration))
     assert surroundings.reasons == (["not in my log"] if believed else [])
 
@@ -85,9 +85,9 @@ def test_who_doubts_its_log_stops_where_nobody_can_end_that(
         asked.add(value)
         return True
 
-    admission = Admission(
+    admission = JoinProtocol(
         SimpleNamespace(node="n1", raft=raft, versions=FixedVersions()),
-        Place(incarnation=1, peer_address="host:1"),
+        MemberInfo(incarnation=1, peer_address="host:1"),
         send,
         Surroundings(),  # type: ignore[arg-type]  # nobody to seek
     )

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raftkv.codec.peer_messages import Announce, Health
-from raftkv.membership.join import Admission, Place, is_counted_on
+from raftkv.membership.join import JoinProtocol, MemberInfo, is_committed_member
 from raftkv.raft.changes import Change
 from raftkv.raft.types import Member
 from raftkv.recovery.startup import first_configuration
@@ -20,7 +20,7 @@ from tests.router.versions import FixedVersions
 class Town:
     """Three members with a leader, n1, and n4, which was made to join them. Nodes hear what others say of themselves at once."""
 
-    def __init__(self, *, standby: bool = False, keeps_nothing: bool = False) -> None:
+    def __init__(self, *, standby: bool = False, ephemeral: bool = False) -> None:
         self.network = network = Network(formed("n1", "n2", "n3"))
         network.elect("n1")
         network.propose("n1", *[b"x"] * 5)
@@ -32,15 +32,15 @@ class Town:
         self.dismissed: list[str] = []
         self._said: list[tuple[str, str, Any]] = []
         self.admissions = {
-            "n1": self._admission("n1", Place(incarnation=101, peer_address="n1:1")),
+            "n1": self._admission("n1", MemberInfo(incarnation=101, peer_address="n1:1")),
             "n4": self._admission(
                 "n4",
-                Place(incarnation=444, peer_address="n4:1", joins=True, standby=standby, keeps_nothing=keeps_nothing),
+                MemberInfo(incarnation=444, peer_address="n4:1", joins=True, standby=standby, ephemeral=ephemeral),
             ),
         }
         self._now_ms = 0
 
-    def _admission(self, name: str, place: Place) -> Admission:
+    def _admission(self, name: str, place: MemberInfo) -> JoinProtocol:
         def send(to: str, value: object) -> bool:
             self._said.append((name, to, value))
             return True
@@ -51,7 +51,7 @@ class Town:
         neighbours: Any = SimpleNamespace(
             members_changed=lambda view: None, seek=lambda node, address: None, dismissed=self.dismissed.append
         )
-        return Admission(replica, place, send, neighbours)
+        return JoinProtocol(replica, place, send, neighbours)
 
     def change(self, change: Change) -> None:
         """The leader changes the members."""
@@ -99,7 +99,7 @@ def test_who_is_removed_while_it_catches_up_stays_removed() -> None:
 
 def test_who_is_replaced_while_it_catches_up_stays_replaced() -> None:
     """n4 has not heard yet that it was a member when another one has its name: it must not take that back."""
-    town = Town(keeps_nothing=True)
+    town = Town(ephemeral=True)
     town.talk(1)
     town.network.stabilize(["n1", "n2", "n3"])
     town.change(Change(joining=(Member("n4", 555),)))
@@ -136,26 +136,26 @@ def test_a_node_whose_place_was_taken_is_told_so() -> None:
     assert town.dismissed
 
 
-@pytest.mark.parametrize("keeps_nothing", [False, True])
-def test_who_keeps_nothing_takes_the_place_of_its_predecessor(keeps_nothing: bool) -> None:
+@pytest.mark.parametrize("ephemeral", [False, True])
+def test_who_keeps_nothing_takes_the_place_of_its_predecessor(ephemeral: bool) -> None:
     """A node comes under the name of a member, with another incarnation. It waits for an operator, unless everybody knows that what the
     member had is gone; and it is counted on only when it votes."""
-    town = Town(keeps_nothing=keeps_nothing)
+    town = Town(ephemeral=ephemeral)
     town.change(Change(joining=(Member("n4", 333, "n4:1"),)))
     town.network.stabilize()
     town.talk(1)
-    assert not is_counted_on(town.network["n4"].raft)
+    assert not is_committed_member(town.network["n4"].raft)
     town.go_on()
-    assert town.network["n1"].raft.view.incarnations["n4"] == (444 if keeps_nothing else 333)
-    assert town.roles[0] == (("n1", "n2", "n3", "n4") if keeps_nothing else ("n1", "n2", "n3"))
-    assert is_counted_on(town.network["n4"].raft) is keeps_nothing
+    assert town.network["n1"].raft.view.incarnations["n4"] == (444 if ephemeral else 333)
+    assert town.roles[0] == (("n1", "n2", "n3", "n4") if ephemeral else ("n1", "n2", "n3"))
+    assert is_committed_member(town.network["n4"].raft) is ephemeral
     assert not town.dismissed
 
 
 def test_who_was_named_beforehand_may_lose_its_data() -> None:
     """Operators named n4 before it was there, and it came, and lost its data. The entry that named nobody in particular does not make its
     successor one that was removed."""
-    town = Town(keeps_nothing=True)
+    town = Town(ephemeral=True)
     town.change(Change(joining=(Member("n4", 0, "n4:1"),)))
     town.network.stabilize(["n1", "n2", "n3"])
     town.change(Change(joining=(Member("n4", 333),)))

@@ -7,7 +7,7 @@ from structlog.testing import capture_logs
 from raftkv.codec.peer_messages import Announce, Health, Verdict
 from raftkv.errors import UnknownFormat
 from raftkv.kv.state_machine import KvMachine
-from raftkv.membership.join import Admission, Place
+from raftkv.membership.join import JoinProtocol, MemberInfo
 from raftkv.membership.upgrade import REPORT_LIFETIME_MS, REPORT_WAIT_MS
 from raftkv.raft.changes import Change
 from raftkv.raft.messages import AppendResponse
@@ -54,8 +54,11 @@ class Leader(Lone):
     def announce(self, version):
         """The answer to n4, which asks to join."""
         answers = []
-        admission = Admission(
-            self.replica, Place(incarnation=1, peer_address="host:1"), lambda node, value: answers.append(value), None
+        admission = JoinProtocol(
+            self.replica,
+            MemberInfo(incarnation=1, peer_address="host:1"),
+            lambda node, value: answers.append(value),
+            None,
         )
         admission.announced("n4", Announce(4, "host:4", joins=True, machine_version=version))
         return answers[0]

@@ -36,11 +36,11 @@ from raftkv.kv.types import hash_set, zset
 from raftkv.kv.types import list as list_elements
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 from raftkv.kv.types.zset_bounds_cache import Edges, Ends
-from raftkv.membership.autopilot import AutopilotSettings, Pilot
+from raftkv.membership.autopilot import AutopilotPolicy, AutopilotSettings
 from raftkv.raft import Raft
 from raftkv.raft.read_index import ReadScheduler as Rounds
 from raftkv.replica.applier import Applier
-from raftkv.replica.log_retention import CatchingUp
+from raftkv.replica.log_retention import LogRetention
 from raftkv.replica.snapshot_transfer import SnapshotSender
 from raftkv.router import router as router_module
 from raftkv.router.commands import pubsub, transactions
@@ -248,7 +248,7 @@ _GAP = test_log_retention.test_what_is_written_during_a_snapshot_stays_in_the_lo
 @plant("34", by=Checks((_GAP,)))
 def the_log_is_cut_behind_a_transfer(patch: pytest.MonkeyPatch) -> None:
     """When a snapshot has arrived the log is cut as always, and what was written meanwhile is gone."""
-    patch.setattr(CatchingUp, "transfer_ended", lambda catching_up, node, ok, log_bytes: None)
+    patch.setattr(LogRetention, "transfer_ended", lambda catching_up, node, ok, log_bytes: None)
 
 
 _RESUMED = (
@@ -699,12 +699,12 @@ def any_moment_is_a_reason(patch: pytest.MonkeyPatch) -> None:
 
 
 def _settle(patch: pytest.MonkeyPatch, **settings: int) -> None:
-    original = Pilot.__init__
+    original = AutopilotPolicy.__init__
 
     def init(pilot: Any, node: str, given: AutopilotSettings) -> None:
         original(pilot, node, msgspec.structs.replace(given, **settings))
 
-    patch.setattr(Pilot, "__init__", init)
+    patch.setattr(AutopilotPolicy, "__init__", init)
 
 
 MUTANTS = [*_known(), *SHELF.mutants]

@@ -66,7 +66,7 @@ def wait_counts_copies_of_an_earlier_write(patch: pytest.MonkeyPatch) -> None:
 @plant("79", by=Checks((test_match_index.test_a_new_node_does_not_have_what_the_one_before_it_had,)))
 def a_new_node_has_what_the_one_before_it_had(patch: pytest.MonkeyPatch) -> None:
     """What a member has said of its disk is believed of whoever gets its name."""
-    patch.setattr(match_index.Copies, "forget_strangers", lambda known: [])
+    patch.setattr(match_index.MatchIndexes, "drop_former_members", lambda known: [])
 
 
 @plant("105", by=Checks((test_consistency.test_wait_tells_once_that_a_lost_leader_alone_had_a_write,)))

@@ -6,7 +6,7 @@ import pytest
 
 from raftkv.codec.peer_messages import Announce, Standing, Verdict
 from raftkv.membership import join
-from raftkv.membership.join import Admission
+from raftkv.membership.join import JoinProtocol
 from raftkv.raft.membership import View
 from raftkv.raft.types import NodeId
 from raftkv.sim.node import SimNode
@@ -21,33 +21,33 @@ plant = SHELF.plant
 @plant("97", by=found(scenarios.CHANGES, "membership"))
 def who_has_lost_its_data_is_sent_away(patch: pytest.MonkeyPatch) -> None:
     """A leader tells a member that has come back without its data that it was removed, though only its data are gone."""
-    judge = Admission._judge
+    judge = JoinProtocol._decide
 
-    def hasty(self: Admission, node: NodeId, announce: Announce) -> Standing:
+    def hasty(self: JoinProtocol, node: NodeId, announce: Announce) -> Standing:
         standing = judge(self, node, announce)
         if standing.verdict is not Verdict.REFUSED:
             return standing
         return Standing(Verdict.REMOVED, standing.reason, configuration=self._replica.raft.membership.index)
 
-    patch.setattr(Admission, "_judge", hasty)
+    patch.setattr(JoinProtocol, "_decide", hasty)
 
 
 @plant("98", by=found(scenarios.CHANGES, "liveness"))
 def a_removed_node_asks_nobody(patch: pytest.MonkeyPatch) -> None:
     """A node that hears of no leader waits for one, however long."""
-    patch.setattr(join, "LONELY_MS", 1 << 40)
+    patch.setattr(join, "LEADERLESS_ANNOUNCE_MS", 1 << 40)
 
 
 @plant("99", by=found(scenarios.CHANGES, "liveness"))
 def a_joiner_asks_only_whom_it_knows(patch: pytest.MonkeyPatch) -> None:
     """A node that joins does not go on to the leader that it is told of."""
-    answered = Admission.answered
+    answered = JoinProtocol.answered
 
-    def deaf(self: Admission, sender: NodeId, standing: Standing) -> None:
+    def deaf(self: JoinProtocol, sender: NodeId, standing: Standing) -> None:
         if standing.verdict is not Verdict.ASK_LEADER:
             answered(self, sender, standing)
 
-    patch.setattr(Admission, "answered", deaf)
+    patch.setattr(JoinProtocol, "answered", deaf)
 
 
 @plant("100", by=found(scenarios.CHANGES, "liveness"))

@@ -318,14 +318,14 @@ def slow_reopening(patch: pytest.MonkeyPatch) -> None:
     original = Replica._reopen
 
     def reopen(replica: Any) -> None:
-        node = replica._shell
+        node = replica._runtime
         background = node.background
         node.background = lambda work, done: node.later(2_000_000, lambda: background(work, done))
         try:
             original(replica)
         finally:
             del node.background
-        replica._fence("the test says so")
+        replica._quarantine("the test says so")
 
     patch.setattr(Replica, "_reopen", reopen)
     patch.setattr(Astray, "fenced", lambda astray, node: None)

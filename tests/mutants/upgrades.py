@@ -8,7 +8,7 @@ from raftkv.kv import state_machine
 from raftkv.kv.commands import table, transactions
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.table import decode_applied
-from raftkv.membership.join import Admission
+from raftkv.membership.join import JoinProtocol
 from raftkv.membership.upgrade import Versions
 from raftkv.router import fast_path, pipeline_batching, version_gate
 from raftkv.router.writes.proposer import Proposer
@@ -101,7 +101,7 @@ def a_leader_forgets_its_proposed_raise(patch):
 @plant("upgrade 4", by=found(OLD_JOINERS, "version supported"))
 def an_old_node_is_admitted(patch):
     """A leader makes a node a member that cannot apply its log."""
-    patch.setattr(Admission, "_check_version", lambda self, node, announce: None)
+    patch.setattr(JoinProtocol, "_check_version", lambda self, node, announce: None)
 
 
 @plant("upgrade 5", by=Checks((test_version_gate.test_an_idle_leader_raises_the_version,)))

@@ -21,7 +21,7 @@ def node_at(directory: Path | None, **settings: object) -> Node:
     )  # A stopped node's client port counts as free, so avoid it explicitly.
     places = {"client": f"{HOST}:{ports.client[0]}", "peer": f"{HOST}:{peer}", "election_timeout_ms": 200}
     made = Node(directory, **{**places, **settings})  # type: ignore[arg-type]
-    made._settings.pretence.new_peer_address = "peer" not in settings
+    made._settings.injected.new_peer_address = "peer" not in settings
     return made
 
 

@@ -35,7 +35,7 @@ class Site:
         """A node that has not been started. Unless it `listens`, it founds at once, as if no member could reach it."""
         settings = {"client": None, "peer": self.peers[name], "secret": SECRET, "election_timeout_ms": 200, **settings}
         node = Node(settings.pop("data_dir", self.root / name), name=name, **settings)
-        node._settings.pretence.new_peer_address = not listens
+        node._settings.injected.new_peer_address = not listens
         self._stack.callback(node.close)
         return node
 

@@ -11,7 +11,7 @@ import pytest
 import raftkv
 from raftkv import Node, ReplicatedDict
 from raftkv.replica.replica import Replica
-from raftkv.server.local_reads import NOT_AT_HAND, StateAtHand
+from raftkv.server.local_reads import NOT_LOCAL, LocalReader
 from tests.kv.driver import Driver
 from tests.objects.conftest import MakeNode
 
@@ -39,7 +39,7 @@ def test_a_read_at_hand_is_answered_as_by_the_node(node: Node) -> None:
                 answers.append(str(error))
         if args[0] != "HRANDFIELD":
             assert answers[0] == answers[1], request
-        found += node.state.read(tuple(map(str.encode, args))) is not NOT_AT_HAND
+        found += node.state.read(tuple(map(str.encode, args))) is not NOT_LOCAL
     assert found == 2 * (len(REQUESTS) - 3), (
         "only what depends on time or chance, and what visits all keys, is for the node"
     )
@@ -100,7 +100,7 @@ def test_what_was_kept_of_a_state_is_not_told_of_the_one_in_its_place() -> None:
     before.write("SET k old")
     after.write("SET k new")
     replica = SimpleNamespace(machine=before.machine, ready_to_serve=True)
-    state = StateAtHand(lambda: cast(Replica, replica), {})
+    state = LocalReader(lambda: cast(Replica, replica), {})
     assert state.read((b"GET", b"k")) == b"old"
     replica.machine = after.machine
     assert before.machine.moment == after.machine.moment
@@ -110,7 +110,7 @@ def test_what_was_kept_of_a_state_is_not_told_of_the_one_in_its_place() -> None:
 def test_who_waits_hears_when_there_is_something_to_read(make_node: MakeNode) -> None:
     """What came before he began to wait counts too, and so does the end of the node."""
     with make_node() as node:
-        news = node.state.news_of(b"stream")
+        news = node.state.notifier_for(b"stream")
         for number in range(1, 4):
             known = news.count
             node.client.xadd("stream", {"f": "v"})
@@ -131,7 +131,7 @@ def test_nothing_is_at_hand_of_a_node_that_has_failed(make_node: MakeNode) -> No
         state, server = node.state, node._live_run()._server
         assert state.read((b"GET", b"k")) == b"v"
         server._failure = raftkv.StorageError("the disk hangs")
-        assert state.read((b"GET", b"k")) is NOT_AT_HAND
+        assert state.read((b"GET", b"k")) is NOT_LOCAL
         server._failure = None
 
 
@@ -143,4 +143,4 @@ def test_how_long_a_consumer_is_idle_is_for_the_node(node: Node) -> None:
     client.xreadgroup("group", "one", {"stream": ">"})
     for request in "XPENDING stream group - + 9", "XINFO CONSUMERS stream group":
         assert client.execute(*request.split())
-        assert node.state.read(tuple(map(str.encode, request.split()))) is NOT_AT_HAND
+        assert node.state.read(tuple(map(str.encode, request.split()))) is NOT_LOCAL

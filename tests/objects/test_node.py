@@ -663,7 +663,7 @@ def test_a_long_read_does_not_keep_the_directory(make_node: MakeNode, monkeypatc
         client.execute("SADD", "numbers", *range(20_000))
         reader = threading.Thread(target=read)
         reader.start()
-        while not node._live_run()._server._replica.slow_reads._views:
+        while not node._live_run()._server._replica.background_reads._views:
             reader.join(0.001)
         began_s = time.monotonic()
     assert time.monotonic() - began_s < DEADLINE_SECONDS

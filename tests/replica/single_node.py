@@ -80,7 +80,7 @@ class Node:
             state=self.state,
             machine=machine,
             make_machine=KvMachine,
-            shell=cast(Any, self),
+            runtime=cast(Any, self),
             settings=self.settings,
             health=lambda digests: Health(digests, 0, 0, self.replica.raft.fenced, ""),
             heard=lambda node, health: None,
@@ -131,7 +131,7 @@ class Node:
                 self.replica.persisted(self._persisted.popleft())
             if background and self.work:
                 self.work.popleft()()
-            self.replica.pump(0)
+            self.replica.process_ready(0)
 
     def heartbeat(self, *, background: bool = True) -> None:
         """So much time passes that the node does its periodic work."""

@@ -95,7 +95,7 @@ class Lone:
             state=self.state,
             machine=KvMachine(self.state.store),
             make_machine=KvMachine,
-            shell=self,
+            runtime=self,
             settings=settings or ReplicaSettings(),
             health=lambda digests: Health(digests, 0, 0, None, ""),
             heard=lambda node, health: None,
@@ -111,7 +111,7 @@ class Lone:
         for number in self.written:
             self.replica.persisted(number)
         self.written.clear()
-        self.replica.pump(0)
+        self.replica.process_ready(0)
 
     def lead(self) -> None:
         """The others vote for it."""
@@ -120,17 +120,17 @@ class Lone:
             self.tick(1)
             self.persist()
         self.replica.receive("n2", PreVoteResponse("n2", "n1", raft.term, 2, raft.term + 1, True, raft.pre_vote_round))
-        self.replica.pump(0)
+        self.replica.process_ready(0)
         self.persist()
         self.replica.receive("n2", VoteResponse("n2", "n1", raft.term, 2, True))
-        self.replica.pump(0)
+        self.replica.process_ready(0)
         self.persist()
 
     def tick(self, times: int) -> None:
         """Time passes, and the replica does what it has to do."""
         for _ in range(times):
             self.replica.tick(1)
-            self.replica.pump(0)
+            self.replica.process_ready(0)
 
     def run_jobs(self) -> None:
         """Let what waits in the background happen."""

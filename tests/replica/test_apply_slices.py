@@ -63,7 +63,7 @@ def test_a_node_that_catches_up_hears_its_peers_meanwhile() -> None:
     turns = 0
     while len(lone.applied_indexes) < ENTRIES:
         before, lone.wakes = len(lone.applied_indexes), 0
-        lone.replica.pump(0)
+        lone.replica.process_ready(0)
         turns += 1
         assert 0 < len(lone.applied_indexes) - before <= APPLY_BYTES // APPLY_OVERHEAD_BYTES
         assert lone.wakes or len(lone.applied_indexes) == ENTRIES
@@ -77,7 +77,7 @@ def test_a_turn_is_bounded_also_when_each_entry_is_a_page() -> None:
     lone.commit()
     for turn in range(1, 6):
         lone.wakes = 0
-        lone.replica.pump(0)
+        lone.replica.process_ready(0)
         assert lone.applied_indexes == list(range(1, turn + 1))
         assert lone.wakes or turn == 5
 
@@ -85,22 +85,22 @@ def test_a_turn_is_bounded_also_when_each_entry_is_a_page() -> None:
 def test_a_turn_tells_whether_somebody_may_have_waited_for_it() -> None:
     """Who hears of a new leader, an entry, a read point or another state has something to do; after messages alone nobody has."""
     lone = Lone(noops(3))
-    assert lone.replica.pump(0)  # it is in term 1
+    assert lone.replica.process_ready(0)  # it is in term 1
     lone.commit()
-    assert lone.replica.pump(0)
+    assert lone.replica.process_ready(0)
     assert lone.applied_indexes == [1, 2, 3]
     lone.commit()
     assert lone.replica.has_work  # the answer to the heartbeat
-    assert not lone.replica.pump(0)
+    assert not lone.replica.process_ready(0)
     lone.lead()
     lone.replica.receive("n2", AppendResponse("n2", "n1", lone.replica.term, 2, 4))
-    assert lone.replica.pump(0)
+    assert lone.replica.process_ready(0)
     lone.replica.read_index(7)
-    assert not lone.replica.pump(0)
+    assert not lone.replica.process_ready(0)
     [*_, (_, asked)] = lone.sent
     assert isinstance(asked, Heartbeat)
     lone.replica.receive("n2", HeartbeatResponse("n2", "n1", asked.term, 2, asked.round))
-    assert lone.replica.pump(0)
+    assert lone.replica.process_ready(0)
 
 
 def test_a_follower_that_is_sent_entries_applies_when_the_log_has_them() -> None:
@@ -108,16 +108,16 @@ def test_a_follower_that_is_sent_entries_applies_when_the_log_has_them() -> None
     lone = Lone(noops(3))
     more = (Entry(4, 1, EntryKind.NOOP, b""),)
     lone.replica.receive("n2", Append("n2", "n1", 1, 2, 3, 1, more, 2))
-    lone.replica.pump(0)
+    lone.replica.process_ready(0)
     assert len(lone.written) == 1
-    assert (lone.replica.applies_last, lone.applied_indexes) == (True, [])
-    lone.replica.apply_last(0)
-    assert (lone.replica.applies_last, lone.applied_indexes) == (False, [1, 2])
+    assert (lone.replica.apply_deferred, lone.applied_indexes) == (True, [])
+    lone.replica.resume_apply(0)
+    assert (lone.replica.apply_deferred, lone.applied_indexes) == (False, [1, 2])
     lone.entries += more
     lone.persist()
     lone.commit()
-    lone.replica.pump(0)
-    assert (lone.replica.applies_last, lone.applied_indexes) == (False, [1, 2, 3, 4])
+    lone.replica.process_ready(0)
+    assert (lone.replica.apply_deferred, lone.applied_indexes) == (False, [1, 2, 3, 4])
 
 
 def written(commands: list[str]) -> Entry:
@@ -132,13 +132,13 @@ def test_an_entry_that_takes_long_is_computed_elsewhere(size: int) -> None:
     lone = Lone([written(commands), *noops(3)[1:]])
     lone.commit()
     for _ in range(3):
-        lone.replica.pump(0)
+        lone.replica.process_ready(0)
         assert lone.applied_indexes == []
         assert lone.replica.machine.read(CountKeys()) == 0
     assert len(lone.jobs) == 1
     lone.run_jobs()
     assert lone.replica.machine.read(CountKeys()) == 0
-    lone.replica.pump(0)
+    lone.replica.process_ready(0)
     assert lone.applied_indexes == [1, 2, 3]
     assert lone.replica.machine.read(CountKeys()) == 2
 
@@ -158,7 +158,7 @@ def test_what_waits_to_be_applied_is_part_of_a_snapshot_that_comes(first: Entry)
     checkpoint = state.checkpoint()
     lone = Lone([first, *noops(ENTRIES)[1:]])
     lone.commit()
-    lone.replica.pump(0)
+    lone.replica.process_ready(0)
     applied = lone.applied_indexes[:]
     assert len(applied) < ENTRIES
     assert bool(applied) is (first is not LONG)
@@ -168,14 +168,14 @@ def test_what_waits_to_be_applied_is_part_of_a_snapshot_that_comes(first: Entry)
         staging.write(number, 0, checkpoint.read(number, 0, file.size))
     staging.finish()
     lone.replica._snapshot_received(InstallSnapshot("n2", "n1", 1, 2, meta), staging)
-    lone.replica.pump(0)
+    lone.replica.process_ready(0)
     lone.run_jobs()
-    assert lone.replica.pump(0)
+    assert lone.replica.process_ready(0)
     assert lone.applied_indexes == applied
     assert (lone.installed, lone.replica.applied_index) == (1, meta.index)
     after = replace(written(["SET b 1"]), index=meta.index + 1)
     lone.replica.receive("n2", Append("n2", "n1", 1, 7, meta.index, 1, (after,), after.index))
-    lone.replica.pump(0)
+    lone.replica.process_ready(0)
     lone.persist()
     assert lone.applied_indexes == [*applied, after.index]
     assert lone.replica.machine.read(CountKeys()) == 1

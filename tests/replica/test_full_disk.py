@@ -35,7 +35,7 @@ def test_nothing_is_read_from_a_store_that_could_not_be_opened_again(monkeypatch
     lone.commit()
     with monkeypatch.context() as patch:
         patch.setattr(ModelStore, "write", _refuse)
-        lone.replica.pump(0)
+        lone.replica.process_ready(0)
     assert lone.replica.out_of_space
     assert lone.replica.ready_to_serve  # from what was applied before
     lone.engine.full = True
@@ -46,7 +46,7 @@ def test_nothing_is_read_from_a_store_that_could_not_be_opened_again(monkeypatch
     lone.engine.full = False
     lone.tick(HEARTBEAT)
     lone.run_jobs()
-    lone.replica.pump(0)
+    lone.replica.process_ready(0)
     assert lone.replica.ready_to_serve
     assert lone.replica.out_of_space is None
     assert lone.applied_indexes == list(range(1, 11))
@@ -66,11 +66,11 @@ def test_a_write_that_was_refused_and_kept_is_not_applied_again(monkeypatch: pyt
 
     with monkeypatch.context() as patch:
         patch.setattr(ModelStore, "write", keep_and_refuse)
-        lone.replica.pump(0)
+        lone.replica.process_ready(0)
     assert lone.replica.applied_index == 0
     lone.tick(HEARTBEAT)
     lone.run_jobs()
-    lone.replica.pump(0)
+    lone.replica.process_ready(0)
     assert lone.installed == 1
     assert lone.applied_indexes == list(range(2, 11))
 
@@ -117,7 +117,7 @@ def test_a_leader_sends_no_snapshot_of_a_closed_store(monkeypatch: pytest.Monkey
     lone.commit()
     with monkeypatch.context() as patch:
         patch.setattr(ModelStore, "write", _refuse)
-        lone.replica.pump(0)
+        lone.replica.process_ready(0)
     lone.engine.full = True
     lone.tick(HEARTBEAT)
     lone.run_jobs()
@@ -131,7 +131,7 @@ def test_a_leader_sends_no_snapshot_of_a_closed_store(monkeypatch: pytest.Monkey
     lone.tick(HEARTBEAT)
     lone.run_jobs()
     lone.replica.receive("n2", SnapshotRequest("n2", "n1", lone.replica.term, 2, "lost"))
-    lone.replica.pump(0)
+    lone.replica.process_ready(0)
     lone.run_jobs()
     assert any(isinstance(value, SnapshotOffer) for _, value in lone.sent)
 

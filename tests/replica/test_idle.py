@@ -27,7 +27,7 @@ def _looks(node: Lone) -> bool:
     """The leader's heartbeat comes, and the time of one passes; whether the node told its health."""
     node.sent.clear()
     node.commit()
-    node.replica.pump(0)
+    node.replica.process_ready(0)
     node.tick(SETTINGS.heartbeat_ticks)
     return any(isinstance(value, Health) for _, value in node.sent)
 

@@ -38,11 +38,11 @@ class Growing(Lone):
         for _ in range(count):
             self.replica.propose(encode_batch(Batch(FORMAT_VERSION, 1, 1_000, [])))
         self.size_bytes += count
-        self.replica.pump(0)
+        self.replica.process_ready(0)
         self.persist()
         self.replica.receive("n2", AppendResponse("n2", "n1", raft.term, 2, raft.last_index))
         while raft.applied_index < raft.last_index:
-            self.replica.pump(0)
+            self.replica.process_ready(0)
 
     def work(self) -> None:
         """A heartbeat's time passes: the log is cut if it is too long."""
@@ -54,7 +54,7 @@ class Growing(Lone):
         raft = self.replica.raft
         rejected = raft.progress()["n3"].next - 1
         self.replica.receive("n3", AppendRejected("n3", "n1", raft.term, 3, rejected, 1, 1, 1))
-        self.replica.pump(0)
+        self.replica.process_ready(0)
         self.run_jobs()
         [offer] = [value for node, value in self.sent if isinstance(value, SnapshotOffer)]
         return offer
@@ -63,7 +63,7 @@ class Growing(Lone):
         """n3 has everything up to `index`."""
         self.sent.clear()
         self.replica.receive("n3", AppendResponse("n3", "n1", self.replica.term, 3, index))
-        self.replica.pump(0)
+        self.replica.process_ready(0)
         self.run_jobs()
 
 

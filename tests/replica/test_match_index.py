@@ -6,7 +6,7 @@ from raftkv.codec.peer_messages import CopiesFound, CopiesWant, Health
 from raftkv.raft.changes import Change
 from raftkv.raft.messages import AppendResponse
 from raftkv.raft.types import Member
-from raftkv.replica.match_index import CopyNews
+from raftkv.replica.match_index import MatchIndexExchange
 from tests.replica.single_replica import Lone, noops
 
 
@@ -63,9 +63,9 @@ def test_a_new_node_does_not_have_what_the_one_before_it_had() -> None:
 HEARTBEAT = 5
 
 
-def news(lone: Lone) -> CopyNews:
+def news(lone: Lone) -> MatchIndexExchange:
     """What the node `lone` asks and tells others of copies."""
-    return CopyNews(lone.replica.raft, lone.replica.known_copies, lone.send, HEARTBEAT)
+    return MatchIndexExchange(lone.replica.raft, lone.replica.match_indexes, lone.send, HEARTBEAT)
 
 
 def said(lone: Lone) -> list[tuple[str, object]]:
@@ -88,7 +88,7 @@ def test_the_leader_is_asked_once_for_each_entry_that_is_waited_for() -> None:
         asks.exchange(awaited)
     assert said(lone) == [("n2", CopiesWant(2)), ("n2", CopiesWant(3))]
     asks.received("n2", CopiesFound((("n1", 3), ("n2", 3), ("n3", 2))))
-    assert lone.replica.known_copies.all() == {"n2": 3, "n3": 2}
+    assert lone.replica.match_indexes.all() == {"n2": 3, "n3": 2}
     assert lone.replica.lacking(3) == ["n3"]
 
 

@@ -16,8 +16,8 @@ from raftkv.kv.replies import Failure, Reply
 from raftkv.raft.eligibility import LAST_RESORT_TIMEOUTS
 from raftkv.raft.messages import InstallSnapshot, SnapshotRequest
 from raftkv.raft.ready import Role
-from raftkv.replica.interfaces import ReplicaSettings, Shell
-from raftkv.replica.quarantine import PAUSE_TICKS, FenceMark
+from raftkv.replica.interfaces import ReplicaSettings, Runtime
+from raftkv.replica.quarantine import PAUSE_TICKS, QuarantineMarker
 from raftkv.replica.replica import Replica
 from raftkv.replica.snapshot_transfer import SnapshotSender
 from raftkv.sim.env.disk import SimDisk
@@ -61,15 +61,15 @@ def test_a_fence_that_is_not_written_is_caught() -> None:
 def test_a_leader_without_a_state_vouches_for_nothing() -> None:
     """A node with a rotten log gives entries up because a leader has them in its state: one that leads as a last resort has none."""
     healthy = Node(SimDisk(random.Random(1)))
-    assert not healthy.replica.vouches
+    assert not healthy.replica.is_authoritative
     healthy.leads()
-    assert healthy.replica.vouches
+    assert healthy.replica.is_authoritative
     fenced = Node(SimDisk(random.Random(1)))
     fenced.is_fenced()
     for _ in range(LAST_RESORT_TIMEOUTS * fenced.replica.raft.config.election_ticks):
         fenced.replica.tick(1)
     fenced.leads()
-    assert (fenced.replica.raft.role, fenced.replica.vouches) == (Role.LEADER, False)
+    assert (fenced.replica.raft.role, fenced.replica.is_authoritative) == (Role.LEADER, False)
 
 
 def test_a_fence_takes_effect_before_it_is_durable() -> None:
@@ -214,15 +214,15 @@ def _send_whatever(self: Replica, messages: Sequence[Any]) -> None:
         elif isinstance(message, InstallSnapshot):
             self._sender.start(message)
         else:
-            self._shell.send(message.to, message)
+            self._runtime.send(message.to, message)
 
 
 def test_a_mark_that_waited_for_space_is_not_put_on_the_state_that_came_since() -> None:
     """The new state may be live on the disk before the replica has heard of it: the mark was for the one before, and is not put up."""
     node = Node(SimDisk(random.Random(1)))
     jobs: list[Callable[[], None]] = []
-    shell = cast("Shell", SimpleNamespace(background=lambda work, done: jobs.append(lambda: done(work()))))
-    mark = FenceMark(node.state, shell, node.replica.events)
+    runtime = cast("Runtime", SimpleNamespace(background=lambda work, done: jobs.append(lambda: done(work()))))
+    mark = QuarantineMarker(node.state, runtime, node.replica.events)
     mark.put_up(WRONG)
     node.is_fenced()
     node.is_rebuilt()
@@ -243,7 +243,7 @@ def test_a_mark_that_found_no_space_is_not_tried_at_every_turn() -> None:
         done(DiskFull("no space"))
 
     node = Node(SimDisk(random.Random(1)))
-    mark = FenceMark(node.state, cast("Shell", SimpleNamespace(background=no_space)), node.replica.events)
+    mark = QuarantineMarker(node.state, cast("Runtime", SimpleNamespace(background=no_space)), node.replica.events)
     mark.tick(1_000)
     mark.put_up(WRONG)
     mark.tick(1_000 + PAUSE_TICKS - 1)

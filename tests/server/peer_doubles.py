@@ -13,7 +13,7 @@ import structlog
 from raftkv.codec.frames import FrameDecoder, FrameSender, Payload
 from raftkv.codec.handshake import KIND_VALUE, NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
 from raftkv.codec.peer_messages import SnapshotChunk, Value, encode_value, stream_of
-from raftkv.server.peer_transport import Facts, PeerNetwork
+from raftkv.server.peer_transport import NodeInfo, PeerNetwork
 from raftkv.server.settings import Address
 from tests.server.journal import Journal
 
@@ -22,9 +22,9 @@ NOWHERE = Address("127.0.0.1", 1)
 SECRET = b"the secret of the cluster"
 
 
-def facts(name: str, boot: int = 1, **changes: Any) -> Facts:
+def facts(name: str, boot: int = 1, **changes: Any) -> NodeInfo:
     number = int(name[1:])
-    own = Facts(
+    own = NodeInfo(
         cluster_id=b"c" * 16,
         node=name,
         incarnation=100 + number,
@@ -38,7 +38,7 @@ def facts(name: str, boot: int = 1, **changes: Any) -> Facts:
 class Node:
     """One network with a journal of what it was told: ("up", node, boot), ("down", node), ("value", node, value)."""
 
-    def __init__(self, own: Facts, secret: bytes = SECRET) -> None:
+    def __init__(self, own: NodeInfo, secret: bytes = SECRET) -> None:
         self.journal = Journal()
         self.logged: list[dict[str, Any]] = []
         self.network = PeerNetwork(
@@ -129,7 +129,7 @@ class Stranger:
                 assert len(found) == 1
                 return found[0]
 
-    async def shake(self, own: Facts, dialed: str | None, secret: bytes = SECRET) -> str | None:
+    async def shake(self, own: NodeInfo, dialed: str | None, secret: bytes = SECRET) -> str | None:
         """Play one side of the handshake to its end; the reason when it was refused."""
         hello = Hello(
             PROTOCOL_VERSION,

@@ -11,7 +11,7 @@ from raftkv.raft.changes import Change, begin
 from raftkv.raft.membership import View
 from raftkv.raft.ready import PeerProgress, PeerState, Role
 from raftkv.raft.types import Configuration, EntryId, Member
-from raftkv.server.admin_commands import Operations
+from raftkv.server.admin_commands import AdminCommands
 from raftkv_cli.commands.member_plan import change_of
 
 MEMBERS = Configuration(
@@ -40,7 +40,7 @@ def test_who_takes_the_place_of_a_standby_is_one(name: str, votes: bool) -> None
     )
     replica: Any = SimpleNamespace(raft=raft, propose_change=propose)
     reporter: Any = None
-    assert Operations(replica, reporter, lambda node, value: True).change(5, [("replace", name)]) == 9
+    assert AdminCommands(replica, reporter, lambda node, value: True).change(5, [("replace", name)]) == 9
     planned = begin(MEMBERS, change_of([("replace", name)], MEMBERS.standbys))
     for configuration in (begin(MEMBERS, proposed[0]), planned):
         assert name in configuration.learners

@@ -29,7 +29,7 @@ from raftkv.codec.peer_messages import (
 from raftkv.raft.messages import Heartbeat, InstallSnapshot
 from raftkv.raft.types import SnapshotMeta
 from raftkv.server import peer_transport
-from raftkv.server.peer_transport import SILENCE_SECONDS, Facts
+from raftkv.server.peer_transport import SILENCE_SECONDS, NodeInfo
 from raftkv.server.settings import Address
 from tests.server.conftest import Run
 from tests.server.peer_doubles import NOWHERE, SECRET, Node, Proxy, Stranger, chunk, close, cluster, facts, slow_peer
@@ -85,7 +85,7 @@ def test_an_unknown_node_is_not_sent_to(run: Run) -> None:
         (facts("n2", peer_address="nowhere"), SECRET, False, "says that it is at 'nowhere', which is no address"),
     ],
 )
-def test_who_does_not_belong_is_refused(run: Run, own: Facts, secret: bytes, known: bool, text: str) -> None:
+def test_who_does_not_belong_is_refused(run: Run, own: NodeInfo, secret: bytes, known: bool, text: str) -> None:
     """Neither side is told of the other, both log why, and nothing can be sent."""
 
     async def main() -> None:

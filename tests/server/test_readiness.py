@@ -12,7 +12,7 @@ from raftkv.server.readiness import MOST_BEHIND, Readiness
 PATIENCE_MS = 5_000
 
 
-class Place:
+class MemberInfo:
     """A follower of n1, which has `committed` so much."""
 
     def __init__(self) -> None:
@@ -39,7 +39,7 @@ class Place:
 
 def test_a_busy_node_is_ready() -> None:
     """It is always a little behind, however often it is asked."""
-    place = Place()
+    place = MemberInfo()
     for _ in range(50):
         place.committed += 500
         assert place.asked_after(1_000)
@@ -48,7 +48,7 @@ def test_a_busy_node_is_ready() -> None:
 
 def test_a_node_that_applies_nothing_is_not() -> None:
     """Also where little is written: it has no time for ever."""
-    place = Place()
+    place = MemberInfo()
     assert place.asked_after(0)
     place.committed += 1
     assert [place.asked_after(PATIENCE_MS // 2) for _ in range(5)] == [True, True, True, False, False]
@@ -58,7 +58,7 @@ def test_a_node_that_applies_nothing_is_not() -> None:
 
 def test_a_node_that_comes_back_catches_up_first() -> None:
     """Whoever restarts one node after the other waits for that."""
-    place = Place()
+    place = MemberInfo()
     assert place.asked_after(0)
     place.raft.leader = None
     assert not place.asked_after(1_000)
@@ -70,17 +70,17 @@ def test_a_node_that_comes_back_catches_up_first() -> None:
 
 def test_a_disk_that_hangs_is_told() -> None:
     """Nothing that is written there would be answered."""
-    place = Place()
+    place = MemberInfo()
     place.raft.disk_hangs = True
     assert place.readiness.check().reason == "the disk hangs"
 
 
 def test_who_does_not_count_is_not_ready() -> None:
     """Whoever stopped another node then might take the majority, or the last copy."""
-    place = Place()
+    place = MemberInfo()
     place.raft.incarnation = 3  # it came back without its data
     assert not place.asked_after(0)
-    place = Place()  # it joins: it knows a leader, and nothing that is committed
+    place = MemberInfo()  # it joins: it knows a leader, and nothing that is committed
     place.is_member(Configuration((Member("n1", 1), Member("n2", 2)), ("n1",), learners=("n2",)))
     place.committed = place.replica.applied_index = 0
     assert not place.asked_after(0)

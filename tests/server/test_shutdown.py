@@ -7,7 +7,7 @@ import gc
 from pathlib import Path
 
 from raftkv.net.loopback import HOST, Ports
-from raftkv.server.server import Node
+from raftkv.server.server import Server
 from raftkv.server.settings import Address, NodeSettings
 
 
@@ -18,8 +18,8 @@ def test_who_was_looking_for_moved_members_ends_in_silence(tmp_path: Path) -> No
         name="n1", data_dir=tmp_path / "data", client=peer, peer=peer, private=True, cluster={"n1": peer}
     )
 
-    async def live() -> Node:
-        node = Node(settings, elsewhere=[other])
+    async def live() -> Server:
+        node = Server(settings, elsewhere=[other])
         assert await node.serve(node.stop) == 0
         return node
 

@@ -16,7 +16,7 @@ from raftkv.codec.peer_messages import Health
 from raftkv.raft.types import Member
 from raftkv.server import client_listener, status
 from raftkv.server.http import Check
-from raftkv.server.server import Node
+from raftkv.server.server import Server
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.status import NodeStatus, Reporter
 from raftkv.storage.identity import Identity, cluster_id
@@ -33,7 +33,7 @@ class Pair:
         ports = Ports.free(2)
         self._addresses = {f"n{i}": Address(HOST, port) for i, port in enumerate(ports.peer, 1)}
         client = Address(HOST, ports.client[0])
-        self._node = Node(
+        self._node = Server(
             NodeSettings(
                 name="n1", data_dir=directory, client=client, peer=self._addresses["n1"], cluster=self._addresses
             )
@@ -210,7 +210,7 @@ def test_as_many_clients_are_told_as_there_is_room_for(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Who wonders why clients are refused asks CONFIG GET or INFO for the bound, which may be less than what was set."""
-    monkeypatch.setattr(client_listener, "room_for_connections", lambda wanted: wanted - 9_000)
+    monkeypatch.setattr(client_listener, "max_client_connections", lambda wanted: wanted - 9_000)
 
     async def main() -> None:
         pair = Pair(tmp_path)

@@ -16,16 +16,16 @@ from raftkv.node.driver import NEWS_MS, Turns
 from raftkv.raft import Role
 from raftkv.server import server
 from raftkv.server.scheduler import Pace
-from raftkv.server.server import Node
+from raftkv.server.server import Server
 from raftkv.server.settings import Address, NodeSettings
 
 ADDRESS = Address("127.0.0.1", 1)
 TICK_MS = 20
 HEARTBEAT_TICKS = 5
-MATTERS = ("tick", "receive", "peer_lost", "pump", "apply_last")
+MATTERS = ("tick", "receive", "peer_lost", "pump", "resume_apply")
 
 
-class Stage(Node):
+class Stage(Server):
     """A node of which only the driving is real: the clock is the test's, and it notes what the replica and the event loop are told."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -34,8 +34,8 @@ class Stage(Node):
         super().__init__(NodeSettings(name="n1", data_dir=Path("data"), client=ADDRESS, peer=ADDRESS, private=True))
         self.timers: list[tuple[float, Mock]] = []
         self._loop: Any = Mock(call_later=self._set_timer)
-        self.replica: Any = Mock(calm=True)
-        self.replica.has_work = self.replica.applies_last = False
+        self.replica: Any = Mock(idle=True)
+        self.replica.has_work = self.replica.apply_deferred = False
         self.replica.raft.committed = 0
         self.replica.raft.role = Role.LEADER
         self.untold: set[int] = set()
@@ -116,10 +116,10 @@ def test_time_passes_before_the_second_half_of_a_turn(stage: Stage) -> None:
     def sleep() -> None:
         stage.now_ms += 60 * TICK_MS
 
-    stage.replica.applies_last = True
+    stage.replica.apply_deferred = True
     stage.log.stay.side_effect = sleep
     stage._pace.work()
-    assert stage.happened == ["pump", "60 ticks", "apply_last"]
+    assert stage.happened == ["pump", "60 ticks", "resume_apply"]
 
 
 def test_a_calm_node_is_woken_up_for_heartbeats_only(stage: Stage) -> None:
@@ -127,10 +127,10 @@ def test_a_calm_node_is_woken_up_for_heartbeats_only(stage: Stage) -> None:
     stage._pace.tick_later()
     stage.now_ms += 2 * TICK_MS + 5
     stage._pace._tick()
-    stage.replica.calm = False
+    stage.replica.idle = False
     stage._pace._tick()
     stage.now_ms += HEARTBEAT_TICKS * TICK_MS
-    stage.replica.calm = True
+    stage.replica.idle = True
     stage._pace._tick()
     assert [round(seconds * 1000) for seconds, _ in stage.timers] == [100, 55, 15, 95]
 
@@ -141,7 +141,7 @@ def test_a_calm_node_that_loses_its_calm_does_not_sleep_on(stage: Stage) -> None
     stage._pace.work()
     assert len(stage.timers) == 1
     stage.now_ms += TICK_MS // 2
-    stage.replica.calm = False
+    stage.replica.idle = False
     stage._peer_disconnected("n2")
     stage._pace.work()
     [(_, first), (seconds, second)] = stage.timers
@@ -160,7 +160,7 @@ def test_the_timer_ends_with_the_node(stage: Stage) -> None:
 
 def test_what_is_to_be_told_leaves_at_the_end_of_the_turn(stage: Stage) -> None:
     """It takes no turn of its own, unless it is to be told outside of one."""
-    stage.replica.pump.side_effect = lambda now_ms: stage._pace.flush_soon()
+    stage.replica.process_ready.side_effect = lambda now_ms: stage._pace.flush_soon()
     stage._pace.work()
     assert stage.outbox.mock_calls == [call.flush()]
     assert stage._loop.call_soon.mock_calls == []
@@ -180,16 +180,16 @@ def test_a_follower_applies_when_the_leader_has_its_answer(stage: Stage) -> None
 
         return noted
 
-    stage.replica.applies_last = True
-    stage.replica.pump.side_effect = note("pump")
+    stage.replica.apply_deferred = True
+    stage.replica.process_ready.side_effect = note("pump")
     stage.log.stay.side_effect = note("log", 7)
     stage.replica.persisted.side_effect = note("acknowledge")
     stage.outbox.flush.side_effect = note("send")
-    stage.replica.apply_last.side_effect = note("apply")
+    stage.replica.resume_apply.side_effect = note("apply")
     stage._router.flush.side_effect = note("answer")
     stage._pace.work()
     assert happened == [
-        "pump",
+        "process_ready",
         "send",
         "log",
         "acknowledge",
@@ -207,9 +207,9 @@ def test_a_follower_applies_when_the_leader_has_its_answer(stage: Stage) -> None
 def test_what_a_request_brings_about_at_once_is_answered_in_its_turn(stage: Stage, told: bool) -> None:
     """As a read is where the leader need ask nobody. If all that it brought about is messages, the router has nothing to do."""
     stage.replica.has_work = True
-    stage.replica.pump.return_value = told
+    stage.replica.process_ready.return_value = told
     stage._pace.work()
-    assert len(stage.replica.pump.mock_calls) == 2
+    assert len(stage.replica.process_ready.mock_calls) == 2
     assert len(stage._router.flush.mock_calls) == 1 + told
 
 

@@ -32,7 +32,7 @@ from raftkv.errors import Corrupt, ReplyError, Unavailable
 from raftkv.objects.node import Node
 
 if TYPE_CHECKING:
-    from raftkv.server.local_reads import News
+    from raftkv.server.local_reads import KeyNotifier
 
 Place = tuple[int, int]
 """A stream entry ID: (log time in ms, sequence number)."""
@@ -80,7 +80,7 @@ class Journal:
         self._pointer = f"{name}:checkpoint"
         self._seal = seal
         self._key = name.encode()
-        self._end: tuple[Place | None, News | None, int] = None, None, 0
+        self._end: tuple[Place | None, KeyNotifier | None, int] = None, None, 0
         """Where the last read reached the end: (entry ID, the embedded node's change notifier, its count before the
         read)."""
 
@@ -125,7 +125,7 @@ class Journal:
             Corrupt: `after` does not belong to this journal, or another program wrote to the stream.
         """
         client = self._client(reads=True)
-        news = self.where.state.news_of(self._key) if isinstance(self.where, Node) else None
+        news = self.where.state.notifier_for(self._key) if isinstance(self.where, Node) else None
         if wait_s >= SHORTEST_WAIT_S and self._end[:2] == (after, news):
             self._wait(client, after, min(wait_s, LONGEST_WAIT_S))
         heard = 0 if news is None else news.count

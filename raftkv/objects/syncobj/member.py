@@ -24,7 +24,7 @@ from msgspec import Struct
 from raftkv.errors import InvalidRequest, InvalidSettings, NotLeader, RaftkvError, ReplyError, Unavailable
 from raftkv.objects.node import Node
 from raftkv.objects.syncobj.admin import Admin
-from raftkv.server.process.logging import log_to_program
+from raftkv.server.process.logging import log_to_stdlib
 from raftkv.server.settings import Address, NodeSettings, Tuning
 
 _PAUSE_SECONDS: Final = 0.1
@@ -128,7 +128,7 @@ class Member:
     """
 
     def __init__(self, own: str | None, others: Collection[str], conf: Any, secret: bytes | None, admin: Admin) -> None:
-        log_to_program()
+        log_to_stdlib()
         self.reads_only = own is None
         self._others = [Address.parse(other, what="an address of otherNodes") for other in others]
         if own is None and not others:

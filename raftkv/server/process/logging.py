@@ -70,7 +70,7 @@ def configure_logging(settings: NodeSettings) -> None:
     )
 
 
-def log_to_program() -> None:
+def log_to_stdlib() -> None:
     """Hand events to the logger ``raftkv`` of the standard library, for a node inside of a program: what becomes of them is for the program
     to say. One that has configured structlog has said it."""
     if not structlog.is_configured():

@@ -15,9 +15,9 @@ from raftkv.errors import RaftkvError
 from raftkv.server.process.logging import configure_logging
 from raftkv.server.process.malloc import tune_allocator
 from raftkv.server.process.rlimit import raise_limit
-from raftkv.server.process.signals import STOP_SIGNALS, let_through
+from raftkv.server.process.signals import STOP_SIGNALS, unblock_stop_signals
 from raftkv.server.process.stdin_watch import when_input_ends
-from raftkv.server.server import Node
+from raftkv.server.server import Server
 from raftkv.server.settings import NodeSettings
 
 
@@ -54,13 +54,13 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 
 async def _serve_until_told(settings: NodeSettings) -> int:
     """Serve as a process that has nothing else to do, and is told by signals, or by the end of its input, to stop."""
-    node, loop = Node(settings), asyncio.get_running_loop()
+    node, loop = Server(settings), asyncio.get_running_loop()
     for number in STOP_SIGNALS:
         try:
             loop.add_signal_handler(number, node.stop)
         except NotImplementedError:  # on Windows
             signal.signal(number, lambda *_: loop.call_soon_threadsafe(node.stop))
-    let_through()
+    unblock_stop_signals()
     if settings.stop_at_end_of_input:
 
         def input_ended() -> None:

@@ -32,15 +32,15 @@ def raise_limit() -> None:
                 return
 
 
-def room_for_tables() -> int:
+def max_table_files() -> int:
     """How many files of its state a node may keep open."""
     return min(_limit() // 4, _MOST_TABLES)
 
 
-def room_for_connections(wanted: int) -> int:
+def max_client_connections(wanted: int) -> int:
     """How many of `wanted` connections there is room for, besides what the node needs."""
     limit = _limit()
-    return min(wanted, max(limit - _OWN_FILES - room_for_tables(), limit // 4))
+    return min(wanted, max(limit - _OWN_FILES - max_table_files(), limit // 4))
 
 
 def _limit() -> int:

@@ -17,19 +17,19 @@ from types import FrameType
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
-def hold_back() -> None:
+def block_stop_signals() -> None:
     """Let the signals wait. For the main thread, before it has started others."""
     if sys.platform != "win32":
         signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
 
 
-def let_through() -> None:
+def unblock_stop_signals() -> None:
     """Take the signals that wait, and those that come, from now on."""
     if sys.platform != "win32":
         signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
 
 
-def take_for_ctrl_c() -> None:
+def interrupt_on_termination() -> None:
     """For a program that has others to end: raise KeyboardInterrupt also when it is asked to end, and when its terminal is closed, unless
     `nohup` has started it. The shell and the kernel both tell of a terminal, and once is enough."""
 
@@ -43,7 +43,7 @@ def take_for_ctrl_c() -> None:
 
 
 @contextlib.contextmanager
-def held_back_here() -> Iterator[None]:
+def stop_signals_blocked() -> Iterator[None]:
     """Signals of this thread wait inside, and those of the processes that it starts inside wait until these let them through."""
     if sys.platform == "win32":
         yield

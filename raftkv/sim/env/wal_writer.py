@@ -25,7 +25,7 @@ _Order = LogWrite | Callable[[], None]
 
 
 class SimLog:
-    """The replica's `LogPort` in a simulation.
+    """The replica's `DurableLog` in a simulation.
 
     Args:
         wal: the open log.

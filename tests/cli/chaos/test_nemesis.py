@@ -331,7 +331,7 @@ def wait_until_ready(members: Members) -> None:
 
 ENDS = (
     "import signal, sys; signal.signal(signal.SIGTERM, lambda *_: sys.exit({})); "
-    "from raftkv.server.process.signals import let_through; let_through(); "
+    "from raftkv.server.process.signals import unblock_stop_signals; unblock_stop_signals(); "
 )
 WAITS = "import sys; print('ready', flush=True); sys.stdin.read()"
 

@@ -25,8 +25,8 @@ class Sleeper(NodeSpec, frozen=True, kw_only=True):
 
 
 UP = (
-    "import signal, sys, threading; from raftkv.server.process.signals import let_through; "
-    "signal.signal(15, {}); let_through(); print('up', flush=True); threading.Event().wait()"
+    "import signal, sys, threading; from raftkv.server.process.signals import unblock_stop_signals; "
+    "signal.signal(15, {}); unblock_stop_signals(); print('up', flush=True); threading.Event().wait()"
 )
 STUBBORN = UP.format("signal.SIG_IGN")
 POLITE = UP.format("lambda *_: sys.exit(0)")

@@ -20,13 +20,13 @@ from pathlib import Path
 from raftkv.server import node, process
 from raftkv.server.settings import Address, NodeSettings
 
-class Hanging(node.Node):
+class Hanging(node.Server):
     def stop(self):
         self.background(threading.Event().wait, print)
         super().stop()
 
 node.LEAVE_SECONDS = 0.1
-process.Node = Hanging
+process.Server = Hanging
 client, peer = (Address("{host}", port) for port in ({client}, {peer}))
 settings = NodeSettings(
     name="n1", data_dir=Path("data"), client=client, peer=peer, cluster={{"n1": peer}}, stop_at_end_of_input=True

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from raftkv.server.process.main import new_event_loop
-from raftkv.server.process.rlimit import REFUSED_AT_ONCE, raise_limit, room_for_connections, room_for_tables
+from raftkv.server.process.rlimit import REFUSED_AT_ONCE, max_client_connections, max_table_files, raise_limit
 from tests.server.sink import Sink
 from tests.server.test_client_listener import start
 
@@ -20,8 +20,8 @@ def test_a_node_takes_no_more_connections_than_it_has_files_for(monkeypatch: pyt
     """Some hundred are left for its state, whatever the settings say."""
     for limit, room in ((1024, 512), (400, 100), (8_192, 5_888), (100_000, 10_000), (resource.RLIM_INFINITY, 10_000)):
         monkeypatch.setattr(resource, "getrlimit", lambda which, limit=limit: (limit, limit))
-        assert room_for_connections(10_000) == room
-        assert room_for_tables() == {1024: 256, 400: 100}.get(limit, 2_048)
+        assert max_client_connections(10_000) == room
+        assert max_table_files() == {1024: 256, 400: 100}.get(limit, 2_048)
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="the system has no such limits")
