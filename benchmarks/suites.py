@@ -70,7 +70,7 @@ def quick() -> list[Scenario]:
 
 
 def full() -> list[Scenario]:
-    """Return the full suite (under 40 minutes). Scenarios with targets come first, since a slow machine skips the rest."""
+    """Return the full suite. Scenarios with targets come first, because a slow machine skips the last ones."""
     by_clients = partial(throughput.by_clients, clients=CLIENTS, seconds=1.2)
     pipelined = partial(throughput.pipelined, clients=64, pipeline=32, seconds=1.2)
     replication_cost = partial(throughput.replication_cost, pipeline=32, seconds=1.2)
@@ -169,7 +169,7 @@ def only(scenarios: Sequence[Scenario], systems: Sequence[str]) -> list[Scenario
     if not systems:
         return list(scenarios)
     left = [
-        replace(one, trials={name: turn for name, turn in one.trials.items() if name in systems}) for one in scenarios
+        replace(one, trials={name: trial for name, trial in one.trials.items() if name in systems}) for one in scenarios
     ]
     return [scenario for scenario in left if scenario.trials]
 

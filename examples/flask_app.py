@@ -69,10 +69,9 @@ def make_app(node: raftkv.Node) -> Flask:
 
 def main(number: int, base: int = 7001) -> None:
     """Run worker `number` of three. Client ports start at `base`, peer ports at +100 and HTTP ports at +200."""
-    host, me = "127.0.0.1", base + number - 1
+    host, name, me = "127.0.0.1", f"n{number}", base + number - 1
     members = {f"n{other + 1}": f"{host}:{base + other + 100}" for other in range(3)}
-    name, client = f"n{number}", f"{host}:{me}"
-    with raftkv.Node(f"worker-{number}", name=name, client=client, peer=members[name], cluster=members) as node:
+    with raftkv.Node(f"worker-{number}", name=name, client=f"{host}:{me}", peer=members[name], cluster=members) as node:
         make_app(node).run(host, me + 200)
 
 

@@ -76,8 +76,8 @@ def put_all(endpoints: str, keys: int) -> None:
         NotMeasured: `benchmark` is not on the path.
     """
     run_tool([
-        *_benchmark(endpoints, WRITING_CLIENTS), "put", "--key-size", "16", "--val-size", str(VALUE_BYTES), "--sequential-keys",
-        "--key-space-size", str(keys), "--total", str(keys),
+        *_benchmark(endpoints, WRITING_CLIENTS), "put", "--key-size", "16", "--val-size", str(VALUE_BYTES),
+        "--sequential-keys", "--key-space-size", str(keys), "--total", str(keys),
     ])  # fmt: skip
 
 

@@ -59,7 +59,7 @@ class Raftkv(ReplicatedServers):
         return super().environment() | SAFE_PATH | {"PYTHONPATH": os.pathsep.join(places)}
 
     def status(self, node: Node) -> dict[str, object] | None:
-        """Return the node's RAFTKV.STATUS, or None if it does not reply or returns an error such as too many clients."""
+        """Return the node's RAFTKV.STATUS, or None on no reply or an error, such as too many clients."""
         answer = ask(node.client_port, b"RAFTKV.STATUS")
         return None if answer is None or answer.startswith(b"-") else json.loads(answer)
 

@@ -52,8 +52,9 @@ class ZooKeeper(Servers):
             f"server.{number}={HOST}:{one.peer_port}:{one.third_port}" for number, one in enumerate(self.nodes, 1)
         ]
         settings = [
-            "tickTime=2000", "initLimit=10", "syncLimit=5", f"dataDir={node.directory}", f"clientPort={node.client_port}",
-            f"clientPortAddress={HOST}", "admin.enableServer=false", "4lw.commands.whitelist=srvr", *members,
+            "tickTime=2000", "initLimit=10", "syncLimit=5", f"dataDir={node.directory}",
+            f"clientPort={node.client_port}", f"clientPortAddress={HOST}", "admin.enableServer=false",
+            "4lw.commands.whitelist=srvr", *members,
         ]  # fmt: skip
         file = node.directory.with_suffix(".cfg")
         file.write_text("\n".join(settings) + "\n", encoding="utf-8")

@@ -150,7 +150,7 @@ def test_build_options_are_detected(arguments: str | None, found: list[str] | No
 
 
 @pytest.mark.parametrize(
-    ("built_with", "told", "advised"),
+    ("built_with", "reported", "advised"),
     [
         (["PGO", "LTO"], "Python 3.11 (PGO and LTO)", False),
         (["PGO"], "Python 3.11 (PGO)", False),

@@ -11,7 +11,8 @@ from raftkv_bench.loads.etcd_tools import parse_benchmark, parse_check_perf
 from raftkv_bench.loads.redis_benchmark import parse
 from raftkv_bench.polling import BenchmarkFailed
 
-REDIS = """"test","rps","avg_latency_ms","min_latency_ms","p50_latency_ms","p95_latency_ms","p99_latency_ms","max_latency_ms"
+REDIS = """\
+"test","rps","avg_latency_ms","min_latency_ms","p50_latency_ms","p95_latency_ms","p99_latency_ms","max_latency_ms"
 "SET","1215.95","6.501","0.504","7.823","8.151","11.919","15.927"
 """
 ETCD = """
@@ -71,7 +72,8 @@ def test_output_without_a_result_is_no_figure() -> None:
         parse_benchmark(ETCD + "\nError distribution:\n  [3]	etcdserver: request timed out\n", 0.5)
     with pytest.raises(BenchmarkFailed, match="no result"):
         parse_check_perf(
-            "FAIL: too many errors\nFAIL: ERROR(etcdserver: too many requests) -> 9\nFAIL: Throughput too low: 3 writes/s\n"
+            "FAIL: too many errors\nFAIL: ERROR(etcdserver: too many requests) -> 9\n"
+            "FAIL: Throughput too low: 3 writes/s\n"
         )
 
 

@@ -18,7 +18,7 @@ CALLS = {
     "SET, 64 clients x 32": (4.67, 0.0732),
     "GET, 1,000 clients": (19.2, 0.047),
 }
-"""Upper bounds on the function calls for one request, at the leader and at a follower. A commit that raises one says why."""
+"""Upper bounds on the calls per request, on the leader and on a follower. A commit that raises one must say why."""
 
 TOLERANCE = 0.03
 
