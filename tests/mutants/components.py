@@ -38,7 +38,7 @@ from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 from raftkv.kv.types.zset_bounds_cache import Edges, Ends
 from raftkv.membership.autopilot import AutopilotPolicy, AutopilotSettings
 from raftkv.raft import Raft
-from raftkv.raft.read_index import ReadScheduler as Rounds
+from raftkv.raft.read_index import Reads as Rounds
 from raftkv.replica.applier import Applier
 from raftkv.replica.log_retention import LogRetention
 from raftkv.replica.snapshot_transfer import SnapshotSender
