@@ -50,7 +50,7 @@ class System(Protocol):
 class Progress(Protocol):
     """Displays the progress of a run."""
 
-    def trial(self, title: str, system: str, round_: str) -> None:
+    def start_trial(self, title: str, system: str, round_: str) -> None:
         """Report the start of a trial."""
 
     def set_status(self, text: str) -> None:
@@ -107,7 +107,7 @@ def run(
         for scenario in scenarios:
             results.fsync_ms.append(fsync_ms(parent))
             for round_, (name, measure) in product(range(1, scenario.rounds + 1), scenario.trials.items()):
-                progress.trial(scenario.title, name, f"round {round_} of {scenario.rounds}")
+                progress.start_trial(scenario.title, name, f"round {round_} of {scenario.rounds}")
                 recorder = Recorder(results, scenario.title, name, progress.set_status)
                 if name in missing:
                     continue

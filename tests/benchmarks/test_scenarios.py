@@ -37,7 +37,7 @@ class RecordingProgress:
     def __init__(self) -> None:
         self.trials: list[str] = []
 
-    def trial(self, title: str, system: str, round_: str) -> None:
+    def start_trial(self, title: str, system: str, round_: str) -> None:
         """Record the trial's system."""
         self.trials.append(system)
 
