@@ -1,7 +1,7 @@
-"""Reading the arguments of a request the way Redis does, with its words for what is wrong with them.
+"""Parses request arguments as Redis does, with Redis's error texts.
 
-An integer is written in one way only: no leading zero, no plus sign, no space, no minus zero (Redis's string2ll). Everything here
-is pure and raises `CommandError`.
+An integer has one valid spelling, as in Redis's string2ll: no leading zeros, plus sign, spaces or minus zero. Invalid
+arguments raise `CommandError`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _CURSOR: Final = re.compile(rb"[+-]?[0-9]{1,40}")
 
 
 def parse_integer(data: bytes) -> int | None:
-    """The 64-bit integer that `data` spells, or None."""
+    """Parse a 64-bit integer; return None if `data` is not one."""
     if len(data) > 20 or _INTEGER.fullmatch(data) is None:
         return None
     number = int(data)
@@ -31,21 +31,13 @@ def parse_integer(data: bytes) -> int | None:
 
 
 def integer(data: bytes) -> int:
-    """The 64-bit integer that `data` spells.
-
-    Raises:
-        CommandError: it spells none.
-    """
+    """Parse a 64-bit integer, or raise `CommandError`."""
     number = parse_integer(data)
     return fail(NOT_AN_INTEGER) if number is None else number
 
 
 def cursor(data: bytes) -> int:
-    """The place that a scan continues from: what C's strtoul reads, so a sign and leading zeros are accepted.
-
-    Raises:
-        CommandError: it is no cursor.
-    """
+    """Parse a scan cursor, or raise `CommandError`. Like C's strtoul, this accepts a sign and leading zeros."""
     if not data:
         return 0
     if _CURSOR.fullmatch(data) is None or abs(int(data)) >= 2**64:
@@ -54,11 +46,7 @@ def cursor(data: bytes) -> int:
 
 
 def drawn_count(data: bytes) -> int:
-    """How many random elements are wanted; below 0 when each may come again.
-
-    Raises:
-        CommandError: it is no number, or too small a one.
-    """
+    """Parse the count of SRANDMEMBER or HRANDFIELD, or raise `CommandError`. A negative count allows repeats."""
     number = integer(data)
     if number == INT64_MIN:
         fail(f"value is out of range, value must between {-INT64_MAX} and {INT64_MAX}")
@@ -66,21 +54,22 @@ def drawn_count(data: bytes) -> int:
 
 
 def printable(data: bytes) -> str:
-    """`data` as an error line shows it: up to a NUL, and line breaks as spaces. Bytes that are no text survive in the reply."""
+    """Format `data` for an error message: stop at a NUL and replace line breaks with spaces. Invalid UTF-8 is
+    preserved."""
     text = data.partition(b"\0")[0].replace(b"\r", b" ").replace(b"\n", b" ")
     return text.decode("utf-8", "surrogateescape")
 
 
 def nameable(data: bytes) -> str:
-    """The same for an error that is part of the state, as every answer to a write is: there are no bytes in it that are no text."""
+    """Like `printable`, but replace invalid UTF-8. Use this in errors of writes, which are stored in the state as text."""
     return printable(data).encode("utf-8", "surrogateescape").decode("utf-8", "replace")
 
 
 def expiry(amount: int, unit_ms: int, command: str) -> int:
-    """`amount` units of `unit_ms` in milliseconds. Whether it can be added to the time is known when it is applied.
+    """Convert `amount` units of `unit_ms` to milliseconds. Overflow from adding the current time is checked on apply.
 
     Raises:
-        CommandError: it does not fit into 64 bits.
+        CommandError: the result does not fit in 64 bits.
     """
     if not -(2**63 // unit_ms) <= amount <= INT64_MAX // unit_ms:
         invalid_expiry(command)
@@ -88,16 +77,12 @@ def expiry(amount: int, unit_ms: int, command: str) -> int:
 
 
 def invalid_expiry(command: str) -> NoReturn:
-    """Answer that the time is out of range."""
+    """Raise Redis's error for an expiry time that is out of range."""
     fail(f"invalid expire time in '{command}' command")
 
 
 def number_32(data: bytes, not_a_number: str = "") -> int:
-    """The 32-bit integer that `data` spells.
-
-    Raises:
-        CommandError: it spells none; `not_a_number` says so when it is given.
-    """
+    """Parse a 32-bit integer, or raise `CommandError`, with the text `not_a_number` if given."""
     number = parse_integer(data)
     if number is None:
         return fail(not_a_number or NOT_AN_INTEGER)
@@ -107,10 +92,6 @@ def number_32(data: bytes, not_a_number: str = "") -> int:
 
 
 def database(data: bytes) -> None:
-    """Check that `data` is the number of the only database.
-
-    Raises:
-        CommandError: it is not.
-    """
+    """Raise `CommandError` unless `data` is 0, the only database."""
     if number_32(data):
         fail(NO_DATABASE)

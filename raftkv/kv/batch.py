@@ -1,7 +1,7 @@
-"""The payload of a log entry: many commands, in groups, under one stamp of the log's clock.
+"""The payload of a log entry: one timestamp and a list of session batches.
 
-A group holds consecutive commands of one session for one machine, already encoded by `kv.commands.table`, so that a leader can put groups
-of other nodes into an entry, and the log can carry them, without decoding a command. The field order is a format on disk.
+A session batch holds consecutive commands of one session, already encoded, so that the leader can put batches from
+other nodes into an entry without decoding them. The order of the fields is a stored format.
 """
 
 from __future__ import annotations
@@ -17,10 +17,15 @@ FORMAT_VERSION = 1
 
 
 class Group(Struct, frozen=True, array_like=True):
-    """Commands `first`, `first + 1`, … of `session` (16 bytes; random, drawn by whoever opens it).
+    """Consecutive commands of one session.
 
-    `floor` says that the replies to all commands up to it have arrived, so that they may be forgotten. `commands` is the msgpack
-    encoding of a list of commands. A session is opened by a group whose `first` is 1.
+    Attributes:
+        machine: the ID of the state machine that applies them.
+        session: the session's ID, 16 random bytes chosen by its owner.
+        first: the sequence number of the first command. A batch that starts at 1 opens the session.
+        floor: the owner has received all replies up to this number, so they may be discarded.
+        count: the number of commands.
+        commands: the list of commands, in msgpack.
     """
 
     machine: int
@@ -32,29 +37,33 @@ class Group(Struct, frozen=True, array_like=True):
 
 
 class WallOffsets(Struct, frozen=True, array_like=True):
-    """Wall clock minus the log's clock, in milliseconds; see `kv.log_clock`.
+    """Wall clock minus log clock, in milliseconds; see `kv.log_clock`.
 
-    `cluster_ms` is that of the voters' majority, and converts absolute times. `voters` has the offsets of single voters, sorted by name,
-    from which downtime is measured.
+    `cluster_ms` is the offset of the majority of voters, and converts absolute times. `voters` holds each voter's own
+    offset, sorted by name, from which downtime is measured.
     """
 
     cluster_ms: int = 0
     voters: tuple[tuple[str, int], ...] = ()
 
     def of(self, voter: str) -> int:
-        """The offset of `voter`; the cluster's if it has none of its own."""
+        """Return the offset of `voter`, or the cluster's if it has none of its own."""
         return dict(self.voters).get(voter, self.cluster_ms)
 
 
 NO_OFFSETS: Final = WallOffsets()
-"""The offsets of a state to which no batch has brought any."""
+"""The offsets before any batch has set them."""
 
 
 class Batch(Struct, frozen=True, array_like=True):
-    """One entry's worth of groups.
+    """The contents of one BATCH entry.
 
-    `format` is FORMAT_VERSION. `machine_version` is the version of the rules to apply it with. `stamp_ms` is the leader's reading
-    of the log's clock, in milliseconds. From version 2 on, `offsets` replace those in the state before the commands are applied.
+    Attributes:
+        format: FORMAT_VERSION.
+        machine_version: the version whose rules apply to the entry.
+        stamp_ms: the leader's reading of the log clock.
+        groups: the session batches.
+        offsets: from version 2 on, replaces the stored offsets before the commands are applied.
     """
 
     format: int
@@ -70,31 +79,31 @@ _offsets_decoder = msgspec.msgpack.Decoder(WallOffsets)
 
 
 def encode_batch(batch: Batch) -> bytes:
-    """The bytes of `batch`, the payload of a BATCH entry."""
+    """Encode `batch` as the payload of a BATCH entry."""
     if batch.offsets is None:  # the field is left out, as version 1 requires
         return _encoder.encode((batch.format, batch.machine_version, batch.stamp_ms, batch.groups))
     return _encoder.encode(batch)
 
 
 def decode_batch(payload: bytes) -> Batch:
-    """The batch in `payload`.
+    """Decode the payload of a BATCH entry.
 
     Raises:
-        msgspec.DecodeError, msgspec.ValidationError: the payload is not a batch; a committed one always is.
+        msgspec.DecodeError, msgspec.ValidationError: the payload is malformed. A committed one never is.
     """
     return _decoder.decode(payload)
 
 
 def encode_offsets(offsets: WallOffsets) -> bytes:
-    """The row of the state that holds `offsets`."""
+    """Encode `offsets` as a row of the state."""
     return _encoder.encode(offsets)
 
 
 def decode_offsets(row: bytes | None) -> WallOffsets:
-    """The offsets in a row of the state, which may be absent.
+    """Decode the offsets row, which may be absent.
 
     Raises:
-        StateDamaged: the row holds something else.
+        StateDamaged: the row is corrupt.
     """
     try:
         return NO_OFFSETS if row is None else _offsets_decoder.decode(row)

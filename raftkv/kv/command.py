@@ -1,11 +1,12 @@
-"""What a command is: a small frozen value with its own codec, and either a `read` or an `apply`; and what the table says of it.
+"""The base classes of commands, and `Spec`, a command's entry in the command table.
 
-A request is parsed once, at the node that received it, into a `Read`, a `Write` or a `ConnectionCommand`. Reads and writes travel
-between nodes, and writes live in the log, so their field order and tags are formats: a tag is never used again for something else,
-and what a command *does* may change only behind a new machine version. An older release silently skips fields that it does not know, so a
-new option of a released command is a new class with its own tag and `since_version`.
+The node that receives a request parses it once, into a `Read`, a `Write` or a `ConnectionCommand`. Each is a small
+frozen struct. Reads and writes are sent between nodes and stored in the log, so their tags and field order are a stored
+format. A tag is never reused, and a command's behaviour may change only with a new machine version. An older release
+silently skips fields that it does not know, so a new option of a released command needs a new class with its own tag
+and `since_version`.
 
-Nothing here knows a particular command. `kv.commands.table` collects them.
+The concrete commands are in `kv.commands`.
 """
 
 from __future__ import annotations
@@ -22,34 +23,42 @@ from raftkv.kv.replies import Reply
 from raftkv.kv.versions import FIRST_VERSION
 
 MAX_KEY_BYTES = 64 << 10
-"""The longest key. A key is part of two rows and of every scan, so it is bounded well below the size of a value."""
+"""The maximum key length. A key is part of two row keys and is read by every scan, so the limit is far below that for
+values."""
 
 MAX_REPLY_BYTES: Final = 16 << 20
-"""How large the reply to a command may be that names or finds many keys."""
+"""The maximum reply size of a command that names or finds many keys."""
 
 
 class Kind(enum.Enum):
-    """Who executes a command."""
+    """Where a command is executed."""
 
     READ = "read"
-    """The state machine, without changing it."""
+    """By the state machine, without changing it."""
     WRITE = "write"
-    """The state machine, from the log."""
+    """By the state machine, through the log."""
     CONNECTION = "connection"
-    """The node that holds the connection; it concerns that node or that connection."""
+    """By the node that holds the connection. The command concerns that node or that connection."""
 
 
 class Command(Struct, frozen=True, array_like=True, gc=False):
-    """Any command. `slow` ones may visit many rows, and are executed off the event loop. `since_version` is the first machine version
-    that knows the command: until the cluster has reached it, the command is refused (`router.version_gate`)."""
+    """The base class of all commands.
+
+    Attributes:
+        slow: the command may visit many rows, and runs off the event loop.
+        since_version: the first machine version that knows the command. Until the cluster reaches it, the command is
+            refused (`router.version_gate`).
+    """
 
     kind: ClassVar[Kind]
     slow: ClassVar[bool] = False
     since_version: ClassVar[int] = FIRST_VERSION
 
     def with_random(self, number: int) -> Command:
-        """The command with the random number that it needs, 63 bits, drawn by the node that takes the request: whoever executes a
-        command draws none. Only commands whose `Spec` says `random` have a place for it."""
+        """Return a copy that carries a 63-bit random seed. Only commands whose `Spec` sets `random` support this.
+
+        The node that receives the request draws the seed, so that execution is deterministic.
+        """
         raise InvariantBroken(f"{type(self).__name__} has no place for a random number")
 
 
@@ -59,18 +68,18 @@ class Read(Command, frozen=True, array_like=True, gc=False):
     kind: ClassVar[Kind] = Kind.READ
 
     def read(self, keys: Keyspace) -> Reply:
-        """The answer, from `keys` and nothing else.
+        """Compute the reply from `keys` alone.
 
         Raises:
-            CommandError: the answer is an error.
+            CommandError: the reply is an error.
         """
         raise InvariantBroken(f"{type(self).__name__} has no way to read")
 
     def apply(self, changes: Changes) -> Reply:
-        """The answer inside of a transaction: from the keys as it has changed them so far.
+        """Compute the reply inside a log entry, such as a transaction, seeing the changes made so far.
 
         Raises:
-            CommandError: the answer is an error.
+            CommandError: the reply is an error.
         """
         return self.read(changes)
 
@@ -81,16 +90,16 @@ class Write(Command, frozen=True, array_like=True, gc=False):
     kind: ClassVar[Kind] = Kind.WRITE
 
     def apply(self, changes: Changes) -> Reply:
-        """Change the state and answer, from `changes` and nothing else: the same on every replica.
+        """Make the changes and return the reply. Use nothing but `changes`, so that every replica gets the same result.
 
         Raises:
-            CommandError: the answer is an error, and every change that this command made is undone.
+            CommandError: the reply is an error. The caller rolls back the command's changes.
         """
         raise InvariantBroken(f"{type(self).__name__} has no way to be applied")
 
 
 class ConnectionCommand(Command, frozen=True, array_like=True, gc=False):
-    """A command for the node that holds the connection, unparsed. `name` is in lower case; `args` are what came after it."""
+    """An unparsed command for the node that holds the connection: its lower-case `name` and the remaining `args`."""
 
     kind: ClassVar[Kind] = Kind.CONNECTION
 
@@ -99,8 +108,10 @@ class ConnectionCommand(Command, frozen=True, array_like=True, gc=False):
 
 
 class Subcommand(Struct, frozen=True, kw_only=True):
-    """One command of those that CLIENT or CONFIG, for example, is the container of. `arity` counts both names; `usage` is how it is called.
-    The rest is as in `Spec`."""
+    """A subcommand of a container command such as CLIENT or CONFIG.
+
+    `arity` counts both names, and `usage` is the syntax that HELP shows. The other fields are as in `Spec`.
+    """
 
     name: str
     arity: int
@@ -123,7 +134,7 @@ def subcommand(
     keys: tuple[int, int, int] = (0, 0, 0),
     tips: tuple[str, ...] = (),
 ) -> Subcommand:
-    """The `Subcommand` that is called like `usage`, which begins with its name."""
+    """Build a `Subcommand`. Its name is the first word of `usage`."""
     return Subcommand(
         name=usage.partition(" ")[0].lower(),
         arity=arity,
@@ -138,18 +149,22 @@ def subcommand(
 
 
 HELP: Final = subcommand("HELP", 2, "Print this text", "loading stale")
-"""What every container has. The node answers it from the table."""
+"""The HELP subcommand of every container. The node generates the reply from the command table."""
 
 
 class Spec(Struct, frozen=True, kw_only=True):
-    """What is known of a command by its name; COMMAND shows it.
+    """One entry of the command table, which COMMAND reports.
 
-    `arity` counts the name: n means exactly n arguments, -n means at least n. `first_key`, `last_key` and `step` say which
-    arguments are keys (0 when none are; a negative `last_key` counts from the end). `counted_keys`, if not 0, is the argument that says
-    how many keys follow it, besides those. `flags`, `group` and `tips` are Redis's words.
-    `random` says that the command needs a random number; `compose` takes the place of `parse`, and is given a way to draw one, where a
-    command is made of others, which may need some. `differs` says how it is not like Redis's command of that name, for the table
-    of commands in the documents. A container has `subcommands`, which its first argument names.
+    Attributes:
+        arity: the number of arguments, including the name: n for exactly n, -n for at least n.
+        first_key, last_key, step: the positions of the keys, or 0 if there are none. A negative `last_key` counts from
+            the end.
+        counted_keys: the position of a `numkeys` argument that further keys follow, or 0.
+        flags, group, tips: as in Redis.
+        differs: how the command differs from Redis, for the command reference.
+        random: the command needs a random seed.
+        compose: replaces `parse` for a command that wraps others. It also receives a function that draws their seeds.
+        subcommands: for a container command, the subcommands that its first argument selects.
     """
 
     name: str
@@ -187,8 +202,10 @@ def machine_spec(
     random: bool = False,
     differs: str = "",
 ) -> Spec:
-    """The `Spec` of a command of the state machine. `flags` are separated by spaces, and say its kind too; `keys` are first, last
-    and step."""
+    """Build the `Spec` of a state machine command.
+
+    `flags` is separated by spaces; "readonly" makes the command a read. `keys` is (first, last, step).
+    """
     words = tuple(flags.split())
     return Spec(
         name=name,

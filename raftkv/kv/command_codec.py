@@ -32,7 +32,7 @@ _tags_decoder: Final = msgspec.msgpack.Decoder(list[_Tagged])
 
 
 def decoders_by_version(classes: tuple[type[Command], ...]) -> dict[int, Decoder]:
-    """For each machine version, the decoder of lists of those `classes` that it knows."""
+    """Build, for each machine version, a decoder for lists of the `classes` that it knows."""
     versions = range(FIRST_VERSION, MACHINE_VERSION + 1)
     return {version: _decoder(each for each in classes if each.since_version <= version) for version in versions}
 
@@ -43,7 +43,8 @@ def _decoder(classes: Iterable[type[Command]]) -> Decoder:
 
 
 def unknown_tag(data: bytes, classes: Iterable[type[Command]]) -> int | None:
-    """The first tag in `data` that none of `classes` has; None if there is none, or if `data` is not a list of tagged arrays at all.
+    """Return the first tag in `data` that none of `classes` has; None if there is none, or `data` is not a list of
+    tagged arrays.
 
     Raises:
         RecursionError: `data` is nested deeper than the stack allows.

@@ -16,7 +16,7 @@ from typing import Final, NoReturn
 from raftkv.kv.replies import Failure, Reply, fail
 
 LONG_BYTES: Final = 16 << 10
-"""A value of more bytes is long."""
+"""A value larger than this is *long*."""
 
 _SHORT_BYTES: Final = 1 << 10
 """Rewriting a value up to this size is not counted: the largest transaction holds some tens of MiB of them."""
@@ -57,13 +57,14 @@ class Limit(enum.Enum):
 
 
 class TakesLong(Exception):
-    """A command is too slow for the event loop. It must be run again in another thread."""
+    """A command is too slow for the event loop and must be run again in a worker thread."""
 
 
 class Budget:
     """Counts the costs of one entry. Costs stay counted when their command fails.
 
-    The methods that count raise `CommandError` when the command exceeds a limit, and `TakesLong` when it exceeds what `hurry` allows.
+    The methods that count raise `CommandError` when the command exceeds a limit, and `TooSlowForLoop` when the entry
+    exceeds the limit set by `limit_inline`.
     """
 
     steps = 0
@@ -85,7 +86,7 @@ class Budget:
         self._long: set[bytes] = set()
 
     def limits(self) -> tuple[int, int, int]:
-        """The limits on steps, on bytes rewritten and on bytes returned."""
+        """Return the limits on steps, on bytes rewritten and on bytes returned."""
         return MAX_STEPS, MAX_HELD_BYTES, MAX_ANSWERED_BYTES
 
     @property
@@ -109,15 +110,15 @@ class Budget:
             self._long.clear()
 
     def has_refused(self, reply: Reply) -> bool:
-        """Whether `reply`, to the latest part of the current command, is a refusal by this budget."""
+        """Return whether `reply`, the result of the latest part of the current command, is a refusal by this budget."""
         return self._refused and isinstance(reply, Failure)
 
     def hurry(self, steps: int) -> None:
-        """Raise `TakesLong` once the entry has taken more than `steps`."""
+        """From now on, raise `TooSlowForLoop` once the entry has taken more than `steps`."""
         self._hurry_steps = steps
 
     def take_time(self) -> None:
-        """Undo `hurry`."""
+        """Undo `limit_inline`."""
         self._hurry_steps = None
 
     def step(self, steps: int) -> None:
@@ -146,7 +147,7 @@ class Budget:
         self.work(steps)
 
     def write(self, key: bytes, size: int) -> None:
-        """The command is about to write `size` bytes, which it did not bring along, as the value of `key`."""
+        """Charge for writing `size` bytes to `key` that come from the state and not from the command's arguments."""
         if size <= _SHORT_BYTES:
             return
         held_bytes = self._held_bytes + size - self._held.get(key, 0)
@@ -158,7 +159,7 @@ class Budget:
         self.steps = steps
 
     def answer(self, size: int) -> None:
-        """The command is about to return a value of `size` bytes."""
+        """Charge for returning a value of `size` bytes."""
         if size <= LONG_BYTES:
             return
         answered_bytes = self._answered_bytes + size
@@ -167,13 +168,16 @@ class Budget:
         self._answered_bytes = answered_bytes
 
     def look(self, key: bytes) -> None:
-        """The command is about to read `key`, which may also be the name of a row. Without steps left it may not read a value that is
-        known to be long, and no value after `_LATE_STEPS`."""
+        """Check that the command may read `key`, which may also be a row key.
+
+        A command without steps left may not read a value that is known to be long, and no value at all after
+        `_LATE_STEPS`.
+        """
         if self.steps > self._max_steps and (key in self._long or self._late > _LATE_STEPS):
             self._refuse(Limit.READ)
 
     def read(self, key: bytes, size: int) -> None:
-        """The command has read `size` bytes at `key`. Never refuses: `look` does, at the next read."""
+        """Charge for having read `size` bytes at `key`. Never refuses: `check_read` does that before the next read."""
         if size > LONG_BYTES:
             self._long.add(key)
             steps = size >> _STEP_SHIFT

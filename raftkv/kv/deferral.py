@@ -33,14 +33,14 @@ DEFERRED: Final = Failure("DEFERRED", "not applied")
 
 
 def is_unconditional(command: Command) -> bool:
-    """Whether `command` replies OK whatever the state is."""
+    """Return whether `command` replies OK whatever the state is."""
     return isinstance(command, Set | SetFor | SetMany) or (
         isinstance(command, SetWith) and not (command.condition or command.answer_old)
     )
 
 
 def count_applied(replies: list[Reply]) -> int:
-    """How many of the replies to a session batch precede the deferred ones, which are always the last."""
+    """Return how many of the replies to a session batch precede the deferred ones, which are always the last."""
     return replies.index(DEFERRED) if replies and replies[-1] == DEFERRED else len(replies)
 
 
@@ -61,14 +61,14 @@ class EntryCapacity:
         """The entry's load, less what the current session has added."""
 
     def switch_to(self, session: bytes) -> None:
-        """The next commands belong to `session`."""
+        """Charge the following commands to `session`."""
         load = self._changes.load
         self._used[self._session] = load - self._start
         self._session = session
         self._start = load - self._used.get(session, 0)
 
     def admits(self, command: Command) -> bool:
-        """Whether `command`, the next of the current session, is applied in this entry."""
+        """Return whether `command`, the next of the current session, is applied in this entry."""
         if self._full_load is None:
             return True
         load = self._changes.load

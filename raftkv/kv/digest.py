@@ -1,10 +1,11 @@
-"""A running hash of what the state machine writes, by which replicas that have parted are noticed at once.
+"""A running hash of everything that the state machine writes, used to detect diverged replicas immediately.
 
-The digest after an entry is the xxh3-128 of the digest before it and of everything that the entry writes: the ranges it clears, and
-its rows in the order in which they were first changed, with lengths, so that no two different effects read the same. Two replicas
-with the same digest at the same index hold the same state; two that differ have parted at that index or before.
+The digest after an entry is the xxh3-128 of the previous digest and the entry's effects: the ranges that it clears, and
+its rows in the order of their first change. Lengths are included, so different effects never hash the same bytes.
+Replicas with equal digests at an index hold the same state; replicas with different digests diverged at or before that
+index.
 
-Everything here is a pure function of its arguments. What is done about a difference is decided elsewhere.
+This module only computes and compares. `replica.consistency_check` acts on a mismatch.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from xxhash import xxh3_128, xxh3_128_digest
 from raftkv.kv.store import Ranges, Writes
 
 EMPTY: Final = bytes(16)
-"""The digest of a state that nothing was ever applied to."""
+"""The digest of the empty state."""
 
 Pair = tuple[int, bytes]
 """(applied index, digest)."""
@@ -28,17 +29,18 @@ Pair = tuple[int, bytes]
 _DELETED: Final = 0xFFFFFFFF
 
 _LONG_BYTES: Final = 1 << 10
-"""Parts of this length on average are hashed where they are: that takes less than to copy them together, and comes to the same."""
+"""Parts of at least this average size are hashed one by one, which is faster than joining them and gives the same
+result."""
 
 
 def advance(digest: bytes, about: bytes, cleared: Ranges, writes: Writes) -> bytes:
-    """The digest after an entry.
+    """Return the digest after an entry.
 
     Args:
-        digest: the digest before it.
-        about: facts of the entry that are no rows, in a form that says where it ends.
-        cleared: the ranges that go away before `writes`.
-        writes: the rows that it writes; their order counts.
+        digest: the digest before the entry.
+        about: the entry's metadata, in a self-delimiting encoding.
+        cleared: the ranges deleted before `writes`.
+        writes: the rows written; their order matters.
     """
     values = [value for value in writes.values() if value is not None]
     sizes = [_DELETED if value is None else len(value) for value in writes.values()]
@@ -54,10 +56,10 @@ def advance(digest: bytes, about: bytes, cleared: Ranges, writes: Writes) -> byt
 
 
 class DigestRing:
-    """The digests at recent indices.
+    """A bounded history of digests.
 
-    Kept are the newest `size` and, so that a node that is far behind still has an index in common, `size` older ones whose index is
-    a multiple of `stride`.
+    It keeps the newest `size`, plus `size` older ones at multiples of `stride`, so that a lagging node still has an
+    index in common with the others.
     """
 
     def __init__(self, size: int = 128, stride: int = 128) -> None:
@@ -66,19 +68,20 @@ class DigestRing:
         self._sparse: deque[Pair] = deque(maxlen=size)
 
     def add(self, index: int, digest: bytes) -> None:
-        """The state at `index` has `digest`. Indices grow."""
+        """Record the digest at `index`. Indices must increase."""
         pair = index, digest
         self._recent.append(pair)
         if index % self._stride == 0:
             self._sparse.append(pair)
 
     def pairs(self) -> list[Pair]:
-        """Everything kept, oldest first."""
+        """Return all recorded pairs, oldest first."""
         oldest = self._recent[0][0] if self._recent else 0
         return [pair for pair in self._sparse if pair[0] < oldest] + list(self._recent)
 
     def report(self, count: int) -> list[Pair]:
-        """At most `count` pairs to tell other nodes, oldest first: half of them the newest, the others spread over the past."""
+        """Return at most `count` pairs to send to peers, oldest first: half are the newest, half are spread over the
+        past."""
         recent = list(self._recent)[-max(count - count // 2, 1) :]
         oldest = recent[0][0] if recent else 0
         older = [pair for pair in self._sparse if pair[0] < oldest]
@@ -86,8 +89,11 @@ class DigestRing:
 
 
 class Verdict(Struct, frozen=True):
-    """Replicas have parted. `index` is the first index at which they are known to differ. `wrong` are the nodes that differ from a
-    majority, sorted; it is empty when no majority agrees, and then nobody can tell who is right."""
+    """The finding that replicas have diverged.
+
+    `index` is the first index at which they are known to differ. `wrong` lists the nodes that differ from the majority,
+    sorted. It is empty if no majority agrees, in which case the correct state is unknown.
+    """
 
     index: int
     wrong: tuple[str, ...]
@@ -99,18 +105,19 @@ class Verdict(Struct, frozen=True):
 
 
 def verdict(reports: Mapping[str, Sequence[Pair]], members: Sequence[str]) -> Verdict | None:
-    """Compare what nodes report of their digests.
+    """Compare the digests that nodes have reported.
 
     Args:
-        reports: for each node, (index, digest) pairs.
-        members: who counts; a majority is more than half of them, whether or not they report. Others are judged, but do not count.
+        reports: each node's (index, digest) pairs.
+        members: the nodes that vote. A majority is more than half of them, whether or not they reported. Other nodes
+            are checked, but do not vote.
 
     Returns:
-        None when no two reports differ at the same index.
+        None if no two reports differ at the same index.
     """
     told = set().union(*reports.values())
     if len(dict(told)) == len(told):
-        return None  # there is one digest for each index, as long as all is well
+        return None  # the normal case: one digest per index
     at: dict[int, dict[str, bytes]] = {}
     for node, pairs in reports.items():
         for index, digest in pairs:

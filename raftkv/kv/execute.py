@@ -1,4 +1,4 @@
-"""How one command is applied: with a savepoint, so that one that fails leaves nothing behind, and never to the harm of those after it."""
+"""Executes one command under a savepoint, so that a failed command changes nothing and does not affect later ones."""
 
 from __future__ import annotations
 
@@ -11,18 +11,21 @@ from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import CommandError, Failure, Reply, reply_bytes
 
 INTERNAL_ERROR: Final = Failure("ERR", "internal error; the command had no effect")
-"""The answer of a command that failed as none may."""
+"""The reply to a command that raised an unexpected exception."""
 
 
 def apply_one(command: Read | Write, changes: Changes) -> Reply:
-    """Apply `command` to `changes`. A command that is made of others calls this for each of them, and must not fail after that.
+    """Apply `command` to `changes`.
+
+    A command that wraps others calls this for each of them. That moves the savepoint, so the wrapper must not fail
+    afterwards.
 
     Returns:
-        Its reply, or the error that it answers: then it has changed nothing.
+        The reply. If it is an error, the command has changed nothing.
 
     Raises:
-        RaftkvError, MemoryError, RecursionError, OSError: what is underneath failed; nothing may be made of `changes`.
-        TakesLong: nor then; it is to be applied to others, which have time.
+        RaftkvError, MemoryError, RecursionError, OSError: a local failure; discard `changes`.
+        TooSlowForLoop: discard `changes`, and apply the entry again without the inline limit.
     """
     changes.mark()
     try:
@@ -33,18 +36,15 @@ def apply_one(command: Read | Write, changes: Changes) -> Reply:
     except (RaftkvError, TakesLong, MemoryError, RecursionError, OSError):
         raise
     except Exception as error:
-        # A bug in a command: the same on every replica, so it is an answer like any other, and the cluster goes on.
+        # A bug in a command occurs on every replica alike, so it becomes an ordinary error reply and the cluster keeps
+        # running.
         changes.rollback()
         changes.faults.append(error)
         return INTERNAL_ERROR
 
 
 def read_one(command: Read | Write, changes: Changes) -> Reply:
-    """The reply to a read that stands between writes in the log, which counts among the long ones of its entry.
-
-    Raises:
-        RaftkvError, TakesLong, MemoryError, RecursionError, OSError: as `apply_one`.
-    """
+    """Execute a read that was logged between writes, and charge its reply to the budget. Raises like `apply_one`."""
     reply = apply_one(command, changes)
     try:
         changes.budget.answer(reply_bytes(reply))

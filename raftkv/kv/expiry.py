@@ -1,12 +1,13 @@
-"""Deleting what has expired, by the log's clock and a bounded number at a time.
+"""Deletes expired keys and hash fields by the log clock, a bounded number per batch.
 
-A value that has expired is gone for every command at once (`kv.keyspace`); this only makes its rows go away. The index says which
-keys may be due, in order; a row of it that no longer matches the value of its key means nothing and is dropped. A field of a hash is gone
-for every command that names it. Who goes through all fields finds it until it is deleted here, so that he has not to ask of each: of many
-that are due together some go later.
+An expired key is invisible to commands immediately (`kv.keyspace`); this module only reclaims its rows. The expiry
+index lists candidates in time order, and an index row that no longer matches its key's value is dropped.
 
-Each batch deletes some before its commands; when nothing is written the leader proposes empty batches until nothing is due
-(`KvMachine.next_expiry_ms`).
+An expired hash field is invisible to commands that name it. Commands that iterate over the hash still see it until it
+is deleted here, which saves them a lookup per field. If many fields expire together, some are deleted later.
+
+Each batch runs this before its commands. On an idle cluster the leader proposes empty batches until nothing is left to
+expire (`KvMachine.next_expiry_ms`).
 """
 
 from __future__ import annotations
@@ -30,17 +31,20 @@ from raftkv.kv.types.hash_set import remove_present
 from raftkv.kv.types.hash_ttl import next_due
 
 MAX_PER_BATCH: Final = 256
-"""How many keys, and how many fields, one batch handles. A rule of the machine, the same on every node."""
+"""How many keys, and how many fields, one batch expires. A machine rule: the same on every node."""
 
 MAX_BYTES: Final = 8 << 20
-"""When it has read more of them it leaves the others to the next batch: a value has to be read to be told from one that came in its place.
-This is such a rule too."""
+"""A batch stops expiring keys after reading this many bytes, since a value must be read to check that its index row is
+not stale. Also a machine rule."""
 
 
 def delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int = MAX_PER_BATCH) -> None:
-    """Delete the first `limit` values that are due by the clock of `changes`, and as many fields, before anything else is changed. None was
-    due before `since_ms`: what was deleted there costs time to pass for as long as the store has not forgotten it. Of long values it
-    deletes fewer."""
+    """Delete up to `limit` expired keys (fewer if their values are long) and up to `limit` expired fields. Call before
+    any other change.
+
+    Nothing expires before `since_ms`. Starting there skips the tombstones of earlier deletions, which are slow to scan
+    until the store compacts them.
+    """
     for name, _ in rows.scan(expiry_key(since_ms, b""), expiry_key(changes.clock_ms, b""), limit=limit):
         due_ms, key = decode_expiry_key(name)
         row = changes.long_row(value_key(key))
@@ -55,7 +59,8 @@ def delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int = MAX_PER
 
 
 def _delete_fields(changes: Changes, name: bytes, limit: int) -> int:
-    """Delete at most `limit` fields of the hash that `name`, a row of the index, is about; how many were looked at."""
+    """Delete up to `limit` expired fields of the hash that the index row `name` refers to. Return how many were
+    examined."""
     due_ms, key = decode_expiry_key(name)
     value = changes.value(key)
     found = None if value is None or value.type != HASH else decode_collection(key, value)
@@ -73,7 +78,7 @@ def _delete_fields(changes: Changes, name: bytes, limit: int) -> int:
 
 
 def first_due_ms(rows: Rows, since_ms: int = 0) -> int | None:
-    """The first moment from `since_ms` on at which a value or a field may be due; None when none ever is."""
+    """Return the earliest time from `since_ms` on at which a key or field may expire, or None."""
     ranges = ((expiry_key(since_ms, b""), EXPIRIES_END), (field_expiry_key(since_ms, b""), FIELD_EXPIRIES_END))
     found = [name for start, end in ranges for name, _ in rows.scan(start, end, limit=1)]
     return min((decode_expiry_key(name)[0] for name in found), default=None)

@@ -1,16 +1,17 @@
-"""What a command sees of the state: keys with values, under the clock of the log.
+"""The interface between commands and the state: keys and values as of the log clock.
 
-`Keyspace` reads. `Changes` also writes: it collects what a batch of commands does, as rows, so that all of it goes to the store in
-one atomic write. Each command is a savepoint: `rollback` undoes what was done since `mark`.
+`Keyspace` reads. `Changes` also writes: it buffers the rows that a batch changes, so that they reach the store in one
+atomic write. Each command runs under a savepoint: `rollback` undoes everything since `mark`.
 
-What always holds: a value whose expiry has passed by the log's clock is not there, whether or not its row has been deleted yet. The
-rows of `Changes` depend on the commands and the rows before them only, also in their order, because a digest is taken over them.
+Invariants:
 
-A hash, list, set or sorted set is a `Collection`, and each of its elements a row of its own, which only the commands of its type
-understand. What is made the value of a key takes the place of whatever was there, also of a collection and its elements, whether or not
-it had expired.
+* A value that has expired by the log clock is invisible, whether or not its row has been deleted.
+* The buffered rows, and their order, depend only on the commands and the previous state, because the digest covers
+  them.
+* Writing a key replaces whatever it held, expired or not, including a collection and all its elements.
 
-No command touches the rows of keys itself, and nothing here knows a command.
+A hash, list, set, sorted set or stream is a `Collection`. Each element is a separate row, whose layout is defined in
+`kv.types`. Commands never access the value row of a key directly, and this module knows no specific command.
 """
 
 from __future__ import annotations
@@ -62,56 +63,57 @@ from raftkv.kv.v1_rules import SharedBudget
 from raftkv.kv.versions import FIRST_VERSION
 
 ELEMENTS_PER_TURN: Final = 2_000
-"""So many elements a read may visit on the event loop."""
+"""Elements that a read may visit on the event loop."""
 
 ELEMENTS_PER_COMMAND: Final = 100_000
-"""So many elements a write may visit. `kv.cost_limits` has its other limits."""
+"""Elements that one write may visit. Its other limits are in `kv.cost_limits`."""
 
 _STEP_SHIFT: Final = 9
-"""An element counts once more for each 512 bytes of it."""
+"""An element costs one extra step per 2**9 bytes."""
 
 _LONG_STEP_SHIFT: Final = 12
-"""A value that is only looked at counts once more for each 4 KiB of it."""
+"""A value that is read but not returned costs one extra step per 2**12 bytes."""
 
 STEPS_PER_TURN: Final = 20_000
-"""After so many steps (`kv.cost_limits`) of applying an entry, others have their turn: some hundredths of a second."""
+"""Applying an entry yields to the event loop after this many steps (`kv.cost_limits`): some tens of milliseconds."""
 
 ROW_STEPS: Final = 8
-"""As many steps as it takes to change a row, with what a command does around that."""
+"""Steps charged for changing one row, including the command's own overhead."""
 
 _SEEK_BYTES: Final = 64 << 10
-"""Finding the first of several elements takes as long as reading so many bytes."""
+"""Seeking to the start of a range takes about as long as reading this many bytes."""
 
 _STEPS_PER_VISIT: Final = 4
-"""A read pays for this many steps of work as for one visit."""
+"""A read is charged one visit for this many steps of work."""
 
 SEEK_STEPS: Final = 5
-"""The work of finding the first of several elements."""
+"""Steps of work charged for seeking to the start of a range."""
 
 NAME_SHIFT: Final = 9
-"""Building, hashing and looking up the name of a row is one step of work for every 2**9 bytes."""
+"""Building, hashing and looking up a row key costs one step of work per 2**9 bytes."""
 
 _LOAD_PER_ROW: Final = 2
 """What a changed row adds to the load of its entry."""
 
 FEW_ELEMENTS: Final = 64
-"""Up to so many elements are deleted one by one, rather than as a range, which each later read has to skip for a while."""
+"""Up to this many elements are deleted one by one. More are deleted as a range, whose tombstone slows later reads for a
+while."""
 
 _FEW_BYTES: Final = 64 << 10
-"""So they are if they have no more bytes: to learn their names is to read them."""
+"""Elements larger than this in total are deleted as a range too, because listing their row keys reads their values."""
 
 _CLEARED: Final = (VALUES, ELEMENTS, EXPIRIES, FIELD_EXPIRIES)
-"""The rows that go away with all keys."""
+"""The row prefixes that FLUSHALL deletes."""
 
 
 class Keyspace(Values):
-    """The keys at one moment, for reading.
+    """Read access to the keys at one point in time.
 
     Args:
         rows: the rows of the store.
-        clock_ms: the log's clock, which decides what has expired.
-        now_ms: the time to tell a client how long a key has left; the later of it and `clock_ms` is used. It decides nothing.
-        visits: how many elements may be visited before `TakesLong` is raised; None for as many as there are.
+        clock_ms: the log clock, which decides what has expired.
+        now_ms: the time from which remaining TTLs are reported, if later than `clock_ms`. It never affects the state.
+        visits: how many elements may be visited before `TooSlowForLoop` is raised; None for no limit.
     """
 
     _unpaid_work = 0
@@ -124,7 +126,7 @@ class Keyspace(Values):
 
     @property
     def visits_left(self) -> int:
-        """How many more elements may be visited, if that is bounded."""
+        """How many more elements may be visited; 0 if there is no limit."""
         return self._visits or 0
 
     def elements(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
@@ -133,26 +135,27 @@ class Keyspace(Values):
         return found if self._visits is None else self._counted(found)
 
     def visit(self, size: int = 0) -> None:
-        """Another element, of so many bytes, is visited: what goes through elements by their names says so here.
+        """Charge for one element of `size` bytes. Call this for elements that are looked up by name; `elements` charges
+        by itself.
 
         Raises:
-            TakesLong: these are too many.
+            TooSlowForLoop: the limit on visits is exceeded.
         """
         self.spend(1 + (size >> _STEP_SHIFT))
 
     def look_up(self, count: int) -> None:
-        """So many names are looked up that the command has brought along. Raises what `visit` does, for a read."""
+        """Charge a read for looking up `count` names given as arguments. Raises like `visit`."""
         self.spend(count)
 
     def visit_value(self, size: int) -> None:
-        """A value of so many bytes was read, which is not answered. Raises what `visit` does."""
+        """Charge for reading a value of `size` bytes that is not returned. Raises like `visit`."""
         self.spend(1 + (size >> _LONG_STEP_SHIFT))
 
     def spend(self, steps: int) -> None:
-        """Something takes as long as visiting so many elements.
+        """Charge the equivalent of visiting `steps` elements.
 
         Raises:
-            TakesLong: it is too much.
+            TooSlowForLoop: the limit on visits is exceeded.
         """
         if self._visits is not None:
             if self._visits < steps:
@@ -161,13 +164,13 @@ class Keyspace(Values):
             self._step(steps)
 
     def work(self, steps: int) -> None:
-        """Count computation, in steps of about a microsecond, that does not follow from the number of elements visited. Raises what
-        `spend` does."""
+        """Charge for computation that is not proportional to the elements visited. A step is about 1 microsecond.
+        Raises like `spend`."""
         visits, self._unpaid_work = divmod(self._unpaid_work + steps, _STEPS_PER_VISIT)
         self.spend(visits)
 
     def expect(self, count: int) -> None:
-        """At least so many elements are going to be visited: who may not learns it before he begins. Raises what `visit` does."""
+        """Fail now, before any work is done, if visiting `count` elements would exceed the limit. Raises like `visit`."""
         if self._visits is not None and self._visits < count:
             self._refuse()
 
@@ -180,10 +183,10 @@ class Keyspace(Values):
         raise TakesLong
 
     def _step(self, steps: int) -> None:
-        """So many of the visits that are left have been used up."""
+        """Hook for subclasses, called after `steps` visits have been charged."""
 
     def count(self) -> int:
-        """How many keys there are. Visits every row, without its value."""
+        """Return the number of live keys. Visits every value row, but reads only the values that may have expired."""
         rows = self._rows
         count = rows.count(VALUES, VALUES_END)
         for row, _ in rows.scan(EXPIRIES, expiry_key(self.clock_ms, b"")):
@@ -194,7 +197,7 @@ class Keyspace(Values):
         return count
 
     def lives_ms(self) -> Iterator[int]:
-        """How long each key that will expire still has."""
+        """Yield the remaining TTL of every key that has one."""
         rows = self._rows
         for row, _ in rows.scan(expiry_key(self.clock_ms, b""), EXPIRIES_END):
             due_ms, key = decode_expiry_key(row)
@@ -203,36 +206,38 @@ class Keyspace(Values):
                 yield due_ms - self.clock_ms
 
     def scan(self, hashed: int) -> Iterator[tuple[bytes, bytes]]:
-        """Value rows in the order of the hash of their key, from hash `hashed`, also those that have expired."""
+        """Iterate over the value rows in key-hash order, starting at hash `hashed`. Expired rows are included."""
         return self._rows.scan(value_start(hashed), VALUES_END)
 
 
 class Changes(Keyspace):
-    """The keys as a batch changes them. There is no counting and no scanning: no entry of the log may cost a visit of every key.
+    """The keyspace of a batch that is being applied: the stored rows, overlaid with the batch's own writes.
+
+    Counting and scanning keys are refused, because no log entry may cost a visit of every key.
 
     Args:
         rows: the rows of the store before the batch.
-        index: the index of the entry, which becomes the revision of what it writes.
-        clock_ms: the log's clock for this batch.
-        version: the version of the machine's rules to follow.
-        collections: how many collections there are.
-        ends: what `kv.types.zset_bounds_cache` remembers of those before.
-        steps_per_turn: see `turn_is_over`.
+        index: the entry's index, which becomes the revision of every value that it writes.
+        clock_ms: the log clock for this batch.
+        version: the machine version whose rules apply.
+        collections: the number of collections in the store.
+        ends: the cached bounds of sorted sets (`BoundsCache`) before the batch.
+        steps_per_slice: see `slice_is_over`.
     """
 
     cleared = False
     first_due_ms: int | None = None
     _made = 0
-    """The numbers that this batch has given."""
+    """How many IDs `new_number` has allocated in this batch."""
     _mark = 0
     _transaction: dict[object, tuple[bytes, bytes | None] | Callable[[], None]] | None = None
-    """What undoes the transaction under way, up to the last mark. Of a row that is changed again and again it has the first value alone:
-    each may be long."""
+    """The undo log of the open transaction, up to the last mark. It keeps only the original value of a row that changes
+    repeatedly, because values may be large."""
     _transaction_mark = 0
     _changed_again = 0
-    """How often a row was changed that had been changed before, or a change was undone."""
+    """How many changes overwrote an earlier change of this batch, or were undone."""
     _turn = 0
-    """How many steps had been taken when this turn began."""
+    """The step count at the start of the current slice."""
 
     def __init__(
         self,
@@ -249,25 +254,26 @@ class Changes(Keyspace):
         self.version = version
         self.rows: Writes = {}
         self.faults: list[Exception] = []
-        """Commands that failed for a reason that is a bug here."""
+        """Unexpected exceptions that commands raised."""
         self.budget = SharedBudget() if version == FIRST_VERSION else Budget()
         self.collections = collections
-        """How many there are now."""
+        """The current number of collections."""
         self._dropped: list[tuple[bytes, bytes]] = []
-        """Ranges of elements that go away."""
+        """Ranges of element rows to delete."""
         self._cut: set[bytes] = set()
-        """The prefixes of the collections that had such a range: its rows are still found, so what is left is not gone through."""
+        """The prefixes of collections with a pending range deletion. The deleted rows stay visible until the batch is
+        written, so these collections must not be scanned as a whole."""
         self._undo: list[tuple[bytes, bytes | None] | Callable[[], None]] = []
         self._steps_per_turn = steps_per_turn
         self.pushed: dict[bytes, None] = {}
-        """Keys of collections that have gained elements, or were moved to, and of streams that are gone, in order: what blocked clients may
-        wait for. It is not undone, so that the element may be gone, or never have been there."""
+        """Keys whose blocked clients should retry, in order: collections that gained elements or were renamed, and
+        streams that were deleted. Rollback does not remove keys, so a wake-up may be spurious."""
         self._plain_header = header(STRING, index, 0)
         self._ends = ends or {}
 
     @cached_property
     def edges(self) -> Edges:
-        """Where sorted sets begin and end."""
+        """The cached bounds of sorted sets."""
         return Edges(self._ends)
 
     @cached_property
@@ -275,7 +281,7 @@ class Changes(Keyspace):
         return PutNames()
 
     def row(self, name: bytes) -> bytes | None:
-        """The value of a row, as changed so far."""
+        """Return the value of a row, including this batch's changes."""
         if len(name) >> NAME_SHIFT:
             self.budget.work(len(name) >> NAME_SHIFT)
         if name in self.rows:
@@ -283,10 +289,10 @@ class Changes(Keyspace):
         return None if self.cleared and name[:1] in _CLEARED else self._rows.get(name)
 
     def value(self, key: bytes) -> Value | None:
-        """As changed so far.
+        """Return the value of `key`, including this batch's changes.
 
         Raises:
-            CommandError: the commands of this entry have read too much of long values.
+            CommandError: the budget for reading long values is exhausted.
         """
         self.budget.look(key)
         value = super().value(key)
@@ -295,10 +301,10 @@ class Changes(Keyspace):
         return value
 
     def string(self, key: bytes) -> bytes | None:
-        """As changed so far.
+        """Return the string at `key`, including this batch's changes.
 
         Raises:
-            CommandError: WRONGTYPE; or as `value`.
+            CommandError: WRONGTYPE, or as for `value`.
         """
         self.budget.look(key)
         data = super().string(key)
@@ -307,14 +313,14 @@ class Changes(Keyspace):
         return data
 
     def long_row(self, name: bytes) -> bytes | None:
-        """As changed so far.
+        """Return a row that may be long, including this batch's changes.
 
         Raises:
-            CommandError: the commands of this entry have read too much of long values.
+            CommandError: the budget for reading long values is exhausted.
         """
         self.budget.look(name)
         data = self.row(name)
-        if data is not None and len(data) > LONG_BYTES:  # what most writes look at is short
+        if data is not None and len(data) > LONG_BYTES:  # most rows are short, and need no accounting
             self.read_bytes += len(data)
             self.budget.read(name, len(data))
         return data
@@ -325,11 +331,13 @@ class Changes(Keyspace):
     def scan(self, hashed: int) -> Iterator[tuple[bytes, bytes]]:
         return fail("the keys cannot be visited inside of a transaction")
 
-    # Values of keys.
+    # Values
 
     def put_string(self, key: bytes, data: bytes) -> None:
-        """Make `data` the value of `key`, for ever, whatever was there. Unless there are collections it reads nothing, and calls nothing
-        of ours: it is hot."""
+        """Set `key` to the string `data`, without a TTL.
+
+        This is the hot path. Unless collections exist, it reads nothing and calls no other method.
+        """
         name = VALUES + xxh3_64_digest(key) + key
         rows = self.rows
         if self.collections:
@@ -339,14 +347,17 @@ class Changes(Keyspace):
         rows[name] = self._plain_header + data
 
     def put_strings(self, strings: Mapping[bytes, bytes]) -> None:
-        """As `put_string` for each of `strings`, where there are no collections: nothing can fail there, so nothing will be undone."""
+        """Like `put_string` for many keys. Valid only while no collections exist: then nothing can fail, so no undo log
+        is needed."""
         start = self._plain_header
         self.rows.update({VALUES + xxh3_64_digest(key) + key: start + data for key, data in strings.items()})
         self.mark()
 
     def put(self, key: bytes, kind: int, data: bytes, expiry_ms: int, before: Value | None) -> None:
-        """Make `data` of type `kind` the value of `key` until `expiry_ms` (0: for ever). `before` is its value until now. A collection
-        that is there stays when it is what is put."""
+        """Set `key` to `data` of type `kind`, expiring at `expiry_ms` (0 for never). `before` is the current value.
+
+        An existing collection keeps its elements only if `data` describes that same collection.
+        """
         name = value_key(key)
         if self.collections and (before is None or before.type != STRING):
             self._displace(name, None if kind == STRING else data)
@@ -365,29 +376,30 @@ class Changes(Keyspace):
             self.first_due_ms = due_ms
 
     def put_anew(self, key: bytes, kind: int, data: bytes, expiry_ms: int, before: Value | None) -> None:
-        """As `put`, for `data` that was there already, or was made of what was, so that a short command may write a long value.
+        """Like `put`, for `data` that comes from the state and not from the command. It is charged, since a short
+        command can rewrite a long value.
 
         Raises:
-            CommandError: the commands of this entry have written too much so.
+            CommandError: the budget for rewriting long values is exhausted.
         """
         self.budget.write(key, len(data))
         self.put(key, kind, data, expiry_ms, before)
 
     def delete(self, key: bytes, before: Value) -> None:
-        """Delete `key`, whose value until now is `before`."""
+        """Delete `key`, whose current value is `before`."""
         self._remove(value_key(key), before.type)
         self.put_row(deletion_key(key), self.index.to_bytes(8))
         if before.expiry_ms:
             self.put_row(expiry_key(before.expiry_ms, key), None)
 
     def _remove(self, name: bytes, kind: int) -> None:
-        """Delete the value row `name`, which need not be that of a live key, and what belongs to a value of type `kind`."""
+        """Delete the value row `name`, which may have expired, and the elements of its value of type `kind`."""
         if self.collections and kind != STRING:
             self._displace(name)
         self.put_row(name, None)
 
     def expire(self, key: bytes, row: bytes) -> None:
-        """Delete the value row of `key`, which is `row` and has expired. For `revision` nothing changes."""
+        """Delete the expired value row `row` of `key`, without changing what `revision` returns."""
         kind, _, revision, _ = HEADER.unpack_from(row)
         self._remove(value_key(key), kind)
         name = deletion_key(key)
@@ -395,7 +407,8 @@ class Changes(Keyspace):
             self.put_row(name, int(revision).to_bytes(8))
 
     def move(self, key: bytes, to: bytes, before: Value, displaced: Value | None) -> None:
-        """Make the value `before` of `key` that of `to`, where `displaced` was, with its expiry. Costs the same for every size."""
+        """Rename `key`, whose value is `before`, to `to`, whose value is `displaced`. Keeps the TTL and visits no
+        elements."""
         name = value_key(key)
         self.put_row(name, None)
         self.put_row(deletion_key(key), self.index.to_bytes(8))
@@ -411,10 +424,10 @@ class Changes(Keyspace):
             self.pushed[key] = None
 
     def clear(self) -> None:
-        """Delete every key, at the same cost for one and for a million. Only what this batch has changed is gone through.
+        """Delete every key with range deletions. The cost depends only on how many rows this batch has changed.
 
         Raises:
-            CommandError: others of this entry have done so too often.
+            CommandError: the budget is exhausted.
         """
         self.budget.overhead(len(self.rows) >> 1)
         before = self.rows, self.cleared, self.collections, self._dropped
@@ -432,14 +445,15 @@ class Changes(Keyspace):
             self.put_row(CLEARED_ROW, self.index.to_bytes(8))
 
     def _is_empty(self) -> bool:
-        """Whether there is no value row. It may say no where only this batch has deleted the last one."""
+        """Return whether no value row exists. May return False if this batch deleted the last one."""
         changed = any(row is not None and name.startswith(VALUES) for name, row in self.rows.items())
         return not changed and (self.cleared or next(self._rows.scan(VALUES, VALUES_END, limit=1), None) is None)
 
-    # Collections.
+    # Collections
 
     def open(self, key: bytes, kind: int) -> Collection:
-        """The collection of type `kind` at `key`, or a new one, which is there when it has elements and has been saved.
+        """Return the collection of type `kind` at `key`, or a new empty one. A new one exists once it is saved with
+        elements.
 
         Raises:
             CommandError: WRONGTYPE.
@@ -449,16 +463,16 @@ class Changes(Keyspace):
             found, expiry_ms = decode_header(row)
             if not 0 < expiry_ms < self.clock_ms:
                 return decode_collection(key, decode_value(row)) if found == kind else fail(WRONG_TYPE, "WRONGTYPE")
-            self.expire(key, row)  # with all that belongs to it, before the same is made for the new one
+            self.expire(key, row)  # delete the old value's index rows before the new value creates its own
         return Collection(key, kind, self.new_number(), 0, 0, 0)
 
     def new_number(self) -> bytes:
-        """A number that no collection has had, and nothing in one."""
+        """Allocate a unique ID for a collection, a consumer group or a consumer."""
         self._made += 1
         return number_of(self.index, self._made)
 
     def save(self, collection: Collection) -> None:
-        """Keep what was done to a collection: its key is written, or deleted with the last element."""
+        """Write the value row of a changed collection, or delete its key if the collection is now empty."""
         key = collection.key
         before = self.value(key)
         if collection.count:
@@ -474,7 +488,8 @@ class Changes(Keyspace):
                 self.put_row(expiry_key(before.expiry_ms, key), None)
 
     def note_first_due(self, collection: Collection, due_ms: int) -> None:
-        """No field of a hash is due before `due_ms`, and none ever if that is 0. The collection is to be saved."""
+        """Record that no field of a hash expires before `due_ms`; 0 means that none expires. The caller must save the
+        collection."""
         if collection.kind != HASH or collection.first == due_ms:
             return
         if collection.first:
@@ -485,14 +500,14 @@ class Changes(Keyspace):
         collection.first = due_ms
 
     def keep(self, collection: Collection) -> None:
-        """As `save`, for a collection that is there, where nothing was done that concerns who watches its key."""
+        """Like `save` for an existing collection, but keep its revision, so that WATCH sees no change."""
         name = value_key(collection.key)
         row = self.row(name)
         if row is not None and row[HEADER_BYTES:] != collection.encode():
             self.put_row(name, row[:HEADER_BYTES] + collection.encode())
 
     def put_element(self, collection: Collection, name: bytes, value: bytes | None) -> None:
-        """Change the row `name` of an element of `collection`; None deletes it."""
+        """Set the element row `name` of `collection`. None deletes it."""
         if value is None:
             gone = self._put_names.gone
             gone[collection.prefix] = gone.get(collection.prefix, 0) + 1
@@ -507,12 +522,12 @@ class Changes(Keyspace):
             self._undo.append(undo)
 
     def put_elements(self, collection: Collection, rows: Sequence[tuple[bytes, bytes]]) -> None:
-        """As `put_element` for each of `rows`."""
+        """Call `put_element` for each of `rows`."""
         for name, value in rows:
             self.put_element(collection, name, value)
 
     def drop_elements(self, collection: Collection) -> None:
-        """Delete the rows of all elements of `collection`, at the same cost for many and for a million, and whatever their size."""
+        """Delete all element rows of `collection`, at a cost that is bounded whatever their number and size."""
         start, end = collection.prefix, collection.end
         if max(collection.count, collection.group_rows) <= FEW_ELEMENTS and collection.prefix not in self._cut:
             names = self._few_names(collection)
@@ -523,7 +538,7 @@ class Changes(Keyspace):
         self.drop_range(collection, start, end)
 
     def _few_names(self, collection: Collection) -> list[bytes] | None:
-        """The rows of the elements of `collection`, which are few; None if they are long."""
+        """Return the row keys of a collection with few elements, or None if the elements are large."""
         self.budget.look(collection.prefix)
         names: list[bytes] = []
         size = 0
@@ -537,37 +552,38 @@ class Changes(Keyspace):
         return names if size <= _FEW_BYTES else None
 
     def has_cut(self, collection: Collection) -> bool:
-        """Whether a range of elements of `collection` has been deleted by this batch: see `drop_range`."""
+        """Return whether this batch has called `drop_range` on `collection`."""
         return collection.prefix in self._cut
 
     def drop_range(self, collection: Collection, start: bytes, end: bytes) -> None:
-        """Delete the rows start <= row < end of elements of `collection`, at the same cost for few and for a million. None of them may
-        be looked for by this batch, until it is put again."""
+        """Delete the element rows start <= row < end of `collection` with one range deletion.
+
+        The rows stay visible until the batch is written, so the batch must not read one of them unless it has put that
+        row again.
+        """
         for name in self._put_names.between(self.rows, collection.prefix, start, end):
             if name in self.rows:
-                self.put_row(name, None)  # ranges go away before rows are written
+                self.put_row(name, None)  # the store deletes ranges before it writes rows
         self._cut.add(collection.prefix)
         dropped = self._dropped
         dropped.append((start, end))
 
         def undo() -> None:
-            dropped.pop()  # what was dropped later has been undone
+            dropped.pop()  # later ranges have already been undone
 
         self._undo.append(undo)
 
     def elements(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """As changed so far, and also by what is done to rows while they are gone through.
+        """Iterate over element rows, including this batch's changes, even those made during the iteration.
 
         Raises:
-            CommandError: while it goes through them: the command, or those of this entry together, would visit too many.
+            CommandError: during the iteration, when the budget is exhausted.
         """
-        self.budget.step(
-            0
-        )  # an element is read before its length is known, so not even one is when too many steps were taken
+        self.budget.step(0)  # an element's size is unknown until it is read, so read none without steps left
         return self._counted(self.walk(start, end, backwards=backwards))
 
     def expect(self, count: int) -> None:
-        """As for any `Keyspace`. Raises what `elements` would in the end."""
+        """Fail now if visiting `count` elements would exceed the budget."""
         super().expect(count)
         self.budget.expect(count)
 
@@ -576,7 +592,7 @@ class Changes(Keyspace):
         self.budget.work(steps)
 
     def look_up(self, count: int) -> None:
-        """An entry has time for as many names as it holds."""
+        """Charge nothing: the size of the entry already bounds the number of names in it."""
 
     def _refuse(self) -> NoReturn:
         fail(
@@ -587,7 +603,7 @@ class Changes(Keyspace):
         self.budget.step(steps)
 
     def walk(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """As `elements`, uncounted but for the rows that it passes over: for what is bounded otherwise, so that nothing counts twice."""
+        """Like `elements`, but charge only for the seek and for skipped rows. For callers that do their own accounting."""
         self.budget.work(SEEK_STEPS)
         looking = self.edges.looking(start, end)
         if looking is not None:
@@ -639,7 +655,7 @@ class Changes(Keyspace):
             next_put = next(put, None)
 
     def _displace(self, name: bytes, stays: bytes | None = None) -> None:
-        """The value row `name` is about to be written: if it is that of a collection other than `stays`, its elements go away."""
+        """Prepare to overwrite the value row `name`: if it holds a collection other than `stays`, delete its elements."""
         row = self.long_row(name)
         if row is None or row[0] == STRING:
             return
@@ -655,7 +671,7 @@ class Changes(Keyspace):
                 self.pushed[collection.key] = None
 
     def _count(self, difference: int) -> None:
-        """There are more or fewer collections."""
+        """Adjust the number of collections by `difference`."""
         before = self.collections
 
         def undo() -> None:
@@ -665,17 +681,17 @@ class Changes(Keyspace):
         self.collections += difference
         self.put_row(COLLECTIONS_ROW, self.collections.to_bytes(8) if self.collections else None)
 
-    # Rows.
+    # Rows and savepoints
 
     def put_row(self, name: bytes, value: bytes | None) -> None:
-        """Change a row; None deletes it."""
+        """Set a row. None deletes it."""
         rows = self.rows
         if name in rows:
             self._undo.append((name, rows[name]))
         rows[name] = value
 
     def mark(self) -> None:
-        """Here is where `rollback` goes back to."""
+        """Set the savepoint that `rollback` returns to."""
         if self._undo:
             self._changed_again += len(self._undo)
             if self._transaction is not None:
@@ -686,12 +702,12 @@ class Changes(Keyspace):
         self._visits = ELEMENTS_PER_COMMAND
 
     def begin_transaction(self) -> None:
-        """Here is where `undo_transaction` goes back to, over what is marked in between."""
+        """Set the outer savepoint that `undo_transaction` returns to. Later calls of `mark` do not move it."""
         self.mark()
         self._transaction, self._transaction_mark = {}, self._mark
 
     def end_transaction(self) -> None:
-        """Everything since `begin_transaction` stays."""
+        """Keep every change since `begin_transaction`."""
         self._transaction = None
 
     def undo_transaction(self) -> None:
@@ -703,7 +719,7 @@ class Changes(Keyspace):
 
     @property
     def steps_of_turn(self) -> int:
-        """How many steps this turn has taken."""
+        """The steps taken in the current slice."""
         return self.budget.total_steps + ROW_STEPS * (self._mark + self._changed_again) - self._turn
 
     @property
@@ -712,7 +728,7 @@ class Changes(Keyspace):
         return self.budget.load + _LOAD_PER_ROW * len(self.rows)
 
     def turn_is_over(self) -> bool:
-        """A command has been applied: whether it is somebody else's turn before the next. Then the next turn of this begins."""
+        """Call after each command. Return whether the slice has used up its steps, and if so start the next one."""
         self.mark()
         steps = self.steps_of_turn
         if steps < self._steps_per_turn:
@@ -721,7 +737,7 @@ class Changes(Keyspace):
         return True
 
     def rollback(self) -> None:
-        """Undo every change since `mark`. Rows are in the order in which they were first changed, so the new ones are the last."""
+        """Undo every change since `mark`. `rows` is in insertion order, so the rows added since then are the last."""
         while self._undo:
             last = self._undo.pop()
             if callable(last):
@@ -729,14 +745,15 @@ class Changes(Keyspace):
             else:
                 name, value = last
                 self.rows[name] = value
-                if value is not None and name.startswith(ELEMENTS):  # its name may have been removed while it was gone
+                # `PendingKeys` may have pruned the key while the row was deleted
+                if value is not None and name.startswith(ELEMENTS):
                     self._put_names.new.setdefault(name[:PREFIX_BYTES], []).append(name)
         while len(self.rows) > self._mark:
             self.rows.popitem()
 
     @property
     def ranges(self) -> tuple[tuple[bytes, bytes], ...]:
-        """The ranges of rows that go away before `rows` are written."""
+        """The row ranges to delete before `rows` is written."""
         cleared = (
             ((VALUES, VALUES_END), (ELEMENTS, ELEMENTS_END), (EXPIRIES, FIELD_EXPIRIES_END)) if self.cleared else ()
         )

@@ -1,6 +1,6 @@
-"""The values of keys, under the clock of the log, as `kv.keyspace` has them read.
+"""The base class of `Keyspace`: decodes the values of keys and hides the expired ones.
 
-What always holds: a value whose expiry has passed by that clock is not there, whether or not its row has been deleted yet.
+A value that has expired by the log clock is invisible, whether or not its row has been deleted.
 """
 
 from __future__ import annotations
@@ -31,41 +31,42 @@ WRONG_TYPE: Final = "Operation against a key holding the wrong kind of value"
 
 
 class Values:
-    """What `kv.keyspace.Keyspace` knows of the values of keys."""
+    """Looks up values by key. `kv.keyspace.Keyspace` adds the cost accounting."""
 
     _rows: Rows
     clock_ms: int
-    """The log's clock, which decides what has expired."""
+    """The log clock, which decides what has expired."""
     offset_ms = 0
-    """The wall clock minus the log's clock. Stored times are on the log's clock; absolute times of clients are on the wall clock."""
+    """The wall clock minus the log clock. Stored times use the log clock; clients' absolute times use the wall clock.
+    """
     read_bytes = 0
-    """Bytes of the values that were read. Each is read whole, however little of it is asked for."""
+    """Total bytes of the values read. A value is always read whole, however little of it is needed."""
 
     def to_log_time(self, wall_ms: int) -> int:
-        """The time on the log's clock for a client's absolute time. An offset never turns it into 0, which stands for "never"."""
+        """Convert a client's absolute time to the log clock. The offset never turns it into 0, which means "never"."""
         return max(wall_ms - self.offset_ms, 1) if self.offset_ms else wall_ms
 
     def to_wall_time(self, log_ms: int) -> int:
-        """The absolute time to show to a client for a time on the log's clock."""
+        """Convert a time on the log clock to the absolute time shown to clients."""
         return min(max(log_ms + self.offset_ms, 0), MAX_MS) if self.offset_ms else log_ms
 
     def row(self, name: bytes) -> bytes | None:
-        """The value of a row."""
+        """Return the value of a row, or None."""
         return self._rows.get(name)
 
     def long_row(self, name: bytes) -> bytes | None:
-        """The value of a row that may be long: of a key, or of an element."""
+        """Like `row`, for a value or element row that may be long. Counts the bytes read."""
         row = self.row(name)
         if row is not None:
             self.read_bytes += len(row)
         return row
 
     def elements(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """The rows start <= row < end of elements of one collection, in order, or backwards from the last one."""
+        """Iterate over the element rows start <= row < end of one collection, in ascending or descending order."""
         return self._rows.scan(start, end, backwards=backwards)
 
     def collection(self, key: bytes, kind: int) -> Collection | None:
-        """The collection of type `kind` at `key`, or None.
+        """Return the collection of type `kind` at `key`, or None.
 
         Raises:
             CommandError: WRONGTYPE.
@@ -78,11 +79,13 @@ class Values:
         return decode_collection(key, value)
 
     def revision(self, key: bytes) -> int:
-        """A number that is another one after every change of `key`: the entry that wrote its value; or when it has none, one less than
-        zero, that tells when it or another key of its bucket was deleted last, or all were.
+        """Return a number that changes whenever `key` changes, for WATCH.
 
-        A value that expires was deleted by the entry that wrote it, as it were: so the number is the same before and after its row
-        goes away, and a key that came and expired is not taken for one that was never there.
+        For an existing key it is the index of the entry that wrote the value. For a missing key it is -1 minus the
+        index of the last deletion in the key's hash bucket, or of the last FLUSHALL if that is later.
+
+        An expired value counts as deleted by the entry that wrote it. So the revision is the same before and after its
+        row is removed, and a key that was created and then expired differs from one that never existed.
         """
         row = self.long_row(value_key(key))
         gone = max(self._number(deletion_key(key)), self._number(CLEARED_ROW))
@@ -96,7 +99,7 @@ class Values:
         return 0 if row is None else int.from_bytes(row)
 
     def value(self, key: bytes) -> Value | None:
-        """The value of `key`, whatever its type, or None."""
+        """Return the value of `key`, of any type, or None."""
         row = self.row(value_key(key))
         if row is None:
             return None
@@ -105,7 +108,7 @@ class Values:
         return None if 0 < value.expiry_ms < self.clock_ms else value
 
     def string(self, key: bytes) -> bytes | None:
-        """The string at `key`, or None.
+        """Return the string at `key`, or None.
 
         Raises:
             CommandError: WRONGTYPE.
@@ -125,7 +128,7 @@ class Values:
 
 
 def string_of(value: Value) -> bytes:
-    """The string that `value` is.
+    """Return the data of a string value.
 
     Raises:
         CommandError: WRONGTYPE.

@@ -1,7 +1,8 @@
 """The keyspace for reads outside the log, which charges for every lookup whether or not the command counts it.
 
-Commands count the elements that they visit, but one may also look up many keys, long names, or the same long value many times. With this
-charge such a read leaves the event loop, and ends at the limit for long reads. It is no machine rule: reads change nothing.
+Commands count the elements that they visit, but a command may also look up many keys, long names, or the same long
+value many times. This charge moves such a read off the event loop, and ends it at the limit for background reads. It is
+not a machine rule, because reads change nothing.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ _FREE_STEPS: Final = 4_000
 """Lookups are charged once they have taken this many steps, so that ordinary reads pay nothing."""
 
 _BYTES_SHIFT: Final = 11
-"""A lookup is one step, and one more for every 2**11 bytes of name and value."""
+"""A lookup costs one step, plus one per 2**11 bytes of row key and value."""
 
 
 class MeteredKeyspace(Keyspace):

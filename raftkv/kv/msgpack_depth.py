@@ -1,10 +1,10 @@
-"""How deeply msgpack is nested, found without recursion and without decoding anything.
+"""Checks the nesting depth of msgpack data without recursion and without decoding it.
 
-A decoder goes down a level of the stack for each array inside of an array, and how deep a stack may be differs between processes. So
-what replicas have to decode alike must be shallow, and this tells before it is taken.
+A decoder recurses into each nested array, and stack limits differ between processes. Data that all replicas must decode
+alike therefore has to be shallow, which this module checks before the data is accepted.
 
-What always holds: a byte is looked at once at most, and nothing is kept but a number for each level, of which there are at most as many as
-are asked about. Bytes that are no msgpack are no error: whoever decodes them gets no further than this does.
+The check reads each byte at most once and keeps one counter per level, up to the requested depth. Invalid msgpack is
+not an error here: a decoder would stop at the same byte.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 _BYTES, _ITEMS, _PAIRS = 0, 1, 2
-"""What a length counts."""
+"""What the length field of a value counts."""
 
 _HEADS: Final[dict[int, tuple[int, int, int]]] = {
     **{0xC4 + power: (1 << power, 0, _BYTES) for power in range(3)},  # bin 8, 16, 32
@@ -20,19 +20,19 @@ _HEADS: Final[dict[int, tuple[int, int, int]]] = {
     **{0xCA + power: (0, 4 << power, _BYTES) for power in range(2)},  # float
     **{0xCC + power: (0, 1 << power, _BYTES) for power in range(4)},  # uint
     **{0xD0 + power: (0, 1 << power, _BYTES) for power in range(4)},  # int
-    **{0xD4 + power: (0, 1 + (1 << power), _BYTES) for power in range(5)},  # ext of a fixed length
+    **{0xD4 + power: (0, 1 + (1 << power), _BYTES) for power in range(5)},  # fixext
     **{0xD9 + power: (1 << power, 0, _BYTES) for power in range(3)},  # str
     **{0xDC + power: (2 << power, 0, _ITEMS) for power in range(2)},  # array 16, 32
     **{0xDE + power: (2 << power, 0, _PAIRS) for power in range(2)},  # map
     **dict.fromkeys((0xC0, 0xC2, 0xC3), (0, 0, _BYTES)),  # nil, false, true
 }
-"""By the first byte of a value, where that does not say all: how many bytes its length has, how many follow in any case, and what the
-length counts."""
+"""Maps a value's first byte to (size of its length field, fixed bytes that follow, what the length counts), for the
+formats that do not pack their length into that byte."""
 
 
 def nested_deeper(data: bytes, most: int) -> bool:
-    """Whether `data` has an array or a map inside of `most` others, as far as it is msgpack."""
-    missing = [1]  # how many values are still to come, of the whole and of each array that is open
+    """Return whether the valid prefix of `data` has an array or map nested inside `most` others."""
+    missing = [1]  # the values still expected at the top level and in each open container
     position = 0
     while missing and position < len(data):
         if not missing[-1]:
@@ -41,11 +41,11 @@ def nested_deeper(data: bytes, most: int) -> bool:
         missing[-1] -= 1
         head = data[position]
         position += 1
-        if head < 0x80 or head >= 0xE0:  # a small integer
+        if head < 0x80 or head >= 0xE0:  # fixint
             continue
-        if head < 0xA0:  # a short map or array
+        if head < 0xA0:  # fixmap or fixarray
             values = 2 * (head & 15) if head < 0x90 else head & 15
-        elif head < 0xC0:  # a short str
+        elif head < 0xC0:  # fixstr
             position += head & 31
             continue
         elif head not in _HEADS:

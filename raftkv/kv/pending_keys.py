@@ -1,8 +1,10 @@
-"""The names of the rows of elements that a batch has put, in order, so that a walk finds them between those in the store.
+"""A sorted index of the element rows that a batch has written, so that a range scan can merge them with the stored
+rows.
 
-A batch may put a million names and begin as many walks, so none of these copies them all. What always holds: names that have been sorted
-stay as they are, so that a walk may go through them while others are put; those that came later stand beside them, until they are more than
-a share of them. Some names may be gone again, but never many.
+A batch may write a million rows and start as many scans, so a scan must not copy or re-sort the whole index. Each
+collection has a large sorted list that is never modified in place, so a scan can iterate over it while rows are added,
+and a small sorted list of recent keys. The small list is merged into a new large one when it outgrows a fraction of it.
+Both may contain a bounded share of keys whose rows have since been deleted.
 """
 
 from __future__ import annotations
@@ -13,34 +15,36 @@ from heapq import merge
 from typing import Final
 
 _FEW: Final = 16
-"""Up to so many names stand beside the sorted ones, where each is put in its place."""
+"""The list of recent keys may always hold this many."""
 
 _SHIFT: Final = 3
-"""So do as many as one for each 8 that are sorted. All are sorted anew when there are more: eight times a name, however many there are."""
+"""It may also hold 1/8 as many as the large list. Beyond that both are re-sorted, which amortizes to about 8 sorts per
+key."""
 
 _GONE_SHIFT: Final = 4
-"""Names of rows that are gone are removed when there may be one for each 16 names."""
+"""Keys of deleted rows are pruned when they may make up 1/16 of the index."""
 
 
 class PutNames:
-    """The names, each collection's by its prefix."""
+    """The row keys that a batch has written, by collection prefix."""
 
     def __init__(self) -> None:
         self.new: dict[bytes, list[bytes]] = {}
-        """Those that have yet to be put in order, to which whoever puts a row adds its name."""
+        """Keys not yet sorted. The caller appends the key of each row that it writes."""
         self.gone: dict[bytes, int] = {}
-        """How many rows were deleted since the names of those that are gone were last removed, counted by whoever deletes one."""
+        """The number of rows deleted since the last pruning. The caller increments it."""
         self._sorted: dict[bytes, list[bytes]] = {}
         self._later: dict[bytes, list[bytes]] = {}
 
     def has(self, prefix: bytes) -> bool:
-        """Whether a row of this collection was put or deleted."""
+        """Return whether the batch has written or deleted a row of this collection."""
         return prefix in self.new or prefix in self._sorted or prefix in self.gone
 
     def between(
         self, rows: Mapping[bytes, bytes | None], prefix: bytes, start: bytes, end: bytes, *, backwards: bool = False
     ) -> Iterator[bytes]:
-        """The names start <= name < end of one collection, in order or backwards, as of now. `rows` says which are gone."""
+        """Iterate over the current keys start <= key < end of one collection, ascending or descending. `rows` shows
+        which are deleted."""
         names, later = self._settle(rows, prefix)
         places = range(bisect_left(names, start), bisect_left(names, end))
         among = later[bisect_left(later, start) : bisect_left(later, end)]
@@ -51,7 +55,7 @@ class PutNames:
         return merge(found, among, reverse=backwards) if among else found
 
     def _settle(self, rows: Mapping[bytes, bytes | None], prefix: bytes) -> tuple[list[bytes], list[bytes]]:
-        """The names that were sorted, and those that came later, both in order."""
+        """Sort in the new keys, and return the large list and the list of recent keys."""
         names, later = self._sorted.get(prefix, []), self._later.get(prefix, [])
         if self.gone.get(prefix, 0) > max(_FEW, len(names) >> _GONE_SHIFT):
             names = [name for name in names if rows.get(name) is not None]

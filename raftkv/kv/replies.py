@@ -1,16 +1,25 @@
-"""What commands answer: plain values that are the same on every replica and know nothing of RESP.
+"""Command replies: plain values that are the same on every replica and independent of the RESP version.
 
-A reply is None (nil), an int, bytes (a bulk string), a `Simple` (a status such as OK), a `Failure` (an error), a bool or float
-(RESP3 types, which RESP2 renders as integer and bulk string), a list (an array), a `NoArray` (the nil where an array was expected, which
-RESP2 renders in another way), a dict (a map; RESP2 renders it as a flat array), a `SetReply` (a set; RESP2 renders it as an array),
-`Pairs` (an array of arrays of two; RESP2 renders it as a flat array), or `Named` (a map; RESP2 renders it as an array of arrays of two).
-What a node says of itself may also be a `Verbatim`, and what nobody wants to hear is `MUTED`.
+    value       RESP3              RESP2, where it differs
+    None        null               nil bulk string
+    int         integer
+    bytes       bulk string
+    bool        boolean            integer
+    float       double             bulk string
+    Simple      simple string
+    Failure     error
+    list        array
+    NoArray     null               nil array
+    dict        map                flat array
+    SetReply    set                array
+    Pairs       array of pairs     flat array
+    Named       map                array of pairs
 
-Encoded, a reply is msgpack; what msgpack would not tell apart is an array whose first element says what it is: 1 a status, 2 an
-error, 3 an array, 4 a map with its keys and values in turn, 5 a set, 6 the nil of an array, 7 pairs with their halves in turn,
-8 a map that RESP2 shows as pairs. The encoding is part of the state (stored replies) and of the frames between nodes.
+Replies are encoded in msgpack, both in the state (stored replies) and between nodes. Types that msgpack cannot
+distinguish become an array that starts with a tag: 1 `Simple`, 2 `Failure`, 3 list, 4 dict, 5 `SetReply`, 6 `NoArray`,
+7 `Pairs`, 8 `Named`. Maps and pairs are flattened.
 
-`Pushes` are what a node tells a client without having been asked. No command of the state machine answers them, and they are never encoded.
+`Verbatim`, `Muted` and `Pushes` are produced only by the node that holds the connection, and are never encoded.
 """
 
 from __future__ import annotations
@@ -25,54 +34,52 @@ from raftkv.errors import ProtocolError
 
 
 class Simple(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """A status line. Never holds CR or LF."""
+    """A simple string, such as OK. Never contains CR or LF."""
 
     text: str
 
 
 class Failure(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """An error reply: `code` is its first word (ERR, WRONGTYPE, CLUSTERDOWN, …), `message` the rest. Neither holds CR or LF."""
+    """An error reply. `code` is its first word (ERR, WRONGTYPE, …) and `message` the rest. Neither contains CR or LF."""
 
     code: str
     message: str
 
 
 class Verbatim(Struct, frozen=True, gc=False):
-    """A text for people, such as that of INFO: a bulk string that RESP3 marks as text. Only the node that the client is connected to makes
-    one, so it has no encoding."""
+    """Human-readable text, such as the reply to INFO: a verbatim string in RESP3, a bulk string in RESP2."""
 
     text: bytes
 
 
 class Muted(Struct, frozen=True, gc=False):
-    """Nothing: the client has said that it wants no reply (CLIENT REPLY). It has no encoding either."""
+    """The absence of a reply, because the client turned replies off with CLIENT REPLY."""
 
 
 class NoArray(Struct, frozen=True, array_like=True, tag=6, gc=False):
-    """The nil that takes the place of an array."""
+    """The nil array."""
 
 
 class Pushes(Struct, frozen=True):
-    """One or several messages to a client, each of them a sequence: not the reply to a request, or what takes the place of one. RESP3 marks
-    each as a push, RESP2 renders it as an array."""
+    """Out-of-band messages, sent unprompted or in place of a reply. Each is a push in RESP3 and an array in RESP2."""
 
     messages: Sequence[Sequence[Reply]]
 
 
 class SetReply(Struct, frozen=True):
-    """A set. Its members are in the order in which they were found, which is the same on every replica."""
+    """A set. The order of its members is the same on every replica."""
 
     members: list[Reply]
 
 
 class Pairs(Struct, frozen=True):
-    """What a client of RESP2 gets as one array, and one of RESP3 as an array of pairs: fields with values, members with scores."""
+    """An array of pairs in RESP3, a flat array in RESP2. Used for fields with values and members with scores."""
 
     pairs: list[tuple[Reply, Reply]]
 
 
 class Named(Struct, frozen=True):
-    """What a client of RESP2 gets as an array of pairs, and one of RESP3 as a map: streams with their entries."""
+    """A map in RESP3, an array of pairs in RESP2. Used for streams with their entries."""
 
     pairs: list[tuple[Reply, Reply]]
 
@@ -102,7 +109,7 @@ MUTED = Muted()
 
 
 class CommandError(Exception):
-    """A command answers an error. `failure` is the reply; nothing was changed."""
+    """Raised by a command to reply with the error `failure`. The command has no effect."""
 
     def __init__(self, failure: Failure) -> None:
         super().__init__(f"{failure.code} {failure.message}")
@@ -110,12 +117,12 @@ class CommandError(Exception):
 
 
 def fail(message: str, code: str = "ERR") -> NoReturn:
-    """Answer an error: raise its `CommandError`."""
+    """Raise a `CommandError`."""
     raise CommandError(Failure(code, message))
 
 
 def reply_bytes(reply: Reply) -> int:
-    """About how much memory `reply` takes, and how many bytes on the wire."""
+    """Estimate the size of `reply`, in memory and on the wire."""
     if isinstance(reply, bytes):
         return len(reply) + 8
     if isinstance(reply, list):
@@ -142,15 +149,15 @@ _decoder = msgspec.msgpack.Decoder(list[object])
 
 
 def encode_replies(replies: Sequence[Reply]) -> bytes:
-    """The bytes of `replies`."""
+    """Encode `replies` in msgpack."""
     return _encoder.encode([_tagged(reply) if type(reply) in _NESTED else reply for reply in replies])
 
 
 def decode_replies(data: bytes) -> list[Reply]:
-    """The replies in `data`.
+    """Decode the result of `encode_replies`.
 
     Raises:
-        ProtocolError: `data` is not the encoding of replies.
+        ProtocolError: `data` is malformed.
     """
     try:
         return [_untagged(item) for item in _decoder.decode(data)]

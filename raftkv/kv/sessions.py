@@ -1,21 +1,22 @@
-"""Sessions: why a command that is sent again is applied once (Raft paper, section 8; thesis, section 6.3).
+"""Sessions, which make a retried command apply exactly once (Raft paper, section 8; thesis, section 6.3).
 
-A session numbers its commands from 1. The state remembers of each session the last number applied, and the replies that its owner
-has not yet said it received, so that a group sent again is answered with what it was answered before. Groups arrive in order or
-are refused: nothing is ever applied after a gap.
+A session numbers its commands from 1. For each session the state holds the last sequence number applied, and the
+replies that the session's owner has not yet acknowledged. A retried session batch gets the stored replies. A session
+batch that would leave a gap is rejected.
 
-What always holds: the table depends on nothing but the entries of the log. A session is never forgotten by the batch that uses it,
-and when there are too many the one unused for longest goes. The table in memory mirrors the rows and changes only after they are in
-the store. Replies that take too much go before their session does: what it has applied stays known, and whoever asks for such a reply is
-told so.
+Invariants:
 
-Sessions age by a clock of their own. The log's clock jumps by the downtime when a cluster restarts: a session must
-not grow old in one step between a command and its retry, which would then open it again and count twice. So the sessions' clock
-advances as the log's does, but in one batch by `Limits.advance_ms` at most, and what a jump has beyond that it never makes up for. It
-begins at 0 and tells no time of day. Where batches are rarer than that, sessions live longer than their age, which harms nobody: their
-number is bounded.
+* The table depends only on the log. Its in-memory copy changes only after the rows are in the store.
+* When the table is full, the least recently used session is evicted. A batch never ages out a session that it uses.
+* When replies take too much space, they are dropped before their session is. Duplicates are then still detected, and
+  get the reply `FORGOTTEN`.
 
-Commands are not known here: they are counted.
+Sessions age by their own *session clock*. The log clock jumps by the downtime when a cluster restarts. If that jump
+expired a session between a command and its retry, the retry would reopen the session and apply twice. So the session
+clock starts at 0 and follows the log clock, but advances by at most `Limits.advance_ms` per batch and never catches up.
+When batches are rare, sessions outlive `Limits.age_ms`, which is harmless because their number is bounded.
+
+This module only counts commands; it never decodes them.
 """
 
 from __future__ import annotations
@@ -38,10 +39,10 @@ from raftkv.kv.store import Rows, Writes
 SESSION_BYTES: Final = 16
 
 Problem = Literal["gap", "unknown_session", "malformed"]
-"""Why nothing of a group was applied."""
+"""Why a whole session batch was rejected."""
 
 FORGOTTEN: Final = Failure("UNCERTAIN", "this command was applied before; its reply is no longer kept")
-"""The reply to a command that was applied before, when the reply itself is gone."""
+"""The reply to a duplicate command whose original reply is no longer stored."""
 
 _ROW = struct.Struct(">QQQ")
 _DEFERRED_ROW = struct.Struct(">QQQQ")
@@ -50,23 +51,24 @@ _ONE_OK: Final = encode_replies([OK])
 
 
 class Limits(Struct, frozen=True, kw_only=True):
-    """Bounds on what sessions take. They are rules of the machine, the same on every node: a change needs a new machine version."""
+    """Limits on the session tables. They are machine rules: every node uses the same, and a change needs a new machine
+    version."""
 
     age_ms: int = 3_600_000
-    """A session not used for so long, by the sessions' clock, is forgotten."""
+    """A session expires after being idle this long on the session clock."""
     advance_ms: int = 10_000
-    """The most that one batch advances the sessions' clock: far less than `age_ms`, so that a jump of the log's clock, which takes a new
-    leader each time, makes no session old; and more than what lies between two batches of a cluster that has something to do."""
+    """The most that one batch advances the session clock. It is far below `age_ms`, so that jumps of the log clock (at
+    most one per leader) expire no session, and above the gap between batches in an active cluster."""
     sessions: int = 10_000
     groups: int = 1024
-    """Groups of one session whose replies are kept; the oldest go first."""
+    """Session batches per session whose replies are stored. The oldest are dropped first."""
     replies_bytes: int = 1 << 20
-    """When the replies to one group take more than this, those of more than `reply_bytes` are not kept."""
+    """If the replies to one session batch exceed this, those larger than `reply_bytes` are not stored."""
     reply_bytes: int = 1024
     session_bytes: int = 16 << 20
-    """Of one session, the oldest replies go when all that are kept take more than this."""
+    """If a session's stored replies exceed this, the oldest are dropped."""
     table_bytes: int = 256 << 20
-    """When those of all sessions take more than this they go, of the sessions unused for longest first, until half of it is left."""
+    """If all stored replies exceed this, the least recently used sessions lose theirs until half of it is left."""
     aged_per_batch: int = 64
 
 
@@ -74,9 +76,16 @@ LIMITS: Final = Limits()
 
 
 class Session(Struct, frozen=True):
-    """One session: `last` is the last command applied, `floor` the last whose reply has arrived, `used_ms` when it was used last by
-    the sessions' clock. `groups` says which replies are kept, as (first, count, bytes), in order; `size` is what they take.
-    `deferred` is the last command that was deferred (`kv.deferral`) while that is above `floor`, and otherwise 0."""
+    """The state of one session.
+
+    Attributes:
+        last: the last sequence number applied.
+        floor: the owner has received all replies up to this number.
+        used_ms: the time of last use, on the session clock.
+        groups: (first sequence number, count, bytes) for each row of stored replies, in order.
+        size: the total bytes of stored replies.
+        deferred: the last deferred command (`kv.deferral`) while that is above `floor`, otherwise 0.
+    """
 
     last: int
     floor: int
@@ -87,13 +96,13 @@ class Session(Struct, frozen=True):
 
 
 class Sessions:
-    """A table of sessions, as of the last entry applied: those of nodes, or those of client libraries."""
+    """A session table as of the last applied entry. There is one for nodes and one for client libraries."""
 
     def __init__(self, rows: Rows, limits: Limits = LIMITS, where: SessionRows = NODE_SESSIONS) -> None:
-        """Load the table.
+        """Load the table from `rows`.
 
         Raises:
-            StateDamaged: a row is not what was written.
+            StateDamaged: a session row is corrupt.
         """
         self.limits = limits
         self.where = where
@@ -116,41 +125,41 @@ class Sessions:
         found.sort(key=lambda item: item[:2])
         self.table: OrderedDict[bytes, Session] = OrderedDict((name, session) for _, name, session in found)
         self.size = sum(session.size for session in self.table.values())
-        """How many bytes of replies are kept."""
+        """The total bytes of stored replies."""
 
     def clock_after(self, clock_ms: int, passed_ms: int) -> int:
-        """What the sessions' clock shows after a batch that advances the log's clock by `passed_ms`, if it showed `clock_ms` before."""
+        """Return the session clock, now at `clock_ms`, after a batch that advances the log clock by `passed_ms`."""
         return clock_ms + min(passed_ms, self.limits.advance_ms)
 
     def last(self, session: bytes) -> int | None:
-        """The newest command of `session` that has been applied; None when the session is not known."""
+        """Return the last sequence number applied for `session`, or None if the session is unknown."""
         known = self.table.get(session)
         return None if known is None else known.last
 
 
 class SessionChanges(Struct, dict=True):
-    """What a batch does to the sessions. `rows` belong into the batch's write; `commit` follows it."""
+    """One batch's changes to a session table. Write `rows` together with the batch, then call `commit`."""
 
     _sessions: Sessions
     """The table before the batch."""
     _store: Rows
     """The rows before the batch."""
     _clock_ms: int
-    """The sessions' clock for this batch."""
+    """The session clock for this batch."""
     _forgotten: Failure = FORGOTTEN
-    """What is stored in place of a reply that is too large."""
+    """The reply to store in place of one that is too large."""
     rows: Writes = {}
     _changed: dict[bytes, Session | None] = {}
-    """Sessions that were used, and None for those that are forgotten."""
+    """Sessions that this batch used, and None for those that it evicted."""
     _emptied: dict[bytes, Session] = {}
-    """Sessions that were not used, and have lost their replies."""
+    """Sessions that this batch did not use, but whose replies it dropped."""
     _more: int = 0
-    """How many more sessions there are than before the batch."""
+    """The change in the number of sessions."""
     _more_bytes: int = 0
-    """How many more bytes of replies are kept."""
+    """The change in the bytes of stored replies."""
 
     def missing(self, group: Group) -> int | Problem:
-        """How many commands at the front of `group` were applied before, or why it cannot be applied."""
+        """Return how many leading commands of `batch` are duplicates, or why the batch must be rejected."""
         session = self._find(group.session)
         last = 0 if session is None else session.last
         if session is None and group.first != 1:
@@ -160,12 +169,13 @@ class SessionChanges(Struct, dict=True):
         return min(last - group.first + 1, group.count)
 
     def must_defer(self, group: Group) -> bool:
-        """Whether `group` was sent before its node knew that an earlier command was deferred, and so would overtake that command."""
+        """Return whether `batch` was sent before its node learned of an earlier deferral, and so would overtake that
+        command."""
         session = self._find(group.session)
         return session is not None and group.floor < session.deferred
 
     def kept(self, session: bytes, first: int, count: int) -> list[Reply]:
-        """The replies to `count` commands applied before, from number `first`; FORGOTTEN for those that are not kept."""
+        """Return the stored replies to `count` commands starting at `first`, with FORGOTTEN for those no longer stored."""
         known = self._find(session)
         replies: list[Reply] = [FORGOTTEN] * count
         for start, size, _ in () if known is None else known.groups:
@@ -178,7 +188,10 @@ class SessionChanges(Struct, dict=True):
         return replies
 
     def applied(self, group: Group, first: int, replies: list[Reply], *, deferred: bool = False) -> None:
-        """The commands of `group` from number `first` on were answered `replies`, which may be none. `deferred`: the last was deferred."""
+        """Record `replies`, which may be empty, for the commands of `batch` from sequence number `first` on.
+
+        `deferred` says that the last of them was deferred.
+        """
         before = self._find(group.session)
         if before is None:
             self._make_room()
@@ -207,13 +220,13 @@ class SessionChanges(Struct, dict=True):
             self._drop_replies(limits.table_bytes >> 1)
 
     def open(self, name: bytes) -> None:
-        """Begin the session `name`, which is then known and has no commands. One that is known already stays as it is."""
+        """Create the empty session `name`, unless it exists."""
         if self._find(name) is None:
             self._make_room()
             self._keep(name, Session(0, 0, self._clock_ms))
 
     def known(self, name: bytes) -> bool:
-        """Whether there is a session `name`."""
+        """Return whether the session `name` exists."""
         return self._find(name) is not None
 
     def _keep(self, name: bytes, session: Session) -> None:
@@ -223,7 +236,7 @@ class SessionChanges(Struct, dict=True):
         self.rows[session_key(name, self._sessions.where)] = row
 
     def forget_aged(self) -> None:
-        """Forget sessions that have not been used for long, a bounded number of them. Called when all groups have been applied."""
+        """Evict a bounded number of expired sessions. Called after all session batches have been applied."""
         limits = self._sessions.limits
         limit_ms = self._clock_ms - limits.age_ms
         aged: list[tuple[int, bytes]] = []
@@ -236,7 +249,7 @@ class SessionChanges(Struct, dict=True):
             self._forget(name)
 
     def commit(self) -> None:
-        """The rows are in the store: the table follows. It stays in the order of last use."""
+        """Update the in-memory table, once the rows are in the store. The table stays in LRU order."""
         table = self._sessions.table
         table.update(self._emptied)
         for name, session in self._changed.items():
@@ -256,7 +269,7 @@ class SessionChanges(Struct, dict=True):
         return self.rows[name] if name in self.rows else self._store.get(name)
 
     def _drop_replies(self, most: int) -> None:
-        """Keep no more than `most` bytes of replies. The sessions stay: what they have applied is known."""
+        """Drop stored replies until at most `most` bytes remain. The sessions stay, so duplicates are still detected."""
         idle = (name for name in self._by_last_use() if name not in self._changed)
         for name in chain(idle, sorted(self._changed)):
             if self._sessions.size + self._more_bytes <= most:
@@ -276,7 +289,7 @@ class SessionChanges(Struct, dict=True):
         self._more_bytes -= session.size
 
     def _make_room(self) -> None:
-        """There will be one more session: if these are too many, forget another one."""
+        """Account for one new session, evicting another if the table is full."""
         if len(self._sessions.table) + self._more >= self._sessions.limits.sessions:
             idle = (name for name in self._idle if name not in self._changed)
             self._forget(
@@ -286,11 +299,11 @@ class SessionChanges(Struct, dict=True):
 
     @cached_property
     def _idle(self) -> Iterator[bytes]:
-        """The sessions before the batch that have not made room yet, in the order in which they do."""
+        """The remaining eviction candidates, in eviction order."""
         return self._by_last_use()
 
     def _by_last_use(self) -> Iterator[bytes]:
-        """The sessions before the batch in the order in which they make room: of those that were last used together, by name."""
+        """Yield the sessions from before the batch in eviction order: least recently used first, ties broken by ID."""
         table = self._sessions.table
         for _, together in groupby(table, key=lambda name: table[name].used_ms):
             yield from sorted(together)
@@ -306,7 +319,8 @@ class SessionChanges(Struct, dict=True):
 
 
 def _encode(replies: list[Reply], limits: Limits, forgotten: Failure) -> bytes:
-    """Count and replies; equal OKs, by far the most common, as one, and so if they are too many short ones that they are not kept."""
+    """Encode a count and the replies. A single reply stands for all if all are OK (the common case), or if none can be
+    stored."""
     count = len(replies).to_bytes(4, "big")
     if replies.count(OK) == len(replies):
         return count + _ONE_OK

@@ -1,15 +1,17 @@
-"""The key-value state machine: applies entries of the log to a store, and answers reads from it.
+"""The key-value state machine: applies log entries to a store and serves reads from it.
 
-What always holds:
+Invariants:
 
-* Applying an entry is one atomic write: values, expiry index, sessions, stored replies and what the machine knows of itself (index,
-  term, clocks, digest, version) go to the store together or not at all. What is in memory follows the store, never the other way.
-* The state after an entry is a function of the state before it and of the entry: no clock but the log's, no randomness, no setting.
-* A command that fails leaves nothing behind, and its error is the same on every replica. An error of the machine underneath (disk,
-  memory) is never a reply: it goes up, nothing is applied, and the node stops.
-* A read that fails for a reason that is a bug here is answered an error, so that no request stops one node after the other.
+* Applying an entry is one atomic write. Values, the expiry index, sessions, stored replies and the machine's metadata
+  (index, term, clocks, digest, version) reach the store together or not at all. In-memory state is updated only after
+  that write.
+* The state after an entry depends only on the previous state and the entry. Applying uses no clock but the log clock,
+  no randomness and no local setting.
+* A failed command changes nothing and returns the same error on every replica. A disk or memory error never becomes a
+  reply: it propagates, nothing is applied, and the node stops.
+* A read that hits a bug returns an error reply, so that a retried request cannot crash one node after another.
 
-What is not here: what commands do (`kv.commands.table`), when entries are applied, and who is answered.
+The commands themselves are in `kv.commands`. The caller decides when to apply entries and where to send the replies.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ from raftkv.kv.types.zset_bounds_cache import Edges, Ends
 from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
 
 MACHINE: Final = 0
-"""The number of this machine in a group."""
+"""The ID of this state machine in `SessionBatch.machine`."""
 
 STATE_FORMAT: Final = 1
 
@@ -65,8 +67,11 @@ _ABOUT = struct.Struct("<QQQQI")
 
 
 class Position(Struct, frozen=True):
-    """Where a state stands in the log. `clock_ms` is the log's clock there, `sessions_ms` that of the sessions. `configuration` is the
-    encoded configuration in force there, None when it has none yet."""
+    """The point in the log that a state has reached.
+
+    `clock_ms` is the log clock at that entry and `sessions_ms` the session clock. `configuration` is the encoded Raft
+    configuration in force, or None before the first one.
+    """
 
     index: int
     term: int
@@ -79,7 +84,8 @@ class Position(Struct, frozen=True):
 
 
 class GroupReplies(Struct, frozen=True):
-    """What one group of an entry was answered: a reply to each command, or the reason why nothing of it was applied."""
+    """The result of one session batch: a reply for each command, or the `problem` that kept the whole batch from being
+    applied."""
 
     session: bytes
     first: int
@@ -88,9 +94,15 @@ class GroupReplies(Struct, frozen=True):
 
 
 class Applied(Struct, frozen=True):
-    """What applying an entry came to. `faults` are commands that failed for a reason that is a bug here, for the node's log. `pushed` are
-    the keys at which there may be elements now that a blocked client waits for, or nothing any more; None if that may be so at any key.
-    `steps` is what the last of its turns took."""
+    """The result of applying one entry.
+
+    Attributes:
+        groups: the result of each session batch, in order.
+        faults: unexpected exceptions that commands raised, for the node to log.
+        pushed: keys whose blocked clients should retry, because the key gained elements or was deleted; None means all
+            keys.
+        steps: the cost of the entry's last slice.
+    """
 
     groups: list[GroupReplies]
     faults: tuple[Exception, ...] = ()
@@ -99,44 +111,47 @@ class Applied(Struct, frozen=True):
 
 
 VISIT_BYTES: Final = 4 << 10
-"""Visiting an element takes as long as reading so many bytes."""
+"""Visiting one element takes about as long as reading this many bytes."""
 
 STEPS_AT_ONCE: Final = 5_000
-"""When the first turn of an entry takes more steps (`kv.cost_limits`) with visits and long values it is begun anew in the next one, which may be
-in another thread: about ten milliseconds. Decides nothing."""
+"""Steps (`kv.cost_limits`) that an entry's first slice may take on the event loop: about 10 ms. An entry that needs
+more is restarted in a second slice, which may run in a worker thread. This affects scheduling only, never the result.
+"""
 
 BYTES_AT_ONCE: Final = 16 << 10
-"""Commands of more bytes are not for the first turn, but for plain SETs: they take less than the way to another thread. Decides nothing."""
+"""Bytes of commands that the first slice may apply. Plain SETs are exempt, because they cost less than a switch to a
+worker thread. This affects scheduling only."""
 
 STEPS_PER_LONG_READ: Final = 40_000_000
-"""So many steps may a read in a thread of its own take, a minute or two. Elements that it goes through count where it is known before how
-many they are."""
+"""Steps that a background read may take: a minute or two. Elements count only where their number is known in advance.
+"""
 
 _FAULTS_KEPT: Final = 16
 
 
 _SETS_AT_ONCE: Final = 16
-"""After so many plain SETs it is asked whether a turn is over."""
+"""A run of plain SETs checks for the end of the slice once per this many commands."""
 
 
 class Turn(enum.Enum):
-    """What comes next when applying an entry has stopped."""
+    """The work that the next slice of an entry will do."""
 
     COMPUTES = "computes"
-    """More commands, which may take long."""
+    """Execute more commands. This may take long, and may run in a worker thread."""
     WRITES = "writes"
-    """The one write of the state, and the end."""
+    """Write the result to the store and finish."""
 
 
 Turns = Generator[Turn, None, Applied]
-"""The turns that it takes to apply an entry. See `KvMachine.apply_in_turns`."""
+"""A generator that applies one entry, a slice at a time. See `KvMachine.apply_in_slices`."""
 
 
 def read_position(rows: Rows) -> Position:
-    """Where the state in `rows` stands; index 0 for an empty store.
+    """Return the position of the state in `rows`. An empty store is at index 0.
 
     Raises:
-        StateDamaged, UnknownFormat: the row that says so cannot be used.
+        StateDamaged: the position row is corrupt.
+        UnknownFormat: a newer release wrote the state.
     """
     row = rows.get(STATE_ROW)
     if row is None:
@@ -163,17 +178,19 @@ def read_position(rows: Rows) -> Position:
 
 
 class KvMachine:
-    """The machine on top of `store`, which it alone writes. A machine is for one thread; others may `look`, and read views of it.
+    """The state machine, and the only writer of `store`.
+
+    It belongs to one thread. Other threads may call `read_concurrently` or read a `view`.
 
     Args:
-        store: where the state is; everything is loaded from it.
-        supported_version: the newest rules that this program knows.
-        limits: bounds on sessions, the same on every node.
-        steps_per_turn: after so many steps (`kv.cost_limits`) `apply_in_turns` stops. Decides nothing.
-        entry_load: the load that fills an entry (`kv.deferral`), the same on every node.
+        store: holds the state; the machine loads everything from it.
+        supported_version: the newest machine version that this node can apply.
+        limits: session limits, which must be the same on every node.
+        steps_per_slice: `apply_in_slices` yields after this many steps (`kv.cost_limits`). Affects scheduling only.
+        entry_load: the load that fills an entry (`kv.deferral`), which must be the same on every node.
 
     Raises:
-        StorageError: the state cannot be read, or is of a newer program.
+        StorageError: the state is unreadable, or a newer release wrote it.
     """
 
     def __init__(
@@ -200,32 +217,32 @@ class KvMachine:
         self._plain_keys = Keyspace(store, 0)
         self.digest_ring = DigestRing()
         self.moment = 0
-        """Grows when a write of the state begins and when it has ended, so it is odd meanwhile."""
+        """A seqlock counter: incremented before and after each store write, so it is odd during one."""
         self.read_bytes = 0
-        """Bytes of the values that `read` has read since the start. An element that it visited counts as `VISIT_BYTES`."""
+        """Total bytes that `read` has read. Each visited element counts as `VISIT_BYTES`."""
         self.faults: deque[Exception] = deque(maxlen=_FAULTS_KEPT)
-        """Why reads have failed lately, here and in views, for a reason that is a bug here; for the node's log, which empties it."""
+        """Recent unexpected exceptions from reads, including reads of views. The node logs and removes them."""
         if position.index:
             self.digest_ring.add(position.index, position.digest)
 
     @property
     def applied_index(self) -> int:
-        """The newest entry that the state holds; 0 before the first."""
+        """The index of the last applied entry; 0 before the first."""
         return self._position.index
 
     @property
     def applied_term(self) -> int:
-        """The term of that entry."""
+        """The term of the last applied entry."""
         return self._position.term
 
     @property
     def clock_ms(self) -> int:
-        """The log's clock: the largest stamp applied, in milliseconds."""
+        """The log clock: the largest timestamp applied, in milliseconds."""
         return self._position.clock_ms
 
     @property
     def offsets(self) -> WallOffsets:
-        """The offsets of the wall clocks to the log's clock."""
+        """The offsets between the wall clocks and the log clock."""
         return self._position.offsets
 
     @property
@@ -235,38 +252,40 @@ class KvMachine:
 
     @property
     def machine_version(self) -> int:
-        """The version of the rules in force: the highest of any batch applied."""
+        """The machine version in force: the highest of any applied batch."""
         return self._position.version
 
     @property
     def configuration(self) -> bytes | None:
-        """The encoded configuration that was applied last."""
+        """The last applied Raft configuration, encoded."""
         return self._position.configuration
 
     @property
     def position(self) -> Position:
-        """All of the above."""
+        """The index, term, clocks, version, digest and configuration as one value."""
         return self._position
 
     @property
     def next_expiry_ms(self) -> int | None:
-        """The first stamp at which a batch, even an empty one, would delete something; None when nothing is ever due."""
+        """The earliest timestamp at which a batch, even an empty one, would delete expired data; None if nothing
+        expires."""
         return None if self._first_due_ms is None else self._first_due_ms + 1
 
-    # Reading.
+    # Reads
 
     def read(self, command: Command, now_ms: int = 0) -> Reply:
-        """The answer of a read at the present state and the log's clock.
+        """Execute a read against the current state, at the current log clock.
 
         Args:
             command: a `Read`.
-            now_ms: if later than the log's clock, the time from which TTL and PTTL count. It hides no key.
+            now_ms: the time from which TTL and PTTL count, if it is later than the log clock. It does not expire any
+                key.
 
         Raises:
-            TakesLong: it visits so many elements that it is for a view.
+            TooSlowForLoop: the read visits too many elements; run it on a `view`.
             StorageError: the store cannot be read.
         """
-        if type(command) is Get:  # most are; it visits nothing, and asks for no time to live
+        if type(command) is Get:  # the common case: GET visits no elements and needs no `now_ms`
             keys = self._plain_keys
             keys.clock_ms, keys.read_bytes = self._position.clock_ms, 0
             reply = _read(command, keys, self.faults)
@@ -280,21 +299,25 @@ class KvMachine:
             self.read_bytes += keys.read_bytes + VISIT_BYTES * (ELEMENTS_PER_TURN - keys.visits_left)
 
     def look(self, command: Command) -> Reply:
-        """As `read`, in any thread. The answer is that of one moment if `moment` was even before, and is the same after."""
+        """Like `read`, but callable from any thread.
+
+        The reply is consistent only if `write_sequence` was even before the call and is unchanged after it.
+        """
         keys = MeteredKeyspace(self._store, self.clock_ms, 0, ELEMENTS_PER_TURN)
         keys.offset_ms = self.offsets.cluster_ms
         return _read(command, keys, self.faults)
 
     def view(self) -> MachineView:
-        """The state as it is now, for slow reads in another thread. The caller closes it."""
+        """Return a snapshot of the state, for a slow read in another thread. The caller must close it."""
         return MachineView(self._store.view(), self.clock_ms, self.faults, self.offsets.cluster_ms)
 
     def session_last(self, session: bytes) -> int | None:
-        """The newest command of `session` that has been applied; None when the session is not known."""
+        """Return the last sequence number applied for `session`, or None if the session is unknown."""
         return self._sessions.last(session)
 
     def stored_replies(self, session: bytes, first: int, count: int) -> list[Reply] | None:
-        """The replies that are kept of commands `first` … `first + count - 1` of `session`; None when one of them is not."""
+        """Return the stored replies to `count` commands of `session`, starting at `first`; None if any is no longer
+        stored."""
         known = self._sessions.table.get(session)
         kept = (
             0 if known is None else sum(max(min(a + n, first + count) - max(a, first), 0) for a, n, _ in known.groups)
@@ -303,23 +326,23 @@ class KvMachine:
             return None
         return SessionChanges(self._sessions, self._store, self._position.sessions_ms).kept(session, first, count)
 
-    # Applying.
+    # Applying entries
 
     def apply(self, index: int, term: int, payload: bytes) -> Applied:
         """Apply a BATCH entry.
 
         Args:
-            index: the entry's index, the one after `applied_index`.
-            term: its term.
+            index: the entry's index, which must be `applied_index + 1`.
+            term: the entry's term.
             payload: an encoded `Batch`.
 
         Returns:
-            The answer to each group, in the order of the batch.
+            The result of each session batch, in order.
 
         Raises:
-            Busy: the store cannot keep up; nothing was applied, the same call succeeds later.
-            StorageError: the store failed, or the entry is of a newer program; the node must stop.
-            InvariantBroken: the entry is not the next one, or is not a batch.
+            Busy: the store is stalling writes. Nothing was applied; repeat the call later.
+            StorageError: the store failed, or the entry needs a newer release. The node must stop.
+            InvariantBroken: the entry is out of order or is not a batch.
         """
         turns = self.apply_in_turns(index, term, payload)
         while True:
@@ -329,9 +352,12 @@ class KvMachine:
                 return cast("Applied", end.value)
 
     def apply_in_turns(self, index: int, term: int, payload: bytes) -> Turns:
-        """As `apply`, but stop now and then, so that others have their turn. Until the state is written it is as before: meanwhile it may
-        be read, and nothing else be applied. What comes before that may be done in another thread, and if the end is never reached, nothing
-        has happened. So a command of the first turn that turns out to take long is begun anew in the next."""
+        """Like `apply`, but yield between slices of work so that the event loop stays responsive.
+
+        The state does not change until the last slice. Until then it may be read, but no other entry may be applied.
+        Earlier slices may run in another thread, and abandoning the generator has no effect. That is why an entry whose
+        first slice turns out to be too slow can simply be restarted in the second.
+        """
         batch = self._decode(index, payload)
         try:
             return (yield from self._apply_batch(index, term, batch, hurried=True))
@@ -340,7 +366,7 @@ class KvMachine:
         return (yield from self._apply_batch(index, term, batch, hurried=False))
 
     def _apply_batch(self, index: int, term: int, batch: Batch, *, hurried: bool) -> Turns:
-        """Raises TakesLong when it is `hurried` and a command of the first turn takes long."""
+        """Apply `batch`. If `inline` is set, raise `TooSlowForLoop` when the first slice exceeds its limit."""
         before = self._position
         clock_ms = max(before.clock_ms, min(batch.stamp_ms, MAX_MS))
         version = max(before.version, batch.machine_version)
@@ -375,7 +401,7 @@ class KvMachine:
         if offsets is not before.offsets:
             changes.rows[OFFSETS_ROW] = encode_offsets(offsets)
         many = ROW_STEPS * len(changes.rows) > self._steps_per_turn
-        if many:  # to make their write ready is a turn of its own
+        if many:  # preparing a write of many rows gets its own slice
             yield Turn.COMPUTES
         cleared = changes.ranges
         position = self._position_after(index, term, clock_ms, sessions_ms, version, changes.rows, cleared)
@@ -393,10 +419,11 @@ class KvMachine:
         return Applied(groups, tuple(changes.faults), pushed, changes.steps_of_turn)
 
     def apply_empty(self, index: int, term: int, configuration: bytes | None = None) -> None:
-        """Apply an entry without commands: NOOP, or CONFIGURATION with its payload, which is kept for checkpoints.
+        """Apply an entry without commands: a NOOP, or a CONFIGURATION, whose payload is stored so that snapshots
+        contain it.
 
         Raises:
-            Busy, StorageError, InvariantBroken: as `apply`.
+            Busy, StorageError, InvariantBroken: as for `apply`.
         """
         self._check_index(index)
         writes: Writes = {} if configuration is None else {CONFIGURATION_ROW: configuration}
@@ -425,7 +452,7 @@ class KvMachine:
     def _position_after(
         self, index: int, term: int, clock_ms: int, sessions_ms: int, version: int, writes: Writes, cleared: Ranges
     ) -> Position:
-        """Where the state will stand when it has been written; `writes` say so from now on."""
+        """Compute the position after this entry, and add its row to `writes`."""
         before = self._position
         digest = digests.advance(
             before.digest, _ABOUT.pack(index, term, clock_ms, sessions_ms, version), cleared, writes
@@ -436,7 +463,7 @@ class KvMachine:
         return Position(index, term, clock_ms, sessions_ms, version, digest, configuration, offsets)
 
     def _commit(self, position: Position, write: Callable[[], None]) -> None:
-        self._check_index(position.index)  # what was computed from another state must not be written
+        self._check_index(position.index)  # never write changes that were computed from an older state
         self.moment += 1
         try:
             write()
@@ -446,7 +473,7 @@ class KvMachine:
         self.digest_ring.add(position.index, position.digest)
 
     def _note_expiries(self, changes: Changes, deleted: bool) -> None:
-        """Keep `_first_due_ms` at or before the first index row, whatever was rolled back or cleared."""
+        """Keep `_first_due_ms` at or before the earliest row of the expiry index, even after a rollback or a flush."""
         if deleted:
             since = [ms for ms in (self._first_due_ms, changes.first_due_ms) if ms is not None]
             self._first_due_ms = first_due_ms(self._store, min(since, default=0))
@@ -460,8 +487,11 @@ class KvMachine:
 
 
 class _ShortReadKeys(MeteredKeyspace):
-    """What a read sees that comes between entries. It knows what they do of where sorted sets begin and end: who looks again and again at
-    the first member of a queue does not pass over all that were taken away before it."""
+    """The keyspace of a read on the event loop.
+
+    It uses the cached bounds of sorted sets, so that polling the head of a queue does not scan the tombstones of all
+    members popped earlier.
+    """
 
     ends: dict[bytes, Ends]
 
@@ -471,8 +501,11 @@ class _ShortReadKeys(MeteredKeyspace):
 
 
 class _LongReadKeys(MeteredKeyspace):
-    """What a long read sees. It has time, but there are few threads for such reads, and to combine a large set with itself a thousand times
-    would take one for an hour."""
+    """The keyspace of a background read.
+
+    Its limit is generous but finite. Background threads are few, and combining a large set with itself 1,000 times
+    would occupy one for an hour.
+    """
 
     def __init__(self, view: MachineView, rows: Rows, clock_ms: int, now_ms: int) -> None:
         super().__init__(rows, clock_ms, now_ms)
@@ -490,7 +523,7 @@ class _LongReadKeys(MeteredKeyspace):
 
 
 class MachineView:
-    """The state at one moment, for reads that take long. `faults` is the machine's."""
+    """A snapshot of the state, for one slow read. `faults` is shared with the machine."""
 
     def __init__(self, rows: View, clock_ms: int, faults: deque[Exception], offset_ms: int = 0) -> None:
         self._rows = rows
@@ -498,24 +531,25 @@ class MachineView:
         self._clock_ms = clock_ms
         self._faults = faults
         self.given_up = False
-        """Whether nobody waits any more for what is read: a read that another thread has begun ends soon, with an error."""
+        """Set when the reply is no longer wanted. A read running in another thread then fails at its next check."""
 
     def read(self, command: Command, now_ms: int = 0) -> Reply:
-        """As `KvMachine.read`, once: then it lets go of the state, in this thread, for nobody may be there any more to close the view."""
+        """Like `KvMachine.read`, but usable only once: it closes the view afterwards, because the requester may be gone
+        by then."""
         try:
             return _read(command, _LongReadKeys(self, self._rows, self._clock_ms, now_ms), self._faults)
         finally:
             self.close()
 
     def close(self) -> None:
-        """Let go of the state. Idempotent."""
+        """Release the snapshot. Idempotent."""
         self._rows.close()
 
 
 def _read(command: Command, keys: Keyspace, faults: deque[Exception]) -> Reply:
     if command.kind is not Kind.READ:
         raise InvariantBroken(f"{type(command).__name__} is not a read")
-    read: Read = command  # type: ignore[assignment]  # that is what the kind says
+    read: Read = command  # type: ignore[assignment]  # `kind` was checked above
     try:
         return read.read(keys)
     except CommandError as error:
@@ -565,7 +599,7 @@ def _apply_group(
 
 
 def _commands_of(group: Group, version: int) -> list[Read | Write] | None:
-    """The commands of a group; None when they are not what its header says, which its sender is to blame for."""
+    """Decode the commands of a session batch. Return None if the sender made a malformed one."""
     if group.machine != MACHINE and version > FIRST_VERSION:
         raise UnknownFormat(
             f"upgrade raftkv: an entry holds commands for state machine {group.machine}, which this release does not know"
@@ -577,16 +611,16 @@ def _commands_of(group: Group, version: int) -> list[Read | Write] | None:
 
 
 def _decode_logged(commands: bytes, version: int) -> list[Read | Write] | None:
-    """Encoded commands of an entry of `version`; None when they are something else."""
+    """Decode commands of an entry of `version`. Return None if they are malformed."""
     try:
         return decode_applied(commands, version)
     except RecursionError as error:
-        # Whether the stack is deep enough differs between processes: a replica that made an answer of it could differ from others.
+        # Stack limits differ between processes, so turning this into a reply could make replicas diverge.
         raise InvariantBroken(f"commands of a session are nested too deeply to be read: {error}") from error
 
 
 def _are_plain_sets(commands: list[Read | Write], changes: Changes) -> bool:
-    """Whether all of `commands` write one row and read none, as in most groups."""
+    """Return whether all `commands` are SETs that write one row and read none. Most session batches are."""
     return not changes.collections and {*map(type, commands)} == {Set}
 
 
@@ -597,7 +631,7 @@ def _apply_commands(
     replies: list[Reply] = []
     for command in commands:
         changes.budget.begin_command()
-        if type(command) is Set:  # many are, and nothing but their number matters here
+        if type(command) is Set:  # the common case: slices only count the number of SETs
             replies.append(_execute(command, changes))
             if len(replies) % _SETS_AT_ONCE == 0 and changes.turn_is_over():
                 yield Turn.COMPUTES
@@ -611,9 +645,7 @@ def _apply_commands(
         if isinstance(command, OfSession):
             reply = command.apply_in(clients, lambda encoded: _apply_encoded(encoded, changes))
             if type(command) is Once and command.waits and not command.leaves_free(reply):
-                changes.pushed[command.session] = (
-                    None  # its client may wait at another node for what this one has taken for him
-                )
+                changes.pushed[command.session] = None  # the client may be waiting for this reply on another node
             replies.append(v1_rules.frozen_session_reply(reply) if changes.version == FIRST_VERSION else reply)
         else:
             replies.append(_execute(command, changes))
@@ -624,7 +656,7 @@ def _apply_commands(
 
 
 def _execute(command: Read | Write | None, changes: Changes) -> Reply:
-    """Apply one command of an entry, and word its errors as the entry's version does. None stands for a malformed client write."""
+    """Apply one command, using the error texts of the entry's version. None stands for a malformed client write."""
     if command is None:
         reply: Reply = Failure("ERR", "this is not one write; it had no effect")
     else:
@@ -633,7 +665,7 @@ def _execute(command: Read | Write | None, changes: Changes) -> Reply:
 
 
 def _takes_long(command: Read | Write, version: int) -> bool:
-    """Whether `command`, or one that it is made of, visits many rows."""
+    """Return whether `command`, or a command nested in it, may visit many rows."""
     if type(command) is Once and command.command:
         held = _decode_logged(command.command, version) or ()
         return any(each.slow or (type(each) is Transaction and _any_slow(each.commands, version)) for each in held)
@@ -645,7 +677,7 @@ def _any_slow(commands: bytes, version: int) -> bool:
 
 
 def _apply_encoded(command: bytes, changes: Changes) -> Reply:
-    """Apply the one write that a client numbered in its session."""
+    """Apply the single encoded write inside a RAFTKV.ONCE command."""
     commands = _decode_logged(command, changes.version)
     return _execute(
         commands[0] if commands and len(commands) == 1 and commands[0].kind is Kind.WRITE else None, changes

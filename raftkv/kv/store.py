@@ -1,11 +1,11 @@
-"""The ordered store that the state machine lives on: the smallest interface that RocksDB and a model of it both keep.
+"""The interface of the ordered store beneath the state machine, implemented by RocksDB and by the simulator's model.
 
-Promises, kept by every implementation and checked by one conformance suite:
+One conformance suite checks these guarantees for every implementation:
 
-* `write` is atomic: after a crash all of a batch is there or none of it.
-* A write is visible to later reads at once, and durable only once a `flush` that began after it has returned. After a crash the
-  store holds a *prefix* of the batches written since: at least everything flushed, never batch n without batch n-1.
-* `scan`, `view` and `checkpoint` show one instant: later writes do not appear in them.
+* `write` is atomic: after a crash a batch is present completely or not at all.
+* A write is visible immediately, but durable only once a `flush` that began after it has returned. After a crash the
+  store holds a *prefix* of the batches written: at least everything flushed, and never batch n without batch n-1.
+* `scan`, `view` and `checkpoint` are point-in-time snapshots: later writes do not appear in them.
 """
 
 from __future__ import annotations
@@ -15,64 +15,67 @@ from pathlib import PurePath
 from typing import Protocol
 
 Writes = dict[bytes, bytes | None]
-"""What one atomic batch does: key to new value, or to None for a deletion."""
+"""One atomic batch: maps each key to its new value, or to None to delete it."""
 
 Ranges = Sequence[tuple[bytes, bytes]]
-"""Ranges of keys, each start <= key < end."""
+"""Key ranges, each start <= key < end."""
 
 
 class Rows(Protocol):
-    """An ordered map from bytes to bytes that can be read. Errors of the machine it runs on surface as `StorageError`."""
+    """A readable ordered map from bytes to bytes. I/O errors are raised as `StorageError`."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of `key`, or None."""
+        """Return the value of `key`, or None."""
 
     def scan(
         self, start: bytes, end: bytes, *, limit: int | None = None, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Rows with start <= key < end in key order, or from the last one backwards, at most `limit`, as of the moment of the call."""
+        """Iterate over at most `limit` rows with start <= key < end, ascending or descending, as of the time of the
+        call."""
 
     def count(self, start: bytes, end: bytes) -> int:
-        """How many rows have start <= key < end. Reads no values, but visits every row."""
+        """Count the rows with start <= key < end. Visits every row, but reads no values."""
 
 
 class View(Rows, Protocol):
-    """The rows of a store at one instant. Used by one thread at a time, not necessarily the one that asked for it; its scans may take
-    turns."""
+    """A snapshot of a store. Any thread may use it, but only one at a time. Several scans may be interleaved."""
 
     def close(self) -> None:
-        """Let go of the instant. Idempotent; nothing may be read afterwards."""
+        """Release the snapshot, after which it must not be read. Idempotent."""
 
 
 class Store(Rows, Protocol):
     """An ordered map from bytes to bytes, written in atomic batches."""
 
     def write(self, writes: Writes, clear: Ranges = ()) -> None:
-        """Delete every row in the ranges of `clear`, then apply `writes`, all of it atomically. Not durable before `flush`.
+        """Atomically delete the ranges in `clear` and then apply `writes`. Not durable until `flush`.
 
-        Clearing a range costs the same for one row and for a million.
+        The cost of clearing a range does not depend on the number of rows in it.
 
         Raises:
-            Busy: the store cannot keep up with the writes. Nothing was written; the same call succeeds later.
-            StorageError: the store cannot be written any more.
+            Busy: the store is stalling writes. Nothing was written; repeat the call later.
+            StorageError: the store can no longer be written.
         """
 
     def prepare(self, writes: Writes, clear: Ranges = ()) -> Callable[[], None]:
-        """The same for many rows, in two parts: this takes the longer one, in any thread, and changes nothing; what it returns writes, as
-        `write` does, and is called once."""
+        """Like `write` in two phases, for large batches.
+
+        This call does the slow preparation, changes nothing, and may run in any thread. Call the returned function once
+        to perform the write.
+        """
 
     def view(self) -> View:
-        """The rows as they are now, for reading in another thread. The caller closes it."""
+        """Return a snapshot for reading in another thread. The caller must close it."""
 
     def flush(self) -> None:
-        """Make everything written before the call durable. Blocks; safe to call in a thread while others read and write."""
+        """Make all earlier writes durable. Blocks, and may run in a thread while other threads read and write."""
 
     def checkpoint(self, directory: PurePath) -> None:
-        """Make a durable, independent copy of the store as of some moment during the call in `directory`, which must not exist.
+        """Create a durable, independent copy of the store in `directory`, which must not exist.
 
-        Its content is at least everything written before the call. A relative path begins where the store's own directory is.
-        Blocks; `flush` first, and this is short.
+        The copy contains at least everything written before the call. A relative path is resolved from the directory in
+        which the store's own directory is. Blocks, but only briefly after a `flush`.
         """
 
     def close(self) -> None:
-        """Release the store. Idempotent. Closing promises no durability."""
+        """Close the store. Idempotent. Closing does not make writes durable."""

@@ -1,7 +1,8 @@
-"""The families of commands that read and change keys, and the bytes of these commands.
+"""The list of data commands, which read and change keys, and their decoder.
 
-A family is a module with `SPECS` (what the table says of each name) and `COMMANDS` (the classes with a codec); to add a family, name it
-below. What is made of such commands, like a transaction, is not here.
+A *family* is a module that exports `SPECS` (its entries for the command table) and `COMMANDS` (its serializable
+classes). To add one, list it below. Commands that wrap other commands, such as transactions, are added in
+`kv.commands.table`.
 """
 
 from __future__ import annotations
@@ -117,12 +118,12 @@ _decoders: Final = decoders_by_version(COMMANDS)
 
 
 def decode_members(data: bytes, version: int = MACHINE_VERSION) -> list[Read | Write]:
-    """The reads and writes in `data`, none of which is made of others, as the machine `version` knows them.
+    """Decode the data commands inside a transaction, as machine `version` knows them.
 
     Raises:
-        ProtocolError: there is something else in `data`.
-        RecursionError: `data` is nested deeper than the stack allows. How deep that is differs between processes, so a replica must
-            not make a reply of it.
+        ProtocolError: `data` contains anything else.
+        RecursionError: `data` is nested deeper than the stack allows. Stack limits differ between processes, so a
+            replica must not turn this into a reply.
     """
     try:
         return _decoders[version].decode(data)

@@ -1,4 +1,4 @@
-"""What the table knows of the commands that concern a node or the cluster. What they do is not here: the node executes them."""
+"""Table entries of the commands about a node or the cluster. The receiving node executes them (`router.commands`)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""What the table knows of the commands that concern a connection. What they do is not here: the node that holds it executes them."""
+"""Table entries of the commands about a connection. The node that holds the connection executes them
+(`router.commands`)."""
 
 from __future__ import annotations
 
@@ -9,7 +10,7 @@ from raftkv.kv.command import HELP, NO_KEYS, Command, ConnectionCommand, Kind, S
 
 
 def parse_unchanged(args: Sequence[bytes]) -> Command:
-    """A command for the node that holds the connection."""
+    """Wrap a request, unparsed, for the node that holds the connection."""
     return ConnectionCommand(args[0].lower().decode("ascii"), tuple(args[1:]))
 
 
@@ -25,7 +26,8 @@ def node_spec(
     differs: str = "",
     subcommands: tuple[Subcommand, ...] = (),
 ) -> Spec:
-    """The `Spec` of a command of the node. `flags` are separated by spaces; a container has HELP besides its `subcommands`."""
+    """Build the `Spec` of a command that the node answers locally. `flags` is separated by spaces. Containers also get
+    HELP."""
     return Spec(
         name=name,
         arity=arity,

@@ -1,23 +1,25 @@
-"""Commands by which a client library has a write applied once, at whatever nodes it asks for it: RAFTKV.SESSION, RAFTKV.ONCE.
+"""RAFTKV.SESSION and RAFTKV.ONCE: exactly-once writes for client libraries, across retries on any node.
 
 ::
 
-    RAFTKV.SESSION id                                open the session, 16 bytes in hexadecimal that the client has drawn
-    RAFTKV.ONCE id sequence floor command [arg …]    apply a write as command number `sequence` of the session
+    RAFTKV.SESSION id                                open a session; `id` is 16 random bytes in hexadecimal
+    RAFTKV.ONCE id sequence floor command [arg …]    apply a write as number `sequence` of the session
 
-A node that takes a command of a client sends it again under its own session when a leader dies. What it cannot help with is its own
-death: the client does not know then whether the command happened. With a session of its own the client asks another node the same, with
-the same number, and is answered what it would have been the first time. What always holds:
+When the leader fails, a node retries its clients' writes under its own session. That does not help when the node itself
+fails: the client cannot know whether its write was applied. With its own session, the client repeats the request on
+another node, with the same sequence number, and gets the original reply.
 
-- The commands of a session are applied in the order of their numbers, from 1, each once. A number that was applied is answered from the
-  reply that is kept; one that leaves a gap is refused, and so is a session that is not known. A refused command had no effect.
-- `floor` says that the replies up to it have arrived, so they are forgotten.
-- A blocking pop waits as it does without a session. While it waits its number is free, so that it can go on waiting at another node; an
-  element that it was given, or the end of its time, uses the number up. So nothing is taken for a client after he was told of nothing.
-- What is wrong with the arguments of the command is found where it arrives, but takes its number like any command and is answered from
-  the log: every reply but a refusal means that the number is used up.
+- A session's commands are applied once each, in sequence order from 1. A duplicate gets the stored reply. A gap or an
+  unknown session is refused, without effect.
+- `floor` acknowledges the replies up to that number, which are then discarded.
+- A blocking pop keeps its sequence number unused while it waits, so that the client can resume waiting on another node.
+  Receiving an element or timing out uses the number. So no element is popped for a client that was already sent a
+  timeout.
+- An argument error is found by the receiving node, but still goes through the log. So every reply except a refusal
+  means that the sequence number is used.
 
-RAFTKV.SESSION is answered before the first command leaves: then no retry of a command can open a session that was forgotten in between.
+The client waits for the reply to RAFTKV.SESSION before it sends a command, so a retried command can never reopen an
+evicted session.
 """
 
 from __future__ import annotations
@@ -38,26 +40,27 @@ NO_SESSION: Final = Failure("NOSESSION", "this session is not known, or no more;
 GAP: Final = Failure("GAP", "the command before this one has not been applied in its session; this one had no effect")
 REPLY_LOST: Final = Failure("FORGOTTEN", FORGOTTEN.message)
 ENDED: Final = Failure("ENDED", "the client was told before that there was nothing")
-"""What an attempt is answered whose client waits no more, for the node that made it: nothing would say that he does."""
+"""The reply to a late attempt of a blocking pop that has already timed out. It stops the node that made the attempt
+from waiting on."""
 
 _NAME: Final = re.compile(rb"[0-9A-Fa-f]{%d}" % (2 * SESSION_BYTES))
 _NUMBER: Final = re.compile(rb"0|[1-9][0-9]{0,17}")
 
 
 class OfSession(Write, frozen=True, array_like=True, gc=False):
-    """A command that reads or changes the table of clients' sessions."""
+    """A command that reads or changes the table of client sessions."""
 
     def apply(self, changes: Changes) -> Reply:
-        """Refuse to be part of a transaction, or of another command of a session."""
+        """Refuse to run inside a transaction or another session command."""
         fail("commands of sessions cannot be part of another command")
 
     def apply_in(self, sessions: SessionChanges, execute: Callable[[bytes], Reply]) -> Reply:
-        """Change `sessions` and answer; `execute` applies an encoded write, which leaves nothing behind when it fails."""
+        """Update `sessions` and return the reply. `execute` applies an encoded write, rolling it back if it fails."""
         raise InvariantBroken(f"{type(self).__name__} has no way to be applied")
 
 
 class OpenSession(OfSession, frozen=True, array_like=True, gc=False, tag=190):
-    """RAFTKV.SESSION. Does nothing to a session that is open."""
+    """RAFTKV.SESSION. Does nothing if the session is already open."""
 
     session: bytes
 
@@ -69,10 +72,11 @@ class OpenSession(OfSession, frozen=True, array_like=True, gc=False, tag=190):
 
 
 class Once(OfSession, frozen=True, array_like=True, gc=False, tag=191):
-    """RAFTKV.ONCE: apply the command if it is the next of its session, and answer what is kept if it was applied before.
+    """RAFTKV.ONCE: apply the command if it is next in its session, or return the stored reply if it is a duplicate.
 
-    `command` is an encoded list of one write; or it is empty, and `refusal` is what the write is answered. With `waits` it is an attempt of
-    a blocking pop whose client goes on waiting if there is nothing: then the number is not used.
+    `command` is an encoded list of one write. If the write failed to parse, `command` is empty and `refusal` is its
+    reply. `waits` marks an attempt of a blocking pop whose client keeps waiting if it finds nothing; the sequence
+    number then stays unused.
     """
 
     session: bytes
@@ -83,7 +87,7 @@ class Once(OfSession, frozen=True, array_like=True, gc=False, tag=191):
     waits: bool = False
 
     def leaves_free(self, reply: Reply) -> bool:
-        """Whether the number is still to be used, if this is answered `reply`."""
+        """Return whether `reply` leaves the sequence number unused."""
         return self.waits and (reply is None or reply == NO_ARRAY)
 
     def apply_in(self, sessions: SessionChanges, execute: Callable[[bytes], Reply]) -> Reply:
@@ -113,7 +117,8 @@ def _session(arg: bytes) -> bytes:
 
 
 def _as_text(failure: Failure) -> Failure:
-    """`failure` without what is no text, which an error may show of a request, and the log cannot hold."""
+    """Replace invalid UTF-8 in `failure`. An error may quote raw bytes of the request, but the log stores errors as
+    text."""
     message = failure.message.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
     return Failure(failure.code, message)
 
@@ -127,17 +132,17 @@ def _number(arg: bytes, least: int) -> int:
 def specs(
     parse: Callable[[Sequence[bytes], Callable[[], int]], Command], encode: Callable[[Sequence[Command]], bytes]
 ) -> tuple[Spec, ...]:
-    """What the table says of these commands.
+    """Return the table entries of these commands. The table passes in its own functions, to avoid an import cycle.
 
     Args:
-        parse: makes a command of a request, as for any client; it is given a way to draw a random number.
-        encode: the bytes of commands.
+        parse: parses a nested request, given a function that draws random seeds.
+        encode: encodes a list of commands.
     """
 
     def parse_once(args: Sequence[bytes], draw: Callable[[], int] = lambda: 0) -> Command:
         session, sequence, floor = _session(args[1]), _number(args[2], 1), _number(args[3], 0)
         try:
-            if args[4].lower() == b"raftkv.once":  # before parsing it, which would recurse to any depth
+            if args[4].lower() == b"raftkv.once":  # check before parsing, which would recurse without bound
                 fail("RAFTKV.ONCE is for commands that write")
             command = parse(args[4:], draw)
             if (

@@ -1,17 +1,17 @@
-"""Transactions in one request, which a client can send again at any node: RAFTKV.REVISIONS, RAFTKV.EXEC.
+"""RAFTKV.REVISIONS and RAFTKV.EXEC: a transaction in a single request, which a client can retry on any node.
 
 ::
 
-    RAFTKV.REVISIONS key [key …]                                    what WATCH keeps of these keys, as a list of numbers
-    RAFTKV.EXEC watches [key revision …] [count arg [arg …] …]      MULTI … EXEC: `watches` pairs, then each command with its arguments
+    RAFTKV.REVISIONS key [key …]                                  the revisions that WATCH would record
+    RAFTKV.EXEC watches [key revision …] [count arg [arg …] …]    `watches` pairs, then each command after its length
 
-What WATCH and MULTI keep is kept by one connection, and is gone with it. Here the client keeps it: it reads the revisions of the keys that
-its transaction rests on, and sends them with the commands. So the request means the same wherever and whenever it is sent; in a session,
-as ``RAFTKV.ONCE … RAFTKV.EXEC …``, it has one effect and one reply, however often it is asked for.
+The state of WATCH and MULTI belongs to a connection and is lost with it. Here the client holds that state: it reads the
+revisions of the keys that its transaction depends on, and sends them with the commands. The request therefore means the
+same wherever and whenever it is sent. Wrapped in RAFTKV.ONCE, it has one effect and one reply however often it is
+retried.
 
-What always holds: the revisions that count are those that the client read first, and are never read again on its behalf. Nothing is done
-if one of the commands cannot be understood; its error is the reply. What has no place in a transaction, and what concerns a connection or
-the node, is no part of it.
+The server never re-reads revisions on the client's behalf. If any command fails to parse, nothing is applied and its
+error is the reply. Commands that MULTI forbids, and commands about the connection or the node, are refused.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def _counted(arg: bytes, most: int) -> int:
 
 
 def _watches(args: Sequence[bytes]) -> tuple[tuple[bytes, int], ...]:
-    """Keys and revisions, in turn."""
+    """Parse alternating keys and revisions."""
     watches: list[tuple[bytes, int]] = []
     for key, text in zip(args[::2], args[1::2], strict=True):
         revision = parse_integer(text)
@@ -54,15 +54,15 @@ def _watches(args: Sequence[bytes]) -> tuple[tuple[bytes, int], ...]:
 
 
 def specs(parse: Parse, encode: Callable[[Sequence[Command]], bytes]) -> tuple[Spec, ...]:
-    """What the table says of these commands.
+    """Return the table entries of these commands. The table passes in its own functions, to avoid an import cycle.
 
     Args:
-        parse: makes a command of a request, as for any client, and says what the table knows of it.
-        encode: the bytes of commands.
+        parse: parses a nested request, and returns its spec and command.
+        encode: encodes a list of commands.
     """
 
     def member(args: Sequence[bytes], draw: Draw) -> Command:
-        if (name := args[0].upper()) in _WRAPPERS:  # before parsing it, which would recurse to any depth
+        if (name := args[0].upper()) in _WRAPPERS:  # check before parsing, which would recurse without bound
             fail(f"{name.decode()} can be no part of RAFTKV.EXEC")
         spec, command = parse(args, draw)
         if spec.kind is Kind.CONNECTION or "no_multi" in spec.flags:

@@ -1,10 +1,10 @@
-"""The table of commands, and the way from a request to a command and from commands to bytes.
+"""The command table, with the functions that parse requests into commands and encode commands for the log.
 
-The table is made of the families of commands that read and change keys (`kv.commands.families`), of transactions, and of the commands of
-connections. Nothing else in the program lists commands.
+The table combines the data commands (`kv.commands.families`), transactions, sessions and the commands that a node
+answers locally. It is the only list of commands in the program.
 
-What always holds: a request that parses here has the right number of arguments and no key longer than the limit; errors are Redis's
-own words. Parsing looks at no state.
+A request that parses has the right number of arguments and no key over the length limit. Errors use Redis's texts.
+Parsing never reads the state.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ SPECS: Final[dict[str, Spec]] = {
         key=lambda spec: spec.name,
     )
 }
-"""Every command by its name, in lower case and in order."""
+"""Every command by its lower-case name, sorted."""
 
 _CLASSES: Final[tuple[type[Command], ...]] = (*families.COMMANDS, *transactions.COMMANDS, *sessions.COMMANDS)
 
@@ -87,11 +87,11 @@ _BY_SPELLING: Final[dict[bytes, Spec]] = {
 }
 
 MAX_NESTING: Final = 16
-"""How many levels of arrays encoded commands may have in the log. Those of today have up to five (the list, a command, a range in it, its
-span, an end of that); a newer program may have more in fields that this one skips. Any stack allows many times as many."""
+"""The maximum depth of arrays in logged commands. Today's commands need 5 (list, command, range, span, bound); a newer
+release may need more in fields that this one skips. Any stack allows many times this depth."""
 
 _SHOWN_BYTES: Final = 128
-"""How much of an unknown command, and of its arguments together, its error shows."""
+"""The error for an unknown command shows this many bytes of its name, and as many of its arguments."""
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -99,21 +99,21 @@ _decoders = decoders_by_version(_CLASSES)
 
 
 def find_spec(name: bytes) -> Spec | None:
-    """What the table knows of the command that a client spells `name`."""
+    """Look up a command by name, ignoring case."""
     return _BY_SPELLING.get(name) or _BY_SPELLING.get(name.lower())
 
 
 def find_subcommand(spec: Spec, name: bytes) -> Subcommand | None:
-    """What the table knows of the command of `spec` that a client spells `name`."""
+    """Look up a subcommand of `spec` by name, ignoring case."""
     spelled = name.lower()
     return next((one for one in spec.subcommands if one.name.encode() == spelled), None)
 
 
 def check_subcommand(spec: Spec, args: Sequence[bytes]) -> Subcommand:
-    """What the table knows of the command of `spec` that a client asks for.
+    """Return the subcommand of `spec` that the request `args` names.
 
     Raises:
-        CommandError: there is none, or it does not take so many arguments.
+        CommandError: the subcommand is unknown, or has the wrong number of arguments.
     """
     found = find_subcommand(spec, args[1])
     if found is None:
@@ -124,32 +124,32 @@ def check_subcommand(spec: Spec, args: Sequence[bytes]) -> Subcommand:
 
 
 def unknown_subcommand(name: str, given: bytes) -> NoReturn:
-    """Refuse what the container `name` has no command for, in Redis's words."""
+    """Raise Redis's error for an unknown subcommand of `name`."""
     fail(f"unknown subcommand '{printable(given[:_SHOWN_BYTES])}'. Try {name.upper()} HELP.")
 
 
 def wrong_arity(name: str) -> NoReturn:
-    """Refuse a number of arguments in Redis's words."""
+    """Raise Redis's error for a wrong number of arguments."""
     fail(f"wrong number of arguments for '{name}' command")
 
 
 def fits(arity: int, count: int) -> bool:
-    """Whether `count` arguments, names included, are what `arity` asks for."""
+    """Return whether `count` arguments, including the names, satisfy `arity`."""
     return count == arity if arity > 0 else count >= -arity
 
 
 def parse_request(args: Sequence[bytes], draw: Callable[[], int] = lambda: 0) -> Command:
-    """The command that a client asks for.
+    """Parse a client's request into a command.
 
     Args:
-        args: the name of the command and its arguments; at least the name.
-        draw: draws a random number of 63 bits, for a command that needs one.
+        args: the command's name, followed by its arguments.
+        draw: returns a 63-bit random seed, for a command that needs one.
 
     Returns:
-        A `Read` or a `Write` for the state machine, or a `ConnectionCommand`; `kind` tells which.
+        A `Read` or `Write` for the state machine, or a `ConnectionCommand`; see `kind`.
 
     Raises:
-        CommandError: it is no command; `failure` is what to answer, in Redis's words.
+        CommandError: the request is invalid; `failure` is the reply.
     """
     return parse_as(spec_of(args), args, draw)
 
@@ -160,10 +160,10 @@ def _parse_member(args: Sequence[bytes], draw: Callable[[], int]) -> tuple[Spec,
 
 
 def spec_of(args: Sequence[bytes]) -> Spec:
-    """What the table knows of the command that a client asks for.
+    """Look up the command that the request `args` names, and check its arity.
 
     Raises:
-        CommandError: there is no such command, or it does not take so many arguments; so it is with what is in a container.
+        CommandError: the command or subcommand is unknown, or has the wrong number of arguments.
     """
     spec = _BY_SPELLING.get(args[0]) or _BY_SPELLING.get(args[0].lower())
     if spec is None:
@@ -178,12 +178,13 @@ def spec_of(args: Sequence[bytes]) -> Spec:
 
 
 def parse_as(spec: Spec, args: Sequence[bytes], draw: Callable[[], int] = lambda: 0) -> Command:
-    """The command that a client asks for, which is `spec`; `draw` as in `parse_request`.
+    """Like `parse_request`, for a request whose `spec` is already known.
 
-    Where no argument is longer than a key may be and `spec` is not `random`, this is `spec.parse`: `router/fast_path.py` relies on that.
+    If no argument exceeds the key length limit and `spec.random` is false, this equals `spec.parse`. The router's fast
+    path relies on that.
 
     Raises:
-        CommandError: there is something wrong with its arguments.
+        CommandError: an argument is invalid.
     """
     first = spec.first_key
     if first or spec.counted_keys:
@@ -198,7 +199,7 @@ def parse_as(spec: Spec, args: Sequence[bytes], draw: Callable[[], int] = lambda
 
 
 def keys_of(spec: Spec | Subcommand, args: Sequence[bytes]) -> Sequence[bytes]:
-    """The arguments of a request that are keys. None are when their number is wrong."""
+    """Return the keys among the arguments of a request; none if its `numkeys` argument is invalid."""
     found: Sequence[bytes] = ()
     if spec.first_key:
         last = spec.last_key if spec.last_key >= 0 else len(args) + spec.last_key
@@ -211,17 +212,17 @@ def keys_of(spec: Spec | Subcommand, args: Sequence[bytes]) -> Sequence[bytes]:
 
 
 def encode_commands(commands: Sequence[Command]) -> bytes:
-    """The bytes of reads or writes, for the log. Reads are in it as parts of transactions."""
+    """Encode reads and writes for the log."""
     return _encoder.encode(commands)
 
 
 def decode_logged(data: bytes) -> list[Read | Write]:
-    """The reads or writes in `data`, which is in the log.
+    """Decode logged reads and writes.
 
     Raises:
-        ProtocolError: there is something else in `data`.
-        RecursionError: `data` is nested deeper than the stack allows. How deep that is differs between processes, so a replica must
-            not make a reply of it; `may_enter_log` keeps it out of the log.
+        ProtocolError: `data` is malformed.
+        RecursionError: `data` is nested deeper than the stack allows. Stack limits differ between processes, so a
+            replica must not turn this into a reply; `may_enter_log` keeps such data out of the log.
     """
     try:
         return _decoders[MACHINE_VERSION].decode(data)
@@ -230,11 +231,11 @@ def decode_logged(data: bytes) -> list[Read | Write]:
 
 
 def decode_applied(data: bytes, version: int) -> list[Read | Write] | None:
-    """The commands in `data` as an entry of the machine `version` applies them; None if they are malformed.
+    """Decode commands for applying in an entry of machine `version`. Return None if they are malformed.
 
     Raises:
         UnknownFormat: see `command_codec.stop_at_unknown`.
-        RecursionError: as `decode_logged`.
+        RecursionError: as for `decode_logged`.
     """
     try:
         return _decoders[version].decode(data)
@@ -244,7 +245,7 @@ def decode_applied(data: bytes, version: int) -> list[Read | Write] | None:
 
 
 def needed_version(command: Command) -> int:
-    """The lowest machine version that accepts `command` and every command inside it."""
+    """Return the lowest machine version that accepts `command` and every command inside it."""
     if type(command) is transactions.Transaction:
         inner = decode_members(command.commands)
     elif type(command) is sessions.Once and command.command:
@@ -255,11 +256,12 @@ def needed_version(command: Command) -> int:
 
 
 def may_enter_log(data: bytes) -> bool:
-    """Whether commands that another node has encoded are nested as shallowly as every replica can read, and so is what they hold as bytes;
-    and whether they are free of unknown tags, at which replicas would stop.
+    """Return whether commands encoded by another node are safe to append to the log.
 
-    Whatever else is wrong with `data`, all replicas find it alike. What this program would have written itself is known to be shallow,
-    and that is told fastest by writing it again.
+    They must be shallow enough for every replica to decode, including any commands nested in them as bytes, and free of
+    unknown tags, which would stop the replicas. Any other defect is harmless, because all replicas reject it alike.
+
+    This program's own encoding is known to be shallow, and re-encoding is the fastest way to recognize it.
     """
     try:
         commands = decode_logged(data)
@@ -272,7 +274,7 @@ def may_enter_log(data: bytes) -> bool:
 
 
 def _may_hold(command: Command) -> bool:
-    """The same for what a transaction or a command of a session holds."""
+    """Apply the checks of `may_enter_log` to the contents of a transaction or a session command."""
     match command:
         case transactions.Transaction(commands=data):
             return _may_be_transaction(data)
@@ -282,7 +284,7 @@ def _may_hold(command: Command) -> bool:
             try:
                 held = decode_logged(data) if data else []
             except ProtocolError:
-                return unknown_tag(data, _CLASSES) is None  # any other fault every replica finds alike
+                return unknown_tag(data, _CLASSES) is None  # all replicas reject any other defect alike
             return all(
                 _may_be_transaction(each.commands) for each in held if isinstance(each, transactions.Transaction)
             )
@@ -290,7 +292,7 @@ def _may_hold(command: Command) -> bool:
 
 
 def _may_be_transaction(data: bytes) -> bool:
-    """The same for what a transaction is made of, which has to be readable besides."""
+    """Return whether the commands of a transaction are decodable and shallow."""
     try:
         return _encoder.encode(decode_members(data)) == data or not nested_deeper(data, MAX_NESTING)
     except (ProtocolError, RecursionError):

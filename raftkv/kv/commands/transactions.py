@@ -1,11 +1,13 @@
-"""Transactions: the commands between MULTI and EXEC, applied as one command of the log, if what was watched has not changed.
+"""Transactions: the commands between MULTI and EXEC, applied as one logged command unless a watched key has changed.
 
-What always holds: nothing comes between the commands of a transaction, on any replica. When a watched key has changed in any way since its
-revision was read, nothing of the transaction is done; a key that came and went again has changed. A command that fails leaves the others
-in force, as in Redis; but if the transaction exceeds its budget (`kv.cost_limits`), nothing of it is done. A transaction holds no
-transaction.
+* No other command runs between the commands of a transaction, on any replica.
+* If a watched key has changed in any way since its revision was read, nothing is applied. A key that was created and
+  deleted again has changed.
+* A failed command does not undo the others, as in Redis. But a transaction that exceeds its budget (`kv.cost_limits`)
+  is rolled back completely.
+* Transactions do not nest.
 
-What a connection has queued and watched is not known here: that is the router's (`router.commands.transactions`).
+The router keeps each connection's queued commands and watches (`router.commands.transactions`).
 """
 
 from __future__ import annotations
@@ -24,7 +26,8 @@ from raftkv.kv.replies import NO_ARRAY, Failure, Reply, fail, reply_bytes
 from raftkv.kv.versions import MACHINE_VERSION
 
 MAX_REPLY_BYTES: Final = 64 << 20
-"""About how many bytes the replies to one transaction take together, in the memory of every node. A rule of the machine."""
+"""The approximate limit on the total size of a transaction's replies, which every node holds in memory. A machine rule.
+"""
 
 LEFT_OUT: Final = Failure(
     "ERR",
@@ -32,16 +35,18 @@ LEFT_OUT: Final = Failure(
 )
 
 _MOST_FOUND: Final = 4
-"""When reads have found so many times as much, the others are not executed: what is left out has taken its time too."""
+"""Once the replies, including omitted ones, reach this multiple of the limit, the remaining reads are skipped: an
+omitted reply still takes time to compute."""
 
 _SMALL_BYTES: Final = 64
-"""A reply that is never left out."""
+"""A reply up to this size is never omitted."""
 
 
 class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
-    """EXEC. `watches` are keys with the revisions that they must have; `commands` is an encoded list of reads and writes.
+    """EXEC. `watches` pairs keys with their required revisions; `commands` is an encoded list of reads and writes.
 
-    Answers the list of their replies, `NO_ARRAY` when a watched key has another revision, or why there was no room for all of it.
+    Replies with the list of their replies, `NO_ARRAY` if a watched key has changed, or an error if the budget was
+    exceeded.
     """
 
     watches: tuple[tuple[bytes, int], ...]
@@ -71,12 +76,12 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
         return replies
 
     def members(self, version: int = MACHINE_VERSION) -> list[Read | Write]:
-        """The commands, as an entry of the machine `version` applies them.
+        """Decode the commands for applying in an entry of machine `version`.
 
         Raises:
-            CommandError: there is something else in their place.
+            CommandError: they are malformed.
             UnknownFormat: see `command_codec.stop_at_unknown`.
-            InvariantBroken: they are nested too deeply; what may enter the log is not.
+            InvariantBroken: they are nested too deeply, which `may_enter_log` prevents.
         """
         try:
             return decode_members(self.commands, version)
@@ -84,12 +89,12 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
             stop_at_unknown(self.commands, (*families.COMMANDS, *COMMANDS, *sessions.COMMANDS), version)
             fail("the commands of this transaction cannot be read; it had no effect")
         except RecursionError as error:
-            # Whether the stack is deep enough differs between processes: a replica that made an answer of it could differ from others.
+            # Stack limits differ between processes, so turning this into a reply could make replicas diverge.
             raise InvariantBroken(f"the commands of a transaction are nested too deeply to be read: {error}") from error
 
 
 class Revisions(Read, frozen=True, array_like=True, gc=False, tag=171):
-    """WATCH: the revision of each key."""
+    """WATCH and RAFTKV.REVISIONS: return the revision of each key."""
 
     keys: tuple[bytes, ...]
 
@@ -98,7 +103,7 @@ class Revisions(Read, frozen=True, array_like=True, gc=False, tag=171):
         for key in dict.fromkeys(self.keys):
             before = keys.read_bytes
             found[key] = keys.revision(key)
-            keys.visit_value(keys.read_bytes - before)  # it was read whole, and may be long
+            keys.visit_value(keys.read_bytes - before)  # the whole value was read, and may be long
         return [found[key] for key in self.keys]
 
 

@@ -1,4 +1,4 @@
-"""Commands that Redis has and raftkv does not, and what to do instead: for the error that answers them."""
+"""Redis commands that raftkv does not implement, with the advice that their error message gives."""
 
 from __future__ import annotations
 
@@ -21,4 +21,4 @@ _ADVICE: Final = {
 }
 
 ABSENT: Final = {name: advice for advice, names in _ADVICE.items() for name in names.split()}
-"""What to do instead, by the name of the command in lower case."""
+"""Maps a lower-case command name to its advice."""

@@ -1,7 +1,7 @@
-"""COPY of a collection: each element becomes a row of a new collection.
+"""Copies a collection, row by row, for COPY.
 
-Every element is visited and written, so what a copy may cost is bounded together with the other commands of its entry: a short command
-may name a collection of any size, and nodes do nothing else while they apply it.
+A short command can name a collection of any size, and all other writes wait while it is applied, so every copied row is
+charged to the budget.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from raftkv.kv.types.stream_groups import all_rows
 
 
 def copy_collection(changes: Changes, source: Collection, to: bytes, displaced: Value | None) -> None:
-    """Make a copy of `source` the value of `to`, where `displaced` was, with its expiry.
+    """Copy `source`, with its TTL, to the key `to`, whose current value is `displaced`.
 
     Raises:
-        CommandError: the commands of this entry visit too many elements.
-        StateDamaged: an element is missing.
+        CommandError: the budget is exhausted.
+        StateDamaged: an element row is missing.
     """
     count = source.rows
     changes.expect(count)
-    # No row behind the last one is asked for: the way to the next that is there may lead past a million that have been deleted.
+    # Never read past the last row: finding the next one may mean skipping millions of tombstones.
     rows = list(islice(_rows_of(changes, source), count))
     if len(rows) != count:
         cut_off(b"")
@@ -45,7 +45,7 @@ def copy_collection(changes: Changes, source: Collection, to: bytes, displaced: 
 
 
 def _rows_of(changes: Changes, source: Collection) -> Iterator[tuple[bytes, bytes]]:
-    """Every row of `source`, and none that this batch has cut off from it."""
+    """Iterate over the rows of `source`, skipping those that a pending range deletion of this batch covers."""
     if source.kind == LIST:
         return changes.elements(row_at(source, 0), row_at(source, source.count))
     if source.kind == STREAM:

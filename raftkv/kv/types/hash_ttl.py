@@ -1,14 +1,16 @@
-"""When single fields of a hash are due.
+"""The TTLs of individual hash fields.
 
-Only few hashes have such fields, so this is not in the rows of fields, which everybody reads, but beside them, under a number that belongs
-to that of the hash (`Collection.expiries`)::
+Few hashes use them, so they are not stored in the field rows that every hash command reads. They have their own rows,
+under an ID derived from that of the hash (`Collection.expiries`)::
 
-    e  number (12)  d  due_ms u64  field   ->  (empty)       what is due next
-    e  number (12)  f  field               ->  due_ms u64    when a field is due
+    e  ID (12)  d  due_ms u64  field   ->  (empty)       the fields in expiry order
+    e  ID (12)  f  field               ->  due_ms u64    the expiry time of a field
 
-What always holds: of each field that expires both rows are there, and of no other; no field is due before `Collection.first`, which is 0
-if none ever is. The time may have passed: until `kv.expiry`, which asks here which are next, deletes a field, who names it finds it gone,
-and who goes through all fields finds it there.
+A field has both rows if it has a TTL, and neither otherwise. No field expires before `Collection.first`, which is 0 if
+none has a TTL. Until `kv.expiry` deletes an expired field, commands that name it find it missing, but commands that
+iterate over the hash still see it.
+
+Functions that change TTLs leave `Changes.save` to the caller.
 """
 
 from __future__ import annotations
@@ -22,21 +24,21 @@ from raftkv.kv.types.collection import PREFIX_BYTES, Collection, following
 _DUE: Final = b"d"
 _FIELD: Final = b"f"
 _FIELD_AT: Final = PREFIX_BYTES + 9
-"""Where the name of a field begins, behind its time."""
+"""The offset of the field name in a `d` row key."""
 
 
 def due_ms(keys: Keyspace, collection: Collection, field: bytes) -> int:
-    """When `field`, which is there, is due, in ms since the epoch; 0 for never."""
+    """Return when the existing `field` expires, in ms on the log clock; 0 for never."""
     return int.from_bytes(keys.row(collection.expiries.prefix + _FIELD + field) or b"") if collection.first else 0
 
 
 def is_due(keys: Keyspace, collection: Collection, field: bytes) -> bool:
-    """Whether the time of `field` is over, be it there or not: `kv.expiry` may not have come to it yet."""
+    """Return whether `field` has expired. Its row may still exist until `kv.expiry` deletes it."""
     return 0 < collection.first < keys.clock_ms and 0 < due_ms(keys, collection, field) < keys.clock_ms
 
 
 def let_expire(changes: Changes, collection: Collection, field: bytes, due_ms: int) -> None:
-    """Let `field`, which is there, be due at `due_ms` since the epoch; 0 is never. The collection is to be saved."""
+    """Set the existing `field` to expire at `due_ms` on the log clock; 0 removes its TTL."""
     expiries = collection.expiries
     name = expiries.prefix + _FIELD + field
     before = changes.row(name) if collection.first else None
@@ -53,17 +55,17 @@ def let_expire(changes: Changes, collection: Collection, field: bytes, due_ms: i
 
 
 def keep_for_ever(changes: Changes, collection: Collection, fields: Iterable[bytes]) -> None:
-    """None of `fields` expires any more, be it that they are new or that they are gone. The collection is to be saved."""
+    """Remove the TTLs of `fields`, which were overwritten or deleted."""
     if collection.first:
         for field in fields:
             let_expire(changes, collection, field, 0)
 
 
 def copy_times(changes: Changes, source: Collection, made: Collection) -> None:
-    """Let the fields of `made`, which are those of `source`, be due when those are. The collection is to be saved.
+    """Copy the field TTLs of `source` to its copy `made`.
 
     Raises:
-        CommandError: the commands of this entry visit too many elements.
+        CommandError: the budget is exhausted.
     """
     times, copies = source.expiries, made.expiries
     for name, value in changes.elements(times.prefix, times.end):
@@ -72,7 +74,7 @@ def copy_times(changes: Changes, source: Collection, made: Collection) -> None:
 
 
 def next_due(changes: Changes, collection: Collection, limit: int) -> tuple[list[bytes], int]:
-    """The first `limit` fields that are due by the clock of `changes`, and when the next one is; 0 when none ever is."""
+    """Return the first `limit` expired fields, and the expiry time of the next field (0 if there is none)."""
     start = collection.expiries.prefix + _DUE
     fields: list[bytes] = []
     for row, _ in changes.walk(start, following(start)):

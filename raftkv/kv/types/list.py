@@ -1,16 +1,17 @@
-"""Where the elements of a list are, and how they are added, removed and moved: what all commands on lists share.
+"""The element rows of lists, and the operations that all list commands share.
 
-Each element is a row under the number of its list and a position::
+Each element is a row keyed by the list's ID and a position::
 
     e  collection (12 bytes), position u64  ->  the element
 
-What always holds: the positions of a list follow one another without a gap, from `Collection.first` on; a row at any other position is
-never looked at. An element has no row that says where it is, so what is at an index is found at once, from either end and in the middle,
-and both ends grow and shrink without a move of the rest. The first element of a new list is in the middle of all positions: no list
-will ever reach an end of them.
+Positions are consecutive from `Collection.first`; a row at any other position is never read. So any index is a single
+lookup, and both ends grow and shrink without moving other elements. A new list starts in the middle of the 64-bit
+range, so it never runs out of positions.
 
-To remove or insert in the middle is to move what is on its shorter side. This, and to search, costs a visit of each element; a write
-does it while the node does nothing else, so it is bounded here, in steps. Nothing here knows a command.
+Inserting or removing in the middle moves the elements on the shorter side. Moving and searching visit each element and
+delay all other writes, so this module limits their steps.
+
+Functions that change a list leave `Changes.save` to the caller.
 """
 
 from __future__ import annotations
@@ -26,50 +27,51 @@ from raftkv.kv.replies import fail
 from raftkv.kv.types.collection import Collection
 
 MOST_STEPS: Final = 100_000
-"""So many steps may a search, a removal of many or a move take in a write: one for each element that is visited, and for each 512
-bytes of it. A step takes 2 microseconds or so on a small machine, and an election begins when a leader was not heard for a second."""
+"""Steps that one write may spend on searching, removing or moving: one per element, plus one per 512 bytes. A step
+takes about 2 microseconds on a small machine, and followers start an election after 1 second without the leader."""
 
 MOVE_STEPS: Final = 4
-"""An element that is moved, which is read, deleted and written, takes so many times the steps."""
+"""Moving an element (a read, a delete and a write) costs this many times as much as visiting it."""
 
 _STEP_SHIFT: Final = 9
 
 _MIDDLE: Final = 2**63
 
 _FEW: Final = 1_000
-"""Up to so many elements are deleted one by one, rather than as a range, which later reads have to skip for a while."""
+"""Up to this many elements are deleted one by one. More are deleted as a range, whose tombstone slows later reads for a
+while."""
 
 _POSITION: Final = struct.Struct(">Q")
 
 
 def row_at(elements: Collection, index: int) -> bytes:
-    """The row of the element `index`, counted from the first one; or where it would be."""
+    """Return the row key for `index`, counted from the head, whether or not that element exists."""
     return elements.prefix + _POSITION.pack(elements.first + index)
 
 
 def element(keys: Keyspace, elements: Collection, index: int) -> bytes:
-    """The element `index`, which is there.
+    """Return the element at `index`, which must be in range.
 
     Raises:
-        StateDamaged: it is not.
+        StateDamaged: its row is missing.
     """
     found = keys.long_row(row_at(elements, index))
     return _missing() if found is None else found
 
 
 def between(keys: Keyspace, elements: Collection, start: int, stop: int, *, backwards: bool = False) -> Iterator[bytes]:
-    """The elements start <= index < stop, in order, or backwards from the last one.
+    """Iterate over the elements start <= index < stop, forwards or backwards.
 
     Raises:
-        StateDamaged: one is missing.
+        StateDamaged: a row is missing.
     """
     return _values(keys.elements(row_at(elements, start), row_at(elements, stop), backwards=backwards), start, stop)
 
 
 def _values(rows: Iterator[tuple[bytes, bytes]], start: int, stop: int) -> Iterator[bytes]:
-    """The elements that `rows` hold, of which there have to be those start <= index < stop."""
+    """Yield the values of `rows`, and check that there are `stop - start` of them."""
     found = start
-    # No row behind the last one is asked for: the way to the next that is there may lead past a million that have been deleted.
+    # Never read past the last row: finding the next one may mean skipping millions of tombstones.
     for _, value in islice(rows, max(stop - start, 0)):
         yield value
         found += 1
@@ -80,12 +82,13 @@ def _values(rows: Iterator[tuple[bytes, bytes]], start: int, stop: int) -> Itera
 def bounded(
     changes: Changes, elements: Collection, *spans: tuple[int, int], backwards: bool = False, each: int = 1
 ) -> Iterator[bytes]:
-    """The elements of `spans`, each from an index up to another one, as `between`, as far as one write may go, with so many times the
-    steps for `each`. Steps are all that is counted here, and not the visits of `Changes.elements`.
+    """Like `between` for several (start, stop) `spans`, but within the limit of one write.
+
+    Each element costs `each` times the usual steps. It does not also count as a visit of `Changes.elements`.
 
     Raises:
-        CommandError: there is more.
-        StateDamaged: one is missing.
+        CommandError: the limit is exceeded.
+        StateDamaged: a row is missing.
     """
     changes.budget.step(0)
     left = MOST_STEPS
@@ -103,7 +106,7 @@ def bounded(
 
 
 def expect(changes: Changes, count: int, each: int = 1) -> None:
-    """So many elements are all going to be visited by `bounded`. Raises what that would in the end."""
+    """Fail now if `bounded` would fail on `count` elements."""
     if count * each > MOST_STEPS:
         _refuse()
     changes.budget.expect(count * each)
@@ -114,7 +117,7 @@ def _refuse() -> NoReturn:
 
 
 def push(changes: Changes, elements: Collection, values: Sequence[bytes], *, left: bool) -> None:
-    """Add `values` at an end, one after another. `Changes.save` is for the caller, here and below."""
+    """Push `values` onto one end, one after another."""
     if not elements.count:
         elements.first = _MIDDLE
     if left:
@@ -127,10 +130,10 @@ def push(changes: Changes, elements: Collection, values: Sequence[bytes], *, lef
 
 
 def pop(changes: Changes, elements: Collection, count: int, *, left: bool) -> list[bytes]:
-    """Take up to `count` elements away from an end, the one at that end first.
+    """Remove and return up to `count` elements from one end, outermost first.
 
     Raises:
-        CommandError: they are more than one write may visit.
+        CommandError: that is more than one write may visit.
     """
     count = min(count, elements.count)
     start = 0 if left else elements.count - count
@@ -145,7 +148,7 @@ def pop(changes: Changes, elements: Collection, count: int, *, left: bool) -> li
 
 
 def trim(changes: Changes, elements: Collection, start: int, stop: int) -> None:
-    """Leave only the elements start <= index < stop. Costs the same for many that go and for a million."""
+    """Keep only the elements start <= index < stop. The cost is bounded however many are removed."""
     _drop(changes, elements, 0, start)
     _drop(changes, elements, stop, elements.count)
     elements.first += start
@@ -153,10 +156,10 @@ def trim(changes: Changes, elements: Collection, start: int, stop: int) -> None:
 
 
 def insert(changes: Changes, elements: Collection, index: int, value: bytes) -> None:
-    """Put `value` in front of the element `index`, or at the end if that is the count.
+    """Insert `value` before the element at `index`, or append it if `index` is the length.
 
     Raises:
-        CommandError: more elements are on the shorter side of it than one write may move.
+        CommandError: the shorter side has more elements than one write may move.
     """
     expect(changes, min(index, elements.count - index), MOVE_STEPS)
     if index < elements.count - index:
@@ -171,11 +174,11 @@ def insert(changes: Changes, elements: Collection, index: int, value: bytes) -> 
 
 
 def remove(changes: Changes, elements: Collection, removed: Sequence[int]) -> None:
-    """Take the elements of these indices, in order, away. The longest stretch without one of them stays where it is: what is left and
-    right of it moves towards it.
+    """Remove the elements at the sorted indices `removed`. The longest unaffected run stays in place, and both sides
+    move towards it.
 
     Raises:
-        CommandError: these are more elements than one write may move.
+        CommandError: that is more than one write may move.
     """
     bounds = [-1, *removed, elements.count]
     before = max(range(len(bounds) - 1), key=lambda at: bounds[at + 1] - bounds[at])
@@ -196,7 +199,7 @@ def _missing() -> NoReturn:
 
 
 def _write(changes: Changes, elements: Collection, index: int, values: Sequence[bytes]) -> None:
-    """Make `values` the elements from `index` on."""
+    """Write `values` at consecutive indices, starting at `index`."""
     pack, prefix = _POSITION.pack, elements.prefix
     changes.put_elements(
         elements, [(prefix + pack(position), value) for position, value in enumerate(values, elements.first + index)]

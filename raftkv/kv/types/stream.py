@@ -1,15 +1,17 @@
-"""The rows of a stream, and the ways through them.
+"""The rows of a stream, and stream IDs.
 
-Behind the prefix of the collection there is one row that says what the stream remembers, and one for each entry::
+Under the collection's prefix there is one metadata row, and one row per entry::
 
     h                             ->  last, first, deleted (ms u64, sequence u64 each), added u64
-    i  ms u64, sequence u64       ->  the fields and values of the entry in turn, in msgpack
+    i  ms u64, sequence u64       ->  the entry's alternating fields and values, in msgpack
 
-What always holds: every entry has a greater ID than the one before it, and none a greater one than `last`. Before `first` there is no
-entry, and no row before it is looked at: so a stream whose beginning is cut off again and again is as fast as a new one. The row that
-says this is counted as an element, so that a stream without entries stays, as it does in Redis, while any other empty collection goes.
+IDs increase strictly and never exceed `last`. No entry precedes `first`, and scans start there, so a stream that is
+trimmed constantly stays as fast as a new one. The metadata row counts as an element, so an empty stream continues to
+exist, as in Redis, unlike other empty collections.
 
-To cut off many entries is to count them, from the end that is nearer to the cut, which is bounded as all that a write visits is.
+Trimming counts entries from the end nearer to the trim point, within the usual limit on what a write may visit.
+
+Functions that change a stream leave `save` to the caller.
 """
 
 from __future__ import annotations
@@ -30,15 +32,15 @@ from raftkv.kv.replies import fail
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 
 MOST: Final = 2**64 - 1
-"""The greatest part of an ID."""
+"""The maximum of each part of an ID."""
 
 NOT_AN_ID: Final = "Invalid stream ID specified as stream command argument"
 
 Id = tuple[int, int]
-"""Milliseconds, and a number that tells apart what was added within one."""
+"""Milliseconds, and a sequence number within that millisecond."""
 
 Fields = list[bytes]
-"""Fields and values in turn."""
+"""Alternating fields and values."""
 
 LEAST_ID: Final = (0, 0)
 GREATEST_ID: Final = (MOST, MOST)
@@ -47,7 +49,8 @@ _MEMORY_ROW: Final = b"h"
 _ENTRIES: Final = b"i"
 _ENTRY_AT: Final = PREFIX_BYTES + 1
 _FEW_FIELDS: Final = 16
-"""More names and values in an entry count as work: thousands of short ones take little space, but long to decode and return."""
+"""An entry with more fields and values than this is charged as work: thousands of short ones take little space, but are
+slow to decode and return."""
 
 _LONGEST_ID: Final = 127
 _NUMBER: Final = re.compile(rb"[ \t\n\v\f\r]*([+-]?[0-9]+)")
@@ -59,11 +62,11 @@ _decoder = msgspec.msgpack.Decoder(list[bytes])
 
 
 class Stream:
-    """A stream, or the new one that a command is about to make.
+    """An existing stream, or a new one that a command is about to create.
 
     Args:
         collection: its elements.
-        row: what it remembers; None for a new one.
+        row: its metadata row; None for a new stream.
     """
 
     __slots__ = ("added", "collection", "deleted", "first", "last")
@@ -81,25 +84,25 @@ class Stream:
 
     @property
     def length(self) -> int:
-        """How many entries it has."""
+        """The number of entries."""
         return max(self.collection.count - 1, 0)
 
 
-# IDs.
+# IDs
 
 
 def parse_id(data: bytes, missing: int = 0) -> Id:
-    """The ID that `data` spells, as milliseconds and sequence or as milliseconds alone; then the sequence is `missing`.
+    """Parse `ms-sequence`, or `ms` alone with `missing` as the sequence.
 
     Raises:
-        CommandError: it spells none.
+        CommandError: `data` is not an ID.
     """
     found, sequence = _parts(data)
     return found, missing if sequence is None else _number(sequence)
 
 
 def parse_new_id(data: bytes) -> tuple[int, int | None]:
-    """As `parse_id`; the sequence is None when a `*` stands for it."""
+    """Parse the ID of XADD. The sequence is None for `ms-*`."""
     found, sequence = _parts(data)
     if sequence == b"*":
         return found, None
@@ -107,7 +110,7 @@ def parse_new_id(data: bytes) -> tuple[int, int | None]:
 
 
 def parse_bound(data: bytes, missing: int) -> tuple[Id, bool]:
-    """The end of a range, and whether it is left out of it; `-` is the least ID, and `+` the greatest."""
+    """Parse a range bound, and return it with whether it is exclusive. `-` is the smallest ID and `+` the greatest."""
     if len(data) > 1 and data.startswith(b"("):
         return parse_id(data[1:], missing), True
     match data.partition(b"\0")[0]:
@@ -119,12 +122,12 @@ def parse_bound(data: bytes, missing: int) -> tuple[Id, bool]:
 
 
 def spell_id(found: Id) -> bytes:
-    """`found` as it is shown."""
+    """Format an ID as `ms-sequence`."""
     return b"%d-%d" % found
 
 
 def following_id(found: Id) -> Id | None:
-    """The next ID, or None."""
+    """Return the next possible ID, or None."""
     ms, sequence = found
     if sequence < MOST:
         return ms, sequence + 1
@@ -132,7 +135,7 @@ def following_id(found: Id) -> Id | None:
 
 
 def preceding_id(found: Id) -> Id | None:
-    """The ID before it, or None."""
+    """Return the previous possible ID, or None."""
     ms, sequence = found
     if sequence:
         return ms, sequence - 1
@@ -140,7 +143,7 @@ def preceding_id(found: Id) -> Id | None:
 
 
 def _parts(data: bytes) -> tuple[int, bytes | None]:
-    """The milliseconds, and what is behind a hyphen."""
+    """Split an ID into its milliseconds and the unparsed text after the hyphen."""
     text, _, _ = data.partition(b"\0")
     if len(data) > _LONGEST_ID:
         fail(NOT_AN_ID)
@@ -149,7 +152,7 @@ def _parts(data: bytes) -> tuple[int, bytes | None]:
 
 
 def _number(data: bytes) -> int:
-    """A number as Redis reads it here: as strictly as others, and else as C's strtoull does."""
+    """Parse one part of an ID as Redis does: first as a strict integer, then like C's strtoull."""
     number = parse_integer(data)
     if number is not None:
         return number if number >= 0 else _refuse_id()
@@ -164,11 +167,11 @@ def _refuse_id() -> NoReturn:
     fail(NOT_AN_ID)
 
 
-# Streams.
+# Entries
 
 
 def find(keys: Keyspace, key: bytes) -> Stream | None:
-    """The stream at `key`, or None.
+    """Return the stream at `key`, or None.
 
     Raises:
         CommandError: WRONGTYPE.
@@ -185,11 +188,10 @@ def find(keys: Keyspace, key: bytes) -> Stream | None:
 
 
 def own_rows(changes: Changes, collection: Collection) -> Iterator[tuple[bytes, bytes]]:
-    """The rows of a stream: what it remembers, and its entries. What was cut off, and is still found until the batch is done, is not
-    among them.
+    """Yield a stream's metadata row and entry rows, skipping those that a pending range deletion of this batch covers.
 
     Raises:
-        CommandError: while it goes through them: too many would have to be visited.
+        CommandError: during the iteration, when the budget is exhausted.
     """
     name = collection.prefix + _MEMORY_ROW
     row = changes.row(name)
@@ -202,7 +204,7 @@ def own_rows(changes: Changes, collection: Collection) -> Iterator[tuple[bytes, 
 
 
 def open_stream(changes: Changes, key: bytes) -> Stream:
-    """The stream at `key`, or a new one, which is there when it was saved.
+    """Return the stream at `key`, or a new one that exists once it is saved.
 
     Raises:
         CommandError: WRONGTYPE.
@@ -212,7 +214,7 @@ def open_stream(changes: Changes, key: bytes) -> Stream:
 
 
 def save(changes: Changes, stream: Stream) -> None:
-    """Keep what was done to a stream."""
+    """Write the metadata row and the value row of a changed stream."""
     collection = stream.collection
     collection.count = max(collection.count, 1)
     row = _memory.pack(*stream.last, *stream.first, *stream.deleted, stream.added)
@@ -221,11 +223,11 @@ def save(changes: Changes, stream: Stream) -> None:
 
 
 def append(changes: Changes, stream: Stream, place: Id, fields: Sequence[bytes]) -> None:
-    """Add an entry at `place`, which is behind all others. The stream is to be saved."""
+    """Append an entry. `entry_id` must be greater than all earlier IDs."""
     if not stream.length:
         stream.first = place
     stream.last = place
-    stream.added = min(stream.added + 1, INT64_MAX)  # XSETID may have set it to that
+    stream.added = min(stream.added + 1, INT64_MAX)  # XSETID may have set it to the maximum
     stream.collection.count = max(stream.collection.count, 1) + 1
     changes.put_element(stream.collection, _row(stream, place), _encoder.encode(fields))
     changes.pushed[stream.collection.key] = None
@@ -234,16 +236,16 @@ def append(changes: Changes, stream: Stream, place: Id, fields: Sequence[bytes])
 def entries(
     keys: Keyspace, stream: Stream, start: Id, end: Id, *, backwards: bool = False
 ) -> Iterator[tuple[Id, Fields]]:
-    """The entries start <= ID <= end, in order or backwards."""
+    """Iterate over the entries with start <= ID <= end, ascending or descending."""
     for name, value in _rows(keys, stream, start, end, backwards=backwards):
         yield _id_at(name), _fields(keys, value)
 
 
 def find_entry(keys: Keyspace, stream: Stream, place: Id) -> Fields | None:
-    """The entry at `place`, or None.
+    """Return the fields of the entry `entry_id`, or None.
 
     Raises:
-        CommandError: too many would have been visited.
+        CommandError: the budget is exhausted.
     """
     row = keys.long_row(_row(stream, place)) if stream.first <= place <= stream.last and stream.length else None
     keys.visit(0 if row is None else len(row))
@@ -251,7 +253,7 @@ def find_entry(keys: Keyspace, stream: Stream, place: Id) -> Fields | None:
 
 
 def remove(changes: Changes, stream: Stream, place: Id) -> bool:
-    """Remove the entry at `place`; whether there was one. The stream is to be saved."""
+    """Remove the entry `entry_id`, and return whether it existed."""
     name = _row(stream, place)
     if not stream.length or place < stream.first or changes.long_row(name) is None:
         return False
@@ -264,10 +266,10 @@ def remove(changes: Changes, stream: Stream, place: Id) -> bool:
 
 
 def cut_to_length(changes: Changes, stream: Stream, length: int, limit: int = 0) -> int:
-    """Remove the oldest entries beyond `length`, at most `limit` if that is not 0; how many they were. The stream is to be saved.
+    """Remove the oldest entries beyond `length`, at most `limit` unless that is 0. Return how many were removed.
 
     Raises:
-        CommandError: too many would have to be visited.
+        CommandError: the budget is exhausted.
     """
     count = max(stream.length - length, 0)
     if limit:
@@ -283,10 +285,10 @@ def cut_to_length(changes: Changes, stream: Stream, length: int, limit: int = 0)
 
 
 def cut_before(changes: Changes, stream: Stream, least: Id, limit: int = 0) -> int:
-    """Remove the entries with IDs below `least`, at most `limit` if that is not 0; how many they were. The stream is to be saved.
+    """Remove the entries with IDs below `least`, at most `limit` unless that is 0. Return how many were removed.
 
     Raises:
-        CommandError: too many would have to be visited.
+        CommandError: the budget is exhausted.
     """
     count = 0
     for name, _ in _rows(changes, stream, stream.first, stream.last):
@@ -297,7 +299,7 @@ def cut_before(changes: Changes, stream: Stream, least: Id, limit: int = 0) -> i
 
 
 def _cut(changes: Changes, stream: Stream, count: int, first: Id | None) -> int:
-    """Remove the first `count` entries. `first` is the one behind them, or None if they are all."""
+    """Remove the first `count` entries. `first` is the first one that remains, or None if none does."""
     if not count:
         return 0
     collection = stream.collection
@@ -313,7 +315,7 @@ def _cut(changes: Changes, stream: Stream, count: int, first: Id | None) -> int:
 
 
 def _first_from(keys: Keyspace, stream: Stream, place: Id) -> Id:
-    """The first entry that is there from `place` on; what is behind the last one if none is."""
+    """Return the first existing ID from `entry_id` on, or the ID after `stream.last` if there is none."""
     for name, _ in _rows(keys, stream, place, stream.last):
         return _id_at(name)
     return _behind(stream.last)
@@ -323,7 +325,7 @@ def _behind(last: Id) -> Id:
     return following_id(last) or last
 
 
-# Rows.
+# Rows
 
 
 def _row(stream: Stream, place: Id) -> bytes:
@@ -336,7 +338,7 @@ def _rows(
     start, end = max(start, stream.first), min(end, stream.last)
     if not stream.length or start > end:
         return iter(())
-    # When all are found no other row is asked for: the way to the next may lead past very many that were removed.
+    # Stop after the last entry: finding the next row may mean skipping many tombstones.
     return islice(keys.elements(_row(stream, start), _row(stream, end) + b"\0", backwards=backwards), stream.length)
 
 

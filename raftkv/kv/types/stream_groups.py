@@ -1,20 +1,23 @@
-"""Consumer groups of a stream: who was given which entry and has not acknowledged it. Their rows, and the ways through them.
+"""The rows of a stream's consumer groups: their consumers and their pending entries lists (PELs).
 
-Behind the prefix of the stream's collection, besides what `kv.types.stream` has there::
+Under the prefix of the stream's collection, next to the rows of `kv.types.stream`::
 
-    gn  name of a group                        ->  its number (12), last, first (ms u64, sequence u64 each), read i64, consumers u64,
-                                                   pending u64
-    gr  group (12), c, name of a consumer      ->  its number (12)
-    gr  group (12), s, consumer (12)           ->  when it was seen, ms u64; pending u64; its name
-    gr  group (12), p, ms u64, sequence u64    ->  the consumer (12) that has the entry, since when, ms u64; how often it was delivered, u64
-    gr  group (12), q, consumer (12), ms u64, sequence u64   ->  (empty)
+    gn  group name                      ->  group ID (12), last, first (ms u64, sequence u64 each),
+                                            read i64, consumers u64, pending u64
+    gr  group (12), c, consumer name    ->  consumer ID (12)
+    gr  group (12), s, consumer (12)    ->  seen_ms u64, pending u64, name
+    gr  group (12), p, entry ID (16)    ->  consumer (12), delivered_ms u64, deliveries u64
+    gr  group (12), q, consumer (12), entry ID (16)   ->  (empty)
 
-What always holds: an entry that is pending has one row in the order of its group and one in that of its consumer, whether or not the stream
-still has the entry. None is pending before `first`, so a group whose oldest entries are acknowledged again and again is as fast as a new
-one. No number is given twice: what belongs to a group that was destroyed belongs to no other one. The collection counts the rows of all
-groups (`Collection.first`), so that a stream is copied and deleted without missing any.
+Invariants:
 
-Whatever is done here to a group is to be saved with `save_group`, and is no change of the key for those who watch it, as in Redis.
+* A pending entry has one row in its group's PEL (p) and one in its consumer's (q), even if the stream no longer has the
+  entry.
+* No entry before `first` is pending. Scans start there, so the tombstones of acknowledged entries cost nothing.
+* Group and consumer IDs are never reused, so a new group never inherits the rows of a destroyed one.
+* `Collection.first` counts the rows of all groups, so that copying or deleting the stream misses none.
+
+Functions that change a group leave `save_group` to the caller. As in Redis, such changes do not trigger WATCH.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ from raftkv.kv.types.collection import Collection, following
 from raftkv.kv.types.stream import GREATEST_ID, LEAST_ID, Id, Stream, own_rows
 
 UNKNOWN: Final = -1
-"""How many entries a group has read, where that cannot be told."""
+"""The value of `Group.read` when the number of entries read cannot be determined."""
 
 _NAMES: Final = b"gn"
 _ROWS: Final = b"gr"
@@ -44,7 +47,7 @@ _ROWS_PER_CONSUMER: Final = 2
 _ROWS_PER_PENDING: Final = 2
 
 _STEPS_PER_REMOVAL: Final = 5
-"""As many steps (`kv.cost_limits`) as it takes to make an entry pending no more."""
+"""Steps (`kv.cost_limits`) charged for removing one pending entry."""
 
 _group = struct.Struct(">12sQQQQqQQ")
 _consumer = struct.Struct(">QQ")
@@ -53,7 +56,7 @@ _id = struct.Struct(">QQ")
 
 
 class Pending(NamedTuple):
-    """An entry that was delivered and not acknowledged: the number of the consumer that has it, since when, how often it was delivered."""
+    """A delivered but unacknowledged entry: its consumer's ID, the time of its last delivery, and its delivery count."""
 
     consumer: bytes
     delivered_ms: int
@@ -61,7 +64,7 @@ class Pending(NamedTuple):
 
 
 class Consumer:
-    """One of a group: when it was seen last, and how many entries it has that are pending."""
+    """A consumer: its ID, its name, when it was last seen, and how many entries are pending for it."""
 
     __slots__ = ("name", "number", "pending", "seen_ms")
 
@@ -78,7 +81,7 @@ class Group:
     Args:
         stream: its stream.
         name: its name.
-        row: what is kept of it.
+        row: its stored row.
     """
 
     __slots__ = (
@@ -107,41 +110,41 @@ class Group:
         self.consumers: int = consumers
         self.pending: int = pending
         self.last: Id = (numbers[0], numbers[1])
-        """The last entry that was delivered."""
+        """The last delivered ID."""
         self.first: Id = (numbers[2], numbers[3])
-        """The first one that may be pending."""
+        """The smallest ID that may be pending."""
         self.prefix = stream.collection.prefix + _ROWS + self.number
         self.counted = self.rows
-        """How many rows of it the collection has counted."""
+        """How many of the group's rows `Collection.first` currently includes."""
         self.gone = False
-        """Whether the first pending entry was acknowledged since the group was saved."""
+        """Whether the first pending entry may have been removed since the last save."""
         self.changed: dict[bytes, Consumer] = {}
-        """The consumers that were changed since, by number."""
+        """The consumers changed since the last save, by ID."""
 
     @property
     def rows(self) -> int:
-        """How many rows it has."""
+        """The number of rows of the group."""
         return 1 + _ROWS_PER_CONSUMER * self.consumers + _ROWS_PER_PENDING * self.pending
 
 
-# Groups.
+# Groups
 
 
 def find_group(keys: Keyspace, stream: Stream, name: bytes) -> Group | None:
-    """The group called `name`, or None."""
+    """Return the group `name`, or None."""
     row = keys.row(stream.collection.prefix + _NAMES + name)
     return None if row is None else Group(stream, name, row)
 
 
 def all_groups(keys: Keyspace, stream: Stream) -> Iterator[Group]:
-    """Every group of a stream, in the order of their names."""
+    """Iterate over the groups of a stream, ordered by name."""
     start = stream.collection.prefix + _NAMES
     for name, row in keys.elements(start, following(start)):
         yield Group(stream, name[len(start) :], row)
 
 
 def create_group(changes: Changes, stream: Stream, name: bytes, last: Id, read: int) -> Group:
-    """Make a group that has not been there, in a stream that has been saved. `last` is the last entry that it is not to get."""
+    """Create a new group in a stream that has been saved. The group will receive the entries after `last`."""
     row = _group.pack(changes.new_number(), *last, *LEAST_ID, read, 0, 0)
     changes.put_element(stream.collection, stream.collection.prefix + _NAMES + name, row)
     stream.collection.first += 1
@@ -150,7 +153,7 @@ def create_group(changes: Changes, stream: Stream, name: bytes, last: Id, read: 
 
 
 def destroy_group(changes: Changes, group: Group) -> None:
-    """Remove a group with all that is pending in it, at the same cost for many entries and for a million."""
+    """Delete a group with its consumers and pending entries, at a bounded cost."""
     collection = group.stream.collection
     changes.put_element(collection, collection.prefix + _NAMES + group.name, None)
     start, end = group.prefix, following(group.prefix)
@@ -164,10 +167,10 @@ def destroy_group(changes: Changes, group: Group) -> None:
 
 
 def save_group(changes: Changes, group: Group) -> None:
-    """Keep what was done to a group and to its consumers.
+    """Write the changes to a group and its consumers.
 
     Raises:
-        CommandError: the names of the consumers are so long that too much would be written anew.
+        CommandError: the consumers' names are so long that the budget for rewriting is exhausted.
     """
     collection = group.stream.collection
     for consumer in group.changed.values():
@@ -186,10 +189,10 @@ def save_group(changes: Changes, group: Group) -> None:
 
 
 def all_rows(changes: Changes, collection: Collection) -> Iterator[tuple[bytes, bytes]]:
-    """The rows of a stream, with those of its groups, and none that was cut off and is still found until the batch is done.
+    """Yield all rows of a stream and its groups, skipping those that a pending range deletion of this batch covers.
 
     Raises:
-        CommandError: while it goes through them: too many would have to be visited.
+        CommandError: during the iteration, when the budget is exhausted.
     """
     yield from own_rows(changes, collection)
     names = collection.prefix + _NAMES
@@ -199,17 +202,17 @@ def all_rows(changes: Changes, collection: Collection) -> Iterator[tuple[bytes, 
         yield from changes.elements(prefix, following(prefix))
 
 
-# Consumers.
+# Consumers
 
 
 def find_consumer(keys: Keyspace, group: Group, name: bytes) -> Consumer | None:
-    """The consumer called `name`, or None."""
+    """Return the consumer `name`, or None."""
     number = keys.row(group.prefix + _CONSUMER_NAMES + name)
     return None if number is None else consumer_at(keys, group, number)
 
 
 def consumer_at(keys: Keyspace, group: Group, number: bytes) -> Consumer:
-    """The consumer with this number, as changed so far."""
+    """Return the consumer with the ID `number`, including unsaved changes."""
     known = group.changed.get(number)
     if known is not None:
         return known
@@ -220,14 +223,14 @@ def consumer_at(keys: Keyspace, group: Group, number: bytes) -> Consumer:
 
 
 def all_consumers(keys: Keyspace, group: Group) -> Iterator[Consumer]:
-    """Every consumer of a group, in the order of their names."""
+    """Iterate over the consumers of a group, ordered by name."""
     start = group.prefix + _CONSUMER_NAMES
     for _, number in keys.elements(start, following(start)):
         yield consumer_at(keys, group, number)
 
 
 def create_consumer(changes: Changes, group: Group, name: bytes) -> Consumer:
-    """Make a consumer that has not been there. The group is to be saved."""
+    """Create a consumer, which must not exist yet."""
     made = Consumer(changes.new_number(), name, changes.clock_ms, 0)
     changes.put_element(group.stream.collection, group.prefix + _CONSUMER_NAMES + name, made.number)
     group.consumers += 1
@@ -236,7 +239,7 @@ def create_consumer(changes: Changes, group: Group, name: bytes) -> Consumer:
 
 
 def seen_consumer(changes: Changes, group: Group, name: bytes) -> Consumer:
-    """The consumer called `name`, which has just been heard of, and is made if it was not there. The group is to be saved."""
+    """Return the consumer `name`, creating it if necessary, and update the time at which it was last seen."""
     found = find_consumer(changes, group, name)
     if found is None:
         return create_consumer(changes, group, name)
@@ -246,10 +249,10 @@ def seen_consumer(changes: Changes, group: Group, name: bytes) -> Consumer:
 
 
 def delete_consumer(changes: Changes, group: Group, consumer: Consumer) -> None:
-    """Remove a consumer, and what is pending for it from its group. The group is to be saved.
+    """Delete a consumer and its pending entries.
 
     Raises:
-        CommandError: too many entries are pending for it.
+        CommandError: it has too many pending entries.
     """
     collection = group.stream.collection
     area = group.prefix + _OWNED + consumer.number
@@ -266,11 +269,11 @@ def delete_consumer(changes: Changes, group: Group, consumer: Consumer) -> None:
     group.consumers -= 1
 
 
-# Entries that are pending.
+# Pending entries
 
 
 def find_pending(keys: Keyspace, group: Group, place: Id) -> Pending | None:
-    """What is known of the entry at `place`, or None if it is not pending."""
+    """Return the PEL record of `entry_id`, or None if it is not pending."""
     row = keys.row(_pending_row(group, place)) if group.pending else None
     return None if row is None else _decode(row)
 
@@ -278,8 +281,10 @@ def find_pending(keys: Keyspace, group: Group, place: Id) -> Pending | None:
 def pending(
     keys: Keyspace, group: Group, start: Id, end: Id, *, backwards: bool = False
 ) -> Iterator[tuple[Id, Pending]]:
-    """What is pending in a group with start <= ID <= end, in order or backwards. No row is asked for behind as many as there are: the way
-    to the next may lead past very many that were acknowledged."""
+    """Iterate over a group's pending entries with start <= ID <= end, ascending or descending.
+
+    Stops after the last pending entry: finding the next row may mean skipping many tombstones.
+    """
     start = max(start, group.first)
     if not group.pending or start > end:
         return
@@ -289,7 +294,7 @@ def pending(
 
 
 def owned(keys: Keyspace, group: Group, consumer: Consumer, start: Id, end: Id) -> Iterator[tuple[Id, Pending]]:
-    """The same for one of its consumers."""
+    """Like `pending`, for one consumer."""
     start = max(start, group.first)
     if not consumer.pending or start > end:
         return
@@ -302,7 +307,7 @@ def owned(keys: Keyspace, group: Group, consumer: Consumer, start: Id, end: Id) 
 def deliver(
     changes: Changes, group: Group, consumer: Consumer, place: Id, before: Pending | None, now: Pending
 ) -> None:
-    """The entry at `place`, of which `before` was known, is pending for `consumer` now, as `now` says. The group is to be saved."""
+    """Make `entry_id` pending for `consumer`. `before` is its previous PEL record and `now` the new one."""
     if before is not None and before.consumer != consumer.number:
         release(changes, group, place, before)
         before = None
@@ -317,7 +322,7 @@ def deliver(
 
 
 def release(changes: Changes, group: Group, place: Id, before: Pending) -> None:
-    """The entry at `place`, of which `before` was known, is no longer pending. The group is to be saved."""
+    """Remove `entry_id`, whose PEL record is `before`, from the pending entries."""
     consumer = consumer_at(changes, group, before.consumer)
     consumer.pending -= 1
     group.changed[consumer.number] = consumer
@@ -332,7 +337,7 @@ def _pending_row(group: Group, place: Id) -> bytes:
 
 
 def _id_at(name: bytes) -> Id:
-    """The ID at the end of the name of a row."""
+    """Return the entry ID at the end of a row key."""
     ms, sequence = _id.unpack_from(name, len(name) - _id.size)
     return ms, sequence
 
@@ -343,12 +348,14 @@ def _decode(row: bytes) -> Pending:
     return Pending(*_pending.unpack(row))
 
 
-# How far a group is.
+# Read counters and lag
 
 
 def entries_read(stream: Stream, place: Id) -> int:
-    """How many entries the stream had been given when it was given the one at `place`, or `UNKNOWN`: what was removed between others leaves
-    no trace but the greatest ID of all that was."""
+    """Return how many entries had been added to the stream up to `entry_id`, or `UNKNOWN`.
+
+    Deletions from the middle make this unknowable, because only the greatest deleted ID is recorded.
+    """
     if not stream.added:
         return 0
     if not stream.length and place <= stream.last:
@@ -363,12 +370,12 @@ def entries_read(stream: Stream, place: Id) -> int:
 
 
 def has_gaps(stream: Stream, start: Id) -> bool:
-    """Whether an entry may have been removed from between others from `start` on."""
+    """Return whether an entry from `start` on may have been deleted from the middle of the stream."""
     return bool(stream.length) and stream.deleted >= max(start, stream.first) and stream.deleted != LEAST_ID
 
 
 def advance(group: Group, place: Id) -> None:
-    """The entry at `place` is the last one that the group has been given. The group is to be saved."""
+    """Make `entry_id` the group's last delivered entry, and update its read counter."""
     stream = group.stream
     if group.read != UNKNOWN and not has_gaps(stream, place):
         group.read = min(group.read + 1, INT64_MAX)
@@ -378,7 +385,7 @@ def advance(group: Group, place: Id) -> None:
 
 
 def lag(group: Group) -> int | None:
-    """How many entries the group has yet to be given; None where that cannot be told."""
+    """Return how many entries have not yet been delivered to the group, or None if that cannot be determined."""
     stream = group.stream
     if not stream.added:
         return 0

@@ -1,15 +1,14 @@
-"""The rows of a sorted set, and the ways through them.
+"""The element rows of sorted sets, and range queries over them.
 
-Behind the prefix of the collection each member has two rows::
+Each member has two rows under the collection's prefix::
 
-    m  xxh3_64(member) member     ->  score f64      its score
-    s  score (8, sortable) member ->  (empty)        its place in the order
+    m  xxh3_64(member) member     ->  score f64      the member row, for lookups
+    s  score (8, sortable) member ->  (empty)        the order row, for ranges
 
-What always holds: there is one row of each kind for each member, both say the same score, and they are written in one step. The order is
-that of scores, and of the bytes of members where scores are the same.
+Both rows are always written together, with the same score. Members are ordered by score, then by their bytes.
 
-To find what is at a rank, rows are passed over, from the end that is nearer; so are those before a member whose rank is asked for. In the
-middle of a large sorted set that takes long.
+There is no rank index. Finding the member at a rank, or the rank of a member, scans from the nearer end, which is slow
+in the middle of a large set.
 """
 
 from __future__ import annotations
@@ -46,20 +45,20 @@ Element = tuple[bytes, float]
 
 
 class ByRank(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """The members at the ranks from `start` to `stop`; negative ones count from the end, -1 being the last."""
+    """The ranks from `start` to `stop`, inclusive. Negative ranks count from the end, -1 being the last."""
 
     start: int
     stop: int
 
     def within(self, count: int) -> tuple[int, int]:
-        """The first rank, and the one behind the last, of `count` members."""
+        """Return the half-open range of ranks in a set of `count` members."""
         start = max(self.start + count, 0) if self.start < 0 else self.start
         stop = self.stop + count if self.stop < 0 else self.stop
         return start, min(stop, count - 1) + 1
 
 
 class ByScore(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """The members with scores from `low` to `high`, without the scores that are `open`."""
+    """The scores from `low` to `high`. An open bound is excluded."""
 
     low: float
     low_open: bool
@@ -67,7 +66,7 @@ class ByScore(Struct, frozen=True, array_like=True, tag=2, gc=False):
     high_open: bool
 
     def rows(self, found: Collection) -> tuple[bytes, bytes]:
-        """The first row, and the one behind the last."""
+        """Return the half-open range of order rows."""
         prefix = found.prefix + SCORES
         low = after(self.low) if self.low_open else ordered(self.low)
         high = ordered(self.high) if self.high_open else after(self.high)
@@ -75,34 +74,36 @@ class ByScore(Struct, frozen=True, array_like=True, tag=2, gc=False):
 
 
 class Edge(Struct, frozen=True, array_like=True, gc=False):
-    """An end of a range of members: `member`, with it (`kind` 0) or without (1), or what is before (-1) or behind (2) all members."""
+    """One bound of a lexicographic range. `kind` is 0 for `[member`, 1 for `(member`, -1 for `-` and 2 for `+`."""
 
     kind: int
     member: bytes
 
     def is_above(self, member: bytes) -> bool:
-        """Whether `member` is not beyond this end, if this is the upper one."""
+        """Return whether `member` satisfies this bound, taken as the upper one."""
         if self.kind in (_BEFORE, _BEHIND):
             return self.kind == _BEHIND
         return member < self.member if self.kind == _OPEN else member <= self.member
 
     def is_below(self, member: bytes) -> bool:
-        """Whether `member` is not beyond this end, if this is the lower one."""
+        """Return whether `member` satisfies this bound, taken as the lower one."""
         if self.kind in (_BEFORE, _BEHIND):
             return self.kind == _BEFORE
         return member > self.member if self.kind == _OPEN else member >= self.member
 
 
 class ByMember(Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """The members from `low` to `high` in the order of their bytes, where all scores are the same. Where they are not, what is found is
-    as in Redis: the run, in the order of the set, that begins with the first member that is not below the range, and so many behind it
-    as are left out."""
+    """The members from `low` to `high` in lexicographic order, meant for sets whose scores are all equal.
+
+    If the scores differ, the result matches Redis: it starts at the first member, in set order, that is not below the
+    range, skips the offset, and continues while members are within the range.
+    """
 
     low: Edge
     high: Edge
 
     def is_empty(self) -> bool:
-        """Whether no member can be in it."""
+        """Return whether the range can contain no member."""
         low, high = self.low, self.high
         if low.kind in (_BEFORE, _BEHIND) or high.kind in (_BEFORE, _BEHIND):
             return low.kind == _BEHIND or high.kind == _BEFORE
@@ -110,21 +111,21 @@ class ByMember(Struct, frozen=True, array_like=True, tag=3, gc=False):
 
 
 Span = ByRank | ByScore | ByMember
-"""A part of a sorted set."""
+"""A range of a sorted set."""
 
 
 def by_rank(start: bytes, stop: bytes) -> ByRank:
-    """The range of ranks between two arguments."""
+    """Parse a range of ranks."""
     return ByRank(integer(start), integer(stop))
 
 
 def by_score(low: bytes, high: bytes) -> ByScore:
-    """The range of scores between two arguments."""
+    """Parse a range of scores."""
     return ByScore(*bound(low), *bound(high))
 
 
 def by_member(low: bytes, high: bytes) -> ByMember:
-    """The range of members between two arguments."""
+    """Parse a lexicographic range."""
     return ByMember(_edge(low), _edge(high))
 
 
@@ -138,11 +139,11 @@ def _edge(data: bytes) -> Edge:
     return Edge(_OPEN if data.startswith(b"(") else _CLOSED, data[1:])
 
 
-# Single members.
+# Single members
 
 
 def sorted_set(keys: Keyspace, key: bytes) -> Collection | None:
-    """The sorted set at `key`, or None.
+    """Return the sorted set at `key`, or None.
 
     Raises:
         CommandError: WRONGTYPE.
@@ -151,25 +152,26 @@ def sorted_set(keys: Keyspace, key: bytes) -> Collection | None:
 
 
 def by_hash(found: Collection) -> Collection:
-    """The first rows of the members of a sorted set, which are as those of a set: by the hashes of their names."""
+    """Return the member rows as a collection of their own, which is laid out like a set and can be scanned and sampled
+    like one."""
     rows = Collection(found.key, found.kind, found.number, found.count, 0, found.expiry_ms)
     rows.prefix += MEMBERS
     return rows
 
 
 def member_at(row: bytes) -> bytes:
-    """The member whose score, or whose place in the order, is at `row`."""
+    """Return the member inside the key of a member row or an order row."""
     return row[_MEMBER_AT:]
 
 
 def score_of(keys: Keyspace, found: Collection, member: bytes) -> float | None:
-    """The score of `member`, or None."""
+    """Return the score of `member`, or None."""
     row = keys.row(_member_row(found, member))
     return None if row is None else _score(row)
 
 
 def put(changes: Changes, found: Collection, member: bytes, before: float | None, score: float) -> None:
-    """Make `score` that of `member`, which had `before`, or was not there."""
+    """Set the score of `member`. `before` is its current score, or None if it is new."""
     if before is None:
         found.count += 1
         changes.pushed[found.key] = None
@@ -187,15 +189,15 @@ def remove(changes: Changes, found: Collection, member: bytes, score: float) -> 
 
 
 def drop_place(changes: Changes, found: Collection, member: bytes, score: float) -> None:
-    """Remove `member` from its place in the order, where `score` had put it."""
+    """Delete the order row of `member` at `score`."""
     changes.put_element(found, _place_row(found, member, score), None)
 
 
 def remove_all(changes: Changes, found: Collection, elements: Sequence[Element]) -> None:
-    """Remove elements that were found, and keep that.
+    """Remove existing `elements` and save the set.
 
     Raises:
-        CommandError: the commands of this entry have changed too many.
+        CommandError: the budget is exhausted.
     """
     changes.budget.step(len(elements))
     for member, score in elements:
@@ -204,24 +206,24 @@ def remove_all(changes: Changes, found: Collection, elements: Sequence[Element])
 
 
 def remove_whole(changes: Changes, found: Collection) -> None:
-    """Delete the sorted set, at the same cost for every size."""
+    """Delete the whole sorted set, at a bounded cost."""
     before = changes.value(found.key)
     if before is not None:
         changes.delete(found.key, before)
 
 
 def store_found(changes: Changes, key: bytes, elements: Sequence[Element]) -> int:
-    """As `store`, for elements that were found.
+    """Like `store`, but charge for the elements, which come from the state.
 
     Raises:
-        CommandError: the commands of this entry have changed too many.
+        CommandError: the budget is exhausted.
     """
     changes.budget.step(len(elements))
     return store(changes, key, elements)
 
 
 def store(changes: Changes, key: bytes, elements: Iterable[Element]) -> int:
-    """Make a sorted set of `elements`, whose members differ, the value of `key`, or nothing if there are none; their number."""
+    """Replace `key` with a sorted set of the distinct `elements`, or delete it if there are none. Return their number."""
     before = changes.value(key)
     if before is not None:
         changes.delete(key, before)
@@ -233,14 +235,17 @@ def store(changes: Changes, key: bytes, elements: Iterable[Element]) -> int:
     return made.count
 
 
-# Ways through the order.
+# Ranges
 
 
 def part(
     keys: Keyspace, found: Collection, span: Span, backwards: bool, offset: int = 0, limit: int = -1
 ) -> Iterator[Element]:
-    """What of a sorted set is in `span`, in order or backwards; ranks count from where it begins. Of that, `limit` elements from the
-    `offset`th, for ranges that are not of ranks; all if `limit` is negative, and none if `offset` is."""
+    """Iterate over the elements in `span`. With `backwards`, ranks count from the highest score.
+
+    `offset` and `limit` apply to score and lexicographic ranges only. A negative `limit` means all; a negative `offset`
+    means none.
+    """
     if isinstance(span, ByRank):
         return iter(_ranks(keys, found, *span.within(found.count), backwards))
     if offset < 0 or not limit:
@@ -254,7 +259,7 @@ def part(
 
 
 def is_whole(keys: Keyspace, found: Collection, span: Span) -> bool:
-    """Whether all members are in `span`: sure when it says so."""
+    """Return True only if `span` covers every member. False is not conclusive."""
     if isinstance(span, ByRank):
         start, stop = span.within(found.count)
         return start == 0 and stop == found.count
@@ -266,8 +271,10 @@ def is_whole(keys: Keyspace, found: Collection, span: Span) -> bool:
 
 
 def rank_of(keys: Keyspace, found: Collection, member: bytes, backwards: bool) -> int | None:
-    """How many members are before `member`, or behind it; None if it is not there. Looks from both ends, a page of rows at a time, and
-    so passes twice over as many rows as are between it and the nearer end."""
+    """Return the rank of `member`, from the lowest score or with `backwards` from the highest; None if it is absent.
+
+    Scans pages from both ends alternately, so it visits about twice the distance to the nearer end.
+    """
     score = score_of(keys, found, member)
     if score is None:
         return None
@@ -282,7 +289,7 @@ def rank_of(keys: Keyspace, found: Collection, member: bytes, backwards: bool) -
 
 
 class _Side:
-    """The rows of the order on one side of a member, counted in pages from the end of the set."""
+    """Counts the order rows on one side of a member, a page at a time, starting from the end of the set."""
 
     def __init__(self, keys: Keyspace, start: bytes, end: bytes, backwards: bool) -> None:
         self._keys = keys
@@ -292,7 +299,7 @@ class _Side:
         self.count = 0
 
     def advance(self) -> bool:
-        """Count another page; whether the member has been reached."""
+        """Count one more page, and return whether the member has been reached."""
         page = list(islice(self._keys.elements(self._start, self._end, backwards=self._backwards), _PAGE_ROWS))
         self.count += len(page)
         if len(page) < _PAGE_ROWS:
@@ -306,7 +313,7 @@ class _Side:
 
 
 def _ranks(keys: Keyspace, found: Collection, start: int, stop: int, backwards: bool) -> list[Element]:
-    """The elements at the ranks start … stop - 1, from the end that is nearer."""
+    """Return the elements with start <= rank < stop, scanning from the nearer end."""
     if start >= stop:
         return []
     rest = found.count - stop
@@ -358,18 +365,18 @@ def _members(keys: Keyspace, found: Collection, span: ByMember, backwards: bool,
 
 
 def _end(keys: Keyspace, found: Collection, backwards: bool) -> Element:
-    """The first element, or the last."""
+    """Return the first element, or with `backwards` the last."""
     for name, _ in keys.elements(*_rows(found), backwards=backwards):
         return _element(name)
     return cut_off(b"")
 
 
 def elements_of(keys: Keyspace, found: Collection, *, backwards: bool = False) -> Iterator[Element]:
-    """All elements, in order, or backwards from the last one."""
+    """Iterate over all elements, ascending or descending."""
     return (_element(name) for name, _ in keys.elements(*_rows(found), backwards=backwards))
 
 
-# Rows.
+# Row keys
 
 
 def _rows(found: Collection) -> tuple[bytes, bytes]:

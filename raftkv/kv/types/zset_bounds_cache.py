@@ -1,11 +1,12 @@
-"""Where the elements of sorted sets begin and end: what spares a walk the rows that are gone there.
+"""A cache of the first and last row of sorted sets, which lets scans skip tombstones.
 
-Who takes elements from an end again and again leaves rows behind that are deleted, and the store passes over each of them whenever the next
-one is looked for at this end. So the first and the last row that were found are remembered, for each order that a sorted set has.
+Popping repeatedly from one end leaves deleted rows there, and the store skips over each of them on every later seek. So
+this cache remembers the first and last live row found, for each *area*: the member rows or the order rows of one set.
 
-What always holds: before the first and behind the last there is nothing. This only saves time, and decides nothing: it differs between
-replicas, as one that was restarted remembers nothing. But rows that an entry has deleted are counted where it passes them (`kv.cost_limits`), so
-which of these are left out has to follow from what the entry has found, and not from what was remembered before.
+No live row lies outside the cached bounds. The cache only saves time and must never affect a result, because it differs
+between replicas: a restarted one has an empty cache. Rows that the current entry has deleted are charged when a scan
+skips them (`kv.cost_limits`), so which of those are skipped must depend only on what this entry has found, never on
+what was cached before.
 """
 
 from __future__ import annotations
@@ -16,19 +17,19 @@ from typing import Final
 from raftkv.kv.types.collection import PREFIX_BYTES, following
 
 MOST: Final = 1024
-"""So many orders are remembered from entry to entry; those that were changed last."""
+"""How many areas stay cached between entries. The most recently changed are kept."""
 
 _AREA_BYTES: Final = PREFIX_BYTES + 1
 
 Ends = tuple[bytes, bytes]
-"""The first row that may be there, and the last one."""
+"""The first and the last row key that may exist, inclusive."""
 
 
 class Edges:
-    """What is remembered, as one entry changes it.
+    """One entry's view of the cache, with its own updates.
 
     Args:
-        before: what was known before the entry.
+        before: the cache before the entry.
     """
 
     def __init__(self, before: dict[bytes, Ends]) -> None:
@@ -37,7 +38,7 @@ class Edges:
         self._changes = 0
 
     def within(self, start: bytes, end: bytes) -> Ends:
-        """The part of start <= row < end outside of which there is nothing."""
+        """Narrow the range start <= row < end to the cached bounds."""
         known = self._find(start[:_AREA_BYTES])
         if known is None:
             return start, end
@@ -45,7 +46,7 @@ class Edges:
         return max(start, first), min(end, last + b"\0")
 
     def added(self, row: bytes) -> Callable[[], None] | None:
-        """An element is put at `row`. Returns what undoes this."""
+        """Widen the bounds to include the new `row`. Return an undo function if anything changed."""
         self._changes += 1
         known = self._find(row[:_AREA_BYTES])
         if known is None or known[0] <= row <= known[1]:
@@ -53,18 +54,18 @@ class Edges:
         return self._set(row[:_AREA_BYTES], (min(known[0], row), max(known[1], row)))
 
     def looking(self, start: bytes, end: bytes) -> int | None:
-        """A walk from start to end begins: what to tell `found`; None if it cannot find an edge."""
+        """Return a token to pass to `found` for a scan of this range, or None if the range is not a whole area."""
         return self._changes if len(start) == _AREA_BYTES and end == following(start) else None
 
     def found(self, looking: int, area: bytes, row: bytes, *, backwards: bool) -> Callable[[], None] | None:
-        """That walk found `row` at the end where it began. Returns what undoes that this is known."""
+        """Record `row`, the first result of a scan of `area`, as a bound. Return an undo function if it was recorded."""
         if looking != self._changes:
-            return None  # it may have missed what was put since
+            return None  # the scan may have missed rows added since it began
         first, last = self._find(area) or (area, following(area))
         return self._set(area, (first, row) if backwards else (row, last))
 
     def after(self) -> dict[bytes, Ends]:
-        """What is known when the entry has been written."""
+        """Return the cache to use once the entry has been written."""
         if not self._now:
             return self._before
         known = {area: ends for area, ends in self._before.items() if area not in self._now} | self._now
