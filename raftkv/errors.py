@@ -151,8 +151,12 @@ class StateDamaged(Corrupt):
     """The state store is corrupt. It can be rebuilt from the log or from another node."""
 
 
-class Rotten(Corrupt):
+class LogCorrupt(Corrupt):
     """Live log entries are corrupt, but the log around them is intact. They can be fetched from another node."""
+
+
+Rotten = LogCorrupt
+"""The name of `LogCorrupt` in release 0.1.0."""
 
 
 class DirectoryInUse(StorageError):

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Final, Self, TypeVar, cast
 
 from raftkv.codec.frames import FrameDecoder, FrameSender
-from raftkv.codec.handshake import KIND_VALUE
-from raftkv.codec.peer_messages import Health, Value, decode_value, encode_value, stream_of
+from raftkv.codec.handshake import KIND_MESSAGE
+from raftkv.codec.peer_messages import Health, PeerMessage, decode_message, encode_message, stream_of
 from raftkv.codec.resp import RequestLimits, RequestParser, encode_replies
 from raftkv.kv.log_clock import LogClock
 from raftkv.kv.replies import Reply
@@ -116,7 +116,11 @@ class Node:
         self.received: list[bytes] = []
         disk = OsDisk(directory)
         self._wal = files.enter_context(closing(Wal.open(disk, WalSettings(segment_bytes=8 << 20))))
-        self.read, self.compact, self.clear_suspect = self._wal.read, self._wal.compact, self._wal.clear_suspect
+        self.read, self.compact, self.clear_uncertain_tail = (
+            self._wal.read,
+            self._wal.compact,
+            self._wal.clear_uncertain_tail,
+        )
         identity = create_identity(disk, Identity(cluster_id("lockstep", MEMBERS), "lockstep", name, 1, 0, MEMBERS))
         state = files.enter_context(closing(StateDirectory(disk, RocksEngine(disk.root), snapshot_meta_of)))
         machine, clock, rng = KvMachine(state.store), LogClock(name), random.Random(name)
@@ -206,15 +210,15 @@ class Node:
 
     def send(self, node: NodeId, value: object) -> bool:
         """Encode `value` into frames and deliver them in one piece."""
-        sent = cast("Value", value)
-        self._frames.queue(KIND_VALUE, stream_of(sent), encode_value(sent))
+        sent = cast("PeerMessage", value)
+        self._frames.queue(KIND_MESSAGE, stream_of(sent), encode_message(sent))
         other = self._cluster.nodes[node]
         other._later(partial(other._receive, self._name, self._frames.take(self._frames.queued_bytes + (1 << 20))))
         return True
 
     def _receive(self, sender: NodeId, data: bytes) -> None:
         for payload in self._decoder.feed(data):
-            self._turns.take(sender, decode_value(payload.data), self._cluster.now_ms)
+            self._turns.take(sender, decode_message(payload.data), self._cluster.now_ms)
 
     def members_changed(self, view: View) -> None:
         """Do nothing: all nodes are always connected."""

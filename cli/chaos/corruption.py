@@ -15,13 +15,13 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from raftkv.codec.wal_record import RECORD_BYTES, decode_record_header
+from raftkv.codec.wal_record import RECORD_HEADER_BYTES, decode_record_header
 from raftkv.errors import StorageError
 from raftkv.raft.types import Index
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.manifest import load_manifest
 from raftkv.storage.wal.replay import MANIFEST_PATH, Survey, WalSettings, survey_log
-from raftkv.storage.wal.segment import Scan, read_header
+from raftkv.storage.wal.segment import SegmentScan, read_header
 
 
 def may_rot(directory: Path) -> bool:
@@ -58,10 +58,10 @@ def rot(directory: Path, rng: random.Random) -> Flip | None:
         if place is None:
             return None
         file = survey.files[place.segment]
-        header = decode_record_header(place.segment, place.offset, file.read_at(place.offset, RECORD_BYTES))
+        header = decode_record_header(place.segment, place.offset, file.read_at(place.offset, RECORD_HEADER_BYTES))
         if header is None:
             raise StorageError(f"{file.path} at offset {place.offset}: the record is damaged already")
-        at = place.offset + (RECORD_BYTES + header.length) // 2
+        at = place.offset + (RECORD_HEADER_BYTES + header.length) // 2
         [byte] = file.read_at(at, 1)
         file.write_at(at, bytes([byte ^ 1 << rng.randrange(8)]))
         return Flip(file.path, place.offset, place.index)
@@ -73,7 +73,7 @@ def is_suspect(directory: Path) -> bool:
     Raises:
         StorageError: the manifest cannot be read.
     """
-    return load_manifest(OsDisk(directory), MANIFEST_PATH).suspect is not None
+    return load_manifest(OsDisk(directory), MANIFEST_PATH).uncertain_through is not None
 
 
 class _Place(Struct, frozen=True):
@@ -101,14 +101,14 @@ def _is_in_sound_group(survey: Survey, place: _Place) -> bool:
     header = read_header(file)
     if header is None:
         raise StorageError(f"{file.path}: its header is damaged already")
-    groups = Scan(file, header, listed.end, (listed.number, listed.checksum)).groups()
-    return any(group.offset <= place.offset < group.end and group.rot is None for group in groups)
+    groups = SegmentScan(file, header, listed.end, (listed.number, listed.checksum)).batches()
+    return any(group.offset <= place.offset < group.end and group.corruption is None for group in groups)
 
 
 def _places(survey: Survey) -> list[_Place]:
     """The entries that may rot: those that count, before the newest segment. None of a log that waits for its repair."""
     first, last = survey.index.first, survey.index.last.index
-    if survey.rotten or first > last:
+    if survey.corrupt or first > last:
         return []
     newest = survey.manifest.segments[-1].id
     return [

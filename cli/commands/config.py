@@ -12,7 +12,7 @@ import click
 from msgspec import Struct
 
 from raftkv.errors import InvalidSettings
-from raftkv.recovery.startup import check_place
+from raftkv.recovery.startup import check_data_directory
 from raftkv.server.settings import NodeSettings, flag
 from raftkv_cli.commands.node import node_options, settings_from
 from raftkv_cli.config.file import config_option
@@ -79,7 +79,7 @@ def _check_data_dir(settings: NodeSettings, data_dir: Path) -> None:
         raise InvalidSettings(f"the data directory {data_dir} cannot be used: {error.strerror}") from error
     if not there.is_dir():
         raise InvalidSettings(f"the data directory {data_dir} cannot be made: {there} is not a directory")
-    check_place(data_dir, names)
+    check_data_directory(data_dir, names)
     if not names and settings.cluster is None and settings.join is None:
         raise InvalidSettings(
             f"the data directory {data_dir} is empty: {flag('cluster')} has to say who the initial members are, or {flag('join')} which "

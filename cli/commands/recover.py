@@ -13,13 +13,13 @@ import click
 import structlog
 from msgspec import structs
 
-from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, Rotten
+from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, LogCorrupt
 from raftkv.raft.types import Stored
 from raftkv.recovery.force_new_cluster import Survivor, survivor
 from raftkv.recovery.force_new_cluster import recover as begin_epoch
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, load_identity
-from raftkv.storage.wal.corrupt_log import RottenEntry
+from raftkv.storage.wal.corrupt_log import CorruptEntry
 from raftkv.storage.wal.wal import LOCK_PATH, Wal
 from raftkv_cli.output import json_option, print_json
 
@@ -101,7 +101,7 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
     """
     # Here, so that the other commands start without loading a database.
     from raftkv.kv.state_machine import KvMachine
-    from raftkv.recovery.startup import open_log, open_rotten, open_state, snapshot_meta_of, stored_state
+    from raftkv.recovery.startup import open_corrupt_log, open_log, open_state, snapshot_meta_of, stored_state
     from raftkv.server.server import WAL_SETTINGS
     from raftkv.storage.state.directory import StateDirectory
     from raftkv.storage.state.rocksdb import RocksEngine
@@ -117,8 +117,8 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
     )
     try:
         wal = open_log(disk, WAL_SETTINGS, events)
-    except Rotten:
-        rotten = open_rotten(disk, WAL_SETTINGS, lambda log: state_of(only_copy=True), events)
+    except LogCorrupt:
+        rotten = open_corrupt_log(disk, WAL_SETTINGS, lambda log: state_of(only_copy=True), events)
         rotten.close()
         if rotten.needed:
             raise Corrupt(_described_rot(rotten.needed[0])) from None  # it would say that the others have everything
@@ -126,7 +126,7 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
     try:
         state, machine = state_of(only_copy=wal.recovered.snapshot.index > 0)  # the other nodes may be lost
         try:
-            stored = stored_state(identity, wal, machine, state.fenced)
+            stored = stored_state(identity, wal, machine, state.quarantined)
         finally:
             state.close()
         yield disk, wal, identity, stored
@@ -134,7 +134,7 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
         wal.close()
 
 
-def _described_rot(rotten: RottenEntry) -> str:
+def _described_rot(rotten: CorruptEntry) -> str:
     """What to do about an entry that neither the log nor the state has."""
     return (
         f"{rotten.file} at offset {rotten.offset}: entry {rotten.index} has rotted, and the state here does not hold it. Recover from "

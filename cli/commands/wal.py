@@ -17,9 +17,9 @@ from raftkv.errors import InvalidSettings, StorageError
 from raftkv.raft.types import EntryId, SnapshotMeta
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.manifest import Manifest, SegmentEntry, load_manifest
-from raftkv.storage.wal.recovery_rules import HeaderFound
+from raftkv.storage.wal.recovery_rules import HeaderStatus
 from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH
-from raftkv.storage.wal.segment import Scan, check_header, read_header, segment_path
+from raftkv.storage.wal.segment import SegmentScan, check_header, read_header, segment_path
 from raftkv_cli.output import json_option, print_json, print_table
 
 
@@ -94,7 +94,7 @@ def inspect_log(directory: Path) -> LogReport:
     segments: list[SegmentReport] = []
     problem: Problem | None = None
     last, committed = _id(manifest.begin), 0
-    before: Scan | None = None
+    before: SegmentScan | None = None
     for entry in manifest.segments:
         before, report, problem = _inspect_segment(disk, manifest, entry, before)
         if report is not None:
@@ -104,7 +104,14 @@ def inspect_log(directory: Path) -> LogReport:
         if problem is not None:
             break
     return LogReport(
-        str(directory), manifest.group, _id(manifest.begin), last, committed, manifest.suspect, segments, problem
+        str(directory),
+        manifest.group,
+        _id(manifest.begin),
+        last,
+        committed,
+        manifest.uncertain_through,
+        segments,
+        problem,
     )
 
 
@@ -113,8 +120,8 @@ def _id(meta: SnapshotMeta) -> EntryId:
 
 
 def _inspect_segment(
-    disk: OsDisk, manifest: Manifest, entry: SegmentEntry, before: Scan | None
-) -> tuple[Scan | None, SegmentReport | None, Problem | None]:
+    disk: OsDisk, manifest: Manifest, entry: SegmentEntry, before: SegmentScan | None
+) -> tuple[SegmentScan | None, SegmentReport | None, Problem | None]:
     """Read one segment. `before` is the scan of the one before it, None for the first."""
     path = segment_path(LOG_DIRECTORY, entry.id)
     if not disk.exists(path):
@@ -123,13 +130,13 @@ def _inspect_segment(
     try:
         header = read_header(file)
         found = check_header(header, _expected(manifest, entry, before), first=before is None)
-        if header is None or found is not HeaderFound.SOUND:
+        if header is None or found is not HeaderStatus.SOUND:
             return before, None, Problem(path, 0, f"the header of the segment is {found.value}")
         is_newest = entry is manifest.segments[-1]
         recorded = None if is_newest else (entry.number, entry.checksum)
-        scan = Scan(file, header, entry.capacity if is_newest else entry.end, recorded)
+        scan = SegmentScan(file, header, entry.capacity if is_newest else entry.end, recorded)
         report = _report(path, entry, scan)
-        damage = scan.rotten or (None if scan.position == entry.end and not is_newest else scan.tail().damage)
+        damage = scan.first_damage or (None if scan.position == entry.end and not is_newest else scan.tail().damage)
         problem = None if damage is None else Problem(path, damage.offset, damage.what)
         return scan, report, problem
     except StorageError as error:
@@ -138,18 +145,18 @@ def _inspect_segment(
         file.close()
 
 
-def _expected(manifest: Manifest, entry: SegmentEntry, before: Scan | None) -> SegmentHeader:
+def _expected(manifest: Manifest, entry: SegmentEntry, before: SegmentScan | None) -> SegmentHeader:
     if before is None:
         return SegmentHeader(manifest.group, entry.id, entry.capacity, 1, 0, EntryId(0, 0))
     return SegmentHeader(manifest.group, entry.id, entry.capacity, before.number + 1, before.checksum, before.last)
 
 
-def _report(path: str, entry: SegmentEntry, scan: Scan) -> SegmentReport:
+def _report(path: str, entry: SegmentEntry, scan: SegmentScan) -> SegmentReport:
     """Read all groups of `scan`, and count."""
     groups = records = 0
     indices: list[int] = []
     entries = 0
-    for group in scan.groups():
+    for group in scan.batches():
         groups += 1
         records += len(group.records)
         found = [located.record.index for located in group.records if located.record.type == RecordType.ENTRY]

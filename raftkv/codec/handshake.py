@@ -48,7 +48,7 @@ from raftkv.raft.types import Incarnation, NodeId
 
 PROTOCOL_VERSION = 1
 KIND_HANDSHAKE = 1
-KIND_VALUE = 2
+KIND_MESSAGE = 2
 NONCE_BYTES = 32
 MAX_HANDSHAKE_BYTES = 4096
 

@@ -61,7 +61,7 @@ class WritesRefused(Struct, frozen=True, array_like=True, tag=33):
 
 
 class ReadsRefused(Struct, frozen=True, array_like=True, tag=36):
-    """No read point is given here for the `ReadPointWant` of the same `id`; ask another node, or later."""
+    """No read point is given here for the `ReadIndexRequest` of the same `id`; ask another node, or later."""
 
     id: Natural
     reason: Reason
@@ -70,7 +70,7 @@ class ReadsRefused(Struct, frozen=True, array_like=True, tag=36):
 class Health(Struct, frozen=True, array_like=True, tag=37):
     """Facts about the sender, told with a heartbeat when they have changed, and about once a second.
 
-    `digests` are recent (applied index, digest) pairs of its state machine, oldest first. `wall_ms` is its wall clock. `fenced`
+    `digests` are recent (applied index, digest) pairs of its state machine, oldest first. `wall_ms` is its wall clock. `quarantined`
     says why its state is not to be trusted, if so. `client_address` is where clients reach it. `machine_version` is the newest
     rules that it can apply. `fsync_us` is how long its disk usually takes for a write of the log, 0 if that is not known. Who has a higher
     `leader_priority` leads rather than others. `allowed_version` is the newest machine version to which it lets the cluster be raised,
@@ -81,7 +81,7 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
     digests: Annotated[tuple[tuple[Index, Digest], ...], Meta(max_length=256)]
     wall_ms: int
     applied: Natural
-    fenced: Reason | None
+    quarantined: Reason | None
     client_address: str
     machine_version: Natural = 1
     peer_address: str = ""
@@ -101,7 +101,7 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
     clocks: ClockReport | None = None
 
 
-class Fence(Struct, frozen=True, array_like=True, tag=38):
+class Quarantine(Struct, frozen=True, array_like=True, tag=38):
     """Your state differs from the majority's from `index` on: do not serve it, and ask for a snapshot."""
 
     index: Natural
@@ -124,7 +124,7 @@ class SnapshotOffer(Struct, frozen=True, array_like=True, tag=39):
     files: Annotated[tuple[FileInfo, ...], Meta(max_length=100_000)]
 
 
-class SnapshotWant(Struct, frozen=True, array_like=True, tag=40):
+class SnapshotChunkRequest(Struct, frozen=True, array_like=True, tag=40):
     """Send me `size` bytes of file number `file` (its place in the offer) at `offset`. A size of 0 asks for nothing: I am at work on what
     I have, and it moves on."""
 
@@ -135,7 +135,7 @@ class SnapshotWant(Struct, frozen=True, array_like=True, tag=40):
 
 
 class SnapshotChunk(Struct, frozen=True, array_like=True, tag=41):
-    """The bytes that a `SnapshotWant` asked for. Frames protect it on the way, and the file's CRC at its end."""
+    """The bytes that a `SnapshotChunkRequest` asked for. Frames protect it on the way, and the file's CRC at its end."""
 
     id: Name
     file: Natural
@@ -153,13 +153,13 @@ class SnapshotDone(Struct, frozen=True, array_like=True, tag=42):
     differs: bool = False
 
 
-class Transfer(Struct, frozen=True, array_like=True, tag=43):
+class TransferRequest(Struct, frozen=True, array_like=True, tag=43):
     """Somebody asks that you hand the leadership to `to`; empty for whoever is most up to date."""
 
     to: Annotated[str, Meta(max_length=255)]
 
 
-class EntriesWant(Struct, frozen=True, array_like=True, tag=44):
+class EntriesRequest(Struct, frozen=True, array_like=True, tag=44):
     """My log is rotten. Give me these entries, whatever your role, whether they are committed or not, if your log holds them.
 
     Each is named by index and term. A term of 0 is not known: then it is the entry of that index in any log that holds `anchor`. `id` is
@@ -171,23 +171,23 @@ class EntriesWant(Struct, frozen=True, array_like=True, tag=44):
     entries: Annotated[tuple[EntryId, ...], Meta(max_length=256)]
 
 
-class Lack(enum.IntEnum):
+class Omission(enum.IntEnum):
     """Why entries are not given."""
 
     NONE = 0
     """They are given, or were not asked for."""
     NOT_HELD = 1
     """My log does not hold them."""
-    FORGOTTEN = 2
+    COMPACTED = 2
     """My log begins later."""
-    ROTTEN = 3
+    CORRUPT = 3
     """They are rotten here, too."""
-    SETTLED = 4
+    COMPACTED_BY_FOLLOWER = 4
     """My log begins later, and I follow the leader of the term that I tell."""
 
 
-class EntriesFound(Struct, frozen=True, array_like=True, tag=45):
-    """Some of the entries that the `EntriesWant` of the same `id` asked for; `lack` says why others are not here.
+class EntriesResponse(Struct, frozen=True, array_like=True, tag=45):
+    """Some of the entries that the `EntriesRequest` of the same `id` asked for; `lack` says why others are not here.
 
     `leads`: the sender leads in `term` and has a state, so log and state hold everything that was committed in earlier terms.
     `applied`: the position of the sender's state, if the sender is a voter that has compacted the entries; release 0.1.0 does not send it.
@@ -195,7 +195,7 @@ class EntriesFound(Struct, frozen=True, array_like=True, tag=45):
 
     id: Natural
     entries: Annotated[tuple[Entry, ...], Meta(max_length=256)]
-    lack: Lack
+    lack: Omission
     leads: bool
     term: Natural
     applied: SnapshotMeta | None = None
@@ -218,7 +218,7 @@ class Publish(Struct, frozen=True, array_like=True, tag=46):
     seen: Annotated[tuple[tuple[Natural, Natural], ...], Meta(max_length=MAX_MARKER_ORIGINS)] | None = None
 
 
-class ReadPointWant(Struct, frozen=True, array_like=True, tag=64):
+class ReadIndexRequest(Struct, frozen=True, array_like=True, tag=64):
     """Which entry must I have applied, to answer the reads linearizably that have come to me so far? `id` is the asker's, and never used
     twice by one process. Who asks again has given up what it asked before. `lease`: a leader's lease will do."""
 
@@ -226,8 +226,8 @@ class ReadPointWant(Struct, frozen=True, array_like=True, tag=64):
     lease: bool = False
 
 
-class ReadPointFound(Struct, frozen=True, array_like=True, tag=65):
-    """The answer to the `ReadPointWant` of the same `id`: the committed entry `index`. What was due for expiry when the log's clock showed
+class ReadIndexResponse(Struct, frozen=True, array_like=True, tag=65):
+    """The answer to the `ReadIndexRequest` of the same `id`: the committed entry `index`. What was due for expiry when the log's clock showed
     `clock_ms` at the leader is gone by then, and times to live count from there."""
 
     id: Natural
@@ -235,13 +235,13 @@ class ReadPointFound(Struct, frozen=True, array_like=True, tag=65):
     clock_ms: Natural
 
 
-class CopiesWant(Struct, frozen=True, array_like=True, tag=68):
+class MatchIndexRequest(Struct, frozen=True, array_like=True, tag=68):
     """Clients of mine wait until other nodes have the entry `index` on disk: tell me who has it, and for a moment who else gets it."""
 
     index: Natural
 
 
-class CopiesFound(Struct, frozen=True, array_like=True, tag=69):
+class MatchIndexResponse(Struct, frozen=True, array_like=True, tag=69):
     """Nodes, and up to which committed entry each has the log on disk, as far as I know, who lead."""
 
     copies: Annotated[tuple[tuple[NodeId, Natural], ...], Meta(max_length=1000)]
@@ -276,7 +276,7 @@ class Verdict(enum.IntEnum):
     """You are a member no longer."""
 
 
-class Standing(Struct, frozen=True, array_like=True, tag=67):
+class AnnounceResponse(Struct, frozen=True, array_like=True, tag=67):
     """The answer to an `Announce`. `configuration` is the entry of that which says that the node was removed."""
 
     verdict: Verdict
@@ -286,47 +286,47 @@ class Standing(Struct, frozen=True, array_like=True, tag=67):
     configuration: Natural = 0
 
 
-ShellValue = (
+RuntimeMessage = (
     ForwardWrites
     | WritesRefused
     | ReadsRefused
     | Health
-    | Fence
+    | Quarantine
     | SnapshotOffer
-    | SnapshotWant
+    | SnapshotChunkRequest
     | SnapshotChunk
     | SnapshotDone
-    | Transfer
-    | EntriesWant
-    | EntriesFound
+    | TransferRequest
+    | EntriesRequest
+    | EntriesResponse
     | Publish
-    | ReadPointWant
-    | ReadPointFound
+    | ReadIndexRequest
+    | ReadIndexResponse
     | Announce
-    | Standing
-    | CopiesWant
-    | CopiesFound
+    | AnnounceResponse
+    | MatchIndexRequest
+    | MatchIndexResponse
 )
 
-Value = Message | ShellValue
+PeerMessage = Message | RuntimeMessage
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder: msgspec.msgpack.Decoder[Value] = msgspec.msgpack.Decoder(Value)
+_decoder: msgspec.msgpack.Decoder[PeerMessage] = msgspec.msgpack.Decoder(PeerMessage)
 
 # What can be large, or must keep its order with that. An Append without entries must not overtake the appends before it.
-_BULK = frozenset({Append, InstallSnapshot, ForwardWrites, SnapshotOffer, SnapshotChunk, EntriesFound, Publish})
+_BULK = frozenset({Append, InstallSnapshot, ForwardWrites, SnapshotOffer, SnapshotChunk, EntriesResponse, Publish})
 
 
-def stream_of(value: Value) -> Stream:
+def stream_of(value: PeerMessage) -> Stream:
     """The stream that `value` travels in."""
     return Stream.BULK if type(value) in _BULK else Stream.CONTROL
 
 
-encode_value: Callable[[Value], bytes] = _encoder.encode
+encode_message: Callable[[PeerMessage], bytes] = _encoder.encode
 """The bytes of a value."""
 
 
-def decode_value(data: bytes) -> Value:
+def decode_message(data: bytes) -> PeerMessage:
     """The value in `data`.
 
     Raises:

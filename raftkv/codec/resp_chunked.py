@@ -16,7 +16,7 @@ from raftkv.kv.replies import Named, Pairs, Reply, SetReply
 
 _Item = TypeVar("_Item")
 
-PIECE_VALUES: Final = 4096
+CHUNK_VALUES: Final = 4096
 """The number of values per chunk, which take a few milliseconds to encode. A long string counts as several."""
 
 _VALUE_BYTES_SHIFT: Final = 9
@@ -26,7 +26,7 @@ NESTED: Final = frozenset((list, dict, SetReply, Pairs, Named))
 """The reply types that can contain many other replies."""
 
 
-class Pieces:
+class ChunkedEncoder:
     """An incremental encoder of `replies` in RESP version `protocol` (2 or 3)."""
 
     def __init__(self, replies: Sequence[Reply], protocol: int) -> None:
@@ -41,7 +41,7 @@ class Pieces:
     def take(self) -> bytes:
         """Encode and return the next chunk. The last one may be empty."""
         made: list[bytes] = []
-        room = PIECE_VALUES
+        room = CHUNK_VALUES
         while room > 0 and self._open:
             values = list(islice(self._open[-1], room))
             if not values:
@@ -62,8 +62,8 @@ class Pieces:
         inside: Iterator[Reply] | None = None
         for value in values:
             count += 1
-            weight = _weight(value, PIECE_VALUES)
-            if weight > PIECE_VALUES and type(value) in NESTED:
+            weight = _weight(value, CHUNK_VALUES)
+            if weight > CHUNK_VALUES and type(value) in NESTED:
                 made.append(encode_replies(values[: count - 1], self._protocol))
                 head, inside = begin_array(value, self._protocol, _drained)
                 made.append(head)
@@ -84,7 +84,7 @@ def _are_short(values: list[Reply]) -> bool:
     """Return whether `values` are flat and small enough to encode without weighing each one, the usual case."""
     if not NESTED.isdisjoint(map(type, values)):
         return False
-    return sum(len(value) for value in values if type(value) is bytes) <= PIECE_VALUES << _VALUE_BYTES_SHIFT
+    return sum(len(value) for value in values if type(value) is bytes) <= CHUNK_VALUES << _VALUE_BYTES_SHIFT
 
 
 def _drained(values: Sequence[_Item]) -> Iterator[_Item]:

@@ -54,8 +54,8 @@ _TYPE_AT = 12
 _MAX_COUNTER = (1 << 63) - 1
 
 SEGMENT_HEADER_BYTES = _SEGMENT.size + _CRC.size
-RECORD_BYTES = _RECORD.size
-GROUP_BYTES = RECORD_BYTES + _GROUP.size
+RECORD_HEADER_BYTES = _RECORD.size
+BATCH_HEADER_BYTES = RECORD_HEADER_BYTES + _GROUP.size
 TRAILER_BYTES = _TRAILER.size
 
 _TRAILER_MAGIC = b"\xa7end"
@@ -73,7 +73,7 @@ _configuration_decoder = msgspec.msgpack.Decoder(Configuration)
 class RecordType(enum.IntEnum):
     """The type of a record. 0 is not a type, so zeroed space is never mistaken for a record."""
 
-    GROUP = 1
+    BATCH = 1
     SEAL = 2
     ENTRY = 3
     RESET = 4
@@ -122,14 +122,14 @@ class RecordHeader(Struct, frozen=True, gc=False):
     term: int
 
 
-class Located(Struct, frozen=True, gc=False):
+class LocatedRecord(Struct, frozen=True, gc=False):
     """A valid record and its offset in the segment."""
 
     offset: int
     record: Record
 
 
-class GroupHead(Struct, frozen=True, gc=False):
+class BatchHeader(Struct, frozen=True, gc=False):
     """The header of a batch, or a seal if `seal` is set.
 
     Attributes:
@@ -152,7 +152,7 @@ class GroupHead(Struct, frozen=True, gc=False):
     seal: bool = False
 
 
-class EncodedGroup(Struct, frozen=True, gc=False):
+class EncodedBatch(Struct, frozen=True, gc=False):
     """An encoded batch, its checksum, and the file offset of each of its records."""
 
     data: bytes
@@ -172,7 +172,7 @@ class Damage(Struct, frozen=True):
     after: EntryId | None = None
 
 
-class Surveyed(Struct, frozen=True, gc=False):
+class SalvagedRecord(Struct, frozen=True, gc=False):
     """What could be recovered of one record in a corrupt batch.
 
     `record` is set if the record is intact, and `header` if at least its header is. If the header is lost too, `index`
@@ -247,33 +247,33 @@ def record_configuration(record: Record) -> Configuration:
     return _decoded(_configuration_decoder, record)
 
 
-def group_bytes(records: Sequence[Record]) -> int:
+def encoded_batch_bytes(records: Sequence[Record]) -> int:
     """Return the encoded length of a batch of `records`."""
-    body = sum([RECORD_BYTES + _padded(len(record.payload)) for record in records]) + TRAILER_BYTES
-    return GROUP_BYTES + body + -body % ALIGNMENT
+    body = sum([RECORD_HEADER_BYTES + _padded(len(record.payload)) for record in records]) + TRAILER_BYTES
+    return BATCH_HEADER_BYTES + body + -body % ALIGNMENT
 
 
-def encode_group(segment: int, offset: int, head: GroupHead, records: Sequence[Record]) -> EncodedGroup:
+def encode_wal_batch(segment: int, offset: int, head: BatchHeader, records: Sequence[Record]) -> EncodedBatch:
     """Encode `records` as a batch at `offset` in `segment`.
 
     The header's `body_bytes`, `count` and `sparse` are computed here; the values in `head` are ignored.
     """
     parts: list[bytes] = []
     offsets: list[int] = []
-    position = offset + GROUP_BYTES
+    position = offset + BATCH_HEADER_BYTES
     for record in records:
         offsets.append(position)
         padding = -len(record.payload) % 8
         parts += (encode_record_header(segment, position, record), record.payload, bytes(padding))
-        position += RECORD_BYTES + len(record.payload) + padding
+        position += RECORD_HEADER_BYTES + len(record.payload) + padding
     parts.append(bytes((offset - position - TRAILER_BYTES) % ALIGNMENT))
     body = b"".join(parts)
     first = _encode_head(segment, offset, head, len(body) + TRAILER_BYTES, len(records), _ZERO_SECTOR in body)
     checksum = crc32c(body, crc32c(first))
-    return EncodedGroup(b"".join((first, body, _TRAILER.pack(_TRAILER_MAGIC, checksum))), checksum, offsets)
+    return EncodedBatch(b"".join((first, body, _TRAILER.pack(_TRAILER_MAGIC, checksum))), checksum, offsets)
 
 
-def encode_seal(segment: int, offset: int, head: GroupHead) -> bytes:
+def encode_seal(segment: int, offset: int, head: BatchHeader) -> bytes:
     """Encode a seal at `offset` in `segment`. The result is `BATCH_HEADER_BYTES` long."""
     return _encode_head(segment, offset, head, 0, 0, False)
 
@@ -289,24 +289,24 @@ def encode_record_header(segment: int, offset: int, record: Record) -> bytes:
 
 def decode_record_header(segment: int, offset: int, data: bytes) -> RecordHeader | None:
     """Decode the record header at the start of `data`, or return None if it is not valid at this location."""
-    if len(data) < RECORD_BYTES:
+    if len(data) < RECORD_HEADER_BYTES:
         return None
     crc, payload_crc, length, type_, kind, _, index, term = _RECORD.unpack_from(data)
-    if type_ == 0 or crc32c(_SALT.pack(segment, offset) + data[4:RECORD_BYTES]) != crc:
+    if type_ == 0 or crc32c(_SALT.pack(segment, offset) + data[4:RECORD_HEADER_BYTES]) != crc:
         return None
     return RecordHeader(payload_crc, length, type_, kind, index, term)
 
 
-def decode_head(segment: int, offset: int, data: bytes) -> GroupHead | None:
+def decode_batch_header(segment: int, offset: int, data: bytes) -> BatchHeader | None:
     """Decode the batch header or seal at the start of `data`, or return None if it is invalid."""
     header = decode_record_header(segment, offset, data)
-    if header is None or header.type not in (RecordType.GROUP, RecordType.SEAL) or header.length != _GROUP.size:
+    if header is None or header.type not in (RecordType.BATCH, RecordType.SEAL) or header.length != _GROUP.size:
         return None
-    payload = data[RECORD_BYTES:GROUP_BYTES]
+    payload = data[RECORD_HEADER_BYTES:BATCH_HEADER_BYTES]
     if len(payload) < _GROUP.size or crc32c(payload) != header.payload_crc:
         return None
     number, commit, previous, body_bytes, count, flags = _GROUP.unpack(payload)
-    return GroupHead(
+    return BatchHeader(
         number,
         commit,
         previous,
@@ -318,32 +318,34 @@ def decode_head(segment: int, offset: int, data: bytes) -> GroupHead | None:
     )
 
 
-def decode_group(segment: int, offset: int, head: GroupHead, data: bytes) -> tuple[list[Located], int, Damage | None]:
+def decode_wal_batch(
+    segment: int, offset: int, head: BatchHeader, data: bytes
+) -> tuple[list[LocatedRecord], int, Damage | None]:
     """Decode the batch in `data`, which runs from its header through its trailer.
 
     Returns:
         The records, the batch's checksum and None. For a corrupt batch: the valid records before the first defect, 0
         and the defect.
     """
-    located: list[Located] = []
-    position = GROUP_BYTES
+    located: list[LocatedRecord] = []
+    position = BATCH_HEADER_BYTES
     end = len(data) - TRAILER_BYTES
-    if head.body_bytes % ALIGNMENT or len(data) != GROUP_BYTES + head.body_bytes or end < position:
+    if head.body_bytes % ALIGNMENT or len(data) != BATCH_HEADER_BYTES + head.body_bytes or end < position:
         return located, 0, Damage(offset, "the group's length is impossible")
     last: EntryId | None = None
     for _ in range(head.count):
         where = offset + position
-        header = decode_record_header(segment, where, data[position : position + RECORD_BYTES])
+        header = decode_record_header(segment, where, data[position : position + RECORD_HEADER_BYTES])
         if header is None:
             return located, 0, Damage(where, "the header of a record does not match its checksum", after=last)
         entry = EntryId(header.index, header.term)
-        begin = position + RECORD_BYTES
+        begin = position + RECORD_HEADER_BYTES
         if header.type not in (RecordType.ENTRY, RecordType.RESET) or header.length > end - begin:
             return located, 0, Damage(where, "a record is of an impossible type or length", entry, last)
         payload = data[begin : begin + header.length]
         if crc32c(payload) != header.payload_crc:
             return located, 0, Damage(where, "the payload of a record does not match its checksum", entry, last)
-        located.append(Located(where, Record(header.type, header.kind, header.index, header.term, payload)))
+        located.append(LocatedRecord(where, Record(header.type, header.kind, header.index, header.term, payload)))
         position = begin + _padded(header.length)
         last = entry
     if not 0 <= end - position < ALIGNMENT:
@@ -354,19 +356,22 @@ def decode_group(segment: int, offset: int, head: GroupHead, data: bytes) -> tup
     return located, checksum, None
 
 
-def survey_group(segment: int, offset: int, head: GroupHead, data: bytes) -> list[Surveyed] | None:
+def salvage_batch(segment: int, offset: int, head: BatchHeader, data: bytes) -> list[SalvagedRecord] | None:
     """Recover what can be known about each record of a batch that `decode_wal_batch` found corrupt.
 
     Returns None unless every record's index can be determined. Where record headers are lost, the surviving records,
     the record count and the batch's last entry must allow exactly one sequence of indices.
     """
     end = len(data) - TRAILER_BYTES
-    if head.body_bytes % ALIGNMENT or len(data) != GROUP_BYTES + head.body_bytes or end < GROUP_BYTES:
+    if head.body_bytes % ALIGNMENT or len(data) != BATCH_HEADER_BYTES + head.body_bytes or end < BATCH_HEADER_BYTES:
         return None
     found = _sound_headers(segment, offset, head.count, data, end)
     lost = head.count - len(found)
     gaps = [0]  # the number of lost records before each surviving header, and after the last one
-    ends = [GROUP_BYTES, *(position + RECORD_BYTES + _padded(header.length) for position, header in found)]
+    ends = [
+        BATCH_HEADER_BYTES,
+        *(position + RECORD_HEADER_BYTES + _padded(header.length) for position, header in found),
+    ]
     for (_, header), (position, later), stop in zip(found, found[1:], ends[1:], strict=False):
         gaps.append(later.index - header.index - 1 if position > stop else 0)
     if found:
@@ -375,12 +380,12 @@ def survey_group(segment: int, offset: int, head: GroupHead, data: bytes) -> lis
     last = head.last if not found or gaps[-1] else EntryId(found[-1][1].index, found[-1][1].term)
     if last != head.last or min(gaps) < 0:
         return None
-    records: list[Surveyed] = []
+    records: list[SalvagedRecord] = []
     places: list[tuple[int, RecordHeader | None]] = [*found, (end, None)]
     for number, (count, begin, (position, after)) in enumerate(zip(gaps, ends, places, strict=True)):
         first = (after.index if after is not None else head.last.index + 1) - count
         if (
-            count * RECORD_BYTES > position - begin
+            count * RECORD_HEADER_BYTES > position - begin
             or (position > begin and after is not None and not count)
             or first < 1
         ):
@@ -389,18 +394,20 @@ def survey_group(segment: int, offset: int, head: GroupHead, data: bytes) -> lis
         for place in range(count):
             is_last = after is None and place == count - 1
             term = terms[1] if is_last or terms[0] == terms[1] else None
-            records.append(Surveyed(offset + begin + 8 * place, first + place, term))
+            records.append(SalvagedRecord(offset + begin + 8 * place, first + place, term))
         if after is not None:
-            payload = data[position + RECORD_BYTES : position + RECORD_BYTES + after.length]
+            payload = data[position + RECORD_HEADER_BYTES : position + RECORD_HEADER_BYTES + after.length]
             sound = crc32c(payload) == after.payload_crc
             record = Record(after.type, after.kind, after.index, after.term, payload) if sound else None
-            records.append(Surveyed(offset + position, after.index, after.term, after, record))
+            records.append(SalvagedRecord(offset + position, after.index, after.term, after, record))
     return records
 
 
 def largest_index(segment: int, offset: int, data: bytes) -> int:
     """Return the largest entry index in `data`, or 0. `data` starts at a batch whose header is lost."""
-    written = data.rstrip(b"\0") + bytes(RECORD_BYTES)  # scanning the segment's zeroed remainder would take seconds
+    written = data.rstrip(b"\0") + bytes(
+        RECORD_HEADER_BYTES
+    )  # scanning the segment's zeroed remainder would take seconds
     return max(
         [header.index for _, header in _sound_headers(segment, offset, len(data), written, len(data))], default=0
     )
@@ -412,19 +419,19 @@ def _sound_headers(segment: int, offset: int, count: int, data: bytes, end: int)
     Trailing zeroes may have been stripped from `data`. After an invalid header, the search tries every multiple of 8.
     """
     found: list[tuple[int, RecordHeader]] = []
-    position = GROUP_BYTES
-    while len(found) < count and position + RECORD_BYTES <= min(end, len(data)):
+    position = BATCH_HEADER_BYTES
+    while len(found) < count and position + RECORD_HEADER_BYTES <= min(end, len(data)):
         if data[position + _TYPE_AT] in (RecordType.ENTRY, RecordType.RESET):  # cheap test before the checksum
-            header = decode_record_header(segment, offset + position, data[position : position + RECORD_BYTES])
-            if header is not None and _padded(header.length) <= end - position - RECORD_BYTES:
+            header = decode_record_header(segment, offset + position, data[position : position + RECORD_HEADER_BYTES])
+            if header is not None and _padded(header.length) <= end - position - RECORD_HEADER_BYTES:
                 found.append((position, header))
-                position += RECORD_BYTES + _padded(header.length)
+                position += RECORD_HEADER_BYTES + _padded(header.length)
                 continue
         position += 8
     return found
 
 
-def missing_piece(offset: int, head: GroupHead, data: bytes) -> bool:
+def has_unwritten_sector(offset: int, head: BatchHeader, data: bytes) -> bool:
     """Return whether a sector of the batch in `data` is all zeroes, which proves that it never reached the disk.
 
     A sparse batch gives no such proof. `data` may be shorter than the batch, for example at the end of the file.
@@ -440,22 +447,22 @@ def missing_piece(offset: int, head: GroupHead, data: bytes) -> bool:
     return False
 
 
-def find_head(segment: int, offset: int, data: bytes, least_number: int) -> int | None:
+def find_batch_header(segment: int, offset: int, data: bytes, least_number: int) -> int | None:
     """Return the file offset of the first batch header or seal numbered `least_number` or higher, if any.
 
     `data` is the content of the segment from `offset` on.
     """
-    for begin in range(-offset % ALIGNMENT, len(data) - GROUP_BYTES + 1, ALIGNMENT):
+    for begin in range(-offset % ALIGNMENT, len(data) - BATCH_HEADER_BYTES + 1, ALIGNMENT):
         if data[begin + _TYPE_AT]:  # cheap test before the checksum
-            head = decode_head(segment, offset + begin, data[begin : begin + GROUP_BYTES])
+            head = decode_batch_header(segment, offset + begin, data[begin : begin + BATCH_HEADER_BYTES])
             if head is not None and head.number >= least_number:
                 return offset + begin
     return None
 
 
-def _encode_head(segment: int, offset: int, head: GroupHead, body_bytes: int, count: int, sparse: bool) -> bytes:
+def _encode_head(segment: int, offset: int, head: BatchHeader, body_bytes: int, count: int, sparse: bool) -> bytes:
     payload = _GROUP.pack(head.number, head.commit, head.previous, body_bytes, count, _SPARSE if sparse else 0)
-    type_ = RecordType.SEAL if head.seal else RecordType.GROUP
+    type_ = RecordType.SEAL if head.seal else RecordType.BATCH
     return encode_record_header(segment, offset, Record(type_, 0, head.last.index, head.last.term, payload)) + payload
 
 

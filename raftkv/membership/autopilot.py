@@ -244,7 +244,9 @@ class Autopilot:
             if health is None:
                 members[node] = MemberState(node in voters, heard)
                 continue
-            current = health.fenced is None and not health.refusing_writes and health.applied + NEAR >= raft.committed
+            current = (
+                health.quarantined is None and not health.refusing_writes and health.applied + NEAR >= raft.committed
+            )
             counts = node == raft.node or (peer is not None and peer.counts and peer.match + NEAR >= raft.committed)
             fit = node in voters and current and counts
             members[node] = MemberState(node in voters, heard, fit, health.fsync_us, health.leader_priority)

@@ -26,7 +26,7 @@ from typing import Final, Protocol
 import structlog
 from msgspec import Struct
 
-from raftkv.codec.peer_messages import Announce, Health, Standing, Verdict
+from raftkv.codec.peer_messages import Announce, AnnounceResponse, Health, Verdict
 from raftkv.errors import Busy, Corrupt, InvalidRequest, Refused
 from raftkv.raft import Raft, Role
 from raftkv.raft.changes import Change
@@ -202,7 +202,7 @@ class JoinProtocol:
         raft = self._replica.raft
         return raft.membership.last_meaning(raft.node, self._place.incarnation, raft.committed)
 
-    def answered(self, sender: NodeId, standing: Standing) -> None:
+    def answered(self, sender: NodeId, standing: AnnounceResponse) -> None:
         """A node that this one has announced itself to answers."""
         match standing.verdict:
             case Verdict.ASK_LEADER:
@@ -226,12 +226,12 @@ class JoinProtocol:
         """A node announces itself."""
         self._send(sender, self._decide(sender, announce))
 
-    def _decide(self, node: NodeId, announce: Announce) -> Standing:
+    def _decide(self, node: NodeId, announce: Announce) -> AnnounceResponse:
         """What `node` is, after the change that it takes has begun."""
         raft = self._replica.raft
         if raft.role is not Role.LEADER:
             leader = raft.view.member(raft.leader) if raft.leader is not None else None
-            return Standing(
+            return AnnounceResponse(
                 Verdict.ASK_LEADER, "", leader.id if leader else None, leader.peer_address if leader else ""
             )
         known = raft.view.member(node)
@@ -242,11 +242,11 @@ class JoinProtocol:
         was_replaced = is_other and (named or (announce.member and not announce.joins))
         if was_replaced or (known is None and (was_member or not announce.joins)):
             if raft.membership.index > raft.committed:
-                return Standing(Verdict.WAIT, "the membership is being changed")
+                return AnnounceResponse(Verdict.WAIT, "the membership is being changed")
             reason = f"it is not a member any more, says {raft.node}, which leads term {raft.term}"
-            return Standing(Verdict.REMOVED, reason, configuration=raft.membership.index)
+            return AnnounceResponse(Verdict.REMOVED, reason, configuration=raft.membership.index)
         if is_other and not announce.succeeds:
-            return Standing(
+            return AnnounceResponse(
                 Verdict.REFUSED,
                 f"{node} is a member with another data directory. If that is lost for good, say: raftkv member replace {node}",
             )
@@ -254,19 +254,19 @@ class JoinProtocol:
             return too_old
         member = Member(node, announce.incarnation, announce.peer_address)
         if known == member:
-            return Standing(Verdict.MEMBER)
+            return AnnounceResponse(Verdict.MEMBER)
         standby = node in raft.configuration.standbys or (announce.standby and node not in raft.configuration.voters)
         try:
             self._replica.propose_change(Change(standbys=(member,)) if standby else Change(joining=(member,)))
         except (Busy, InvalidRequest, Refused) as error:
-            return Standing(Verdict.REFUSED if isinstance(error, InvalidRequest) else Verdict.WAIT, str(error))
-        return Standing(Verdict.MEMBER)
+            return AnnounceResponse(Verdict.REFUSED if isinstance(error, InvalidRequest) else Verdict.WAIT, str(error))
+        return AnnounceResponse(Verdict.MEMBER)
 
-    def _check_version(self, node: NodeId, announce: Announce) -> Standing | None:
+    def _check_version(self, node: NodeId, announce: Announce) -> AnnounceResponse | None:
         """The answer to a node that may be unable to apply this leader's log; None if it can."""
         versions = self._replica.versions
         if (objection := versions.objection(node, announce.machine_version)) is not None:
-            return Standing(Verdict.REFUSED, objection)
+            return AnnounceResponse(Verdict.REFUSED, objection)
         if announce.machine_version < versions.supported and not versions.log_is_known:
-            return Standing(Verdict.WAIT, "the new leader does not know the cluster's machine version yet")
+            return AnnounceResponse(Verdict.WAIT, "the new leader does not know the cluster's machine version yet")
         return None

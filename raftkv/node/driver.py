@@ -13,19 +13,19 @@ from collections.abc import Callable
 
 from raftkv.codec.peer_messages import (
     Announce,
-    CopiesFound,
-    CopiesWant,
-    EntriesFound,
-    EntriesWant,
+    AnnounceResponse,
+    EntriesRequest,
+    EntriesResponse,
     ForwardWrites,
     Health,
+    MatchIndexRequest,
+    MatchIndexResponse,
+    PeerMessage,
     Publish,
-    ReadPointFound,
-    ReadPointWant,
+    ReadIndexRequest,
+    ReadIndexResponse,
     ReadsRefused,
-    Standing,
-    Transfer,
-    Value,
+    TransferRequest,
     WritesRefused,
 )
 from raftkv.kv.log_clock import LogClock
@@ -45,7 +45,7 @@ NEWS_MS = 2
 """How long a leader waits for an append to tell the others what is committed, unless somebody there waits for it. What is committed while
 it waits may take twice as long: there is one timer for all."""
 
-_FOR_ROUTER = (ForwardWrites, WritesRefused, ReadPointWant, ReadPointFound, ReadsRefused, Publish)
+_FOR_ROUTER = (ForwardWrites, WritesRefused, ReadIndexRequest, ReadIndexResponse, ReadsRefused, Publish)
 
 
 class Turns:
@@ -188,7 +188,7 @@ class Turns:
         else:
             self._look_for_news()
 
-    def take(self, sender: NodeId, value: Value, now_ms: int) -> None:
+    def take(self, sender: NodeId, value: PeerMessage, now_ms: int) -> None:
         """Another node sent `value`. The core is to know what time it is when it hears that."""
         self.pass_time(now_ms)
         if isinstance(value, MessageBase):
@@ -197,15 +197,15 @@ class Turns:
                 return
         elif isinstance(value, _FOR_ROUTER):
             self._router.received(sender, value, now_ms)
-        elif isinstance(value, EntriesWant):
+        elif isinstance(value, EntriesRequest):
             self._answer(sender, value)
-        elif isinstance(value, Transfer):
+        elif isinstance(value, TransferRequest):
             self._transfer(value.to or None)
-        elif isinstance(value, CopiesWant | CopiesFound):
+        elif isinstance(value, MatchIndexRequest | MatchIndexResponse):
             self._copy_news.received(sender, value)
         elif isinstance(value, Announce):
             self._admission.announced(sender, value)
-        elif isinstance(value, Standing):
+        elif isinstance(value, AnnounceResponse):
             self._admission.answered(sender, value)
         else:
             if isinstance(value, Health):
@@ -213,7 +213,7 @@ class Turns:
             self._replica.receive(sender, value)
         self._runtime.wake()
 
-    def _answer(self, sender: NodeId, want: EntriesWant) -> None:
+    def _answer(self, sender: NodeId, want: EntriesRequest) -> None:
         """A node whose log is rotten asks for entries."""
         raft, leads = self._replica.raft, self._replica.is_authoritative
         term, follows = raft.term, not leads and raft.leader is not None and raft.fenced is None
@@ -224,7 +224,7 @@ class Turns:
         )
         applied = raft.snapshot_meta(raft.applied_index) if can_serve_state else None
 
-        def answered(result: EntriesFound | BaseException) -> None:
+        def answered(result: EntriesResponse | BaseException) -> None:
             if isinstance(result, BaseException):
                 raise result
             self._runtime.send(sender, result)

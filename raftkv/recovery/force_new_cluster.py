@@ -24,7 +24,7 @@ from raftkv.errors import InvalidRequest
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Index, Member, NodeId, Stored
 from raftkv.storage.disk import Disk
-from raftkv.storage.identity import Identity, succeed_identity
+from raftkv.storage.identity import Identity, replace_identity
 from raftkv.storage.wal.wal import Wal
 from raftkv.storage.wal.write_plan import LogWrite
 
@@ -77,7 +77,7 @@ def recover(disk: Disk, wal: Wal, identity: Identity, stored: Stored) -> Identit
     drawn = secrets.token_bytes(16)
     cluster = hashlib.sha256(b"recovered" + identity.cluster_id + drawn).digest()[:16]
     next_epoch = replace(identity, cluster_id=cluster, epoch=identity.epoch + 1, root=identity.first_cluster_id)
-    succeeded = succeed_identity(disk, next_epoch)
+    succeeded = replace_identity(disk, next_epoch)
     before = configuration_of(stored)
     address = next((member.peer_address for member in before.members if member.id == identity.node), "")
     alone = replace(
@@ -92,5 +92,5 @@ def recover(disk: Disk, wal: Wal, identity: Identity, stored: Stored) -> Identit
     term = max(stored.hard_state.term, stored.last.term) + 1
     entry = Entry(stored.last.index + 1, term, EntryKind.CONFIGURATION, encode_configuration(alone))
     wal.write([LogWrite(0, HardState(term), None, (entry,), stored.committed)])
-    wal.clear_suspect()
+    wal.clear_uncertain_tail()
     return succeeded

@@ -20,7 +20,7 @@ How it ends:
 - None of these. As long as an entry is intact nowhere, or only where nobody can be reached, the node waits, and says whom it has asked.
   It never guesses and never drops.
 
-Nothing here touches a disk or a socket: the log is behind `LogInRepair`, whose methods run in the background; frames leave through `send`.
+Nothing here touches a disk or a socket: the log is behind `RepairableLog`, whose methods run in the background; frames leave through `send`.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ from typing import Protocol, TypeVar
 
 import structlog
 
-from raftkv.codec.peer_messages import EntriesFound, EntriesWant, Lack
+from raftkv.codec.peer_messages import EntriesRequest, EntriesResponse, Omission
 from raftkv.errors import DiskFull
 from raftkv.raft.membership import View
 from raftkv.raft.types import Entry, EntryId, Incarnation, Index, NodeId, SnapshotMeta, Term
-from raftkv.recovery.startup import with_room
-from raftkv.storage.wal.corrupt_log import RottenEntry
-from raftkv.storage.wal.recovery_rules import WAY_BACK
+from raftkv.recovery.startup import retry_with_space
+from raftkv.storage.wal.corrupt_log import CorruptEntry
+from raftkv.storage.wal.recovery_rules import RECOVERY_ADVICE
 
 WANTED_AT_ONCE = 256
 """How many entries one question names."""
@@ -77,38 +77,38 @@ class ReadableLog(Protocol):
     def read(self, first: Index, last: Index, max_bytes: int) -> Sequence[Entry]: ...
 
 
-class LogInRepair(ReadableLog, Protocol):
-    """`raftkv.storage.wal.corrupt_log.RottenLog`."""
+class RepairableLog(ReadableLog, Protocol):
+    """`raftkv.storage.wal.corrupt_log.CorruptLog`."""
 
     @property
-    def needed(self) -> tuple[RottenEntry, ...]: ...
+    def needed(self) -> tuple[CorruptEntry, ...]: ...
     @property
     def term(self) -> Term: ...
-    def accepts(self, rotten: RottenEntry, entry: Entry) -> bool: ...
-    def mend(self, entries: Mapping[RottenEntry, Entry]) -> list[RottenEntry]: ...
-    def begin_after(self, meta: SnapshotMeta) -> None: ...
-    def begin_anew(self, meta: SnapshotMeta) -> None: ...
-    def end_before_rot(self) -> None: ...
-    def give_up_damaged(self) -> bool: ...
+    def accepts(self, corrupt: CorruptEntry, entry: Entry) -> bool: ...
+    def repair(self, entries: Mapping[CorruptEntry, Entry]) -> list[CorruptEntry]: ...
+    def compact_to(self, meta: SnapshotMeta) -> None: ...
+    def reset_to(self, meta: SnapshotMeta) -> None: ...
+    def truncate_at_corruption(self) -> None: ...
+    def discard_damaged_state(self) -> bool: ...
 
 
 class Ending(enum.Enum):
     """How a repair has ended."""
 
-    MENDED = "all entries were had again"
+    RESTORED = "all entries were had again"
     COMPACTED = "the corrupt entries were compacted away, and another voter's state holds them"
-    GIVEN_UP = "the log ends before the rot, and the leader has what is missing"
+    TRUNCATED = "the log ends before the rot, and the leader has what is missing"
 
 
 def answer(
     log: ReadableLog,
-    want: EntriesWant,
+    want: EntriesRequest,
     *,
     leads: bool,
     term: Term,
     follows: bool = False,
     applied: SnapshotMeta | None = None,
-) -> EntriesFound:
+) -> EntriesResponse:
     """What a node whose durable log is `log`, and which `leads` or `follows` a leader in `term`, answers to `want`. `applied` is the
     position of its state, if it is a voter and that state is usable.
 
@@ -117,40 +117,45 @@ def answer(
         StorageError: the disk failed.
     """
     entries: list[Entry] = []
-    lack = Lack.NONE
+    lack = Omission.NONE
     room = ANSWER_BYTES
     anchored = want.anchor.term > 0 and log.term_at(want.anchor.index) == want.anchor.term
     for wanted in want.entries:
         index, own = wanted.index, log.term_at(wanted.index)
         if index <= log.begin.index:
-            lack = max(lack, Lack.FORGOTTEN)
+            lack = max(lack, Omission.COMPACTED)
         elif own is None:
-            lack = max(lack, Lack.ROTTEN if index <= log.last_index else Lack.NOT_HELD)
+            lack = max(lack, Omission.CORRUPT if index <= log.last_index else Omission.NOT_HELD)
         elif own != wanted.term if wanted.term else not (anchored and index <= want.anchor.index):
-            lack = max(lack, Lack.NOT_HELD)
+            lack = max(lack, Omission.NOT_HELD)
         else:
             found = log.read(index, index, 1)
             if not found:
-                lack = max(lack, Lack.FORGOTTEN if index <= log.begin.index else Lack.ROTTEN)
+                lack = max(lack, Omission.COMPACTED if index <= log.begin.index else Omission.CORRUPT)
                 continue
             room -= len(found[0].payload)
             if entries and room < 0:
                 break
             entries.append(found[0])
-    if lack is Lack.FORGOTTEN and follows:
-        lack = Lack.SETTLED
-    return EntriesFound(
-        want.id, tuple(entries), lack, leads, term, applied if lack in (Lack.FORGOTTEN, Lack.SETTLED) else None
+    if lack is Omission.COMPACTED and follows:
+        lack = Omission.COMPACTED_BY_FOLLOWER
+    return EntriesResponse(
+        want.id,
+        tuple(entries),
+        lack,
+        leads,
+        term,
+        applied if lack in (Omission.COMPACTED, Omission.COMPACTED_BY_FOLLOWER) else None,
     )
 
 
-def compact_to(log: LogInRepair, applied: SnapshotMeta) -> None:
+def skip_to_applied(log: RepairableLog, applied: SnapshotMeta) -> None:
     """Let `log` begin after the committed position `applied`. If it holds that entry it keeps the later ones, which it may have
     acknowledged; if not, they contradict a committed entry and can never be committed (paper, figure 13, steps 6 and 7)."""
     if log.term_at(applied.index) == applied.term:
-        log.begin_after(applied)
+        log.compact_to(applied)
     else:
-        log.begin_anew(applied)
+        log.reset_to(applied)
 
 
 class _Member:
@@ -158,18 +163,18 @@ class _Member:
 
     def __init__(self) -> None:
         self.connected = False
-        self.asked: list[RottenEntry] = []
+        self.asked: list[CorruptEntry] = []
         """What the question under way names."""
         self.id = 0
         self.probe_id: int | None = None
         """The id of the probes that follow that question, if any were sent."""
-        self.lacks: set[RottenEntry] = set()
+        self.lacks: set[CorruptEntry] = set()
         """What it was asked for and did not give, since it was asked for everything last."""
         self.wait_ms = 0
         """How long it is not asked, because it has been asked for everything and gave nothing."""
         self.silent_ms = 0
         """How long ago it was asked."""
-        self.said: EntriesFound | None = None
+        self.said: EntriesResponse | None = None
         self.applied: SnapshotMeta | None = None
         """The position of its state, if it has reported one and still answers."""
 
@@ -180,11 +185,11 @@ class _Member:
         if self.said is None:
             return "has not answered"
         lacks = {
-            Lack.NONE: "gave what it was asked for",
-            Lack.NOT_HELD: "does not hold them",
-            Lack.FORGOTTEN: "has forgotten them, its state holds them",
-            Lack.ROTTEN: "has them rotten, too",
-            Lack.SETTLED: "has forgotten them, its state holds them, and follows a leader",
+            Omission.NONE: "gave what it was asked for",
+            Omission.NOT_HELD: "does not hold them",
+            Omission.COMPACTED: "has forgotten them, its state holds them",
+            Omission.CORRUPT: "has them rotten, too",
+            Omission.COMPACTED_BY_FOLLOWER: "has forgotten them, its state holds them, and follows a leader",
         }
         return lacks[self.said.lack] + (", and leads" if self.said.leads else "")
 
@@ -205,7 +210,7 @@ class Repair:
     def __init__(
         self,
         node: NodeId,
-        log: LogInRepair,
+        log: RepairableLog,
         members: Sequence[NodeId],
         background: Background,  # type: ignore[type-arg]
         send: Callable[[NodeId, object], bool],
@@ -221,7 +226,7 @@ class Repair:
         self._send = send
         self._ended = ended
         self._missing = list(log.needed)
-        self._found: dict[RottenEntry, Entry] = {}
+        self._found: dict[CorruptEntry, Entry] = {}
         self._busy = False
         self._over = False
         self._questions = 0
@@ -248,7 +253,7 @@ class Repair:
         opinions = ", ".join(f"{name} {member.opinion}" for name, member in self._members.items())
         return (
             f"rotten entries of the log: {len(self._missing)}; the other members are asked for them; the first is "
-            f"entry {_name(first)}, in {first.file} near offset {first.offset}: {opinions}. Start the members that are down. {WAY_BACK}"
+            f"entry {_name(first)}, in {first.file} near offset {first.offset}: {opinions}. Start the members that are down. {RECOVERY_ADVICE}"
         )
 
     # What happens.
@@ -294,9 +299,9 @@ class Repair:
         """A peer sent `value`. All that is not about rotten entries is for the core, which does not run."""
         if self._over:
             return
-        if isinstance(value, EntriesWant):
+        if isinstance(value, EntriesRequest):
             self._answer(sender, value)
-        elif isinstance(value, EntriesFound):
+        elif isinstance(value, EntriesResponse):
             self._take(sender, value)
 
     # Asking.
@@ -316,28 +321,28 @@ class Repair:
         if member.probe_id is None:
             self._questions += 1
             member.probe_id = self._questions
-        if self._send(peer, EntriesWant(member.probe_id, member.asked[0].anchor, ())):
+        if self._send(peer, EntriesRequest(member.probe_id, member.asked[0].anchor, ())):
             member.silent_ms = 0
 
     def _ask(self, peer: NodeId, member: _Member) -> None:
         """Ask for the next entries that are missing and that it may have, all of one group."""
-        batch = list(islice((rotten for rotten in self._missing if rotten not in member.lacks), WANTED_AT_ONCE))
+        batch = list(islice((corrupt for corrupt in self._missing if corrupt not in member.lacks), WANTED_AT_ONCE))
         if not batch:
             member.wait_ms = ASK_AGAIN_MS
             return
         first = batch[0]
-        asked = [rotten for rotten in batch if (rotten.file, rotten.anchor) == (first.file, first.anchor)]
+        asked = [corrupt for corrupt in batch if (corrupt.file, corrupt.anchor) == (first.file, first.anchor)]
         self._questions += 1
         member.id = self._questions
         self._put(peer, member, asked)
 
-    def _put(self, peer: NodeId, member: _Member, asked: list[RottenEntry]) -> None:
+    def _put(self, peer: NodeId, member: _Member, asked: list[CorruptEntry]) -> None:
         """Put a question. When it is put again it has the same number, so that a late answer to the first is one."""
-        names = tuple([EntryId(rotten.index, rotten.term or 0) for rotten in asked])
-        if self._send(peer, EntriesWant(member.id, asked[0].anchor, names)):
+        names = tuple([EntryId(corrupt.index, corrupt.term or 0) for corrupt in asked])
+        if self._send(peer, EntriesRequest(member.id, asked[0].anchor, names)):
             member.asked, member.silent_ms, member.probe_id = asked, 0, None
 
-    def _take(self, sender: NodeId, found: EntriesFound) -> None:
+    def _take(self, sender: NodeId, found: EntriesResponse) -> None:
         member = self._members.get(sender)
         if member is None or not member.asked:
             return
@@ -348,26 +353,26 @@ class Repair:
         asked, member.asked = member.asked, []
         member.said = found
         member.applied = found.applied or member.applied
-        given: set[RottenEntry] = set()
-        taken: set[RottenEntry] = set()
+        given: set[CorruptEntry] = set()
+        taken: set[CorruptEntry] = set()
         missing = set(self._missing)
-        for rotten in asked:
+        for corrupt in asked:
             for entry in found.entries:
-                if entry.index == rotten.index and self._log.accepts(rotten, entry):
-                    given.add(rotten)
-                    if rotten in missing:
-                        self._found[rotten] = entry
-                        taken.add(rotten)
+                if entry.index == corrupt.index and self._log.accepts(corrupt, entry):
+                    given.add(corrupt)
+                    if corrupt in missing:
+                        self._found[corrupt] = entry
+                        taken.add(corrupt)
         if taken:
             self._quiet_ms = 0
-            self._missing = [rotten for rotten in self._missing if rotten not in taken]
+            self._missing = [corrupt for corrupt in self._missing if corrupt not in taken]
         if not given:
             member.lacks.update(asked)
         self._mend()
         self._ask_all()
 
-    def _answer(self, sender: NodeId, want: EntriesWant) -> None:
-        def answered(result: EntriesFound | BaseException) -> None:
+    def _answer(self, sender: NodeId, want: EntriesRequest) -> None:
+        def answered(result: EntriesResponse | BaseException) -> None:
             if isinstance(result, BaseException):
                 raise result
             self._send(sender, result)
@@ -378,33 +383,35 @@ class Repair:
 
     def _mend(self) -> None:
         """Write what has arrived, when all of a group has."""
-        waiting = {(rotten.file, rotten.anchor) for rotten in self._missing}
-        ready = {rotten: entry for rotten, entry in self._found.items() if (rotten.file, rotten.anchor) not in waiting}
+        waiting = {(corrupt.file, corrupt.anchor) for corrupt in self._missing}
+        ready = {
+            corrupt: entry for corrupt, entry in self._found.items() if (corrupt.file, corrupt.anchor) not in waiting
+        }
         if self._busy or not ready:
             return
         self._busy = True
 
-        def mended(useless: list[RottenEntry] | BaseException) -> None:
+        def mended(useless: list[CorruptEntry] | BaseException) -> None:
             self._busy = False
             if isinstance(useless, BaseException):
                 raise useless
-            for rotten in ready:
-                self._found.pop(rotten, None)
+            for corrupt in ready:
+                self._found.pop(corrupt, None)
             if useless:
                 self._events.error(
                     "log_repair_failed", entries=len(useless), reason="what arrived is not what was written"
                 )
-                self._missing = sorted({*self._missing, *useless}, key=lambda rotten: (rotten.file, rotten.offset))
+                self._missing = sorted({*self._missing, *useless}, key=lambda corrupt: (corrupt.file, corrupt.offset))
                 for member in self._members.values():
                     member.lacks.clear()
                     member.wait_ms = ASK_AGAIN_MS
             self._events.info("log_mended", entries=len(ready) - len(useless), missing=len(self._missing))
             if not self._log.needed:
-                self._end(Ending.MENDED)
+                self._end(Ending.RESTORED)
             else:
                 self._mend()
 
-        self._background(lambda: self._log.mend(ready), mended)
+        self._background(lambda: self._log.repair(ready), mended)
 
     def _has_waited_enough(self) -> bool:
         """Whether to stop hoping that a member gives the missing entries, which would be cheaper than a snapshot."""
@@ -436,7 +443,7 @@ class Repair:
             self._quiet_ms = 0
 
         self._events.warning("corrupt_log_compacted", begin=applied.index, reason=self.describe())
-        self._shorten(lambda: compact_to(self._log, applied), compacted)
+        self._shorten(lambda: skip_to_applied(self._log, applied), compacted)
 
     def _relieves(self, member: _Member) -> bool:
         """Whether it leads, in a term that makes it hold all that this node may have acknowledged and that was committed, and does
@@ -444,13 +451,13 @@ class Repair:
         said = member.said
         if said is None or not member.connected or said.term < self._log.term:
             return False
-        if not said.leads and (said.lack is not Lack.SETTLED or self._quiet_ms < LONG_PATIENCE_MS):
+        if not said.leads and (said.lack is not Omission.COMPACTED_BY_FOLLOWER or self._quiet_ms < LONG_PATIENCE_MS):
             return False
         return not said.entries and self._missing[0] in member.lacks
 
     def _give_up(self) -> None:
         self._events.warning("log_given_up", reason=self.describe())
-        self._shorten(self._log.end_before_rot, lambda: self._end(Ending.GIVEN_UP))
+        self._shorten(self._log.truncate_at_corruption, lambda: self._end(Ending.TRUNCATED))
 
     def _shorten(self, change: Callable[[], None], then: Callable[[], None]) -> None:
         """Make `change` to the log in the background. On a full disk nothing changes, and it is decided again later."""
@@ -466,7 +473,7 @@ class Repair:
                 raise result
             then()
 
-        self._background(lambda: with_room(self._log.give_up_damaged, change, self._events), changed)
+        self._background(lambda: retry_with_space(self._log.discard_damaged_state, change, self._events), changed)
 
     def _end(self, ending: Ending) -> None:
         self._over = True
@@ -474,5 +481,5 @@ class Repair:
         self._ended(ending)
 
 
-def _name(rotten: RottenEntry) -> str:
-    return f"{rotten.index} (term {'unknown' if rotten.term is None else rotten.term})"
+def _name(corrupt: CorruptEntry) -> str:
+    return f"{corrupt.index} (term {'unknown' if corrupt.term is None else corrupt.term})"

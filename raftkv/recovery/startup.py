@@ -13,10 +13,10 @@ between begin and end, terms differ   the log begins anew after the state
 after the log's end                   the log begins anew after the state
 ====================================  ==================================================================================
 
-Before that, a log with rotten entries that the state holds begins after the state, as does one that is to begin anew in any case
-(`forget_rot`); with other rotten entries it is repaired (`raftkv.recovery.log_repair`). A state that is damaged is set aside and begun anew
+Before that, a log with corrupt entries that the state holds begins after the state, as does one that is to begin anew in any case
+(`discard_covered_entries`); with other corrupt entries it is repaired (`raftkv.recovery.log_repair`). A state that is damaged is set aside and begun anew
 (`open_state`). Whatever of this finds the disk full finds it so once more only after the states that were set aside have been given up
-(`with_room`): they are only kept.
+(`retry_with_space`): they are only kept.
 
 The last two are right because a state holds only committed entries: it stands for the log up to its applied index, and an entry of
 another term there was never committed. They happen when a crash fell between the switch to an installed snapshot and the reset of the
@@ -40,9 +40,9 @@ from raftkv.raft.membership import decode_configuration
 from raftkv.raft.types import Configuration, Index, Member, NodeId, SnapshotMeta, Stored, Term
 from raftkv.storage.disk import Disk
 from raftkv.storage.identity import IDENTITY_PATHS, Identity
-from raftkv.storage.state.damaged import NOTE_PATH, STATE_PATH, damage, give_up_aside, set_aside
+from raftkv.storage.state.damaged import NOTE_PATH, STATE_PATH, damage_reason, discard_set_aside, set_aside
 from raftkv.storage.state.directory import StateDirectory
-from raftkv.storage.wal.corrupt_log import RottenLog
+from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv.storage.wal.hard_state import HARD_STATE_PATH
 from raftkv.storage.wal.replay import LOG_DIRECTORY
 from raftkv.storage.wal.wal import LOCK_PATH, LogWrite, RecoveredLog, Wal, WalSettings
@@ -50,7 +50,9 @@ from raftkv.storage.wal.wal import LOCK_PATH, LogWrite, RecoveredLog, Wal, WalSe
 _Result = TypeVar("_Result")
 Events = structlog.typing.FilteringBoundLogger
 
-WAY_ON: Final = "if another member has the data, run `raftkv recover` there; else put a backup of the directory back"
+ONLY_COPY_ADVICE: Final = (
+    "if another member has the data, run `raftkv recover` there; else put a backup of the directory back"
+)
 """For a node whose state nobody can send it again."""
 
 
@@ -58,12 +60,12 @@ class Agreement(enum.Enum):
     """How log and state fit together."""
 
     REPLAY = "replay"
-    BEGIN_ANEW = "begin_anew"
+    RESET_LOG = "reset_to"
     STATE_LOST = "state_lost"
 
 
 def reconcile(
-    begin: Index, last: Index, applied: Index, applied_term: Term, log_term: Term | None, *, fenced: bool
+    begin: Index, last: Index, applied: Index, applied_term: Term, log_term: Term | None, *, quarantined: bool
 ) -> Agreement:
     """The row of the table in the module's description.
 
@@ -75,10 +77,10 @@ def reconcile(
         log_term: the term of that entry, from the log; None when the log does not know it.
         fenced: whether the state is known to be wrong.
     """
-    if fenced or applied < begin:
+    if quarantined or applied < begin:
         return Agreement.STATE_LOST
     if applied > last or log_term != applied_term:
-        return Agreement.BEGIN_ANEW
+        return Agreement.RESET_LOG
     return Agreement.REPLAY
 
 
@@ -104,7 +106,7 @@ def snapshot_meta_of(rows: Rows) -> SnapshotMeta:
     return SnapshotMeta(position.index, position.term, configuration)
 
 
-def check_place(data_dir: Path | None, names: Iterable[str]) -> None:
+def check_data_directory(data_dir: Path | None, names: Iterable[str]) -> None:
     """Refuse to make a node among somebody else's files, or one whose files are elsewhere.
 
     Args:
@@ -130,10 +132,10 @@ def check_place(data_dir: Path | None, names: Iterable[str]) -> None:
 
 def open_log(disk: Disk, settings: WalSettings, events: Events) -> Wal:
     """The log. Raises as `Wal.open` does."""
-    return with_room(partial(give_up_aside, disk), lambda: Wal.open(disk, settings), events)
+    return retry_with_space(partial(discard_set_aside, disk), lambda: Wal.open(disk, settings), events)
 
 
-def make_room(give_up: Callable[[], bool], reason: str, events: Events) -> bool:
+def reclaim_space(give_up: Callable[[], bool], reason: str, events: Events) -> bool:
     """Remove what was set aside with `give_up`, because of `reason`; True if that made room. What cannot be removed stays: it is only
     kept, and nobody may have to stop because of it."""
     try:
@@ -146,7 +148,7 @@ def make_room(give_up: Callable[[], bool], reason: str, events: Events) -> bool:
     return True
 
 
-def with_room(give_up: Callable[[], bool], step: Callable[[], _Result], events: Events) -> _Result:
+def retry_with_space(give_up: Callable[[], bool], step: Callable[[], _Result], events: Events) -> _Result:
     """What `step` returns, which may be done again when it has found the disk full: it is, once, if `give_up` removes a damaged state
     that was set aside.
 
@@ -156,7 +158,7 @@ def with_room(give_up: Callable[[], bool], step: Callable[[], _Result], events: 
     try:
         return step()
     except DiskFull as error:
-        if not make_room(give_up, str(error), events):
+        if not reclaim_space(give_up, str(error), events):
             raise
     return step()
 
@@ -192,50 +194,55 @@ def open_state(
             state.close()
             raise
 
-    give_up = partial(give_up_aside, disk)
-    reason = damage(disk)
+    give_up = partial(discard_set_aside, disk)
+    reason = damage_reason(disk)
     if reason is None:
         try:
-            return with_room(give_up, attempt, events)
+            return retry_with_space(give_up, attempt, events)
         except StateDamaged as error:
             reason = str(error)
     if only_copy:
         raise Corrupt(
-            f"the state is damaged ({reason}), and no other voter has it: {WAY_ON}; or, to go on with what can still be read, remove "
+            f"the state is damaged ({reason}), and no other voter has it: {ONLY_COPY_ADVICE}; or, to go on with what can still be read, remove "
             f"{NOTE_PATH}, if it is there"
         )
     found(reason)
-    make_room(give_up, "another damaged state takes its place", events)
+    reclaim_space(give_up, "another damaged state takes its place", events)
     events.error("state_damaged", reason=reason, kept_in=set_aside(disk))
-    return with_room(give_up, attempt, events)
+    return retry_with_space(give_up, attempt, events)
 
 
 def is_only_copy(log: RecoveredLog, node: NodeId) -> bool:
     """Whether nobody could give `node`, which has this `log`, its state again: the log does not go back to the beginning, and there is no
     other voter."""
     configuration = log.configurations[-1][1] if log.configurations else log.snapshot.configuration
-    return log.snapshot.index > 0 and decides_alone(configuration, node)
+    return log.snapshot.index > 0 and is_only_voter(configuration, node)
 
 
-def decides_alone(configuration: Configuration, node: NodeId) -> bool:
+def is_only_voter(configuration: Configuration, node: NodeId) -> bool:
     """Whether `node` is the only voter. Others may follow it, and have what it has or not yet: they cannot lead, and who does not lead
     sends no snapshot."""
     return {*configuration.voters, *configuration.outgoing} == {node}
 
 
-def open_rotten(
-    disk: Disk, settings: WalSettings, state_of: Callable[[RottenLog], tuple[StateDirectory, KvMachine]], events: Events
-) -> RottenLog:
-    """The rotten log of a node, without the rot that its state, which `state_of` opens for that log, makes good. The caller closes it.
+def open_corrupt_log(
+    disk: Disk,
+    settings: WalSettings,
+    state_of: Callable[[CorruptLog], tuple[StateDirectory, KvMachine]],
+    events: Events,
+) -> CorruptLog:
+    """The corrupt log of a node, without the rot that its state, which `state_of` opens for that log, makes good. The caller closes it.
 
     Raises:
         StorageError: it cannot be read or changed, or neither can the state. Nothing is held open then.
     """
-    log = with_room(partial(give_up_aside, disk), lambda: RottenLog.open(disk, settings), events)
+    log = retry_with_space(partial(discard_set_aside, disk), lambda: CorruptLog.open(disk, settings), events)
     try:
         state, machine = state_of(log)
         try:
-            with_room(log.give_up_damaged, lambda: forget_rot(log, machine, state.fenced), events)
+            retry_with_space(
+                log.discard_damaged_state, lambda: discard_covered_entries(log, machine, state.quarantined), events
+            )
         finally:
             state.close()
     except BaseException:
@@ -244,8 +251,8 @@ def open_rotten(
     return log
 
 
-def forget_rot(log: RottenLog, machine: KvMachine, fenced: str | None) -> None:
-    """Let a rotten log begin after the state where that makes the rot good, or where it would have to if it were whole: what is in the
+def discard_covered_entries(log: CorruptLog, machine: KvMachine, quarantined: str | None) -> None:
+    """Let a corrupt log begin after the state where that makes the rot good, or where it would have to if it were whole: what is in the
     state needs no repair, nor does what `reconcile` gives up. A state that is known to be wrong (`fenced` says why) holds nothing.
 
     Raises:
@@ -261,15 +268,15 @@ def forget_rot(log: RottenLog, machine: KvMachine, fenced: str | None) -> None:
         log.begin.configuration if position.configuration is None else decode_configuration(position.configuration)
     )
     meta = SnapshotMeta(applied, applied_term, configuration)
-    match reconcile(log.begin.index, log.last_index, applied, applied_term, known, fenced=fenced is not None):
-        case Agreement.BEGIN_ANEW:
-            log.begin_anew(meta)
-        case Agreement.REPLAY if any(rotten.index <= applied for rotten in log.needed):
-            log.begin_after(meta)
+    match reconcile(log.begin.index, log.last_index, applied, applied_term, known, quarantined=quarantined is not None):
+        case Agreement.RESET_LOG:
+            log.reset_to(meta)
+        case Agreement.REPLAY if any(corrupt.index <= applied for corrupt in log.needed):
+            log.compact_to(meta)
 
 
-def other_members(log: RottenLog, identity: Identity) -> dict[NodeId, str]:
-    """The peer addresses of the members that can be asked for entries of a rotten log, as far as what is intact of it tells."""
+def other_members(log: CorruptLog, identity: Identity) -> dict[NodeId, str]:
+    """The peer addresses of the members that can be asked for entries of a corrupt log, as far as what is intact of it tells."""
     return {
         member.id: member.peer_address
         for member in _configuration_of(log, identity).members
@@ -277,18 +284,18 @@ def other_members(log: RottenLog, identity: Identity) -> dict[NodeId, str]:
     }
 
 
-def is_only_copy_of_rotten(log: RottenLog, identity: Identity) -> bool:
-    """The same as `is_only_copy` for a rotten log, as far as what is intact of it tells. If it goes back to the beginning, another member
-    may have what is rotten."""
-    alone = decides_alone(_configuration_of(log, identity), identity.node)
+def is_only_copy_for_corrupt_log(log: CorruptLog, identity: Identity) -> bool:
+    """The same as `is_only_copy` for a corrupt log, as far as what is intact of it tells. If it goes back to the beginning, another member
+    may have what is corrupt."""
+    alone = is_only_voter(_configuration_of(log, identity), identity.node)
     return alone and (log.begin.index > 0 or not other_members(log, identity))
 
 
-def _configuration_of(log: RottenLog, identity: Identity) -> Configuration:
+def _configuration_of(log: CorruptLog, identity: Identity) -> Configuration:
     return log.configuration if log.configuration.members else first_configuration(identity)
 
 
-def stored_state(identity: Identity, wal: Wal, machine: KvMachine, fenced: str | None) -> Stored:
+def stored_state(identity: Identity, wal: Wal, machine: KvMachine, quarantined: str | None) -> Stored:
     """The core's starting point; resets the log to the state where `reconcile` says so. May be called again after a `DiskFull`.
 
     Args:
@@ -306,8 +313,10 @@ def stored_state(identity: Identity, wal: Wal, machine: KvMachine, fenced: str |
     if begin.index == 0 and not begin.configuration.members:
         begin = SnapshotMeta(0, 0, first_configuration(identity))
     known = wal.term_at(applied) if begin.index <= applied <= log.last.index else None
-    agreement = reconcile(begin.index, log.last.index, applied, applied_term, known, fenced=fenced is not None)
-    if agreement is Agreement.BEGIN_ANEW:
+    agreement = reconcile(
+        begin.index, log.last.index, applied, applied_term, known, quarantined=quarantined is not None
+    )
+    if agreement is Agreement.RESET_LOG:
         position = machine.position
         configuration = (
             begin.configuration if position.configuration is None else decode_configuration(position.configuration)
@@ -316,11 +325,13 @@ def stored_state(identity: Identity, wal: Wal, machine: KvMachine, fenced: str |
         log = wal.recovered_now()
         begin = log.snapshot
     if agreement is Agreement.STATE_LOST:
-        return _stored(identity, log, begin, begin.index, fenced or "the state store is lost")
+        return _stored(identity, log, begin, begin.index, quarantined or "the state store is lost")
     return _stored(identity, log, begin, applied, None)
 
 
-def _stored(identity: Identity, log: RecoveredLog, begin: SnapshotMeta, applied: Index, fenced: str | None) -> Stored:
+def _stored(
+    identity: Identity, log: RecoveredLog, begin: SnapshotMeta, applied: Index, quarantined: str | None
+) -> Stored:
     return Stored(
         node=identity.node,
         incarnation=identity.incarnation,
@@ -332,6 +343,6 @@ def _stored(identity: Identity, log: RecoveredLog, begin: SnapshotMeta, applied:
         configurations=log.configurations,
         committed=min(max(log.committed, applied), log.last.index),
         applied=applied,
-        suspect=log.suspect,
-        fenced=fenced,
+        suspect=log.uncertain_through,
+        fenced=quarantined,
     )

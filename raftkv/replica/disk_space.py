@@ -15,7 +15,7 @@ from structlog.typing import FilteringBoundLogger
 
 from raftkv.codec.peer_messages import Health
 from raftkv.raft.types import NodeId
-from raftkv.recovery.startup import make_room
+from raftkv.recovery.startup import reclaim_space
 from raftkv.replica.interfaces import Runtime
 from raftkv.storage.state.directory import StateDirectory
 
@@ -66,7 +66,7 @@ class DiskSpace:
 
     def heard(self, peer: NodeId, health: Health) -> None:
         """`peer` tells how it is."""
-        if health.fenced is None:
+        if health.quarantined is None:
             self._peers[peer] = not health.refusing_writes
         else:
             self.forget(peer)
@@ -90,7 +90,7 @@ class DiskSpace:
             self._log_full = full
             self._events.warning("log_disk_full" if full else "log_disk_has_space")
             if full:
-                self.make_room("the log has no space")
+                self.reclaim_space("the log has no space")
 
     def look(self) -> None:
         """See how much is free."""
@@ -99,10 +99,10 @@ class DiskSpace:
             self.low = low
             self._events.warning("disk_space_low" if low else "disk_space_regained", reserve_bytes=self._reserve_bytes)
             if low:
-                self.make_room(f"less than {self._reserve_bytes} bytes are left on the disk")
+                self.reclaim_space(f"less than {self._reserve_bytes} bytes are left on the disk")
         self._short_looks = self._short_looks + 1 if self.out_of_space is not None else 0
 
-    def make_room(self, reason: str) -> None:
+    def reclaim_space(self, reason: str) -> None:
         """Remove a damaged state that was set aside: it helps to find out what happened, and that must cost the node nothing. What finds
         the disk full finds it so several times at once: two who remove the same files get in each other's way."""
         if self._making_room:
@@ -114,4 +114,6 @@ class DiskSpace:
             if isinstance(result, BaseException):
                 raise result
 
-        self._runtime.background(lambda: make_room(self._state.give_up_damaged, reason, self._events), removed)
+        self._runtime.background(
+            lambda: reclaim_space(self._state.discard_damaged_state, reason, self._events), removed
+        )

@@ -59,7 +59,7 @@ class DurableLog(Protocol):
     def compact(self, meta: SnapshotMeta) -> None:
         """Queue forgetting the entries up to `meta.index`, after everything queued before."""
 
-    def clear_suspect(self) -> None:
+    def clear_uncertain_tail(self) -> None:
         """Queue recording that the node counts again."""
 
     def read(self, first: Index, last: Index, max_bytes: int) -> Sequence[Entry]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from raftkv.codec.peer_messages import CopiesFound, CopiesWant
+from raftkv.codec.peer_messages import MatchIndexRequest, MatchIndexResponse
 from raftkv.raft import Raft, Role
 from raftkv.raft.types import Index, NodeId
 
@@ -101,9 +101,9 @@ class MatchIndexExchange:
         self.wanted: dict[NodeId, _Question] = {}
         """Which other nodes wait to be told, and what they want to know."""
 
-    def received(self, sender: NodeId, value: CopiesWant | CopiesFound) -> None:
+    def received(self, sender: NodeId, value: MatchIndexRequest | MatchIndexResponse) -> None:
         """Another node asks, or answers."""
-        if isinstance(value, CopiesFound):
+        if isinstance(value, MatchIndexResponse):
             self._copies.told(value.copies)
         elif self._raft.role is Role.LEADER:
             self.wanted[sender] = _Question(value.index, self._raft.ticks + self._heartbeat_ticks)
@@ -116,7 +116,11 @@ class MatchIndexExchange:
                 self._answer()
         else:
             self.wanted.clear()
-            if awaited > self._asked and raft.leader is not None and self._send(raft.leader, CopiesWant(awaited)):
+            if (
+                awaited > self._asked
+                and raft.leader is not None
+                and self._send(raft.leader, MatchIndexRequest(awaited))
+            ):
                 self._asked = awaited
 
     def _answer(self) -> None:
@@ -127,7 +131,8 @@ class MatchIndexExchange:
             if have > question.told:
                 question.told = have
                 self._send(
-                    node, CopiesFound(tuple([(peer, min(index, raft.committed)) for peer, index in copies.items()]))
+                    node,
+                    MatchIndexResponse(tuple([(peer, min(index, raft.committed)) for peer, index in copies.items()])),
                 )
             if have == len(copies) or raft.ticks >= question.until:
                 del self.wanted[node]

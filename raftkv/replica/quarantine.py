@@ -66,4 +66,4 @@ class QuarantineMarker:
             elif isinstance(result, BaseException):
                 raise result
 
-        self._runtime.background(lambda: self._state.fence(generation, reason), recorded)
+        self._runtime.background(lambda: self._state.quarantine(generation, reason), recorded)

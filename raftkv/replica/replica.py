@@ -27,13 +27,13 @@ from collections.abc import Callable, Sequence
 import structlog
 
 from raftkv.codec.peer_messages import (
-    EntriesFound,
-    Fence,
+    EntriesResponse,
     Health,
+    Quarantine,
     SnapshotChunk,
+    SnapshotChunkRequest,
     SnapshotDone,
     SnapshotOffer,
-    SnapshotWant,
 )
 from raftkv.errors import Busy, DiskFull, InvalidRequest, InvariantBroken, Unavailable
 from raftkv.kv.command import Command
@@ -156,7 +156,7 @@ class Replica:
         self._catching_up = LogRetention(raft, self._sender, self._space)
         self._compaction = Compaction(self, log, state, runtime, settings, self._catching_up, self._space)
         self._receiver = SnapshotReceiver(
-            state, runtime.background, runtime.send, self._snapshot_received, self._space.make_room
+            state, runtime.background, runtime.send, self._snapshot_received, self._space.reclaim_space
         )
 
     def attach(self, listener: Listener) -> None:
@@ -342,29 +342,29 @@ class Replica:
                 self.raft.dropped["health of no member"] += 1
             case Health():
                 self.versions.heard(sender, value)
-                self._divergence.heard(sender, value.digests, value.fenced is not None)
+                self._divergence.heard(sender, value.digests, value.quarantined is not None)
                 self._space.heard(sender, value)
                 if value.refusing_writes:  # this node may be on the same disk
                     self._seen = None
                 self.match_indexes.heard(sender, value.applied, value.last)
                 self._heard(sender, value)
-            case Fence() if sender == self.raft.leader and value.index >= self._state_from:
+            case Quarantine() if sender == self.raft.leader and value.index >= self._state_from:
                 self._quarantine(f"the state here differs from the majority's at index {value.index}: {value.reason}")
             case SnapshotOffer():
                 if self._staged is None and self._installing is None:
                     self._receiver.offered(sender, value)
                 else:  # to stage another would remove the one that waits
                     self._runtime.send(sender, SnapshotDone(value.id, False, "another snapshot is being installed"))
-            case Fence():
+            case Quarantine():
                 self.raft.dropped["fence of no leader, or of a state that is gone"] += 1
             case SnapshotChunk():
                 self._receiver.chunk(sender, value)
-            case SnapshotWant():
+            case SnapshotChunkRequest():
                 self._sender.wanted(sender, value)
             case SnapshotDone():
                 self._sender.done(sender, value)
                 self._receiver.stopped(sender, value)
-            case EntriesFound():
+            case EntriesResponse():
                 self.raft.dropped["answer to a repair that has ended"] += 1
             case InstallSnapshot():
                 self.raft.dropped["snapshot without files"] += 1
@@ -400,7 +400,7 @@ class Replica:
             self._send(ready.messages_after_persist)
         if self._was_suspect and self.raft.suspect is None:
             self._was_suspect = False
-            self._log.clear_suspect()
+            self._log.clear_uncertain_tail()
             self.events.info("suspicion_cleared", last=self.raft.last_index)
 
     def log_full(self, full: bool) -> None:
@@ -530,7 +530,7 @@ class Replica:
         except DiskFull as error:
             self._space.store_failed = True
             self.events.error("store_disk_full", reason=str(error), applied=self.machine.applied_index)
-            self._space.make_room(str(error))
+            self._space.reclaim_space(str(error))
             self.raft.step_down()  # another node's state may still have space, and reads wait for what is applied
         self.raft.applied(self.machine.applied_index)
 
@@ -621,7 +621,7 @@ class Replica:
         def installed(result: KvMachine | BaseException) -> None:
             if isinstance(result, DiskFull) and next(attempts, None) is not None:
                 self.events.error("store_disk_full", reason=str(result), applied=self.machine.applied_index)
-                self._space.make_room(str(result))
+                self._space.reclaim_space(str(result))
                 self._runtime.after(INSTALL_AGAIN_MS, install)
                 return
             if isinstance(result, BaseException):
@@ -696,7 +696,7 @@ class Replica:
             if node == self.node:
                 self._quarantine(f"the state here differs from the majority's at index {judged.index}")
                 return
-            self._runtime.send(node, Fence(judged.index, f"{self.node} leads term {self.term}"))
+            self._runtime.send(node, Quarantine(judged.index, f"{self.node} leads term {self.term}"))
             self._divergence.forget(node)
 
     def _quarantine(self, reason: str) -> None:

@@ -22,7 +22,7 @@ from typing import TypeVar
 
 import structlog
 
-from raftkv.codec.peer_messages import SnapshotChunk, SnapshotDone, SnapshotOffer, SnapshotWant
+from raftkv.codec.peer_messages import SnapshotChunk, SnapshotChunkRequest, SnapshotDone, SnapshotOffer
 from raftkv.errors import Corrupt, DiskFull, ProtocolError, Unavailable, Unreadable
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import Index, NodeId
@@ -60,7 +60,7 @@ class _Outgoing:
     def __init__(self, message: InstallSnapshot) -> None:
         self.message = message
         self.checkpoint: StateCheckpoint | None = None
-        self.wants: deque[SnapshotWant] = deque()
+        self.wants: deque[SnapshotChunkRequest] = deque()
         self.quiet_ms = 0
 
 
@@ -124,7 +124,7 @@ class SnapshotSender:
         elif not self._making:
             self._make()
 
-    def wanted(self, peer: NodeId, want: SnapshotWant) -> None:
+    def wanted(self, peer: NodeId, want: SnapshotChunkRequest) -> None:
         """`peer` asks for a chunk, or says that it is at work."""
         transfer = self._outgoing.get(peer)
         if transfer is None or transfer.checkpoint is None or transfer.checkpoint.name != want.id:
@@ -237,7 +237,7 @@ class SnapshotSender:
             self._background(_chunk_reader(checkpoint, want), self._chunk_sender(peer, checkpoint, want))
 
     def _chunk_sender(
-        self, peer: NodeId, checkpoint: StateCheckpoint, want: SnapshotWant
+        self, peer: NodeId, checkpoint: StateCheckpoint, want: SnapshotChunkRequest
     ) -> Callable[[bytes | BaseException], None]:
         def send(data: bytes | BaseException) -> None:
             transfer = self._outgoing.get(peer)
@@ -279,7 +279,7 @@ class SnapshotSender:
             self._background(old.discard, raise_error)
 
 
-def _chunk_reader(checkpoint: StateCheckpoint, want: SnapshotWant) -> Callable[[], bytes]:
+def _chunk_reader(checkpoint: StateCheckpoint, want: SnapshotChunkRequest) -> Callable[[], bytes]:
     return lambda: checkpoint.read(want.file, want.offset, want.size)
 
 
@@ -388,7 +388,7 @@ class SnapshotReceiver:
             if incoming.probing and place in incoming.asked and len(chunk.data) == 1:
                 incoming.probing = False
                 for (file, offset), size in incoming.asked.items():
-                    self._send(sender, SnapshotWant(chunk.id, file, offset, size))
+                    self._send(sender, SnapshotChunkRequest(chunk.id, file, offset, size))
             return
         del incoming.asked[place]
         incoming.quiet_ms = 0
@@ -429,11 +429,11 @@ class SnapshotReceiver:
         elif incoming.quiet_ms // ASK_AGAIN_MS > before // ASK_AGAIN_MS:
             if incoming.moved:
                 incoming.moved = False
-                self._send(incoming.sender, SnapshotWant(incoming.offer.id, 0, 0, 0))
+                self._send(incoming.sender, SnapshotChunkRequest(incoming.offer.id, 0, 0, 0))
             if incoming.asked:
                 incoming.probing = True
                 file, offset = next(iter(incoming.asked))
-                self._send(incoming.sender, SnapshotWant(incoming.offer.id, file, offset, 1))
+                self._send(incoming.sender, SnapshotChunkRequest(incoming.offer.id, file, offset, 1))
 
     def _advance(self, incoming: _Incoming) -> None:
         while incoming.missing and len(incoming.asked) < CHUNKS_ASKED:
@@ -442,7 +442,7 @@ class SnapshotReceiver:
             if left > size:
                 incoming.missing.appendleft((file, offset + size, left - size))
             incoming.asked[file, offset] = size
-            self._send(incoming.sender, SnapshotWant(incoming.offer.id, file, offset, size))
+            self._send(incoming.sender, SnapshotChunkRequest(incoming.offer.id, file, offset, size))
         if not incoming.missing and not incoming.asked and not incoming.writing and not incoming.finishing:
             self._finish(incoming)
 

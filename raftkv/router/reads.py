@@ -26,7 +26,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from raftkv.codec.peer_messages import ReadPointFound, ReadPointWant, ReadsRefused
+from raftkv.codec.peer_messages import ReadIndexRequest, ReadIndexResponse, ReadsRefused
 from raftkv.errors import NotLeader
 from raftkv.kv.command import Command
 from raftkv.kv.cost_limits import TakesLong
@@ -115,7 +115,7 @@ class _Round:
         self.reads = reads
         self.asked_ms = asked_ms
         self.lease = all(one.freshness.level is Level.LEASE for one in reads)
-        self.others: dict[NodeId, ReadPointWant] = {}
+        self.others: dict[NodeId, ReadIndexRequest] = {}
         self.point: Index = 0
         self.expiry_point: Index = 0
         self.clock_ms = 0
@@ -155,7 +155,7 @@ class ReadScheduler:
         self._fresh: tuple[int, Index] = (0, UNREACHED)
         """When a read point was asked for that has been applied, and which: whatever was acknowledged before is in a state that has it."""
         self._collected: list[ReadRun] = []
-        self._others: dict[NodeId, ReadPointWant] = {}
+        self._others: dict[NodeId, ReadIndexRequest] = {}
         """The questions of other nodes that wait for the next round, by the node."""
         self._asked: _Round | None = None
         self._pointed: list[_Round] = []
@@ -285,7 +285,7 @@ class ReadScheduler:
     def ask_leader(self, leader: NodeId, now_ms: int) -> None:
         """Ask the node that leads."""
         round_ = self._round(now_ms)
-        if self._send(leader, ReadPointWant(round_.number, round_.lease)):
+        if self._send(leader, ReadIndexRequest(round_.number, round_.lease)):
             self._under_way(round_)
         else:
             self._hold(now_ms)
@@ -338,7 +338,7 @@ class ReadScheduler:
 
     # Questions of other nodes.
 
-    def asked_by(self, node: NodeId, want: ReadPointWant) -> None:
+    def asked_by(self, node: NodeId, want: ReadIndexRequest) -> None:
         """`node` asks this node, which leads, for a read point. What it asked before, it has given up."""
         self._others[node] = want
 
@@ -392,7 +392,7 @@ class ReadScheduler:
                 continue
             for node, want in round_.others.items():
                 point = max(round_.point, round_.expiry_point)
-                self._send(node, ReadPointFound(want.id, point, round_.clock_ms))
+                self._send(node, ReadIndexResponse(want.id, point, round_.clock_ms))
                 self._replica.tell_commit(node, point)
             round_.others = {}
             if round_.point <= applied:

@@ -28,8 +28,8 @@ from random import Random
 from raftkv.codec.peer_messages import (
     ForwardWrites,
     Publish,
-    ReadPointFound,
-    ReadPointWant,
+    ReadIndexRequest,
+    ReadIndexResponse,
     ReadsRefused,
     WritesRefused,
 )
@@ -458,9 +458,9 @@ class Router:
                 self._take_group(node, group)
             case WritesRefused(session=session, first=first):
                 self._writes.refused(session, first, now_ms)
-            case ReadPointWant():
+            case ReadIndexRequest():
                 self._take_question(node, value)
-            case ReadPointFound(id=number, index=index, clock_ms=clock_ms):
+            case ReadIndexResponse(id=number, index=index, clock_ms=clock_ms):
                 self._reads.read_point(number, index, clock_ms)
             case ReadsRefused(id=number):
                 self._reads.refused(number, now_ms)
@@ -475,7 +475,7 @@ class Router:
             return
         self._dispatch.forwarded(node, group, self._leader, leading=self._leading)
 
-    def _take_question(self, node: NodeId, want: ReadPointWant) -> None:
+    def _take_question(self, node: NodeId, want: ReadIndexRequest) -> None:
         if self._leading and self._replica.ready_to_serve:
             self._reads.asked_by(node, want)
         else:

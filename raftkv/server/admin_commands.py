@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from raftkv.codec.peer_messages import Transfer
+from raftkv.codec.peer_messages import TransferRequest
 from raftkv.errors import Busy, InvalidRequest, NotLeader, Unavailable
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
@@ -42,7 +42,7 @@ class AdminCommands:
             raise InvalidRequest(f"{to} is not a voter; the voters are {', '.join(sorted(raft.view.voting))}")
         if to is not None and to == raft.leader:
             raise InvalidRequest(f"{to} leads already")
-        if raft.leader is None or not self._send(raft.leader, Transfer(to or "")):
+        if raft.leader is None or not self._send(raft.leader, TransferRequest(to or "")):
             raise Unavailable("there is no leader to ask")
 
     def change(self, at: Index, steps: Sequence[tuple[str, str]]) -> Index:

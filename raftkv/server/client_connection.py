@@ -17,7 +17,7 @@ from raftkv.codec.resp import (
     encode_reply,
     whole_requests,
 )
-from raftkv.codec.resp_chunked import NESTED, Pieces
+from raftkv.codec.resp_chunked import NESTED, ChunkedEncoder
 from raftkv.kv.replies import Reply
 from raftkv.router.interfaces import SocketFacts
 from raftkv.server.read_throttle import LARGE_READ_BYTES, SKIPPED_BYTES_DISCOUNT
@@ -83,7 +83,7 @@ class ClientConnection(asyncio.Protocol):
         self._passes_over = False  # whether what was read last is of a request that is refused
         self.output: list[bytes] = []
         self.output_bytes = 0
-        self.encoding: deque[tuple[Pieces, int]] = (
+        self.encoding: deque[tuple[ChunkedEncoder, int]] = (
             deque()
         )  # replies that are not all in `output` yet, and how many requests they answer
         self.arriving_bytes = 0
@@ -324,7 +324,7 @@ class ClientConnection(asyncio.Protocol):
             self.abort("client_too_slow")
             return
         if self.encoding or not NESTED.isdisjoint(map(type, replies)):
-            self.encoding.append((Pieces(replies, protocol), len(replies) - unasked))
+            self.encoding.append((ChunkedEncoder(replies, protocol), len(replies) - unasked))
             if len(self.encoding) == 1:
                 self._encode()
             self._judge_output()

@@ -22,7 +22,7 @@ from raftkv.net.addresses import reach
 from raftkv.raft.types import HardState, Member, NodeId
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.storage.disk import Disk, OsDisk
-from raftkv.storage.identity import Identity, cluster_id, draw_incarnation, owner, succeed_identity
+from raftkv.storage.identity import Identity, cluster_id, owner, random_incarnation, replace_identity
 from raftkv.storage.wal.hard_state import HardStateSlot, inspect_hard_state
 
 INQUIRY_SECONDS: Final = 3.0
@@ -127,7 +127,7 @@ def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
             contact.cluster_id,
             contact.cluster_name,
             settings.name,
-            draw_incarnation(),
+            random_incarnation(),
             0,
             met,
             joins=True,
@@ -142,7 +142,7 @@ def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
         )
     members = tuple(Member(name, 0, str(address)) for name, address in sorted(settings.cluster.items()))
     own = cluster_id(settings.cluster_name, members, secrets.token_bytes(16) if len(members) == 1 else b"")
-    return Identity(own, settings.cluster_name, settings.name, draw_incarnation(), 0, members)
+    return Identity(own, settings.cluster_name, settings.name, random_incarnation(), 0, members)
 
 
 def update_initial_members(disk: Disk, identity: Identity, settings: NodeSettings) -> Identity:
@@ -156,7 +156,7 @@ def update_initial_members(disk: Disk, identity: Identity, settings: NodeSetting
     told = new_identity(settings, None)
     if (told.cluster_name, told.members) == (identity.cluster_name, identity.members):
         return identity
-    return succeed_identity(disk, replace(told, incarnation=identity.incarnation))
+    return replace_identity(disk, replace(told, incarnation=identity.incarnation))
 
 
 def adopt_epoch(disk: Disk, identity: Identity, contact: Hello) -> Identity:
@@ -172,4 +172,4 @@ def adopt_epoch(disk: Disk, identity: Identity, contact: Hello) -> Identity:
             f"the data directory was made for another cluster than that of {contact.node}, which is to be joined; empty it"
         )
     changed = replace(identity, cluster_id=contact.cluster_id, epoch=contact.epoch, root=contact.first_cluster_id)
-    return succeed_identity(disk, changed)
+    return replace_identity(disk, changed)

@@ -36,8 +36,8 @@ import structlog
 from msgspec import Struct
 
 from raftkv.codec.frames import MAX_PAYLOAD_BYTES, FrameDecoder, FrameSender, Payload
-from raftkv.codec.handshake import KIND_VALUE, MAX_HANDSHAKE_BYTES, NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
-from raftkv.codec.peer_messages import Publish, SnapshotOffer, Value, decode_value, encode_value, stream_of
+from raftkv.codec.handshake import KIND_MESSAGE, MAX_HANDSHAKE_BYTES, NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
+from raftkv.codec.peer_messages import PeerMessage, Publish, SnapshotOffer, decode_message, encode_message, stream_of
 from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.net.addresses import reach
@@ -234,13 +234,13 @@ class _Outgoing(_Connection):
         self.paused = False
         self.flush()
 
-    def queue(self, value: Value) -> bool:
+    def queue(self, value: PeerMessage) -> bool:
         """Queue `value`; it leaves with the next `PeerNetwork.flush`, or when there is room. False: it does not."""
         if type(value) is Publish and self.sender.queued_bytes > PUBLISHED_BYTES:
             self.network.message_dropped(self._link.node)
             return False
         try:
-            return self.sender.queue(KIND_VALUE, stream_of(value), encode_value(value))
+            return self.sender.queue(KIND_MESSAGE, stream_of(value), encode_message(value))
         except ValueError as error:
             self.network.events.error(
                 "peer_value_too_large", peer=self._link.node, kind=type(value).__name__, reason=str(error)
@@ -286,9 +286,9 @@ class Incoming(_Connection):
             self._link.incoming_opened(self, hello)
 
     def received(self, payload: Payload, hello: Hello) -> None:
-        if payload.kind != KIND_VALUE or payload.group != hello.group:
+        if payload.kind != KIND_MESSAGE or payload.group != hello.group:
             raise ProtocolError(f"node {hello.node} sent a payload of kind {payload.kind} for group {payload.group}")
-        value = decode_value(payload.data)
+        value = decode_message(payload.data)
         if type(value) is InstallSnapshot:
             raise ProtocolError(f"node {hello.node} sent an InstallSnapshot that is not in an offer")
         message = value.message if type(value) is SnapshotOffer else value
@@ -493,7 +493,7 @@ class PeerNetwork:
         self,
         facts: NodeInfo,
         secret: bytes,
-        on_value: Callable[[NodeId, Value], None],
+        on_value: Callable[[NodeId, PeerMessage], None],
         on_connected: Callable[[NodeId, Hello], None],
         on_disconnected: Callable[[NodeId], None],
         *,
@@ -570,7 +570,7 @@ class PeerNetwork:
         elif link is None and node != self.facts.node:
             self._links[node] = _Link(self, node, address, 0, guest=False)
 
-    def send(self, node: NodeId, value: Value) -> bool:
+    def send(self, node: NodeId, value: PeerMessage) -> bool:
         """Send `value` to `node`, soon. False: it surely was not sent; the node cannot be reached, or too much waits for it."""
         link = self._links.get(node)
         connection = link.outgoing if link is not None else None

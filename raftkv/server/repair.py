@@ -18,7 +18,7 @@ import structlog
 
 from raftkv import __version__
 from raftkv.codec.handshake import Hello
-from raftkv.codec.peer_messages import Health, Value
+from raftkv.codec.peer_messages import Health, PeerMessage
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.types import NodeId
 from raftkv.recovery.log_repair import Ending, Repair
@@ -27,7 +27,7 @@ from raftkv.server.peer_transport import NodeInfo, PeerNetwork
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at
 from raftkv.server.status import REPAIRING, ClusterStatus, NodeStatus
-from raftkv.storage.wal.corrupt_log import RottenLog
+from raftkv.storage.wal.corrupt_log import CorruptLog
 
 TICK_MS = 50
 HEALTH_MS = 500
@@ -53,7 +53,7 @@ class RepairPhase:
         cluster: str,
         facts: NodeInfo,
         members: dict[NodeId, str],
-        log: RottenLog,
+        log: CorruptLog,
         stop: asyncio.Event,
     ) -> None:
         self._settings = settings
@@ -156,7 +156,7 @@ class RepairPhase:
     def _send(self, peer: NodeId, value: object) -> bool:
         return self._network.send(peer, value)  # type: ignore[arg-type]  # a repair sends nothing that the codec does not know
 
-    def _received(self, peer: NodeId, value: Value) -> None:
+    def _received(self, peer: NodeId, value: PeerMessage) -> None:
         if isinstance(value, Health):
             self._heard[peer] = value
         self._guarded(self._repair.received, peer, value)
@@ -180,7 +180,7 @@ class RepairPhase:
             digests=(),
             wall_ms=time.time_ns() // 1_000_000,
             applied=0,
-            fenced="the log is being repaired",
+            quarantined="the log is being repaired",
             client_address=str(settings.client_address),
             machine_version=MACHINE_VERSION,
             release=__version__,

@@ -12,7 +12,7 @@ from typing import Protocol
 
 from raftkv.node.driver import Turns
 from raftkv.replica.replica import Replica
-from raftkv.storage.wal.writer import LogThread
+from raftkv.storage.wal.writer import WalWriter
 
 
 class Inbox(Protocol):
@@ -49,7 +49,7 @@ class Pace:
         self._calm = False
         self._ticking: asyncio.TimerHandle | None = None
 
-    def drive(self, replica: Replica, turns: Turns, log: LogThread, inbox: Inbox, outboxes: tuple[Outbox, ...]) -> None:
+    def drive(self, replica: Replica, turns: Turns, log: WalWriter, inbox: Inbox, outboxes: tuple[Outbox, ...]) -> None:
         """These are the node's. Called once, before the first turn can come."""
         self._replica = replica
         self._turns = turns
@@ -85,7 +85,7 @@ class Pace:
         self._turns.work(self._now_ms())
 
     def _see_to_log(self) -> None:
-        number = self._log.stay()
+        number = self._log.wait_inline()
         if number is not None:
             self._act(self._replica.persisted, number)
 

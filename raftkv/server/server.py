@@ -22,15 +22,15 @@ from typing import TypeVar
 import structlog
 
 from raftkv.codec.handshake import Hello
-from raftkv.codec.peer_messages import Health, Value
+from raftkv.codec.peer_messages import Health, PeerMessage
 from raftkv.errors import (
     Corrupt,
     InvalidRequest,
     InvalidSettings,
     InvariantBroken,
+    LogCorrupt,
     RaftkvError,
     Refused,
-    Rotten,
     StateDamaged,
     StorageError,
 )
@@ -44,17 +44,17 @@ from raftkv.raft.membership import View
 from raftkv.raft.types import HardState, NodeId
 from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.recovery.startup import (
-    WAY_ON,
-    check_place,
+    ONLY_COPY_ADVICE,
+    check_data_directory,
     is_only_copy,
-    is_only_copy_of_rotten,
+    is_only_copy_for_corrupt_log,
+    open_corrupt_log,
     open_log,
-    open_rotten,
     open_state,
     other_members,
+    retry_with_space,
     snapshot_meta_of,
     stored_state,
-    with_room,
 )
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.replica.replica import Replica
@@ -76,13 +76,13 @@ from raftkv.server.settings import TICK_MS, Address, Limits, NodeSettings
 from raftkv.server.sockets import check_free, listen_at, resolve_own
 from raftkv.server.status import Reporter
 from raftkv.storage.disk import OsDisk
-from raftkv.storage.ephemeral_disk import VanishingDisk
+from raftkv.storage.ephemeral_disk import EphemeralDisk
 from raftkv.storage.identity import Identity, create_identity, load_identity
-from raftkv.storage.state.damaged import note_damage
+from raftkv.storage.state.damaged import mark_damaged
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.rocksdb import RocksEngine, StoreSettings
 from raftkv.storage.wal.wal import LOCK_PATH, WalSettings
-from raftkv.storage.wal.writer import LogThread
+from raftkv.storage.wal.writer import WalWriter
 
 _Result = TypeVar("_Result")
 
@@ -218,21 +218,21 @@ class Server:
         """Open the log and find out who this node is; False if the node is to stop before a rotten log is repaired."""
         settings = self._settings
         if settings.data_dir is None:
-            disk: OsDisk = VanishingDisk()
+            disk: OsDisk = EphemeralDisk()
         else:
             disk = OsDisk(settings.data_dir, lambda: settings.injected.disk_full)
         self._disk = disk
-        check_place(settings.data_dir, disk.list(""))
+        check_data_directory(settings.data_dir, disk.list(""))
         self._directory_lock = disk.lock(LOCK_PATH)
         disk.check(LOCK_PATH)
         try:
             self._wal = open_log(disk, WAL_SETTINGS, self._events)
-        except Rotten as rotten:
+        except LogCorrupt as rotten:
             self._events.warning("rot_found", what=str(rotten))
             if not await self._repair(rotten):
                 return False
             self._wal = open_log(disk, WAL_SETTINGS, self._events)
-        for what in self._wal.passed:
+        for what in self._wal.skipped_corruption:
             self._events.warning("rot_ignored", what=what)
         identity = load_identity(disk)
         if settings.join is not None and self._wal.recovered.last.index == 0:
@@ -259,7 +259,7 @@ class Server:
         self._founder.check_settings(self._events)
         return await self._founder.listen_if_contested(self._stop)
 
-    async def _repair(self, rotten: Rotten) -> bool:
+    async def _repair(self, rotten: LogCorrupt) -> bool:
         """Have the rotten log repaired with the other members; False if the node is to stop before that.
 
         Raises:
@@ -269,10 +269,10 @@ class Server:
         if identity is None:
             raise rotten
         self._own(identity)
-        log = open_rotten(
+        log = open_corrupt_log(
             self._disk,
             WAL_SETTINGS,
-            lambda log: self._open_state(only_copy=is_only_copy_of_rotten(log, identity)),
+            lambda log: self._open_state(only_copy=is_only_copy_for_corrupt_log(log, identity)),
             self._events,
         )
         if not log.needed:
@@ -323,12 +323,14 @@ class Server:
         only_copy = is_only_copy(self._wal.recovered, identity.node)
         state, machine = self._open_state(only_copy=only_copy)
         self._state = state
-        stored = with_room(
-            state.give_up_damaged, lambda: stored_state(identity, self._wal, machine, state.fenced), self._events
+        stored = retry_with_space(
+            state.discard_damaged_state,
+            lambda: stored_state(identity, self._wal, machine, state.quarantined),
+            self._events,
         )
         if stored.fenced is not None:
             if only_copy:
-                raise Corrupt(f"{stored.fenced}, and no other voter has it: {WAY_ON}")
+                raise Corrupt(f"{stored.fenced}, and no other voter has it: {ONLY_COPY_ADVICE}")
             self._events.warning(
                 "state_lost", reason=stored.fenced, log_begin=stored.snapshot.index, applied=machine.applied_index
             )
@@ -345,7 +347,7 @@ class Server:
         raft = Raft(config, stored, random.Random(secrets.randbits(64)))
         self._reporter = Reporter(settings, identity, self._wal)
         self._old_copy = self._reporter.old_copy = self._open_history(raft)
-        self._log = LogThread(self._wal, self._log_persisted, self._log_failed, self._log_full)
+        self._log = WalWriter(self._wal, self._log_persisted, self._log_failed, self._log_full)
         self._replica = Replica(
             raft=raft,
             log=self._log,
@@ -508,7 +510,7 @@ class Server:
             self._failure = error
             if isinstance(error, StateDamaged):
                 with contextlib.suppress(StorageError):  # then it is found again, as it was now
-                    note_damage(self._disk, str(error))
+                    mark_damaged(self._disk, str(error))
             raft = self._replica.raft
             self._events.critical(
                 "node_failed",
@@ -630,7 +632,7 @@ class Server:
 
     # What happens.
 
-    def _received(self, node: NodeId, value: Value) -> None:
+    def _received(self, node: NodeId, value: PeerMessage) -> None:
         self._guarded(self._turns.take, node, value, monotonic_ms())
 
     def _transfer_asked(self, to: NodeId | None) -> None:
@@ -751,8 +753,8 @@ class Server:
         ):  # a state that stays open is still at work
             self._directory_lock.release()
         disk = getattr(self, "_disk", None)
-        if isinstance(disk, VanishingDisk):
-            disk.vanish()
+        if isinstance(disk, EphemeralDisk):
+            disk.destroy()
 
 
 def _router_settings(limits: Limits) -> RouterSettings:

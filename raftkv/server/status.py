@@ -32,7 +32,7 @@ from raftkv.server.peer_transport import SILENCE_SECONDS, PeerNetwork
 from raftkv.server.settings import NodeSettings
 from raftkv.storage.identity import Identity
 from raftkv.storage.wal.wal import Wal
-from raftkv.storage.wal.writer import LogThread
+from raftkv.storage.wal.writer import WalWriter
 
 REPAIRING = "repairing"
 """The role that a node tells whose log is being repaired: its core does not run."""
@@ -131,7 +131,7 @@ class Reporter:
         return now_us + 1000 * correction_ms if abs(correction_ms) > TOLERANCE_MS else now_us
 
     def attach(
-        self, replica: Replica, autopilot: Autopilot, network: PeerNetwork, clients: ClientServer, log: LogThread
+        self, replica: Replica, autopilot: Autopilot, network: PeerNetwork, clients: ClientServer, log: WalWriter
     ) -> None:
         """Name the parts that exist only later."""
         self._replica = replica
@@ -175,7 +175,7 @@ class Reporter:
             digests=digests,
             wall_ms=self.wall_ms(),
             applied=replica.applied_index,
-            fenced=raft.fenced,
+            quarantined=raft.fenced,
             client_address=self._client_address,
             peer_address=self._peer_address,
             process_id=os.getpid(),
@@ -401,7 +401,7 @@ def _waiting(health: Health | None) -> str:
 
 def _role_in(health: Health) -> str:
     """The role that the status shows: what keeps a node from serving comes before its role in the election."""
-    if health.fenced is not None and health.role != REPAIRING:
+    if health.quarantined is not None and health.role != REPAIRING:
         return "fenced"
     return "restored" if _waiting(health) and health.role != Role.LEADER else health.role
 

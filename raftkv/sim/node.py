@@ -21,14 +21,14 @@ from msgspec.structs import replace
 from raftkv.codec.peer_messages import (
     ForwardWrites,
     Health,
+    PeerMessage,
+    SnapshotChunkRequest,
     SnapshotOffer,
-    SnapshotWant,
-    Value,
-    decode_value,
-    encode_value,
+    decode_message,
+    encode_message,
     stream_of,
 )
-from raftkv.errors import Corrupt, DiskFull, InvalidRequest, Refused, Rotten, StorageError, UnknownFormat
+from raftkv.errors import Corrupt, DiskFull, InvalidRequest, LogCorrupt, Refused, StorageError, UnknownFormat
 from raftkv.kv.digest import Pair
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
@@ -45,14 +45,14 @@ from raftkv.recovery.log_repair import Ending, Repair
 from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.recovery.startup import (
     is_only_copy,
-    is_only_copy_of_rotten,
+    is_only_copy_for_corrupt_log,
+    open_corrupt_log,
     open_log,
-    open_rotten,
     open_state,
     other_members,
+    retry_with_space,
     snapshot_meta_of,
     stored_state,
-    with_room,
 )
 from raftkv.replica.replica import Replica
 from raftkv.router.router import Router
@@ -277,7 +277,7 @@ class SimNode(Host):
         )  # in each life: who records them is not known before
         try:
             self.wal = open_log(disk, tuning.wal, self._events)
-        except Rotten:
+        except LogCorrupt:
             if self._begin_repair():
                 return
             self.wal = open_log(disk, tuning.wal, self._events)
@@ -286,8 +286,10 @@ class SimNode(Host):
         self.incarnation = identity.incarnation
         state, machine = self._open_state(only_copy=is_only_copy(self.wal.recovered, self.name))
         world.watch.probes.opens(self.name, self.wal.recovered, machine, state.installed)
-        stored = with_room(
-            state.give_up_damaged, lambda: stored_state(identity, self.wal, machine, state.fenced), self._events
+        stored = retry_with_space(
+            state.discard_damaged_state,
+            lambda: stored_state(identity, self.wal, machine, state.quarantined),
+            self._events,
         )
         self._without_state = stored.fenced is not None
         if stored.fenced is not None:
@@ -376,10 +378,10 @@ class SimNode(Host):
         if identity is None:
             raise Corrupt(f"{self.name} has a rotten log and no identity")
         settings = self.world.tuning.wal
-        log = open_rotten(
+        log = open_corrupt_log(
             self.disk,
             settings,
-            lambda log: self._open_state(only_copy=is_only_copy_of_rotten(log, identity)),
+            lambda log: self._open_state(only_copy=is_only_copy_for_corrupt_log(log, identity)),
             self._events,
         )
         self._state = None
@@ -390,7 +392,7 @@ class SimNode(Host):
 
         def ended(ending: Ending) -> None:
             log.close()
-            self.torn |= ending is Ending.GIVEN_UP
+            self.torn |= ending is Ending.TRUNCATED
             self.later(0, self._open_repaired)
 
         others = sorted(other_members(log, identity))
@@ -602,7 +604,7 @@ class SimNode(Host):
 
     def send(self, node: NodeId, value: object) -> bool:
         """Send a value to another node."""
-        data = encode_value(value)  # type: ignore[arg-type]  # the replica and the router send nothing that the codec does not know
+        data = encode_message(value)  # type: ignore[arg-type]  # the replica and the router send nothing that the codec does not know
         loose = isinstance(value, (MessageBase, Health))
         if isinstance(value, ForwardWrites):
             self.world.watch.probes.forwards(self.name, node, value)
@@ -624,15 +626,15 @@ class SimNode(Host):
 
     def deliver(self, sender: NodeId, data: bytes) -> None:
         """Bytes have come from `sender`."""
-        value = decode_value(data)
+        value = decode_message(data)
         self.world.trace.arrives(self.name, sender, value, len(data))
         self.run(lambda: self._take(sender, value))
 
-    def _take(self, sender: NodeId, value: Value) -> None:
+    def _take(self, sender: NodeId, value: PeerMessage) -> None:
         if self.repair is not None:
             self.repair.received(sender, value)
             return
-        if self.rots_snapshot is not None and isinstance(value, SnapshotWant):
+        if self.rots_snapshot is not None and isinstance(value, SnapshotChunkRequest):
             self._rot_snapshot(f"state/snap-{value.id}/")
         self.turns.take(sender, value, self.now_ms)
 

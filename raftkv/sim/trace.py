@@ -14,14 +14,14 @@ from xxhash import xxh3_64
 from raftkv.codec.peer_messages import (
     ForwardWrites,
     Health,
-    ReadPointFound,
-    ReadPointWant,
+    PeerMessage,
+    ReadIndexRequest,
+    ReadIndexResponse,
     ReadsRefused,
     SnapshotChunk,
+    SnapshotChunkRequest,
     SnapshotDone,
     SnapshotOffer,
-    SnapshotWant,
-    Value,
     WritesRefused,
 )
 from raftkv.raft.messages import (
@@ -80,10 +80,10 @@ class Trace:
         self._last.append((now_us, who, what, facts))
         self._hash.update(f"{now_us} {who} {what} {facts}\n".encode())
 
-    def arrives(self, who: str, sender: str, value: Value, size: int) -> None:
+    def arrives(self, who: str, sender: str, value: PeerMessage, size: int) -> None:
         """A value has come to `who` from another node."""
         now_us = self._schedule.now_us
-        if not isinstance(value, Health) or value.fenced:  # else there would be little but that to read
+        if not isinstance(value, Health) or value.quarantined:  # else there would be little but that to read
             self._last.append((now_us, who, "hears", (sender, value)))
         self._hash.update(f"{now_us} {who} {type(value).__name__} {sender} {size}\n".encode())
 
@@ -128,16 +128,16 @@ _WORDS: Final[dict[type, Callable[..., str]]] = {
     Heartbeat: lambda m: f"round {m.round}, commit {m.commit}",
     HeartbeatResponse: lambda m: f"round {m.round}{'' if m.counts else ', does not count'}",
     InstallSnapshot: lambda m: f"at {m.snapshot.index}@{m.snapshot.term}",
-    Health: lambda m: f"{m.role} of term {m.term}, applied {m.applied}{', fenced' if m.fenced else ''}",
+    Health: lambda m: f"{m.role} of term {m.term}, applied {m.applied}{', fenced' if m.quarantined else ''}",
     ForwardWrites: lambda m: (
         f"commands {m.group.first} to {m.group.first + m.group.count - 1} of session {m.group.session.hex()[:8]}"
     ),
     WritesRefused: lambda m: f"from command {m.first} on of session {m.session.hex()[:8]}: {m.reason}",
-    ReadPointWant: lambda m: f"question {m.id:x}",
-    ReadPointFound: lambda m: f"to question {m.id:x}: {m.index}",
+    ReadIndexRequest: lambda m: f"question {m.id:x}",
+    ReadIndexResponse: lambda m: f"to question {m.id:x}: {m.index}",
     ReadsRefused: lambda m: f"question {m.id:x}: {m.reason}",
     SnapshotOffer: lambda m: f"{m.id} at {m.message.snapshot.index}, {sum(file.size for file in m.files)} bytes",
-    SnapshotWant: lambda m: f"{m.id} file {m.file} from {m.offset}",
+    SnapshotChunkRequest: lambda m: f"{m.id} file {m.file} from {m.offset}",
     SnapshotChunk: lambda m: f"{m.id} file {m.file} from {m.offset}, {len(m.data)} bytes",
     SnapshotDone: lambda m: f"{m.id} {'is here' if m.ok else 'failed: ' + m.reason}",
 }

@@ -117,7 +117,7 @@ class Disk(Protocol):
     def unlink(self, path: str) -> None:
         """Remove a file's directory entry."""
 
-    def freeing_later(self, paths: Collection[str]) -> contextlib.AbstractContextManager[None]:
+    def deferred_free(self, paths: Collection[str]) -> contextlib.AbstractContextManager[None]:
         """Return a context in which unlinking the large files at `paths` does not block.
 
         Their space may be freed a little later, in the background.
@@ -146,7 +146,7 @@ class Disk(Protocol):
         """Return the number of bytes that can still be written."""
 
 
-class Salvaged:
+class TolerantReader:
     """Reads a file for callers that verify checksums, returning 0xFF bytes for blocks that the disk cannot read.
 
     An unreadable block thus looks corrupt. Zeroes would make it look as if it had never been written.
@@ -154,7 +154,7 @@ class Salvaged:
 
     def __init__(self, file: File) -> None:
         self._file = file
-        self.is_whole = True
+        self.all_readable = True
         """Whether every read so far has succeeded."""
 
     def read_at(self, offset: int, length: int) -> bytes:
@@ -165,7 +165,7 @@ class Salvaged:
             end = min(offset + length, self._file.size())
         middle = max((offset + end) // 2, offset + BLOCK_BYTES) // BLOCK_BYTES * BLOCK_BYTES
         if middle >= end:
-            self.is_whole = False
+            self.all_readable = False
             return b"\xff" * (end - offset)
         return self.read_at(offset, middle - offset) + self.read_at(middle, end - middle)
 
@@ -436,7 +436,7 @@ def _free(descriptors: list[int]) -> None:
                 time.sleep(time.monotonic() - began)
 
 
-def temporary_place() -> Path:
+def temp_directory() -> Path:
     """Return the system's directory for temporary files."""
     return Path(tempfile.gettempdir())
 
@@ -537,7 +537,7 @@ class OsDisk:
             os.unlink(self._resolve(path))
 
     @contextlib.contextmanager
-    def freeing_later(self, paths: Collection[str]) -> Iterator[None]:
+    def deferred_free(self, paths: Collection[str]) -> Iterator[None]:
         # An unlinked file keeps its space while it is open. Windows cannot unlink an open file.
         with contextlib.ExitStack() as held:
             descriptors = []

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.errors import StorageError
-from raftkv.storage.disk import OsDisk, make_private_directory, temporary_place
+from raftkv.storage.disk import OsDisk, make_private_directory, temp_directory
 from raftkv.storage.wal.wal import LOCK_PATH
 
 IN_MEMORY: Final = Path("/dev/shm")
@@ -21,7 +21,7 @@ PREFIX: Final = "raftkv-in-memory-"
 _NAMELESS: Final = "raftkv-new-"
 
 
-class VanishingDisk(OsDisk):
+class EphemeralDisk(OsDisk):
     """A new, empty directory that only the current user can read.
 
     Raises:
@@ -38,7 +38,7 @@ class VanishingDisk(OsDisk):
         place.rename(made.name, name)
         self.root = place.root / name
 
-    def vanish(self) -> None:
+    def destroy(self) -> None:
         """Delete the directory. Files that cannot be deleted while open are left to the next ephemeral node."""
         self._held.release()
         with suppress(StorageError):
@@ -51,7 +51,7 @@ def _place() -> OsDisk:
             place = OsDisk(IN_MEMORY)
             if place.free_space() >= LEAST_BYTES:
                 return place
-    return OsDisk(temporary_place())
+    return OsDisk(temp_directory())
 
 
 def _remove_left(place: OsDisk) -> None:

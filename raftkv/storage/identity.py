@@ -28,7 +28,7 @@ from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
 from raftkv.errors import Corrupt, InvariantBroken, StorageError, Unreadable
 from raftkv.raft.types import Incarnation, Member, NodeId
 from raftkv.storage.disk import Disk, read_file, replace_file
-from raftkv.storage.wal.recovery_rules import WAY_BACK, CopiesAction, Copy, decide_copies
+from raftkv.storage.wal.recovery_rules import RECOVERY_ADVICE, CopiesAction, FileStatus, decide_copies
 
 IDENTITY_PATHS = ("identity.1", "identity.2")
 IDENTITY_MAGIC = b"raftkvID"
@@ -88,7 +88,7 @@ def cluster_id(name: str, members: Iterable[Member], drawn: bytes = b"") -> byte
     return digest.digest()[:16]
 
 
-def draw_incarnation() -> Incarnation:
+def random_incarnation() -> Incarnation:
     """Return a random incarnation in [1, 2**63), which is unique to a data directory."""
     return secrets.randbelow((1 << 63) - 1) + 1
 
@@ -106,7 +106,10 @@ def load_identity(disk: Disk) -> Identity | None:
         StorageError: a newer release wrote the file, or the disk failed.
     """
     copies = [_read_copy(disk, path) for path in IDENTITY_PATHS]
-    found = [Copy.MISSING if copy is None else Copy.BAD if isinstance(copy, str) else Copy.GOOD for copy in copies]
+    found = [
+        FileStatus.MISSING if copy is None else FileStatus.BAD if isinstance(copy, str) else FileStatus.GOOD
+        for copy in copies
+    ]
     payloads = [copy for copy in copies if isinstance(copy, bytes)]
     action = decide_copies(found[0], found[1], differ=len(set(payloads)) > 1)
     if action is CopiesAction.NONE:
@@ -116,16 +119,18 @@ def load_identity(disk: Disk) -> Identity | None:
             f"{path}: {copy if isinstance(copy, str) else 'missing' if copy is None else 'differs from the other'}"
             for path, copy in zip(IDENTITY_PATHS, copies, strict=True)
         )
-        raise Corrupt(f"the identity of this node cannot be read ({reasons}). {WAY_BACK}")
+        raise Corrupt(f"the identity of this node cannot be read ({reasons}). {RECOVERY_ADVICE}")
     try:
         identity = _decoder.decode(payloads[0])
     except (ValueError, RecursionError) as error:
         raise Corrupt(
-            f"{IDENTITY_PATHS[0]} has a sound checksum and is not an identity: {error}. {WAY_BACK}"
+            f"{IDENTITY_PATHS[0]} has a sound checksum and is not an identity: {error}. {RECOVERY_ADVICE}"
         ) from error
     if action is CopiesAction.REPAIR:
         _write(
-            disk, payloads[0], [path for path, copy in zip(IDENTITY_PATHS, found, strict=True) if copy is not Copy.GOOD]
+            disk,
+            payloads[0],
+            [path for path, copy in zip(IDENTITY_PATHS, found, strict=True) if copy is not FileStatus.GOOD],
         )
     return identity
 
@@ -161,7 +166,7 @@ def create_identity(disk: Disk, identity: Identity) -> Identity:
     return identity
 
 
-def succeed_identity(disk: Disk, identity: Identity) -> Identity:
+def replace_identity(disk: Disk, identity: Identity) -> Identity:
     """Replace the stored identity. The second copy is removed first, so a crash never leaves two that differ.
 
     Raises:

@@ -21,7 +21,7 @@ from raftkv.errors import InvalidRequest, RaftkvError, Unavailable
 from raftkv.net.loopback import HOST, Ports
 from raftkv.objects import Node
 from raftkv.server.settings import FaultInjection
-from raftkv.storage.ephemeral_disk import VanishingDisk
+from raftkv.storage.ephemeral_disk import EphemeralDisk
 from raftkv.testing.fault_proxy import Impairment, Links
 
 PATIENCE_SECONDS: Final = 60.0
@@ -69,7 +69,7 @@ class Cluster:
             names = [f"n{number}" for number in range(1, self._size + 1)]
             peers = {name: f"{HOST}:{port}" for name, port in zip(names, ports.peer, strict=True)}
             self._links = stack.enter_context(Links(peers))
-            disk = VanishingDisk()
+            disk = EphemeralDisk()
             stack.callback(disk.vanish)
             for name, port in zip(names, ports.client, strict=True):
                 self._nodes[name] = node = _Member(

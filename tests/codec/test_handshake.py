@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from raftkv.codec.frames import FrameDecoder, Payload, Stream, encode_frame
 from raftkv.codec.handshake import (
     KIND_HANDSHAKE,
-    KIND_VALUE,
+    KIND_MESSAGE,
     MAX_HANDSHAKE_BYTES,
     NONCE_BYTES,
     PROTOCOL_VERSION,
@@ -189,7 +189,7 @@ def test_the_proof_covers_every_fact(field: str) -> None:
         (acceptor, step(Proof(b"x")), "expected Hello and got Proof"),
         (acceptor, step(Welcome(b"x")), "expected Hello and got Welcome"),
         (dialer, step(Proof(b"x")), "expected Hello and got Proof"),
-        (acceptor, Payload(KIND_VALUE, 0, 0, b""), "before the handshake was complete"),
+        (acceptor, Payload(KIND_MESSAGE, 0, 0, b""), "before the handshake was complete"),
         (acceptor, Payload(KIND_HANDSHAKE, 0, 0, b"\xc1"), "not a handshake"),
         (acceptor, Payload(KIND_HANDSHAKE, 0, 0, b""), "not a handshake"),
         (acceptor, Payload(KIND_HANDSHAKE, 0, 0, b"\x92\x33\xa1\x80"), "not a handshake"),

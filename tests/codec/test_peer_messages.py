@@ -14,30 +14,30 @@ from hypothesis import strategies as st
 from raftkv.codec.frames import Stream
 from raftkv.codec.peer_messages import (
     Announce,
-    CopiesFound,
-    CopiesWant,
-    EntriesFound,
-    EntriesWant,
-    Fence,
+    AnnounceResponse,
+    EntriesRequest,
+    EntriesResponse,
     FileInfo,
     ForwardWrites,
     Health,
-    Lack,
+    MatchIndexRequest,
+    MatchIndexResponse,
+    Omission,
+    PeerMessage,
     Publish,
-    ReadPointFound,
-    ReadPointWant,
+    Quarantine,
+    ReadIndexRequest,
+    ReadIndexResponse,
     ReadsRefused,
     SnapshotChunk,
+    SnapshotChunkRequest,
     SnapshotDone,
     SnapshotOffer,
-    SnapshotWant,
-    Standing,
-    Transfer,
-    Value,
+    TransferRequest,
     Verdict,
     WritesRefused,
-    decode_value,
-    encode_value,
+    decode_message,
+    encode_message,
     stream_of,
 )
 from raftkv.errors import ProtocolError
@@ -64,7 +64,7 @@ META = SnapshotMeta(9, 2, Configuration((Member("n1", 77, "h:1"), Member("n2", 7
 INSTALL = InstallSnapshot(*ENVELOPE, META)
 
 # Each value with its tag and its stream. A change here is a change of the protocol.
-VALUES: list[tuple[int, Stream, Value]] = [
+VALUES: list[tuple[int, Stream, PeerMessage]] = [
     (1, Stream.CONTROL, PreVote(*ENVELOPE, 4, 10, 3, 7)),
     (2, Stream.CONTROL, PreVoteResponse(*ENVELOPE, 4, True, 7)),
     (3, Stream.CONTROL, Vote(*ENVELOPE, 10, 3)),
@@ -85,30 +85,30 @@ VALUES: list[tuple[int, Stream, Value]] = [
     (33, Stream.CONTROL, WritesRefused(b"s" * 16, 1, "not leader", "n3")),
     (36, Stream.CONTROL, ReadsRefused(1, "not leader")),
     (37, Stream.CONTROL, Health(((9, b"d" * 16), (10, b"e" * 16)), 1_700_000_000_000, 10, None, "h:1", 1)),
-    (38, Stream.CONTROL, Fence(9, "digest differs")),
+    (38, Stream.CONTROL, Quarantine(9, "digest differs")),
     (39, Stream.BULK, SnapshotOffer("snap-1", INSTALL, (FileInfo("a.sst", 10, 1), FileInfo("MANIFEST", 0, 0)))),
-    (40, Stream.CONTROL, SnapshotWant("snap-1", 0, 262144, 100)),
+    (40, Stream.CONTROL, SnapshotChunkRequest("snap-1", 0, 262144, 100)),
     (41, Stream.BULK, SnapshotChunk("snap-1", 0, 262144, b"\0" * 100)),
     (42, Stream.CONTROL, SnapshotDone("snap-1", False, "the file differs", True)),
-    (43, Stream.CONTROL, Transfer("n2")),
-    (44, Stream.CONTROL, EntriesWant(7, EntryId(9, 3), (EntryId(8, 0), EntryId(9, 3)))),
-    (45, Stream.BULK, EntriesFound(7, (Entry(9, 3, EntryKind.BATCH, b"\0\xff" * 99),), Lack.ROTTEN, True, 4)),
+    (43, Stream.CONTROL, TransferRequest("n2")),
+    (44, Stream.CONTROL, EntriesRequest(7, EntryId(9, 3), (EntryId(8, 0), EntryId(9, 3)))),
+    (45, Stream.BULK, EntriesResponse(7, (Entry(9, 3, EntryKind.BATCH, b"\0\xff" * 99),), Omission.CORRUPT, True, 4)),
     (46, Stream.BULK, Publish(b"news", b"\0\xff" * 99, True)),
-    (64, Stream.CONTROL, ReadPointWant(1)),
-    (65, Stream.CONTROL, ReadPointFound(1, 9, 1_700_000_000_000)),
+    (64, Stream.CONTROL, ReadIndexRequest(1)),
+    (65, Stream.CONTROL, ReadIndexResponse(1, 9, 1_700_000_000_000)),
     (66, Stream.CONTROL, Announce(7, "10.0.0.4:7101", True, True)),
-    (68, Stream.CONTROL, CopiesWant(9)),
-    (69, Stream.CONTROL, CopiesFound((("n1", 9), ("n2", 8)))),
-    (67, Stream.CONTROL, Standing(Verdict.ASK_LEADER, "", "n1", "10.0.0.1:7101", 9)),
+    (68, Stream.CONTROL, MatchIndexRequest(9)),
+    (69, Stream.CONTROL, MatchIndexResponse((("n1", 9), ("n2", 8)))),
+    (67, Stream.CONTROL, AnnounceResponse(Verdict.ASK_LEADER, "", "n1", "10.0.0.1:7101", 9)),
 ]
 IDS = [type(value).__name__ for _, _, value in VALUES]
 
 
 @pytest.mark.parametrize(("tag", "stream", "value"), VALUES, ids=IDS)
-def test_values_travel(tag: int, stream: Stream, value: Value) -> None:
+def test_values_travel(tag: int, stream: Stream, value: PeerMessage) -> None:
     """Each value comes back equal and as its own type, under its tag, in its stream."""
-    data = encode_value(value)
-    decoded = decode_value(data)
+    data = encode_message(value)
+    decoded = decode_message(data)
     assert type(decoded) is type(value)
     assert decoded == value
     assert msgspec.msgpack.decode(data)[0] == tag
@@ -117,24 +117,24 @@ def test_values_travel(tag: int, stream: Stream, value: Value) -> None:
 
 def test_every_value_is_here() -> None:
     """No kind of value is missing from the list above."""
-    kinds = {kind for part in get_args(Value) for kind in (get_args(part) or (part,))}
+    kinds = {kind for part in get_args(PeerMessage) for kind in (get_args(part) or (part,))}
     assert {type(value) for _, _, value in VALUES} == kinds
 
 
 @pytest.mark.parametrize(("tag", "stream", "value"), VALUES, ids=IDS)
-def test_a_newer_node_may_append_fields(tag: int, stream: Stream, value: Value) -> None:
+def test_a_newer_node_may_append_fields(tag: int, stream: Stream, value: PeerMessage) -> None:
     """A value with more fields than this node knows is read without them, so that versions may mix."""
-    parts = msgspec.msgpack.decode(encode_value(value))
-    assert decode_value(msgspec.msgpack.encode([*parts, "a field of tomorrow"])) == value
+    parts = msgspec.msgpack.decode(encode_message(value))
+    assert decode_message(msgspec.msgpack.encode([*parts, "a field of tomorrow"])) == value
 
 
 @pytest.mark.parametrize(("tag", "stream", "value"), VALUES, ids=IDS)
-def test_a_value_that_is_cut_off_is_refused(tag: int, stream: Stream, value: Value) -> None:
+def test_a_value_that_is_cut_off_is_refused(tag: int, stream: Stream, value: PeerMessage) -> None:
     """No beginning of a value is a value."""
-    data = encode_value(value)
+    data = encode_message(value)
     for end in range(len(data)):
         with pytest.raises(ProtocolError):
-            decode_value(data[:end])
+            decode_message(data[:end])
 
 
 @pytest.mark.parametrize(
@@ -165,7 +165,7 @@ def test_a_value_that_is_cut_off_is_refused(tag: int, stream: Stream, value: Val
         [44, 1, [9], []],
         [45, 1, [[1, 1, 2, b""]] * 257, 0, False, 1],
         [45, 1, [[1, 1, 99, b""]], 0, False, 1],
-        [45, 1, [], max(Lack) + 1, False, 1],
+        [45, 1, [], max(Omission) + 1, False, 1],
         [48, 1, b"c" * 16, "n1", 1, 1, 0, "", "", b"n" * 32, ""],
     ],
 )
@@ -173,7 +173,7 @@ def test_what_is_no_value_is_refused(parts: object) -> None:
     """Unknown tags, wrong types, and sizes out of bounds are a ProtocolError; a handshake is no value."""
     data = b"\x94\x26\x01\xa1\x80" if parts == "not UTF-8" else msgspec.msgpack.encode(parts)
     with pytest.raises(ProtocolError, match="is not a value of the peer protocol"):
-        decode_value(data)
+        decode_message(data)
 
 
 @settings(max_examples=300, deadline=None)
@@ -181,18 +181,18 @@ def test_what_is_no_value_is_refused(parts: object) -> None:
 def test_noise_is_refused(data: bytes) -> None:
     """Any bytes are a value or a ProtocolError, never another error."""
     with suppress(ProtocolError):
-        decode_value(data)
+        decode_message(data)
 
 
 @settings(max_examples=scaled(200), deadline=None)
 @given(st.sampled_from(VALUES), st.data())
-def test_damage_is_a_value_or_refused(case: tuple[int, Stream, Value], data: st.DataObject) -> None:
+def test_damage_is_a_value_or_refused(case: tuple[int, Stream, PeerMessage], data: st.DataObject) -> None:
     """A value with changed bytes is another value or a ProtocolError."""
-    damaged = bytearray(encode_value(case[2]))
+    damaged = bytearray(encode_message(case[2]))
     for _ in range(data.draw(st.integers(1, 3))):
         damaged[data.draw(st.integers(0, len(damaged) - 1))] = data.draw(st.integers(0, 255))
     with suppress(ProtocolError):
-        decode_value(bytes(damaged))
+        decode_message(bytes(damaged))
 
 
 @pytest.mark.parametrize("count", [b"\x00\x0f\xff\xff", b"\xff\xff\xff\xff"])
@@ -212,7 +212,7 @@ def test_a_claimed_count_reserves_nothing(beginning: bytes, count: bytes) -> Non
     tracemalloc.start()
     try:
         with pytest.raises(ProtocolError):
-            decode_value(beginning + count + b"\x05")
+            decode_message(beginning + count + b"\x05")
         assert tracemalloc.get_traced_memory()[1] < 64 * 1024
     finally:
         tracemalloc.stop()
@@ -221,4 +221,4 @@ def test_a_claimed_count_reserves_nothing(beginning: bytes, count: bytes) -> Non
 def test_deep_nesting_is_refused() -> None:
     """Nested arrays do not exhaust the stack."""
     with pytest.raises(ProtocolError):
-        decode_value(b"\x91" * 1_000_000)
+        decode_message(b"\x91" * 1_000_000)

@@ -8,14 +8,14 @@ from hypothesis import strategies as st
 
 from raftkv.codec import resp_chunked
 from raftkv.codec.resp import encode_replies
-from raftkv.codec.resp_chunked import PIECE_VALUES, Pieces
+from raftkv.codec.resp_chunked import CHUNK_VALUES, ChunkedEncoder
 from raftkv.kv.replies import Named, Pairs, Reply, SetReply
 from tests.codec.test_resp import replies
 from tests.scale import scaled
 
 
 def taken(wanted: list[Reply], protocol: int) -> list[bytes]:
-    found = Pieces(wanted, protocol)
+    found = ChunkedEncoder(wanted, protocol)
     made: list[bytes] = []
     while not found.done:
         made.append(found.take())
@@ -28,11 +28,11 @@ def test_the_pieces_are_the_replies(
     monkeypatch: pytest.MonkeyPatch, wanted: list[Reply], protocol: int, size: int
 ) -> None:
     """However replies are cut into pieces, these are together what they are when encoded at once."""
-    monkeypatch.setattr(resp_chunked, "PIECE_VALUES", size)
+    monkeypatch.setattr(resp_chunked, "CHUNK_VALUES", size)
     assert b"".join(taken(wanted, protocol)) == encode_replies(wanted, protocol)
 
 
-MANY = 10 * PIECE_VALUES
+MANY = 10 * CHUNK_VALUES
 
 LINE: Reply = [b"v"] * MANY
 ROW: Reply = [b"v"] * 60
@@ -56,7 +56,7 @@ def test_no_piece_is_long(kind: str, protocol: int) -> None:
     """No piece has many more values than a piece may have, however the reply is made; and the replies are left as they were."""
     made = taken([LONG[kind]], protocol)
     assert (
-        max(piece.count(b"\r\n") for piece in made) <= 6 * PIECE_VALUES
+        max(piece.count(b"\r\n") for piece in made) <= 6 * CHUNK_VALUES
     )  # a value has up to two lines, and the arrays have theirs
     assert b"".join(made) == encode_replies([LONG[kind]], protocol)
 

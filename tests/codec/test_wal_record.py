@@ -10,39 +10,39 @@ from hypothesis import strategies as st
 from raftkv.codec.envelope import ENVELOPE_BYTES, Damaged, UnknownVersion, unwrap, wrap
 from raftkv.codec.wal_record import (
     ALIGNMENT,
+    BATCH_HEADER_BYTES,
     DATA_OFFSET,
-    GROUP_BYTES,
-    RECORD_BYTES,
+    RECORD_HEADER_BYTES,
     SECTOR_BYTES,
     SEGMENT_HEADER_BYTES,
-    GroupHead,
+    BatchHeader,
     Record,
     RecordType,
     SegmentHeader,
-    decode_group,
-    decode_head,
+    decode_batch_header,
     decode_record_header,
     decode_segment_header,
-    encode_group,
+    decode_wal_batch,
     encode_record_header,
     encode_seal,
     encode_segment_header,
+    encode_wal_batch,
+    encoded_batch_bytes,
     entry_record,
-    find_head,
-    group_bytes,
+    find_batch_header,
+    has_unwritten_sector,
     largest_index,
-    missing_piece,
     record_configuration,
     record_entry,
     record_snapshot,
     reset_record,
-    survey_group,
+    salvage_batch,
 )
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, Member, SnapshotMeta
 from tests.scale import scaled
 
 SEGMENT = 3
-HEAD = GroupHead(number=5, commit=8, previous=0xDEADBEEF, last=EntryId(12, 4))
+HEAD = BatchHeader(number=5, commit=8, previous=0xDEADBEEF, last=EntryId(12, 4))
 HEADER = SegmentHeader(group=0, id=3, capacity=1 << 26, first_number=5, checksum=0xDEADBEEF, last=EntryId(9, 4))
 
 records = st.lists(
@@ -60,9 +60,9 @@ records = st.lists(
 offsets = st.integers(0, 1000).map(lambda number: DATA_OFFSET + number * ALIGNMENT)
 
 
-def _group(written: list[Record], offset: int = DATA_OFFSET) -> tuple[bytes, GroupHead]:
-    data = encode_group(SEGMENT, offset, HEAD, written).data
-    head = decode_head(SEGMENT, offset, data)
+def _group(written: list[Record], offset: int = DATA_OFFSET) -> tuple[bytes, BatchHeader]:
+    data = encode_wal_batch(SEGMENT, offset, HEAD, written).data
+    head = decode_batch_header(SEGMENT, offset, data)
     assert head is not None
     return data, head
 
@@ -71,8 +71,8 @@ def _group(written: list[Record], offset: int = DATA_OFFSET) -> tuple[bytes, Gro
 @given(records, offsets)
 def test_a_group_is_read_back_as_it_was_written(written: list[Record], offset: int) -> None:
     """Records, their places and the checksum survive, whatever the payloads."""
-    group = encode_group(SEGMENT, offset, HEAD, written)
-    head = decode_head(SEGMENT, offset, group.data)
+    group = encode_wal_batch(SEGMENT, offset, HEAD, written)
+    head = decode_batch_header(SEGMENT, offset, group.data)
     assert head is not None
     assert (head.number, head.commit, head.previous, head.last, head.count) == (
         5,
@@ -81,16 +81,16 @@ def test_a_group_is_read_back_as_it_was_written(written: list[Record], offset: i
         EntryId(12, 4),
         len(written),
     )
-    located, checksum, damage = decode_group(SEGMENT, offset, head, group.data)
+    located, checksum, damage = decode_wal_batch(SEGMENT, offset, head, group.data)
     assert damage is None
     assert checksum == group.checksum
     assert [found.record for found in located] == written
     assert [found.offset for found in located] == group.offsets
-    assert len(group.data) == group_bytes(written)
+    assert len(group.data) == encoded_batch_bytes(written)
     assert len(group.data) % ALIGNMENT == 0
     for found in located:
         at = found.offset - offset
-        header = decode_record_header(SEGMENT, found.offset, group.data[at : at + RECORD_BYTES])
+        header = decode_record_header(SEGMENT, found.offset, group.data[at : at + RECORD_HEADER_BYTES])
         assert header is not None
         assert (header.index, header.term, header.length) == (
             found.record.index,
@@ -104,12 +104,12 @@ def test_a_group_is_read_back_as_it_was_written(written: list[Record], offset: i
 def test_a_piece_of_zeroes_in_a_group_proves_that_it_was_not_written(written: list[Record], offset: int) -> None:
     """No sector's share of a sound group is all zeroes unless the group says that one may be; so zeroing any share is noticed."""
     data, head = _group(written, offset)
-    assert not missing_piece(offset, head, data)
+    assert not has_unwritten_sector(offset, head, data)
     begin = 0
     while begin < len(data):
         end = min(len(data), begin + SECTOR_BYTES - (offset + begin) % SECTOR_BYTES)
         torn = data[:begin] + bytes(end - begin) + data[end:]
-        assert missing_piece(offset, head, torn) == (not head.sparse)
+        assert has_unwritten_sector(offset, head, torn) == (not head.sparse)
         begin = end
 
 
@@ -117,7 +117,7 @@ def test_a_group_with_zeroes_in_it_says_so() -> None:
     """A payload of zeroes is not evidence of anything."""
     data, head = _group([Record(RecordType.ENTRY, 2, 1, 1, bytes(2000))])
     assert head.sparse
-    assert not missing_piece(DATA_OFFSET, head, data)
+    assert not has_unwritten_sector(DATA_OFFSET, head, data)
 
 
 SMALL = [
@@ -133,12 +133,12 @@ def test_every_flipped_bit_of_a_group_is_noticed() -> None:
         for bit in range(8):
             bad = bytearray(data)
             bad[position] ^= 1 << bit
-            head = decode_head(SEGMENT, DATA_OFFSET, bytes(bad))
-            if position < GROUP_BYTES:
+            head = decode_batch_header(SEGMENT, DATA_OFFSET, bytes(bad))
+            if position < BATCH_HEADER_BYTES:
                 assert head is None
                 continue
             assert head is not None
-            located, _, damage = decode_group(SEGMENT, DATA_OFFSET, head, bytes(bad))
+            located, _, damage = decode_wal_batch(SEGMENT, DATA_OFFSET, head, bytes(bad))
             assert damage is not None
             assert [found.record for found in located] == SMALL[: len(located)]
 
@@ -147,7 +147,7 @@ def test_a_rotten_payload_is_named() -> None:
     """The header of a record has its own checksum, so the entry whose payload is bad is known by index and term."""
     data, head = _group(SMALL)
     bad = data.replace(b"twelfth", b"twelvth")
-    located, _, damage = decode_group(SEGMENT, DATA_OFFSET, head, bad)
+    located, _, damage = decode_wal_batch(SEGMENT, DATA_OFFSET, head, bad)
     assert len(located) == 1
     assert damage is not None
     assert damage.entry == EntryId(12, 4)
@@ -159,11 +159,13 @@ def test_every_cut_of_a_group_is_noticed() -> None:
     """However short the bytes are, and whether they end or go on as zeroes, the group is not sound."""
     data, head = _group(SMALL)
     for length in range(len(data)):
-        assert decode_group(SEGMENT, DATA_OFFSET, head, data[:length])[2] is not None
+        assert decode_wal_batch(SEGMENT, DATA_OFFSET, head, data[:length])[2] is not None
         if any(data[length:]):
-            assert decode_group(SEGMENT, DATA_OFFSET, head, data[:length] + bytes(len(data) - length))[2] is not None
-        if length < GROUP_BYTES:
-            assert decode_head(SEGMENT, DATA_OFFSET, data[:length]) is None
+            assert (
+                decode_wal_batch(SEGMENT, DATA_OFFSET, head, data[:length] + bytes(len(data) - length))[2] is not None
+            )
+        if length < BATCH_HEADER_BYTES:
+            assert decode_batch_header(SEGMENT, DATA_OFFSET, data[:length]) is None
 
 
 @pytest.mark.parametrize(("segment", "offset"), [(SEGMENT + 1, DATA_OFFSET), (SEGMENT, DATA_OFFSET + ALIGNMENT)])
@@ -171,16 +173,16 @@ def test_bytes_in_the_wrong_place_are_no_records(segment: int, offset: int) -> N
     """A group that is sound in its place is nothing in another file or at another offset: stale and misdirected writes do not
     pass."""
     data, head = _group(SMALL)
-    assert decode_head(segment, offset, data) is None
-    assert decode_group(segment, offset, head, data)[2] is not None
+    assert decode_batch_header(segment, offset, data) is None
+    assert decode_wal_batch(segment, offset, head, data)[2] is not None
 
 
 def test_zeroes_are_nothing() -> None:
     """The preallocated rest of a segment holds no header, no group and no record."""
     assert decode_segment_header(bytes(SEGMENT_HEADER_BYTES)) is None
-    assert decode_head(SEGMENT, DATA_OFFSET, bytes(GROUP_BYTES)) is None
-    assert decode_record_header(SEGMENT, DATA_OFFSET, bytes(RECORD_BYTES)) is None
-    assert find_head(SEGMENT, DATA_OFFSET, bytes(4096), 0) is None
+    assert decode_batch_header(SEGMENT, DATA_OFFSET, bytes(BATCH_HEADER_BYTES)) is None
+    assert decode_record_header(SEGMENT, DATA_OFFSET, bytes(RECORD_HEADER_BYTES)) is None
+    assert find_batch_header(SEGMENT, DATA_OFFSET, bytes(4096), 0) is None
 
 
 @settings(max_examples=200, deadline=None)
@@ -188,15 +190,15 @@ def test_zeroes_are_nothing() -> None:
 def test_arbitrary_bytes_are_nothing_and_harm_nothing(data: bytes) -> None:
     """Decoders answer None or a damage for bytes that nobody wrote; they raise nothing."""
     assert decode_segment_header(data) is None
-    assert decode_head(SEGMENT, DATA_OFFSET, data) is None
+    assert decode_batch_header(SEGMENT, DATA_OFFSET, data) is None
     assert decode_record_header(SEGMENT, DATA_OFFSET, data) is None
     assert (
-        decode_group(SEGMENT, DATA_OFFSET, GroupHead(1, 0, 0, EntryId(0, 0), max(0, len(data) - GROUP_BYTES), 3), data)[
-            2
-        ]
+        decode_wal_batch(
+            SEGMENT, DATA_OFFSET, BatchHeader(1, 0, 0, EntryId(0, 0), max(0, len(data) - BATCH_HEADER_BYTES), 3), data
+        )[2]
         is not None
     )
-    assert find_head(SEGMENT, DATA_OFFSET, data, 0) is None
+    assert find_batch_header(SEGMENT, DATA_OFFSET, data, 0) is None
 
 
 @settings(max_examples=scaled(100), deadline=None)
@@ -204,20 +206,20 @@ def test_arbitrary_bytes_are_nothing_and_harm_nothing(data: bytes) -> None:
 def test_a_head_that_lies_about_its_body_is_noticed(written: list[Record], body_bytes: int, count: int) -> None:
     """Lengths and counts are compared with what is there, however large they are."""
     data, head = _group(written)
-    lying = GroupHead(head.number, head.commit, head.previous, head.last, body_bytes, count, head.sparse)
+    lying = BatchHeader(head.number, head.commit, head.previous, head.last, body_bytes, count, head.sparse)
     if (body_bytes, count) != (head.body_bytes, head.count):
-        located, _, damage = decode_group(SEGMENT, DATA_OFFSET, lying, data)
+        located, _, damage = decode_wal_batch(SEGMENT, DATA_OFFSET, lying, data)
         assert damage is not None or (body_bytes == head.body_bytes and len(located) == count)
 
 
 def test_a_seal_is_a_group_record_of_its_own_type() -> None:
     """A seal names the group that it seals and is found where groups are looked for."""
-    seal = encode_seal(SEGMENT, DATA_OFFSET, GroupHead(7, 9, 1, EntryId(12, 4), seal=True))
-    assert len(seal) == GROUP_BYTES
-    assert decode_head(SEGMENT, DATA_OFFSET, seal) == GroupHead(7, 9, 1, EntryId(12, 4), seal=True)
-    assert find_head(SEGMENT, DATA_OFFSET - 128, bytes(128) + seal, 7) == DATA_OFFSET
-    assert find_head(SEGMENT, DATA_OFFSET - 128, bytes(128) + seal, 8) is None
-    assert find_head(SEGMENT, DATA_OFFSET - 127, bytes(127) + seal, 7) == DATA_OFFSET
+    seal = encode_seal(SEGMENT, DATA_OFFSET, BatchHeader(7, 9, 1, EntryId(12, 4), seal=True))
+    assert len(seal) == BATCH_HEADER_BYTES
+    assert decode_batch_header(SEGMENT, DATA_OFFSET, seal) == BatchHeader(7, 9, 1, EntryId(12, 4), seal=True)
+    assert find_batch_header(SEGMENT, DATA_OFFSET - 128, bytes(128) + seal, 7) == DATA_OFFSET
+    assert find_batch_header(SEGMENT, DATA_OFFSET - 128, bytes(128) + seal, 8) is None
+    assert find_batch_header(SEGMENT, DATA_OFFSET - 127, bytes(127) + seal, 7) == DATA_OFFSET
 
 
 @pytest.mark.parametrize("copy", [False, True])
@@ -249,17 +251,17 @@ def test_what_is_known_of_a_damaged_group_is_right(count: int, first: int, data:
         entry_record(Entry(first + place, term, EntryKind.BATCH, data.draw(st.binary(max_size=90))))
         for place, term in enumerate(terms)
     ]
-    group = encode_group(
-        SEGMENT, DATA_OFFSET, GroupHead(5, 8, 1, EntryId(written[-1].index, written[-1].term)), written
+    group = encode_wal_batch(
+        SEGMENT, DATA_OFFSET, BatchHeader(5, 8, 1, EntryId(written[-1].index, written[-1].term)), written
     )
-    head = decode_head(SEGMENT, DATA_OFFSET, group.data)
+    head = decode_batch_header(SEGMENT, DATA_OFFSET, group.data)
     assert head is not None
     damaged = bytearray(group.data)
     for _ in range(data.draw(st.integers(1, 4))):
-        begin = data.draw(st.integers(GROUP_BYTES, len(damaged) - 1))
+        begin = data.draw(st.integers(BATCH_HEADER_BYTES, len(damaged) - 1))
         noise = data.draw(st.binary(min_size=1, max_size=100))[: len(damaged) - begin]
         damaged[begin : begin + len(noise)] = noise
-    found = survey_group(SEGMENT, DATA_OFFSET, head, bytes(damaged))
+    found = salvage_batch(SEGMENT, DATA_OFFSET, head, bytes(damaged))
     assert found is not None
     assert [known.index for known in found] == [record.index for record in written]
     assert len({known.offset for known in found}) == count
@@ -268,7 +270,7 @@ def test_what_is_known_of_a_damaged_group_is_right(count: int, first: int, data:
         assert known.term in (None, record.term)
         if known.header is not None:
             assert (known.offset, known.header.length, known.term) == (offset, len(record.payload), record.term)
-        intact = damaged[offset - DATA_OFFSET :][: RECORD_BYTES + len(record.payload)]
+        intact = damaged[offset - DATA_OFFSET :][: RECORD_HEADER_BYTES + len(record.payload)]
         assert (known.record is not None) == (intact == group.data[offset - DATA_OFFSET :][: len(intact)])
 
 
@@ -282,12 +284,12 @@ def test_a_damaged_group_of_any_records_is_surveyed_without_an_error(
     damaged, head = _group(written)
     changed = bytearray(damaged)
     for _ in range(data.draw(st.integers(1, 4))):
-        changed[data.draw(st.integers(GROUP_BYTES, len(changed) - 1))] ^= data.draw(st.integers(1, 255))
-    found = survey_group(SEGMENT, DATA_OFFSET, head, bytes(changed))
+        changed[data.draw(st.integers(BATCH_HEADER_BYTES, len(changed) - 1))] ^= data.draw(st.integers(1, 255))
+    found = salvage_batch(SEGMENT, DATA_OFFSET, head, bytes(changed))
     if found is not None:
         assert len(found) == head.count
         assert all(known.record is None or known.record in written for known in found)
-    assert survey_group(SEGMENT, DATA_OFFSET, head, bytes(changed[:-8])) is None
+    assert salvage_batch(SEGMENT, DATA_OFFSET, head, bytes(changed[:-8])) is None
 
 
 @settings(max_examples=scaled(60), deadline=None)
@@ -296,8 +298,8 @@ def test_the_records_behind_a_lost_group_record_tell_their_indexes(
     written: list[Record], offset: int, behind: int
 ) -> None:
     """Also the last one, whose payload may be zeroes, as is all that follows in a segment."""
-    data = encode_group(SEGMENT, offset, HEAD, written).data
-    found = largest_index(SEGMENT, offset, bytes(GROUP_BYTES) + data[GROUP_BYTES:] + bytes(behind))
+    data = encode_wal_batch(SEGMENT, offset, HEAD, written).data
+    found = largest_index(SEGMENT, offset, bytes(BATCH_HEADER_BYTES) + data[BATCH_HEADER_BYTES:] + bytes(behind))
     assert found == max(record.index for record in written)
 
 

@@ -63,11 +63,11 @@ def decode_frame(frame):
     [payload] = frames.FrameDecoder().feed(frame)
     if payload.kind == handshake.KIND_HANDSHAKE:
         return handshake._decoder.decode(payload.data), frames.Stream.CONTROL
-    assert payload.kind == handshake.KIND_VALUE
-    message = peer_messages.decode_value(payload.data)
+    assert payload.kind == handshake.KIND_MESSAGE
+    message = peer_messages.decode_message(payload.data)
     return message, peer_messages.stream_of(message)
 
 
 def encode_message(message):
     """The payload of a peer message."""
-    return peer_messages.encode_value(message)
+    return peer_messages.encode_message(message)

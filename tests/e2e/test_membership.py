@@ -19,7 +19,7 @@ from raftkv.client import Client
 from raftkv.server.server import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.replay import LOG_DIRECTORY, survey_log
-from raftkv.storage.wal.segment import Scan, read_header, segment_path
+from raftkv.storage.wal.segment import SegmentScan, read_header, segment_path
 from raftkv_cli.commands.member_plan import make_plan
 from raftkv_cli.devcluster.connection import ErrorReply
 from raftkv_cli.devcluster.processes import Nodes, Ports, plan
@@ -320,7 +320,7 @@ def spoil_the_last_group(directory: Path) -> None:
     file = survey.files[listed.id]
     header = read_header(file)
     assert header is not None
-    *_, group = Scan(file, header, listed.capacity, None).groups()
+    *_, group = SegmentScan(file, header, listed.capacity, None).batches()
     path = directory / segment_path(LOG_DIRECTORY, listed.id)
     data = bytearray(path.read_bytes())
     data[group.end - 100] ^= 1

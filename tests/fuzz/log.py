@@ -17,15 +17,15 @@ from raftkv.codec.envelope import ENVELOPE_BYTES, unwrap, wrap
 from raftkv.codec.wal_record import (
     ALIGNMENT,
     DATA_OFFSET,
-    RECORD_BYTES,
-    GroupHead,
+    RECORD_HEADER_BYTES,
+    BatchHeader,
     Record,
     RecordType,
     SegmentHeader,
-    encode_group,
     encode_record_header,
     encode_seal,
     encode_segment_header,
+    encode_wal_batch,
     reset_record,
 )
 from raftkv.errors import StorageError
@@ -204,21 +204,23 @@ def forged_segment(recipe: Recipe) -> tuple[SegmentHeader, bytes]:
             break
         records, last = forged_records(recipe, last)
         commit = _wide(recipe)
-        head = GroupHead(number % (1 << 64), commit, previous, last)
-        group = encode_group(id_, len(data), head, records)
+        head = BatchHeader(number % (1 << 64), commit, previous, last)
+        group = encode_wal_batch(id_, len(data), head, records)
         forgery = recipe.number()
         data += _with_head(id_, len(data), head, group.data, recipe) if forgery == 1 else group.data
         previous, number = group.checksum, number + 1
         if forgery == 2:
-            data += encode_seal(id_, len(data), GroupHead((number - 1) % (1 << 64), commit, previous, last, seal=True))
+            data += encode_seal(
+                id_, len(data), BatchHeader((number - 1) % (1 << 64), commit, previous, last, seal=True)
+            )
     return header, bytes(data[: header.capacity]).ljust(header.capacity, b"\0")
 
 
-def _with_head(segment: int, offset: int, head: GroupHead, group: bytes, recipe: Recipe) -> bytes:
+def _with_head(segment: int, offset: int, head: BatchHeader, group: bytes, recipe: Recipe) -> bytes:
     """`group` with any length and count in its record, and the checksums of that right."""
     payload = _GROUP.pack(head.number, head.commit, head.previous, recipe.number(4), recipe.number(4), 0)
     first = (
-        encode_record_header(segment, offset, Record(RecordType.GROUP, 0, head.last.index, head.last.term, payload))
+        encode_record_header(segment, offset, Record(RecordType.BATCH, 0, head.last.index, head.last.term, payload))
         + payload
     )
     covered = first + group[len(first) : -8]
@@ -235,7 +237,7 @@ def forged_records(recipe: Recipe, last: EntryId) -> tuple[list[Record], EntryId
             index, term = _wide(recipe), _wide(recipe)
         index, term = index % (1 << 64), term % (1 << 64)
         payload = recipe.piece()
-        room = SMALL.segment_bytes - DATA_OFFSET - 4 * ALIGNMENT - RECORD_BYTES
+        room = SMALL.segment_bytes - DATA_OFFSET - 4 * ALIGNMENT - RECORD_HEADER_BYTES
         if kind & 0x40:
             records.append(Record(RecordType.RESET, 0, index, term, payload[:room]))
         else:

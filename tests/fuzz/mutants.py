@@ -21,7 +21,7 @@ from raftkv.objects.syncobj import admin_protocol
 from raftkv.server import settings
 from raftkv.storage import founder_record
 from raftkv.storage.state.snapshot_staging import Staging
-from raftkv.storage.wal.index import Hole, LogIndex
+from raftkv.storage.wal.index import LogGap, LogIndex
 from raftkv_cli.config import file
 
 
@@ -63,7 +63,7 @@ def _holes_are_taken(patch: pytest.MonkeyPatch) -> None:
     right = LogIndex._cut
 
     def cut(self: LogIndex, index: int) -> None:
-        with contextlib.suppress(Hole):
+        with contextlib.suppress(LogGap):
             right(self, index)
 
     patch.setattr(LogIndex, "_cut", cut)
@@ -86,7 +86,7 @@ FAULTS = (
     Fault(
         "values",
         "errors not translated",
-        lambda patch: patch.setattr("tests.fuzz.values.decode_value", peer_messages._decoder.decode),
+        lambda patch: patch.setattr("tests.fuzz.values.decode_message", peer_messages._decoder.decode),
     ),
     Fault(
         "batches", "errors not translated", lambda patch: patch.setattr(state_machine, "decode_applied", _decode_raw)

@@ -13,24 +13,24 @@ import google_crc32c
 import msgspec
 
 from raftkv.codec.wal_record import (
+    BATCH_HEADER_BYTES,
     DATA_OFFSET,
-    GROUP_BYTES,
-    RECORD_BYTES,
+    RECORD_HEADER_BYTES,
     SEGMENT_HEADER_BYTES,
     TRAILER_BYTES,
-    GroupHead,
+    BatchHeader,
     Record,
     RecordType,
     SegmentHeader,
-    decode_group,
-    decode_head,
+    decode_batch_header,
     decode_segment_header,
-    encode_group,
+    decode_wal_batch,
     encode_seal,
     encode_segment_header,
+    encode_wal_batch,
     entry_record,
-    find_head,
-    missing_piece,
+    find_batch_header,
+    has_unwritten_sector,
     record_configuration,
     record_entry,
     record_snapshot,
@@ -51,21 +51,21 @@ def run(data: bytes) -> None:
     if header is not None and header.version == 1:
         again = decode_segment_header(encode_segment_header(header))
         expect(again == header, "a segment header does not survive its encoding")
-    head = decode_head(SEGMENT, DATA_OFFSET, data)
-    find_head(SEGMENT, DATA_OFFSET, data, 0)
+    head = decode_batch_header(SEGMENT, DATA_OFFSET, data)
+    find_batch_header(SEGMENT, DATA_OFFSET, data, 0)
     if head is None:
         return
     if head.seal:
         expect(
-            decode_head(SEGMENT, DATA_OFFSET, encode_seal(SEGMENT, DATA_OFFSET, head)) is not None,
+            decode_batch_header(SEGMENT, DATA_OFFSET, encode_seal(SEGMENT, DATA_OFFSET, head)) is not None,
             "a seal does not survive",
         )
         return
-    group = data[: GROUP_BYTES + head.body_bytes]
-    missing_piece(DATA_OFFSET, head, group)
+    group = data[: BATCH_HEADER_BYTES + head.body_bytes]
+    has_unwritten_sector(DATA_OFFSET, head, group)
     found, _checksum, damage = bounded(
         data,
-        lambda: decode_group(SEGMENT, DATA_OFFSET, head, group),
+        lambda: decode_wal_batch(SEGMENT, DATA_OFFSET, head, group),
         steps=300 + 2 * len(data),
         peak_bytes=20_000 + 30 * len(data),
     )
@@ -74,14 +74,14 @@ def run(data: bytes) -> None:
         look_inside(located.record)
     if damage is None:
         records = [located.record for located in found]
-        encoded = encode_group(SEGMENT, DATA_OFFSET, head, records)
-        again_head = decode_head(SEGMENT, DATA_OFFSET, encoded.data)
+        encoded = encode_wal_batch(SEGMENT, DATA_OFFSET, head, records)
+        again_head = decode_batch_header(SEGMENT, DATA_OFFSET, encoded.data)
         expect(
             again_head is not None and (again_head.number, again_head.count) == (head.number, head.count),
             "a head does not survive",
         )
         if again_head is not None:
-            decoded = decode_group(SEGMENT, DATA_OFFSET, again_head, encoded.data)
+            decoded = decode_wal_batch(SEGMENT, DATA_OFFSET, again_head, encoded.data)
             expect(
                 [located.record for located in decoded[0]] == records and decoded[2] is None,
                 "a group does not survive its encoding",
@@ -112,17 +112,17 @@ def repair(data: bytes, rng: Random) -> bytes:
             )
         return bytes(fixed)
     if rng.randrange(4):
-        size = len(fixed) - GROUP_BYTES
+        size = len(fixed) - BATCH_HEADER_BYTES
         if size >= 0:
-            struct.pack_into("<I", fixed, RECORD_BYTES + 20, size)
+            struct.pack_into("<I", fixed, RECORD_HEADER_BYTES + 20, size)
     _repair_record(fixed, 0)
-    position = GROUP_BYTES
-    while position + RECORD_BYTES <= len(fixed) - TRAILER_BYTES:
+    position = BATCH_HEADER_BYTES
+    while position + RECORD_HEADER_BYTES <= len(fixed) - TRAILER_BYTES:
         length = _repair_record(fixed, position)
         if length is None:
             break
-        position += RECORD_BYTES + length + -length % 8
-    if len(fixed) >= GROUP_BYTES + TRAILER_BYTES:
+        position += RECORD_HEADER_BYTES + length + -length % 8
+    if len(fixed) >= BATCH_HEADER_BYTES + TRAILER_BYTES:
         fixed[-8:-4] = b"\xa7end"
         struct.pack_into("<I", fixed, len(fixed) - 4, google_crc32c.value(bytes(fixed[:-8])))
     return bytes(fixed)
@@ -130,12 +130,12 @@ def repair(data: bytes, rng: Random) -> bytes:
 
 def _repair_record(fixed: bytearray, position: int) -> int | None:
     """Set right the checksums of the record at `position`; its length, or None if it is no record."""
-    if position + RECORD_BYTES > len(fixed) or not fixed[position + 12]:
+    if position + RECORD_HEADER_BYTES > len(fixed) or not fixed[position + 12]:
         return None
     (length,) = struct.unpack_from("<I", fixed, position + 8)
-    payload = bytes(fixed[position + RECORD_BYTES : position + RECORD_BYTES + length])
+    payload = bytes(fixed[position + RECORD_HEADER_BYTES : position + RECORD_HEADER_BYTES + length])
     struct.pack_into("<I", fixed, position + 4, google_crc32c.value(payload))
-    covered = _SALT.pack(SEGMENT, DATA_OFFSET + position) + bytes(fixed[position + 4 : position + RECORD_BYTES])
+    covered = _SALT.pack(SEGMENT, DATA_OFFSET + position) + bytes(fixed[position + 4 : position + RECORD_HEADER_BYTES])
     struct.pack_into("<I", fixed, position, google_crc32c.value(covered))
     return int(length)
 
@@ -145,9 +145,9 @@ def seeds() -> list[bytes]:
     entries = [Entry(4, 2, EntryKind.BATCH, b"payload"), Entry(5, 2, EntryKind.NOOP, b"")]
     entries.append(Entry(6, 3, EntryKind.CONFIGURATION, msgspec.msgpack.encode(_MEMBERS)))
     records = [entry_record(entry) for entry in entries]
-    head = GroupHead(3, 4, 99, EntryId(6, 3))
+    head = BatchHeader(3, 4, 99, EntryId(6, 3))
     reset = [reset_record(SnapshotMeta(3, 2, _MEMBERS)), *records]
-    groups = [encode_group(SEGMENT, DATA_OFFSET, head, some).data for some in (records, reset, records[:1] * 2, [])]
+    groups = [encode_wal_batch(SEGMENT, DATA_OFFSET, head, some).data for some in (records, reset, records[:1] * 2, [])]
     header = encode_segment_header(SegmentHeader(0, 1, 8192, 5, 77, EntryId(3, 1), True))
     return [*groups, encode_seal(SEGMENT, DATA_OFFSET, head), header]
 

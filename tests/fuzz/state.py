@@ -15,11 +15,11 @@ from raftkv.codec.envelope import wrap
 from raftkv.codec.peer_messages import (
     FileInfo,
     SnapshotChunk,
+    SnapshotChunkRequest,
     SnapshotDone,
     SnapshotOffer,
-    SnapshotWant,
-    decode_value,
-    encode_value,
+    decode_message,
+    encode_message,
 )
 from raftkv.errors import ProtocolError, RaftkvError, StorageError
 from raftkv.raft.messages import InstallSnapshot
@@ -28,7 +28,7 @@ from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.replica.snapshot_transfer import CHUNK_BYTES, SnapshotReceiver, SnapshotSender
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelEngine
-from raftkv.storage.state.damaged import damage
+from raftkv.storage.state.damaged import damage_reason
 from raftkv.storage.state.directory import CURRENT_MAGIC, Current, StateDirectory
 from raftkv.storage.state.snapshot_staging import OFFER_MAGIC, Offer, Staging
 from tests.fuzz.checks import Recipe, bounded, expect, last_piece, piece
@@ -75,7 +75,7 @@ def run(data: bytes) -> None:
 def _use(disk: SimDisk, recipe: Recipe) -> None:
     before = {path for path in disk.files() if not path.startswith("state/")}
     try:
-        damage(disk)
+        damage_reason(disk)
         state = StateDirectory(disk, ModelEngine(disk), snapshot_meta_of, token=lambda: "token")
     except StorageError as error:
         expect(bool(str(error)), "an error says nothing")
@@ -126,7 +126,7 @@ def receive(disk: SimDisk, state: StateDirectory, recipe: Recipe) -> None:
         if not recipe or wiring.received:  # a node takes no offer before what it has received is installed
             break
         try:
-            value = decode_value(recipe.piece())
+            value = decode_message(recipe.piece())
         except ProtocolError:
             continue
         if isinstance(value, SnapshotOffer):
@@ -139,8 +139,8 @@ def receive(disk: SimDisk, state: StateDirectory, recipe: Recipe) -> None:
         held = 0 if receiver._incoming is None else len(receiver._incoming.missing)
         expect(held <= MOST_KEPT, f"{held} places are kept of what is missing")
     for sent in wiring.sent:
-        if isinstance(sent, SnapshotWant | SnapshotDone):
-            expect(decode_value(encode_value(sent)) == sent, "what is sent cannot be decoded")
+        if isinstance(sent, SnapshotChunkRequest | SnapshotDone):
+            expect(decode_message(encode_message(sent)) == sent, "what is sent cannot be decoded")
     for staging in wiring.received:
         expect(staging.finished, "a snapshot was handed over and not verified")
         for info in staging.offer.files:
@@ -162,10 +162,10 @@ def serve(state: StateDirectory, recipe: Recipe) -> None:
     sender.start(InstallSnapshot("n1", "n2", 1, 1, SnapshotMeta()))
     for _ in range(4):
         try:
-            value = decode_value(recipe.piece())
+            value = decode_message(recipe.piece())
         except ProtocolError:
             continue
-        if isinstance(value, SnapshotWant):
+        if isinstance(value, SnapshotChunkRequest):
             sender.wanted("n2", value)
         elif isinstance(value, SnapshotDone):
             sender.done("n2", value)
@@ -178,12 +178,12 @@ def seeds() -> list[bytes]:
     """Transfers that succeed and fail, directories that were left in the middle of one."""
     install = InstallSnapshot("n2", "n1", 3, 5, SnapshotMeta(9, 2))
     files = (FileInfo("a.sst", 5, _CRC_OF_HELLO), FileInfo("b", 600_000, 5))
-    offer = piece(encode_value(SnapshotOffer("p1", install, files[:1])))
-    large = piece(encode_value(SnapshotOffer("p2", install, files)))
-    huge = piece(encode_value(SnapshotOffer("p3", install, (FileInfo("c", 100 << 20, 5),))))
-    chunk = piece(encode_value(SnapshotChunk("p1", 0, 0, b"hello")))
-    done = piece(encode_value(SnapshotDone("p2", False, "gone")))
-    wants = [piece(encode_value(SnapshotWant("token", 0, offset, 5))) for offset in (0, 3, 1 << 40)]
+    offer = piece(encode_message(SnapshotOffer("p1", install, files[:1])))
+    large = piece(encode_message(SnapshotOffer("p2", install, files)))
+    huge = piece(encode_message(SnapshotOffer("p3", install, (FileInfo("c", 100 << 20, 5),))))
+    chunk = piece(encode_message(SnapshotChunk("p1", 0, 0, b"hello")))
+    done = piece(encode_message(SnapshotDone("p2", False, "gone")))
+    wants = [piece(encode_message(SnapshotChunkRequest("token", 0, offset, 5))) for offset in (0, 3, 1 << 40)]
     kept = piece(msgspec.msgpack.encode(Offer("p1", SnapshotMeta(9, 2), files[:1])))
     progress = piece(
         msgspec.msgpack.encode(0)[:0] + b"\0" * 12 + (5).to_bytes(8, "little") + _CRC_OF_HELLO.to_bytes(4, "little")

@@ -6,23 +6,23 @@ The first byte of an input chooses who leads; the rest is one encoded value.
 from __future__ import annotations
 
 from raftkv.codec.peer_messages import (
-    Fence,
     FileInfo,
     ForwardWrites,
     Health,
+    PeerMessage,
     Publish,
-    ReadPointFound,
-    ReadPointWant,
+    Quarantine,
+    ReadIndexRequest,
+    ReadIndexResponse,
     ReadsRefused,
     SnapshotChunk,
+    SnapshotChunkRequest,
     SnapshotDone,
     SnapshotOffer,
-    SnapshotWant,
-    Transfer,
-    Value,
+    TransferRequest,
     WritesRefused,
-    decode_value,
-    encode_value,
+    decode_message,
+    encode_message,
     stream_of,
 )
 from raftkv.errors import ProtocolError
@@ -47,14 +47,14 @@ from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
 from tests.router.harness import Stand
 
-_FOR_THE_ROUTER = (ForwardWrites, WritesRefused, ReadPointWant, ReadPointFound, ReadsRefused, Publish)
+_FOR_THE_ROUTER = (ForwardWrites, WritesRefused, ReadIndexRequest, ReadIndexResponse, ReadsRefused, Publish)
 SESSION = bytes(range(16))
 
 
-def decode(data: bytes) -> Value | None:
+def decode(data: bytes) -> PeerMessage | None:
     """The value, or None where there is none."""
     try:
-        return decode_value(data)
+        return decode_message(data)
     except ProtocolError:
         return None
 
@@ -65,14 +65,14 @@ def run(data: bytes) -> None:
     value = bounded(data, lambda: decode(encoded), steps=200, peak_bytes=20_000 + 80 * len(encoded))
     if value is None:
         return
-    again = encode_value(value)
-    expect(encode_value(decode_value(again)) == again, "a value does not survive its encoding")
+    again = encode_message(value)
+    expect(encode_message(decode_message(again)) == again, "a value does not survive its encoding")
     stream_of(value)
     if isinstance(value, _FOR_THE_ROUTER):
         receive(value, leads=role != b"\1")
 
 
-def receive(value: Value, *, leads: bool) -> None:
+def receive(value: PeerMessage, *, leads: bool) -> None:
     """The router gets `value` from n2, while it waits for answers of its own."""
     stand = Stand()
     stand.router.open(2, "127.0.0.1:50002")
@@ -109,17 +109,19 @@ def seeds() -> list[bytes]:
     install = InstallSnapshot(*head, meta)
     group = Group(0, SESSION, 1, 0, 2, commands(b"SET k v", b"INCR n"))
     question = (int.from_bytes(b"\1" * 6) << 15) + 1  # the first of a stand
-    values: list[Value] = [
+    values: list[PeerMessage] = [
         PreVote(*head, 4, 8, 2, 1), PreVoteResponse(*head, 4, True, 1), Vote(*head, 8, 2, True), VoteResponse(*head, False),
         Append(*head, 8, 2, (Entry(9, 3, EntryKind.BATCH, b"payload"), Entry(10, 3, EntryKind.NOOP, b"")), 8), AppendResponse(*head, 9),
         AppendRejected(*head, 8, 7, 2, 7), Heartbeat(*head, 8, 1), HeartbeatResponse(*head, 1), install, SnapshotRequest(*head, "lost"),
-        TimeoutNow(*head), ForwardWrites(group), WritesRefused(SESSION, 1, "no", "n3"), ReadPointWant(1),
-        ReadPointFound(question, 1, 5), ReadsRefused(question, "no"),
-        Health(((8, b"digest"),), 1, 8, None, "c:1", 1, "p:1", 1, "leader", 3, 9, 8, ""), Fence(3, "differs"),
-        SnapshotOffer("s1", install, (FileInfo("a.sst", 5, 7),)), SnapshotWant("s1", 0, 0, 5), SnapshotChunk("s1", 0, 0, b"12345"),
-        SnapshotDone("s1", True), Transfer("n2"), Publish(b"news", b"hello", True), Publish(b"news", b"hello"),
+        TimeoutNow(*head), ForwardWrites(group), WritesRefused(SESSION, 1, "no", "n3"), ReadIndexRequest(1),
+        ReadIndexResponse(question, 1, 5), ReadsRefused(question, "no"),
+        Health(((8, b"digest"),), 1, 8, None, "c:1", 1, "p:1", 1, "leader", 3, 9, 8, ""), Quarantine(3, "differs"),
+        SnapshotOffer("s1", install, (FileInfo("a.sst", 5, 7),)), SnapshotChunkRequest("s1", 0, 0, 5), SnapshotChunk("s1", 0, 0, b"12345"),
+        SnapshotDone("s1", True), TransferRequest("n2"), Publish(b"news", b"hello", True), Publish(b"news", b"hello"),
     ]  # fmt: skip
-    return [b"\0" + encode_value(value) for value in values] + [b"\1" + encode_value(value) for value in values[12:17]]
+    return [b"\0" + encode_message(value) for value in values] + [
+        b"\1" + encode_message(value) for value in values[12:17]
+    ]
 
 
 TARGET = Target("values", run, seeds)

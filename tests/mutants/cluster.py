@@ -13,7 +13,7 @@ from typing import Any, cast
 import pytest
 from msgspec.structs import replace
 
-from raftkv.codec.peer_messages import Fence, ReadPointFound, ReadPointWant
+from raftkv.codec.peer_messages import Quarantine, ReadIndexRequest, ReadIndexResponse
 from raftkv.kv import state_machine as machine_module
 from raftkv.kv.batch import Batch
 from raftkv.kv.commands import hashes, lists, sets
@@ -168,7 +168,7 @@ def a_bad_last_group_is_taken_for_torn(patch: pytest.MonkeyPatch) -> None:
 
     def trusting(facts: TailFacts) -> TailAction:
         action = decide_tail(facts)
-        return TailAction.DROP if action is TailAction.SUSPECT else action
+        return TailAction.DROP if action is TailAction.UNCERTAIN else action
 
     patch.setattr(replay, "decide_tail", trusting)
 
@@ -203,7 +203,7 @@ def a_restart_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         replay,
         "store_manifest",
-        lambda disk, path, manifest: store_manifest(disk, path, replace(manifest, suspect=None)),
+        lambda disk, path, manifest: store_manifest(disk, path, replace(manifest, uncertain_through=None)),
     )
 
 
@@ -364,8 +364,8 @@ def reads_do_not_wait_for_their_index(patch: pytest.MonkeyPatch) -> None:
 def a_read_point_needs_no_round(patch: pytest.MonkeyPatch) -> None:
     """A leader that was paused or cut off tells other nodes at once what it believes to be committed."""
 
-    def asked_by(reads: ReadScheduler, node: str, want: ReadPointWant) -> None:
-        reads._send(node, ReadPointFound(want.id, reads._replica.applied_index, 0))
+    def asked_by(reads: ReadScheduler, node: str, want: ReadIndexRequest) -> None:
+        reads._send(node, ReadIndexResponse(want.id, reads._replica.applied_index, 0))
 
     patch.setattr(ReadScheduler, "asked_by", asked_by)
 
@@ -629,7 +629,7 @@ def a_lost_state_is_not_asked_for(patch: pytest.MonkeyPatch) -> None:
     reconcile = startup.reconcile
 
     def hopeful(*arguments: Any, fenced: bool) -> startup.Agreement:
-        agreement = reconcile(*arguments, fenced=fenced)
+        agreement = reconcile(*arguments, quarantined=fenced)
         return startup.Agreement.REPLAY if agreement is startup.Agreement.STATE_LOST else agreement
 
     patch.setattr(startup, "reconcile", hopeful)
@@ -720,7 +720,7 @@ def anybodys_fence_is_believed(patch: pytest.MonkeyPatch) -> None:
     receive = replica.Replica.receive
 
     def believe(self: Any, sender: str, value: object) -> None:
-        if isinstance(value, Fence):
+        if isinstance(value, Quarantine):
             self._fence(value.reason)
         else:
             receive(self, sender, value)

@@ -18,7 +18,7 @@ import pytest
 
 from raftkv.codec import handshake, peer_messages, resp
 from raftkv.codec.frames import FrameDecoder, FrameSender
-from raftkv.codec.peer_messages import Transfer
+from raftkv.codec.peer_messages import TransferRequest
 from raftkv.codec.resp import RequestParser
 from raftkv.kv import expiry, state_machine
 from raftkv.kv.algorithms.glob import Pattern
@@ -57,8 +57,8 @@ from raftkv.storage.wal import replay, segment
 from raftkv.storage.wal.recovery_rules import (
     CopiesAction,
     Copy,
+    CorruptionAction,
     DirectoryAction,
-    RotAction,
     TailAction,
     TailFacts,
     decide_copies,
@@ -67,7 +67,7 @@ from raftkv.storage.wal.recovery_rules import (
 )
 from raftkv.storage.wal.wal import Wal
 from raftkv.storage.wal.write_plan import LogWrite, Plan
-from raftkv.storage.wal.writer import LogThread
+from raftkv.storage.wal.writer import WalWriter
 from tests import test_conventions
 from tests.codec import test_frames, test_handshake, test_peer_messages, test_resp
 from tests.kv import test_costs, test_msgpack_depth, test_sessions
@@ -281,30 +281,30 @@ def a_leader_without_space_stays(patch: pytest.MonkeyPatch) -> None:
 @plant("3", by=Checks((test_writer.test_nobody_stays_for_a_disk_that_hangs,)))
 def a_moment_is_taken_for_an_fsync(patch: pytest.MonkeyPatch) -> None:
     """Whoever has stayed a moment for a write takes it for durable, although the disk is not done with it."""
-    submit, stay = LogThread.submit, LogThread.stay
+    submit, stay = WalWriter.submit, WalWriter.stay
     newest: dict[int, int] = {}
 
-    def submitted(thread: LogThread, write: LogWrite) -> None:
+    def submitted(thread: WalWriter, write: LogWrite) -> None:
         newest[id(thread)] = write.number
         submit(thread, write)
 
-    def stayed(thread: LogThread) -> int | None:
+    def stayed(thread: WalWriter) -> int | None:
         return stay(thread) or newest.pop(id(thread), None)
 
-    patch.setattr(LogThread, "submit", submitted)
-    patch.setattr(LogThread, "stay", stayed)
+    patch.setattr(WalWriter, "submit", submitted)
+    patch.setattr(WalWriter, "wait_inline", stayed)
 
 
 @plant("106", by=Checks((test_writer.test_nobody_stays_twice_for_the_same_write,)))
 def every_turn_stays_for_the_disk(patch: pytest.MonkeyPatch) -> None:
     """Whoever comes by again while a write is under way stays for it again."""
-    stay = LogThread.stay
+    stay = WalWriter.stay
 
-    def stayed(thread: LogThread) -> int | None:
+    def stayed(thread: WalWriter) -> int | None:
         thread._fresh_bytes = thread._backlog_bytes
         return stay(thread)
 
-    patch.setattr(LogThread, "stay", stayed)
+    patch.setattr(WalWriter, "wait_inline", stayed)
 
 
 @plant("89", by=Checks((partial(storage.sweep, WORKLOADS["appends"]),), "Corrupt"))
@@ -339,7 +339,7 @@ def rot_is_cut_off(patch: pytest.MonkeyPatch) -> None:
         action = decide_tail(facts)
         return TailAction.DROP if action is TailAction.CORRUPT else action
 
-    patch.setattr(segment, "decide_rot", lambda facts: RotAction.CORRUPT)
+    patch.setattr(segment, "decide_corruption", lambda facts: CorruptionAction.CORRUPT)
     patch.setattr(replay, "decide_tail", cut)
     patch.setattr(replay._Replay, "_check_closed", lambda self, entry, scan: None)
 
@@ -625,7 +625,7 @@ def noise_is_taken_for_a_value(patch: pytest.MonkeyPatch) -> None:
         try:
             return original.decode(data)
         except msgspec.DecodeError:
-            return Transfer("")
+            return TransferRequest("")
 
     patch.setattr(peer_messages, "_decoder", SimpleNamespace(decode=decode))
 

@@ -62,7 +62,7 @@ def a_lone_node_begins_another_state(patch: pytest.MonkeyPatch) -> None:
 def who_follows_is_taken_for_a_copy(patch: pytest.MonkeyPatch) -> None:
     """A node that votes alone relies on members that may have nothing yet, and cannot lead."""
     patch.setattr(
-        startup, "decides_alone", lambda configuration, name: [member.id for member in configuration.members] == [name]
+        startup, "is_only_voter", lambda configuration, name: [member.id for member in configuration.members] == [name]
     )
 
 

@@ -95,7 +95,7 @@ def a_corrupt_node_waits_for_a_leader(patch):
 )
 def later_entries_are_dropped_with_the_corrupt_one(patch):
     """A node that compacts to another voter's position also drops the entries after it."""
-    patch.setattr(log_repair, "compact_to", lambda log, applied: log.begin_anew(applied))
+    patch.setattr(log_repair, "skip_to_applied", lambda log, applied: log.reset_to(applied))
 
 
 @plant("repair 2", by=Checks((test_log_repair.test_a_corrupt_entry_after_the_applied_position_is_still_waited_for,)))
@@ -103,6 +103,6 @@ def a_corrupt_entry_is_dropped_without_proof(patch):
     """A node also compacts away corrupt entries that lie after what the other voter has applied."""
     patch.setattr(
         log_repair,
-        "compact_to",
-        lambda log, applied: log.begin_after(type(applied)(log.last_index, 1, applied.configuration)),
+        "skip_to_applied",
+        lambda log, applied: log.compact_to(type(applied)(log.last_index, 1, applied.configuration)),
     )

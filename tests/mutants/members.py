@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.codec.peer_messages import Announce, Standing, Verdict
+from raftkv.codec.peer_messages import Announce, AnnounceResponse, Verdict
 from raftkv.membership import join
 from raftkv.membership.join import JoinProtocol
 from raftkv.raft.membership import View
@@ -23,11 +23,11 @@ def who_has_lost_its_data_is_sent_away(patch: pytest.MonkeyPatch) -> None:
     """A leader tells a member that has come back without its data that it was removed, though only its data are gone."""
     judge = JoinProtocol._decide
 
-    def hasty(self: JoinProtocol, node: NodeId, announce: Announce) -> Standing:
+    def hasty(self: JoinProtocol, node: NodeId, announce: Announce) -> AnnounceResponse:
         standing = judge(self, node, announce)
         if standing.verdict is not Verdict.REFUSED:
             return standing
-        return Standing(Verdict.REMOVED, standing.reason, configuration=self._replica.raft.membership.index)
+        return AnnounceResponse(Verdict.REMOVED, standing.reason, configuration=self._replica.raft.membership.index)
 
     patch.setattr(JoinProtocol, "_decide", hasty)
 
@@ -43,7 +43,7 @@ def a_joiner_asks_only_whom_it_knows(patch: pytest.MonkeyPatch) -> None:
     """A node that joins does not go on to the leader that it is told of."""
     answered = JoinProtocol.answered
 
-    def deaf(self: JoinProtocol, sender: NodeId, standing: Standing) -> None:
+    def deaf(self: JoinProtocol, sender: NodeId, standing: AnnounceResponse) -> None:
         if standing.verdict is not Verdict.ASK_LEADER:
             answered(self, sender, standing)
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftkv.codec.peer_messages import Fence
-from raftkv.codec.wal_record import RECORD_BYTES
+from raftkv.codec.peer_messages import Quarantine
+from raftkv.codec.wal_record import RECORD_HEADER_BYTES
 from raftkv.kv.batch import Group
 from raftkv.raft.types import Configuration, Member
 from raftkv.recovery import startup
@@ -149,7 +149,7 @@ def false_fences(patch: pytest.MonkeyPatch) -> None:
         if node.name not in node.world.watch.leaders.values():
             for member in node.world.members:
                 if member.id != node.name:
-                    node.send(member.id, Fence(1, "I believe that I lead"))
+                    node.send(member.id, Quarantine(1, "I believe that I lead"))
         return original(node, *arguments)
 
     patch.setattr(SimNode, "_health", health)
@@ -161,7 +161,7 @@ def _dies_with_a_rotten_tail(node: SimNode) -> None:
     place = None if sealed or last <= node.wal.begin.index else node.wal._index.locate(last, last)[0]
     node.kill(power=Survival.TORN)
     if place is not None:
-        node.disk.flip(segment_path("wal", place.segment), place.offsets[0] + RECORD_BYTES)
+        node.disk.flip(segment_path("wal", place.segment), place.offsets[0] + RECORD_HEADER_BYTES)
         node.doubtful = True
 
 

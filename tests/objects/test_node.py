@@ -29,7 +29,7 @@ from raftkv.server.server import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity
 from raftkv.storage.wal.wal import LOCK_PATH, LogWrite, Wal
-from raftkv.storage.wal.writer import LogThread
+from raftkv.storage.wal.writer import WalWriter
 from raftkv_cli.devcluster.processes import HOST, Ports
 from tests.objects.conftest import MakeNode
 
@@ -600,13 +600,13 @@ def test_a_log_without_space_may_say_so_before_the_node_is_whole(
 ) -> None:
     """Its thread finds out at once, while the other parts are still being made. The node starts, and takes writes when there is space."""
 
-    class Early(LogThread):
+    class Early(WalWriter):
         def __init__(self, wal: Wal, on_persisted: Any, on_error: Any, on_full: Callable[[bool], None]) -> None:
             on_full(True)
             on_full(False)
             super().__init__(wal, on_persisted, on_error, on_full)
 
-    monkeypatch.setattr("raftkv.server.server.LogThread", Early)
+    monkeypatch.setattr("raftkv.server.server.WalWriter", Early)
     with make_node() as node:
         assert ReplicatedCounter(node, "runs").add() == 1
 

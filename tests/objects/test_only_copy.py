@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 import raftkv
 from raftkv.storage.disk import OsDisk
-from raftkv.storage.state.damaged import STATE_PATH, aside, note_damage
+from raftkv.storage.state.damaged import STATE_PATH, list_set_aside, mark_damaged
 from raftkv.storage.wal.replay import LOG_DIRECTORY
 from raftkv_cli.commands.recover import recover
 from tests.objects.conftest import node_at
@@ -49,12 +49,12 @@ def test_the_only_copy_of_a_state_stays_where_it_is(tmp_path: Path, rotten: bool
     """Whether the log is sound or not: nobody could give the node its state again, so it does not begin another."""
     _alone(tmp_path)
     disk = OsDisk(tmp_path)
-    note_damage(disk, "block 7 is rotten")
+    mark_damaged(disk, "block 7 is rotten")
     if rotten:
         _rot(tmp_path)
     with pytest.raises(raftkv.RaftkvError) as refused:
         node_at(tmp_path, timeout=2).start()
-    assert aside(disk) == [], "it was set aside"
+    assert list_set_aside(disk) == [], "it was set aside"
     assert "no other voter has it" in str(refused.value)
 
 
@@ -62,10 +62,10 @@ def test_who_looks_for_a_survivor_leaves_the_state_where_it_is(tmp_path: Path) -
     """`raftkv recover` is for when the others are lost for ever: it may look at the last copy that there is."""
     _alone(tmp_path)
     disk = OsDisk(tmp_path)
-    note_damage(disk, "block 7 is rotten")
+    mark_damaged(disk, "block 7 is rotten")
     looked = CliRunner().invoke(recover, ["--data-dir", str(tmp_path), "--show"])
     assert "no other voter has it" in str(looked.exception)
-    assert aside(disk) == []
+    assert list_set_aside(disk) == []
 
 
 def test_the_only_copy_of_a_state_is_missed(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from raftkv.codec.peer_messages import EntriesFound, EntriesWant, Lack
+from raftkv.codec.peer_messages import EntriesRequest, EntriesResponse, Omission
 from raftkv.errors import Corrupt, DiskFull
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Member, SnapshotMeta
 from raftkv.recovery.log_repair import (
@@ -26,7 +26,7 @@ from raftkv.recovery.log_repair import (
 )
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.storage.state.damaged import ASIDE_PATH
-from raftkv.storage.wal.corrupt_log import RottenLog
+from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv.storage.wal.wal import LogWrite, WalSettings
 from tests.storage.wal.log_model import SMALL, Driver, LogModel, entries, entry, observed, same_log
 from tests.storage.wal.test_corrupt_log import rot
@@ -46,10 +46,10 @@ class Party:
         self.repairs: dict[str, Repair] = {}
         self.endings: dict[str, Ending] = {}
         self.frames: deque[tuple[str, str, object]] = deque()
-        self.asked: list[EntriesWant] = []
+        self.asked: list[EntriesRequest] = []
         self.leader: str | None = None
         self.term = 1
-        self.spoil: Callable[[EntriesFound], EntriesFound] = lambda found: found
+        self.spoil: Callable[[EntriesResponse], EntriesResponse] = lambda found: found
         self.down: set[str] = set()
         self.applied: SnapshotMeta | None = None
         """What healthy nodes report as the position of their state."""
@@ -78,7 +78,7 @@ class Party:
             try:
                 driver.open()
             except Corrupt:
-                log = RottenLog.open(driver.disk, driver.settings)
+                log = CorruptLog.open(driver.disk, driver.settings)
                 others = self.gone or [other for other in self.drivers if other != name]
                 self.repairs[name] = self._repair_type(
                     name, log, others, _now, self._sends(name), self._ends(name, log)
@@ -93,13 +93,13 @@ class Party:
             if to in self.down:
                 return False
             self.frames.append((sender, to, frame))
-            if isinstance(frame, EntriesWant):
+            if isinstance(frame, EntriesRequest):
                 self.asked.append(frame)
             return True
 
         return send
 
-    def _ends(self, name: str, log: RottenLog) -> Callable[[Ending], None]:
+    def _ends(self, name: str, log: CorruptLog) -> Callable[[Ending], None]:
         def ended(ending: Ending) -> None:
             self.endings[name] = ending
             log.close()
@@ -110,11 +110,11 @@ class Party:
     def deliver(self) -> None:
         while self.frames:
             sender, to, frame = self.frames.popleft()
-            if isinstance(frame, EntriesFound):
+            if isinstance(frame, EntriesResponse):
                 frame = self.spoil(frame)
             if to in self.repairs and to not in self.endings:
                 self.repairs[to].received(sender, frame)
-            elif isinstance(frame, EntriesWant):
+            elif isinstance(frame, EntriesRequest):
                 follows = self.leader not in (None, to)
                 found = answer(
                     self.drivers[to].wal,
@@ -160,9 +160,9 @@ def test_rotten_entries_come_from_whoever_has_them() -> None:
     """Each entry is intact on another node only, and two of the three nodes are in repair themselves."""
     made = party([1, 2], [3], [2, 4])
     made.run(500)
-    assert made.endings == dict.fromkeys(made.drivers, Ending.MENDED)
+    assert made.endings == dict.fromkeys(made.drivers, Ending.RESTORED)
     assert all(same_log(made.log(name), made.drivers[name].acked) for name in made.drivers)
-    assert all(made.drivers[name].wal.suspect is None for name in made.drivers)
+    assert all(made.drivers[name].wal.uncertain_through is None for name in made.drivers)
 
 
 def test_an_entry_that_is_intact_nowhere_is_waited_for() -> None:
@@ -186,7 +186,7 @@ def test_uncommitted_entries_are_given_like_all_others() -> None:
     made.add("n3", FOUR)
     made.begin()
     made.run(500)
-    assert made.endings == {"n1": Ending.MENDED}
+    assert made.endings == {"n1": Ending.RESTORED}
 
 
 def test_another_entry_of_the_same_index_is_not_taken() -> None:
@@ -219,7 +219,7 @@ def test_entries_whose_terms_are_not_known_come_from_a_log_that_holds_the_anchor
     made.down = set()
     made.repairs["n1"].connected("n2")
     made.run(500)
-    assert made.endings == {"n1": Ending.MENDED}
+    assert made.endings == {"n1": Ending.RESTORED}
     assert same_log(made.log("n1"), made.drivers["n1"].acked)
 
 
@@ -233,9 +233,9 @@ def test_a_node_that_sends_something_else_is_not_believed() -> None:
     made.drivers["n1"].disk.flip("wal/000000000001.log", content.index(b"3/1 3/1"))  # in a payload
     honest = made.spoil
 
-    def lie(found: EntriesFound) -> EntriesFound:
+    def lie(found: EntriesResponse) -> EntriesResponse:
         lies = [Entry(entry.index, entry.term, entry.kind, entry.payload[:-1] + b"!") for entry in found.entries]
-        return EntriesFound(found.id, tuple(lies), Lack.NONE, False, 1)
+        return EntriesResponse(found.id, tuple(lies), Omission.NONE, False, 1)
 
     made.spoil = lie
     made.begin()
@@ -245,7 +245,7 @@ def test_a_node_that_sends_something_else_is_not_believed() -> None:
     assert made.drivers["n1"].disk.files() == before
     made.spoil = honest
     made.run()
-    assert made.endings == {"n1": Ending.MENDED}
+    assert made.endings == {"n1": Ending.RESTORED}
     assert same_log(made.log("n1"), made.drivers["n1"].acked)
 
 
@@ -264,7 +264,7 @@ def test_many_entries_and_large_ones_come_in_many_answers() -> None:
     made.begin()
     assert made.repairs["n1"].missing == 703
     made.run(1_000)
-    assert made.endings == {"n1": Ending.MENDED}
+    assert made.endings == {"n1": Ending.RESTORED}
     assert same_log(made.log("n1"), made.drivers["n1"].acked)
     assert len(made.asked) == 3 + 3
 
@@ -285,7 +285,7 @@ def test_what_gets_lost_is_asked_for_again() -> None:
     made.run(LOST_MS - TICK_MS)
     assert len(made.asked) == 1
     made.run(2 * TICK_MS)
-    assert made.endings == {"n1": Ending.MENDED}
+    assert made.endings == {"n1": Ending.RESTORED}
 
 
 def test_who_has_nothing_is_asked_again_at_a_bearable_rate() -> None:
@@ -307,9 +307,9 @@ def test_what_only_the_leaders_state_holds_is_left_to_the_leader() -> None:
         compacted(made, name, 3)
     made.leader = "n3"
     made.run(4 * TICK_MS)
-    assert made.endings == {"n1": Ending.GIVEN_UP}
+    assert made.endings == {"n1": Ending.TRUNCATED}
     assert made.log("n1").entries == list(entries(1, 1))
-    assert made.drivers["n1"].wal.suspect == 4
+    assert made.drivers["n1"].wal.uncertain_through == 4
 
 
 WITH_N1 = Configuration((Member("n1"), Member("n2")), ("n1", "n2"))
@@ -324,7 +324,7 @@ def test_what_a_voter_has_applied_is_compacted_away_without_a_leader(corrupt: li
     made.run()
     assert made.endings == {"n1": Ending.COMPACTED}
     assert made.log("n1").entries == list(entries(3, 4))
-    assert made.drivers["n1"].wal.suspect is None
+    assert made.drivers["n1"].wal.uncertain_through is None
 
 
 def test_a_corrupt_entry_after_the_applied_position_is_still_waited_for() -> None:
@@ -360,9 +360,9 @@ def test_a_member_that_is_away_is_waited_for_a_while() -> None:
     assert made.endings == {}
     assert "n3 has forgotten them, its state holds them, and leads" in made.repairs["n1"].describe()
     made.run(4 * TICK_MS)
-    assert made.endings == {"n1": Ending.GIVEN_UP}
+    assert made.endings == {"n1": Ending.TRUNCATED}
     assert made.log("n1").entries == list(entries(1, 1))
-    assert made.drivers["n1"].wal.suspect == 4
+    assert made.drivers["n1"].wal.uncertain_through == 4
 
 
 def test_who_was_removed_hears_of_the_leader_from_those_he_knows() -> None:
@@ -375,8 +375,8 @@ def test_who_was_removed_hears_of_the_leader_from_those_he_knows() -> None:
     assert made.endings == {}
     assert "n3 has forgotten them, its state holds them, and follows a leader" in made.repairs["n1"].describe()
     made.run(8 * TICK_MS)
-    assert made.endings == {"n1": Ending.GIVEN_UP}
-    assert made.drivers["n1"].wal.suspect == 4
+    assert made.endings == {"n1": Ending.TRUNCATED}
+    assert made.drivers["n1"].wal.uncertain_through == 4
 
 
 @pytest.mark.parametrize("forgotten", [False, True])
@@ -391,7 +391,7 @@ def test_who_became_a_member_later_is_asked_too(forgotten: bool) -> None:
         compacted(made, "n4", 3)
         made.leader = "n4"
     made.run()
-    assert made.endings == {"n1": Ending.GIVEN_UP if forgotten else Ending.MENDED}
+    assert made.endings == {"n1": Ending.TRUNCATED if forgotten else Ending.RESTORED}
 
 
 def test_what_the_leader_never_had_is_left_to_the_leader() -> None:
@@ -402,8 +402,8 @@ def test_what_the_leader_never_had_is_left_to_the_leader() -> None:
     made.begin()
     made.leader, made.term = "n2", 2
     made.run()
-    assert made.endings == {"n1": Ending.GIVEN_UP}
-    assert made.drivers["n1"].wal.suspect == 4
+    assert made.endings == {"n1": Ending.TRUNCATED}
+    assert made.drivers["n1"].wal.uncertain_through == 4
 
 
 def check_without_leader(repair_type: type[Repair], *, compact: bool) -> None:
@@ -438,7 +438,7 @@ def check_term(repair_type: type[Repair]) -> None:
     assert made.endings == {}
     made.term = 5
     made.run()
-    assert made.endings == {"n1": Ending.GIVEN_UP}
+    assert made.endings == {"n1": Ending.TRUNCATED}
 
 
 def test_the_leader_of_an_earlier_term_relieves_nobody() -> None:
@@ -483,7 +483,7 @@ def test_a_leader_is_asked_for_everything_before_anything_is_given_up() -> None:
     compacted(made, "n3", 3)
     made.leader = "n3"
     made.run()
-    assert made.endings == {"n1": Ending.MENDED}
+    assert made.endings == {"n1": Ending.RESTORED}
 
 
 def test_a_full_disk_is_waited_for() -> None:
@@ -499,7 +499,7 @@ def test_a_full_disk_is_waited_for() -> None:
     assert disk.files() == before
     disk.capacity_bytes = None
     made.run(2 * PATIENCE_MS)
-    assert made.endings == {"n1": Ending.GIVEN_UP}
+    assert made.endings == {"n1": Ending.TRUNCATED}
 
 
 def test_a_little_space_is_enough_to_give_up() -> None:
@@ -514,8 +514,8 @@ def test_a_little_space_is_enough_to_give_up() -> None:
     disk = made.drivers["n1"].disk
     disk.capacity_bytes = sum(map(len, disk.files().values())) + large.segment_bytes // 2
     made.run()
-    assert made.endings == {"n1": Ending.GIVEN_UP}
-    assert made.drivers["n1"].wal.suspect == 4
+    assert made.endings == {"n1": Ending.TRUNCATED}
+    assert made.drivers["n1"].wal.uncertain_through == 4
 
 
 def test_a_damaged_state_that_was_set_aside_makes_room_for_giving_up() -> None:
@@ -527,7 +527,7 @@ def test_a_damaged_state_that_was_set_aside_makes_room_for_giving_up() -> None:
     disk.put(f"{ASIDE_PATH}/gen-00000001/ROWS", bytes(1_000_000))
     disk.capacity_bytes = sum(map(len, disk.files().values()))
     made.run()
-    assert made.endings == {"n1": Ending.GIVEN_UP}
+    assert made.endings == {"n1": Ending.TRUNCATED}
     assert not disk.exists(ASIDE_PATH)
 
 
@@ -542,33 +542,33 @@ def test_an_open_log_that_has_rotted_stops_its_node_when_it_is_asked() -> None:
 
 
 Want = tuple[EntryId, tuple[EntryId, ...]]
-NAMED: list[tuple[Want, list[int], Lack]] = [
-    ((EntryId(9, 1), (EntryId(3, 1), EntryId(4, 1))), [3, 4], Lack.NONE),
-    ((EntryId(4, 1), (EntryId(3, 0), EntryId(4, 0))), [3, 4], Lack.NONE),
-    ((EntryId(4, 1), (EntryId(5, 0),)), [], Lack.NOT_HELD),
-    ((EntryId(4, 2), (EntryId(3, 0),)), [], Lack.NOT_HELD),
-    ((EntryId(4, 0), (EntryId(3, 0),)), [], Lack.NOT_HELD),
-    ((EntryId(9, 1), (EntryId(4, 2), EntryId(9, 1))), [], Lack.NOT_HELD),
-    ((EntryId(4, 1), (EntryId(1, 1), EntryId(2, 1), EntryId(3, 1))), [3], Lack.FORGOTTEN),
-    ((EntryId(4, 1), (EntryId(-7, 1), EntryId(0, 0), EntryId(1 << 70, 0))), [], Lack.FORGOTTEN),
-    ((EntryId(4, 1), ()), [], Lack.NONE),
+NAMED: list[tuple[Want, list[int], Omission]] = [
+    ((EntryId(9, 1), (EntryId(3, 1), EntryId(4, 1))), [3, 4], Omission.NONE),
+    ((EntryId(4, 1), (EntryId(3, 0), EntryId(4, 0))), [3, 4], Omission.NONE),
+    ((EntryId(4, 1), (EntryId(5, 0),)), [], Omission.NOT_HELD),
+    ((EntryId(4, 2), (EntryId(3, 0),)), [], Omission.NOT_HELD),
+    ((EntryId(4, 0), (EntryId(3, 0),)), [], Omission.NOT_HELD),
+    ((EntryId(9, 1), (EntryId(4, 2), EntryId(9, 1))), [], Omission.NOT_HELD),
+    ((EntryId(4, 1), (EntryId(1, 1), EntryId(2, 1), EntryId(3, 1))), [3], Omission.COMPACTED),
+    ((EntryId(4, 1), (EntryId(-7, 1), EntryId(0, 0), EntryId(1 << 70, 0))), [], Omission.COMPACTED),
+    ((EntryId(4, 1), ()), [], Omission.NONE),
 ]
 
 
-def check_named(answers: Callable[..., EntriesFound], want: Want, indices: list[int], lack: Lack) -> None:
+def check_named(answers: Callable[..., EntriesResponse], want: Want, indices: list[int], lack: Omission) -> None:
     """By index and term, or by index in a log that holds the anchor, and nothing else; the answer says what is lacking."""
     driver = Driver(SimDisk(random.Random(1)))
     wal = driver.open()
     driver.write(LogWrite(1, None, None, entries(1, 5), 5))
     driver.compact(2)
-    found = answers(wal, EntriesWant(8, *want), leads=True, term=6)
+    found = answers(wal, EntriesRequest(8, *want), leads=True, term=6)
     assert [entry.index for entry in found.entries] == indices
     assert all(entry.kind is EntryKind.BATCH for entry in found.entries)
     assert (found.id, found.lack, found.leads, found.term) == (8, lack, True, 6)
 
 
 @pytest.mark.parametrize(("want", "indices", "lack"), NAMED)
-def test_an_open_log_gives_what_it_holds_by_name(want: Want, indices: list[int], lack: Lack) -> None:
+def test_an_open_log_gives_what_it_holds_by_name(want: Want, indices: list[int], lack: Omission) -> None:
     """An entry of the same index and another term is another entry."""
     check_named(answer, want, indices, lack)
 
@@ -576,9 +576,9 @@ def test_an_open_log_gives_what_it_holds_by_name(want: Want, indices: list[int],
 def test_planted_an_answer_by_index_alone() -> None:
     """Whoever gives what stands at an index, whatever its term or the anchor, gives other entries than were asked for."""
 
-    def by_index(log: ReadableLog, want: EntriesWant, *, leads: bool, term: int) -> EntriesFound:
+    def by_index(log: ReadableLog, want: EntriesRequest, *, leads: bool, term: int) -> EntriesResponse:
         names = tuple([EntryId(wanted.index, log.term_at(wanted.index) or 0) for wanted in want.entries])
-        return answer(log, EntriesWant(want.id, want.anchor, names), leads=leads, term=term)
+        return answer(log, EntriesRequest(want.id, want.anchor, names), leads=leads, term=term)
 
     caught = 0
     for row in NAMED:

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 import pytest
 import structlog
 
-from raftkv.codec.wal_record import RECORD_BYTES
-from raftkv.errors import Corrupt, DiskFull, Rotten, StorageError
+from raftkv.codec.wal_record import RECORD_HEADER_BYTES
+from raftkv.errors import Corrupt, DiskFull, LogCorrupt, StorageError
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.state_machine import KvMachine
 from raftkv.raft.membership import encode_configuration
@@ -18,8 +18,8 @@ from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardStat
 from raftkv.recovery.startup import (
     Agreement,
     bootstrap_configuration,
-    forget_rot,
-    open_rotten,
+    discard_covered_entries,
+    open_corrupt_log,
     reconcile,
     snapshot_meta_of,
     stored_state,
@@ -28,7 +28,7 @@ from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine
 from raftkv.storage.identity import Identity, create_identity
 from raftkv.storage.state.directory import StateDirectory
-from raftkv.storage.wal.corrupt_log import RottenLog
+from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
 from tests.storage.tracking_disk import Watched
 
@@ -67,11 +67,11 @@ def test_every_combination_has_one_answer() -> None:
         if last < begin:
             continue
         log_term = (3 if term_agrees else 2) if begin <= applied <= last else None
-        decided = reconcile(begin, last, applied, 3, log_term, fenced=fenced)
+        decided = reconcile(begin, last, applied, 3, log_term, quarantined=fenced)
         if fenced or applied < begin:
             assert decided is Agreement.STATE_LOST
         elif applied > last or not term_agrees:
-            assert decided is Agreement.BEGIN_ANEW
+            assert decided is Agreement.RESET_LOG
         else:
             assert decided is Agreement.REPLAY
 
@@ -188,7 +188,7 @@ def _rotten(
     log = "wal/000000000001.log"
     for index in rotten:
         offset = disk.content(log).index(_entry(index, 1).payload)
-        disk.flip(log, offset - (RECORD_BYTES - 5 if header else -3), 0x10)
+        disk.flip(log, offset - (RECORD_HEADER_BYTES - 5 if header else -3), 0x10)
     for index, term in enumerate(states_terms, 1):
         _apply(machine, _entry(index, term))
     state.store.flush()
@@ -197,10 +197,10 @@ def _rotten(
 
 def _forgets(disk: SimDisk, machine: KvMachine, fenced: str | None = None) -> list[int]:
     """What is still rotten after the state was asked."""
-    with pytest.raises(Rotten):
+    with pytest.raises(LogCorrupt):
         Wal.open(disk, SETTINGS)
-    log = RottenLog.open(disk, SETTINGS)
-    forget_rot(log, machine, fenced)
+    log = CorruptLog.open(disk, SETTINGS)
+    discard_covered_entries(log, machine, fenced)
     left = [rotten.index for rotten in log.needed]
     log.close()
     return left
@@ -217,7 +217,7 @@ def test_a_rotten_log_that_gives_way_to_the_state_waits_for_nobody(
     disk.crash(Survival.LOST)
     disk.restart()
     wal = Wal.open(disk, SETTINGS)
-    assert wal.suspect is None
+    assert wal.uncertain_through is None
     stored = stored_state(IDENTITY, wal, machine, None)
     position = EntryId(len(states_terms), states_terms[-1])
     assert (stored.snapshot, stored.last) == (SnapshotMeta(position.index, position.term, FORMED), position)
@@ -254,12 +254,12 @@ def _rotten_and_watched(states_terms: Sequence[int]) -> Watched:
     return disk
 
 
-def _open_rotten(disk: SimDisk) -> RottenLog:
-    def state_of(log: RottenLog) -> tuple[StateDirectory, KvMachine]:
+def _open_rotten(disk: SimDisk) -> CorruptLog:
+    def state_of(log: CorruptLog) -> tuple[StateDirectory, KvMachine]:
         state = StateDirectory(disk, ModelEngine(disk), snapshot_meta_of)
         return state, KvMachine(state.store)
 
-    return open_rotten(disk, SETTINGS, state_of, EVENTS)
+    return open_corrupt_log(disk, SETTINGS, state_of, EVENTS)
 
 
 @pytest.mark.parametrize("states_terms", [(1,), (1, 1, 1), (1, 1, 2)])
@@ -290,20 +290,20 @@ def test_a_rotten_log_that_cannot_be_opened_is_let_go(states_terms: tuple[int, .
 def test_a_rotten_log_whose_state_cannot_be_opened_is_let_go(error: StorageError) -> None:
     """The state decides what the rot means: without it the log is given back as it was."""
 
-    def state_of(log: RottenLog) -> tuple[StateDirectory, KvMachine]:
+    def state_of(log: CorruptLog) -> tuple[StateDirectory, KvMachine]:
         raise error
 
     disk = _rotten_and_watched((1, 1, 1))
     with pytest.raises(type(error)):
-        open_rotten(disk, SETTINGS, state_of, EVENTS)
+        open_corrupt_log(disk, SETTINGS, state_of, EVENTS)
     assert disk.held == []
-    with pytest.raises(Rotten):
+    with pytest.raises(LogCorrupt):
         Wal.open(disk, SETTINGS)
 
 
 def test_planted_a_rotten_log_that_gives_way_to_whatever_state(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who begins anew wherever the terms are not known to agree drops what may have been acknowledged, or believes a wrong state."""
-    monkeypatch.setattr("raftkv.recovery.startup.reconcile", lambda *position, fenced: Agreement.BEGIN_ANEW)
+    monkeypatch.setattr("raftkv.recovery.startup.reconcile", lambda *position, fenced: Agreement.RESET_LOG)
     for test in (
         test_a_rotten_log_that_goes_on_behind_the_state_keeps_what_it_has,
         test_a_rotten_log_does_not_give_way_to_a_state_that_is_wrong,

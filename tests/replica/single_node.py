@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, cast
 
-from raftkv.codec.peer_messages import Fence, Health, SnapshotDone, SnapshotWant
+from raftkv.codec.peer_messages import Health, Quarantine, SnapshotChunkRequest, SnapshotDone
 from raftkv.errors import StorageError
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.state_machine import KvMachine
@@ -75,7 +75,7 @@ class Node:
         self.state = StateDirectory(disk, ModelEngine(disk), snapshot_meta_of)
         machine = KvMachine(self.state.store)
         self.replica = replica_type(
-            raft=Raft(Config(), stored_state(IDENTITY, self.wal, machine, self.state.fenced), random.Random(1)),
+            raft=Raft(Config(), stored_state(IDENTITY, self.wal, machine, self.state.quarantined), random.Random(1)),
             log=cast(Any, self),
             state=self.state,
             machine=machine,
@@ -145,7 +145,7 @@ class Node:
 
     def is_fenced(self, *, background: bool = True) -> None:
         """The leader says that the state here is wrong."""
-        self.replica.receive("n2", Fence(2, "n2 leads term 1"))
+        self.replica.receive("n2", Quarantine(2, "n2 leads term 1"))
         self.settle(background=background)
 
     def leads(self) -> None:
@@ -207,7 +207,7 @@ class Node:
             self.settle()
             frames, self.sent = self.sent, []
             for frame in frames:
-                if isinstance(frame, SnapshotWant):
+                if isinstance(frame, SnapshotChunkRequest):
                     sender.wanted("n1", frame)
                 elif isinstance(frame, SnapshotDone):
                     sender.done("n1", frame)

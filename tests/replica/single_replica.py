@@ -145,7 +145,7 @@ class Lone:
     def compact(self, meta: SnapshotMeta) -> None:
         """Nothing depends on it here."""
 
-    def clear_suspect(self) -> None:
+    def clear_uncertain_tail(self) -> None:
         """Nothing depends on it here."""
 
     def read(self, first: Index, last: Index, max_bytes: int) -> Sequence[Entry]:

@@ -7,7 +7,7 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from raftkv.codec.peer_messages import EntriesFound, Health, Lack
+from raftkv.codec.peer_messages import EntriesResponse, Health, Omission
 from raftkv.kv.commands.keyspace import CountKeys
 from raftkv.kv.state_machine import KvMachine, Turn
 from raftkv.raft.config import Config
@@ -29,7 +29,7 @@ ENTRIES = 1_000
 def test_an_answer_to_a_repair_that_has_ended_is_dropped() -> None:
     """Found by a simulated storm: what another node sent to a node in repair may arrive when its core runs already."""
     lone = Lone(noops(3))
-    lone.replica.receive("n2", EntriesFound(1, (Entry(2, 1, EntryKind.NOOP, b""),), Lack.NONE, False, 1))
+    lone.replica.receive("n2", EntriesResponse(1, (Entry(2, 1, EntryKind.NOOP, b""),), Omission.NONE, False, 1))
     assert lone.replica.raft.dropped["answer to a repair that has ended"] == 1
     assert lone.replica.raft.last_index == 3
 

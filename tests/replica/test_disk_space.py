@@ -9,18 +9,18 @@ import pytest
 import structlog
 from msgspec import structs
 
-from raftkv.codec.peer_messages import Fence
-from raftkv.errors import Corrupt, DiskFull, Rotten, StorageError
+from raftkv.codec.peer_messages import Quarantine
+from raftkv.errors import Corrupt, DiskFull, LogCorrupt, StorageError
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.state_machine import KvMachine, Turns
 from raftkv.raft.messages import Append
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Member, SnapshotMeta
-from raftkv.recovery.startup import is_only_copy, open_log, open_rotten, open_state, snapshot_meta_of
+from raftkv.recovery.startup import is_only_copy, open_corrupt_log, open_log, open_state, snapshot_meta_of
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelEngine
 from raftkv.storage.disk import Disk
-from raftkv.storage.state.damaged import ASIDE_PATH, NOTE_PATH, aside, note_damage
+from raftkv.storage.state.damaged import ASIDE_PATH, NOTE_PATH, list_set_aside, mark_damaged
 from raftkv.storage.state.directory import SPARE_BYTES, StateDirectory
 from raftkv.storage.wal.wal import RecoveredLog, Wal, WalSettings
 from tests.replica.single_node import ENTRIES, Node
@@ -130,7 +130,7 @@ def test_it_is_removed_by_one_at_a_time() -> None:
 def test_a_snapshot_that_does_not_fit_beside_it_fits_without_it() -> None:
     """The rebuild for which a damaged state was set aside is not prevented by it."""
     node = _node(SPARE_BYTES + 100)
-    node.replica.receive("n2", Fence(2, "n2 leads term 1"))
+    node.replica.receive("n2", Quarantine(2, "n2 leads term 1"))
     node.settle()
     node.is_rebuilt()
     assert not node.replica.ready_to_serve
@@ -171,8 +171,8 @@ def test_a_damaged_state_leaves_room_for_its_own_rebuild() -> None:
     found: list[str] = []
     state, machine = _open_state(disk, found.append)
     assert machine.applied_index == 0
-    assert state.fenced is None
-    assert aside(disk) == []
+    assert state.quarantined is None
+    assert list_set_aside(disk) == []
     assert "state/CURRENT" in found[0]
 
 
@@ -182,7 +182,7 @@ def test_the_only_copy_of_a_state_stays_where_it_is(noted: bool) -> None:
     disk = SimDisk(random.Random(1))
     _with_state(disk)
     if noted:
-        note_damage(disk, "block 7 is rotten")
+        mark_damaged(disk, "block 7 is rotten")
     else:
         disk.flip("state/CURRENT", 22)
     for _ in range(2):
@@ -194,7 +194,7 @@ def test_the_only_copy_of_a_state_stays_where_it_is(noted: bool) -> None:
                 EVENTS,
                 only_copy=True,
             )
-    assert aside(disk) == []
+    assert list_set_aside(disk) == []
     if noted:
         disk.unlink(NOTE_PATH)
         _, machine = _open_state(disk)
@@ -223,12 +223,12 @@ def test_a_damaged_state_is_kept_while_there_is_room_for_another(noted: bool) ->
     for _ in range(2):
         _with_state(disk)
         if noted:
-            note_damage(disk, "block 7 is rotten")
+            mark_damaged(disk, "block 7 is rotten")
         else:
             disk.flip("state/CURRENT", 22)
         _, machine = _open_state(disk)
         assert machine.applied_index == 0
-        assert aside(disk) == [ASIDE_PATH]
+        assert list_set_aside(disk) == [ASIDE_PATH]
     assert disk.exists(f"{ASIDE_PATH}/CURRENT")
 
 
@@ -237,9 +237,9 @@ def test_a_start_goes_on_beside_what_cannot_be_removed(capsys: pytest.CaptureFix
     disk = _Stuck(random.Random(1))
     for _ in range(2):
         _with_state(disk)
-        note_damage(disk, "block 7 is rotten")
+        mark_damaged(disk, "block 7 is rotten")
         _open_state(disk)
-    assert aside(disk) == [ASIDE_PATH, f"{ASIDE_PATH}-2"]
+    assert list_set_aside(disk) == [ASIDE_PATH, f"{ASIDE_PATH}-2"]
     assert "damaged_state_stays" in capsys.readouterr().out
 
 
@@ -262,7 +262,7 @@ def test_a_log_is_opened_in_the_place_of_it() -> None:
         Wal.open(disk, SMALL)
     log = open_log(disk, SMALL, EVENTS)
     assert log.last_index == 3
-    assert aside(disk) == []
+    assert list_set_aside(disk) == []
 
 
 def test_a_rotten_log_forgets_in_the_place_of_it() -> None:
@@ -277,9 +277,9 @@ def test_a_rotten_log_forgets_in_the_place_of_it() -> None:
     disk.put(f"{ASIDE_PATH}/gen-00000001/ROWS", bytes(ASIDE_BYTES))
     _fill(disk)
     settings = WalSettings(segment_bytes=64 << 10)
-    with pytest.raises(Rotten):
+    with pytest.raises(LogCorrupt):
         open_log(disk, settings, EVENTS)
-    assert aside(disk) == [ASIDE_PATH]
-    log = open_rotten(disk, settings, lambda log: _open_state(disk), EVENTS)
+    assert list_set_aside(disk) == [ASIDE_PATH]
+    log = open_corrupt_log(disk, settings, lambda log: _open_state(disk), EVENTS)
     assert (log.needed, log.begin.index) == ((), len(ENTRIES))
-    assert aside(disk) == []
+    assert list_set_aside(disk) == []

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftkv.codec.peer_messages import CopiesFound, CopiesWant, Health
+from raftkv.codec.peer_messages import Health, MatchIndexRequest, MatchIndexResponse
 from raftkv.raft.changes import Change
 from raftkv.raft.messages import AppendResponse
 from raftkv.raft.types import Member
@@ -71,7 +71,7 @@ def news(lone: Lone) -> MatchIndexExchange:
 def said(lone: Lone) -> list[tuple[str, object]]:
     """What `lone` has asked and told of copies since the last time."""
     found: list[tuple[str, object]] = [
-        (node, value) for node, value in lone.sent if isinstance(value, CopiesWant | CopiesFound)
+        (node, value) for node, value in lone.sent if isinstance(value, MatchIndexRequest | MatchIndexResponse)
     ]
     lone.sent.clear()
     return found
@@ -86,8 +86,8 @@ def test_the_leader_is_asked_once_for_each_entry_that_is_waited_for() -> None:
     lone.commit()
     for awaited in (0, 2, 2, 0, 3, 2):
         asks.exchange(awaited)
-    assert said(lone) == [("n2", CopiesWant(2)), ("n2", CopiesWant(3))]
-    asks.received("n2", CopiesFound((("n1", 3), ("n2", 3), ("n3", 2))))
+    assert said(lone) == [("n2", MatchIndexRequest(2)), ("n2", MatchIndexRequest(3))]
+    asks.received("n2", MatchIndexResponse((("n1", 3), ("n2", 3), ("n3", 2))))
     assert lone.replica.match_indexes.all() == {"n2": 3, "n3": 2}
     assert lone.replica.lacking(3) == ["n3"]
 
@@ -96,7 +96,7 @@ def test_what_a_heartbeat_tells_is_older_than_what_the_leader_told() -> None:
     """It takes nothing back, unless a node has lost what it had."""
     lone = Lone(noops(3))
     lone.replica.receive("n3", health(1))
-    news(lone).received("n2", CopiesFound((("n3", 3),)))
+    news(lone).received("n2", MatchIndexResponse((("n3", 3),)))
     lone.replica.receive("n3", health(2))
     assert lone.replica.copies == [3]
     lone.replica.receive("n3", Health((), 0, 2, None, "", last=2))
@@ -109,15 +109,15 @@ def test_a_leader_tells_of_each_copy_as_it_comes() -> None:
     lone.lead()
     raft, tells = lone.replica.raft, news(lone)
     last = raft.last_index
-    tells.received("n2", CopiesWant(last))
+    tells.received("n2", MatchIndexRequest(last))
     lone.replica.receive("n2", AppendResponse("n2", "n1", raft.term, 2, last))
     said(lone)
     tells.exchange(0)
     tells.exchange(0)
-    assert said(lone) == [("n2", CopiesFound((("n1", last), ("n2", last), ("n3", 0))))]
+    assert said(lone) == [("n2", MatchIndexResponse((("n1", last), ("n2", last), ("n3", 0))))]
     lone.replica.receive("n3", AppendResponse("n3", "n1", raft.term, 3, last))
     tells.exchange(0)
-    assert said(lone) == [("n2", CopiesFound((("n1", last), ("n2", last), ("n3", last))))]
+    assert said(lone) == [("n2", MatchIndexResponse((("n1", last), ("n2", last), ("n3", last))))]
     assert not tells.wanted
 
 
@@ -127,7 +127,7 @@ def test_a_leader_leaves_the_rest_to_heartbeats() -> None:
     lone.lead()
     raft, tells = lone.replica.raft, news(lone)
     for steps_down in (False, True):
-        tells.received("n2", CopiesWant(raft.last_index))
+        tells.received("n2", MatchIndexRequest(raft.last_index))
         tells.exchange(0)
         assert tells.wanted
         if steps_down:
@@ -144,8 +144,8 @@ def test_copies_of_what_may_be_replaced_are_not_told() -> None:
     lone.lead()
     raft, tells = lone.replica.raft, news(lone)
     assert raft.committed < raft.last_index
-    tells.received("n2", CopiesWant(raft.last_index))
+    tells.received("n2", MatchIndexRequest(raft.last_index))
     tells.exchange(0)
     [(_, told)] = said(lone)
-    assert isinstance(told, CopiesFound)
+    assert isinstance(told, MatchIndexResponse)
     assert max(index for _, index in told.copies) <= raft.committed

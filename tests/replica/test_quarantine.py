@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from raftkv.codec.peer_messages import Fence
+from raftkv.codec.peer_messages import Quarantine
 from raftkv.errors import DiskFull, StorageError
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.replies import Failure, Reply
@@ -76,9 +76,9 @@ def test_a_fence_takes_effect_before_it_is_durable() -> None:
     """The disk may take its time: nothing is served meanwhile."""
     node = Node(SimDisk(random.Random(1)))
     node.is_fenced(background=False)
-    assert (node.state.fenced, node.replica.ready_to_serve) == (None, False)
+    assert (node.state.quarantined, node.replica.ready_to_serve) == (None, False)
     node.settle()
-    assert node.state.fenced == WRONG
+    assert node.state.quarantined == WRONG
 
 
 @pytest.mark.parametrize("rebuilt", [False, True])
@@ -114,9 +114,9 @@ def test_a_late_fence_leaves_the_state_that_came_since() -> None:
     node = Node(SimDisk(random.Random(1)))
     node.is_fenced()
     node.is_rebuilt()
-    node.replica.receive("n2", Fence(2, "n2 leads term 1"))
+    node.replica.receive("n2", Quarantine(2, "n2 leads term 1"))
     assert node.replica.ready_to_serve
-    node.replica.receive("n2", Fence(4, "n2 leads term 1"))
+    node.replica.receive("n2", Quarantine(4, "n2 leads term 1"))
     assert not node.replica.ready_to_serve
 
 
@@ -125,12 +125,12 @@ def test_a_fence_that_found_no_space_is_tried_again() -> None:
     node = Node(SimDisk(random.Random(1)))
     node.disk.capacity_bytes = sum(map(len, node.disk.files().values()))
     node.is_fenced()
-    assert (node.state.fenced, node.replica.ready_to_serve) == (None, False)
+    assert (node.state.quarantined, node.replica.ready_to_serve) == (None, False)
     node.disk.capacity_bytes = None
     for _ in range(PAUSE_TICKS + ReplicaSettings().heartbeat_ticks):
         node.replica.tick(1)
     node.settle()
-    assert node.state.fenced == WRONG
+    assert node.state.quarantined == WRONG
 
 
 def test_a_fence_that_cannot_be_written_stops_the_node() -> None:
@@ -144,9 +144,9 @@ def test_a_fence_that_cannot_be_written_stops_the_node() -> None:
 def test_a_fence_of_no_leader_is_no_fence() -> None:
     """Only the leader compares, so only its word counts."""
     node = Node(SimDisk(random.Random(1)))
-    node.replica.receive("n3", Fence(2, "n3 leads term 1"))
+    node.replica.receive("n3", Quarantine(2, "n3 leads term 1"))
     node.settle()
-    assert (node.state.fenced, node.replica.ready_to_serve) == (None, True)
+    assert (node.state.quarantined, node.replica.ready_to_serve) == (None, True)
 
 
 def _leader() -> Node:
@@ -228,10 +228,10 @@ def test_a_mark_that_waited_for_space_is_not_put_on_the_state_that_came_since() 
     node.is_rebuilt()
     jobs.pop()()
     mark.tick(PAUSE_TICKS)
-    assert node.state.fenced is None
+    assert node.state.quarantined is None
     mark.put_up(WRONG)
     jobs.pop()()
-    assert node.state.fenced == WRONG
+    assert node.state.quarantined == WRONG
 
 
 def test_a_mark_that_found_no_space_is_not_tried_at_every_turn() -> None:

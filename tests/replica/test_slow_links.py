@@ -1,6 +1,6 @@
 """A large payload that is slow to arrive is not sent again. One that was lost is."""
 
-from raftkv.codec.peer_messages import EntriesFound, SnapshotChunk
+from raftkv.codec.peer_messages import EntriesResponse, SnapshotChunk
 from raftkv.raft.messages import AppendResponse
 from raftkv.recovery.log_repair import LOST_MS, Ending
 from raftkv.replica.snapshot_transfer import ASK_AGAIN_MS
@@ -72,5 +72,5 @@ def test_slow_entries_for_a_repair_are_requested_once():
     answers = []
     party.spoil = lambda found: answers.append(found) or found
     party.deliver()
-    assert party.endings == {"n1": Ending.MENDED}
-    assert sum(isinstance(found, EntriesFound) and bool(found.entries) for found in answers) == 1
+    assert party.endings == {"n1": Ending.RESTORED}
+    assert sum(isinstance(found, EntriesResponse) and bool(found.entries) for found in answers) == 1

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from raftkv.codec.peer_messages import SnapshotChunk, SnapshotDone, SnapshotOffer, SnapshotWant
+from raftkv.codec.peer_messages import SnapshotChunk, SnapshotChunkRequest, SnapshotDone, SnapshotOffer
 from raftkv.errors import DiskFull, StorageError
 from raftkv.kv.state_machine import KvMachine
 from raftkv.raft.messages import InstallSnapshot
@@ -119,7 +119,7 @@ class Pair:
                     self.receiver.offered("n1", frame)
                 case SnapshotChunk():
                     self.receiver.chunk("n1", frame)
-                case SnapshotWant():
+                case SnapshotChunkRequest():
                     self.sender.wanted("n2", frame)
                 case SnapshotDone():
                     (self.sender.done if to == "n1" else self.receiver.stopped)("n2" if to == "n1" else "n1", frame)
@@ -286,7 +286,7 @@ def test_a_want_that_makes_no_sense_is_ignored(change: dict[str, int]) -> None:
     pair.start()
     offer = next(frame for frame in pair.sent if isinstance(frame, SnapshotOffer))
     want = {"file": 0, "offset": 0, "size": 10, **change}
-    pair.sender.wanted("n2", SnapshotWant(offer.id, want["file"], want["offset"], want["size"]))
+    pair.sender.wanted("n2", SnapshotChunkRequest(offer.id, want["file"], want["offset"], want["size"]))
     assert not [frame for frame in pair.sent if isinstance(frame, SnapshotChunk)]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable
 
-from raftkv.codec.peer_messages import ForwardWrites, ReadPointFound, ReadPointWant
+from raftkv.codec.peer_messages import ForwardWrites, ReadIndexRequest, ReadIndexResponse
 from raftkv.errors import NotLeader
 from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, decode_batch, encode_batch
 from raftkv.kv.command import Command
@@ -231,7 +231,7 @@ class Stand:
             (number,) = self.questions()
         self.receive(
             self.replica.leader or "n2",
-            ReadPointFound(number, self.replica.applied_index if index is None else index, clock_ms),
+            ReadIndexResponse(number, self.replica.applied_index if index is None else index, clock_ms),
         )
 
     # What was seen.
@@ -257,6 +257,6 @@ class Stand:
         """The numbers of the read points that another node was asked for since then; nothing else was sent."""
         numbers = []
         for _, value in self.take_sent():
-            assert isinstance(value, ReadPointWant)
+            assert isinstance(value, ReadIndexRequest)
             numbers.append(value.id)
         return numbers

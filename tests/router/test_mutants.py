@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from raftkv.codec.peer_messages import ReadPointFound, ReadPointWant
+from raftkv.codec.peer_messages import ReadIndexRequest, ReadIndexResponse
 from raftkv.kv.batch import Group
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.streams import AwaitStreams
@@ -174,8 +174,8 @@ def read_without_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
 def give_a_read_point_without_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
     """Hazard 24: whoever believes to lead tells another node at once what it has applied."""
 
-    def faulty(self: ReadScheduler, node: NodeId, want: ReadPointWant) -> None:
-        self._send(node, ReadPointFound(want.id, self._replica.applied_index, 0))
+    def faulty(self: ReadScheduler, node: NodeId, want: ReadIndexRequest) -> None:
+        self._send(node, ReadIndexResponse(want.id, self._replica.applied_index, 0))
 
     monkeypatch.setattr(ReadScheduler, "asked_by", faulty)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.codec.peer_messages import ReadPointFound, ReadPointWant, ReadsRefused
+from raftkv.codec.peer_messages import ReadIndexRequest, ReadIndexResponse, ReadsRefused
 from raftkv.errors import Busy
 from raftkv.kv.commands.keyspace import RandomKey
 from raftkv.kv.commands.table import parse_request
@@ -39,7 +39,7 @@ def points(stand: Stand) -> list[tuple[str, int, int]]:
     """The read points that other nodes were told since the last call: the node, its question and the index. Nothing else was sent."""
     found = []
     for node, value in stand.take_sent():
-        assert isinstance(value, ReadPointFound)
+        assert isinstance(value, ReadIndexResponse)
         found.append((node, value.id, value.index))
     return found
 
@@ -53,7 +53,7 @@ def test_all_waiting_reads_share_a_round() -> None:
     stand.router.open(2, "")
     stand.ask("GET a")
     stand.ask("GET b", connection=2)
-    stand.receive("n2", ReadPointWant(7))
+    stand.receive("n2", ReadIndexRequest(7))
     assert len(stand.replica.contexts) == 1
     stand.confirm()
     assert (stand.answers(1), stand.answers(2)) == ([b"1"], [None])
@@ -100,8 +100,8 @@ def test_reads_of_a_lost_leadership_are_asked_of_the_next_leader() -> None:
     """A round that was not confirmed in its term is void: a point for own reads is asked of the new leader, and other nodes are told."""
     stand = with_value()
     stand.ask("GET a")
-    stand.receive("n2", ReadPointWant(7))
-    stand.receive("n3", ReadPointWant(8))
+    stand.receive("n2", ReadIndexRequest(7))
+    stand.receive("n3", ReadIndexRequest(8))
     stand.follow("n3", 2)
     *refused, (leader, question) = stand.take_sent()
     assert refused == [
@@ -109,7 +109,7 @@ def test_reads_of_a_lost_leadership_are_asked_of_the_next_leader() -> None:
         ("n3", ReadsRefused(8, "not the leader any more")),
     ]
     assert leader == "n3"
-    assert isinstance(question, ReadPointWant)
+    assert isinstance(question, ReadIndexRequest)
 
 
 def test_a_confirmed_read_survives_the_leadership() -> None:
@@ -128,11 +128,11 @@ def test_a_confirmed_read_survives_the_leadership() -> None:
 def test_a_node_that_does_not_lead_gives_no_read_point() -> None:
     """What it knows to be committed may be old; the same holds for a leader without a state."""
     stand = with_value(lead=False)
-    stand.receive("n3", ReadPointWant(7))
+    stand.receive("n3", ReadIndexRequest(7))
     assert stand.take_sent() == [("n3", ReadsRefused(7, "not the leader"))]
     stand.lead(3)
     stand.replica.ready_to_serve = False
-    stand.receive("n3", ReadPointWant(8))
+    stand.receive("n3", ReadIndexRequest(8))
     assert stand.take_sent() == [("n3", ReadsRefused(8, "not the leader"))]
 
 
@@ -140,7 +140,7 @@ def test_a_read_point_is_given_when_a_round_is_confirmed() -> None:
     """Another node is told nothing before a round that began after its question; what a leader has applied itself does not matter."""
     stand = with_value()
     stand.do("GET a")
-    stand.receive("n2", ReadPointWant(7))
+    stand.receive("n2", ReadIndexRequest(7))
     assert points(stand) == []
     stand.confirm()
     assert points(stand) == []
@@ -153,7 +153,7 @@ def test_a_leader_keeps_one_question_of_each_node() -> None:
     stand = with_value()
     stand.do("GET a")
     for number in (1, 2, 3):
-        stand.receive("n2", ReadPointWant(number))
+        stand.receive("n2", ReadIndexRequest(number))
     stand.confirm()
     stand.confirm()
     assert points(stand) == [("n2", 3, 1)]
@@ -165,7 +165,7 @@ def test_a_read_point_sees_gone_what_is_due() -> None:
     stand.do("SET b 1 PX 1000")
     stand.commit()
     stand.now_ms += 1001
-    stand.receive("n2", ReadPointWant(7))
+    stand.receive("n2", ReadIndexRequest(7))
     stand.confirm()
     assert points(stand) == []
     stand.commit()
@@ -236,11 +236,11 @@ def test_time_to_live_counts_from_the_leaders_clock_at_every_node() -> None:
     stand = with_value()
     stand.do("SET b 1 PX 10000")
     stand.commit()
-    stand.receive("n2", ReadPointWant(7))
+    stand.receive("n2", ReadIndexRequest(7))
     stand.now_ms += 500
     stand.confirm()
     [(_, told)] = stand.take_sent()
-    assert told == ReadPointFound(7, 2, WALL_MS + 1000)
+    assert told == ReadIndexResponse(7, 2, WALL_MS + 1000)
     stand.follow("n2", 2)
     stand.do("PTTL b")
     stand.tell_point(clock_ms=WALL_MS + 5000)
@@ -364,7 +364,7 @@ def test_what_another_node_asked_holds_up_no_local_reads(monkeypatch: pytest.Mon
     for letter in "xy":
         stand.do(f"SET big {letter * 600}")
         stand.commit()
-    stand.receive("n2", ReadPointWant(7, False))
+    stand.receive("n2", ReadIndexRequest(7, False))
     stand.confirm()
     stand.replica.machine = machine = KvMachine(MemoryRows())
     machine.apply(1, 1, stand.replica.log[0])

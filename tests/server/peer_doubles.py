@@ -11,8 +11,8 @@ import msgspec
 import structlog
 
 from raftkv.codec.frames import FrameDecoder, FrameSender, Payload
-from raftkv.codec.handshake import KIND_VALUE, NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
-from raftkv.codec.peer_messages import SnapshotChunk, Value, encode_value, stream_of
+from raftkv.codec.handshake import KIND_MESSAGE, NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
+from raftkv.codec.peer_messages import PeerMessage, SnapshotChunk, encode_message, stream_of
 from raftkv.server.peer_transport import NodeInfo, PeerNetwork
 from raftkv.server.settings import Address
 from tests.server.journal import Journal
@@ -148,9 +148,9 @@ class Stranger:
             self.writer.write(handshake.receive(await self.payload()))
         return handshake.refusal
 
-    def send(self, value: Value) -> None:
+    def send(self, value: PeerMessage) -> None:
         sender = FrameSender()
-        sender.queue(KIND_VALUE, stream_of(value), encode_value(value))
+        sender.queue(KIND_MESSAGE, stream_of(value), encode_message(value))
         self.writer.write(sender.take(1 << 30))
 
     async def closed(self) -> None:

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 from raftkv.codec.frames import Stream, encode_frame
-from raftkv.codec.handshake import KIND_HANDSHAKE, KIND_VALUE
+from raftkv.codec.handshake import KIND_HANDSHAKE, KIND_MESSAGE
 from raftkv.server.http import AdminServer
 from raftkv.server.settings import Address
 from tests.fuzz.engine import changed, corpus
@@ -100,7 +100,7 @@ def test_garbage_of_a_node_that_has_proved_itself(run: Run) -> None:
         for data in inputs("values"):
             stranger = await Stranger.dial(one.address)
             assert await stranger.shake(facts("n3"), "n1") is None
-            stranger.writer.write(encode_frame(KIND_VALUE, Stream.CONTROL, 0, data[1:], False))
+            stranger.writer.write(encode_frame(KIND_MESSAGE, Stream.CONTROL, 0, data[1:], False))
             stranger.writer.write_eof()
             await stranger.closed()
         await still_talking(one, two)

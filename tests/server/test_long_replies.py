@@ -7,12 +7,12 @@ import asyncio
 import pytest
 
 from raftkv.codec.resp import encode_reply
-from raftkv.codec.resp_chunked import PIECE_VALUES, Pieces
+from raftkv.codec.resp_chunked import CHUNK_VALUES, ChunkedEncoder
 from raftkv.kv.replies import Pushes, Reply
 from tests.server.sink import Sink
 from tests.server.test_client_listener import attach, bulk, echo, make, request
 
-LONG: Reply = [b"%d" % number for number in range(5 * PIECE_VALUES)]
+LONG: Reply = [b"%d" % number for number in range(5 * CHUNK_VALUES)]
 
 
 def test_a_long_reply_keeps_nobody_else_waiting() -> None:
@@ -102,7 +102,7 @@ def test_a_reply_that_cannot_be_written_concerns_one_client(monkeypatch: pytest.
         client.data_received(request(b"LRANGE"))
         other.data_received(request(b"ECHO", b"y"))
         sink.release(1, 1, lambda _: LONG)
-        monkeypatch.setattr(Pieces, "take", lambda pieces: 1 // 0)
+        monkeypatch.setattr(ChunkedEncoder, "take", lambda pieces: 1 // 0)
         sink.release(2, 1, echo)
         await asyncio.sleep(0)
         assert wire.closing

@@ -18,13 +18,13 @@ import pytest
 
 from raftkv.codec.frames import HEADER_BYTES, FrameSender
 from raftkv.codec.peer_messages import (
+    PeerMessage,
     Publish,
     ReadsRefused,
     SnapshotChunk,
     SnapshotOffer,
-    Value,
-    decode_value,
-    encode_value,
+    decode_message,
+    encode_message,
 )
 from raftkv.raft.messages import Heartbeat, InstallSnapshot
 from raftkv.raft.types import SnapshotMeta
@@ -169,7 +169,7 @@ def test_nothing_is_delivered_before_the_handshake(run: Run) -> None:
     ],
     ids=["sender", "incarnation", "receiver", "within an offer", "a snapshot without its files"],
 )
-def test_a_message_that_may_not_come_is_refused(run: Run, value: Value) -> None:
+def test_a_message_that_may_not_come_is_refused(run: Run, value: PeerMessage) -> None:
     """A node speaks for itself only: a message of the core must name it, its incarnation and the receiver. And the core is never told to
     take a snapshot whose files did not come."""
 
@@ -534,15 +534,15 @@ def test_queues_are_bounded_and_control_overtakes(run: Run) -> None:
         assert one.network.send("n2", heartbeat)
         assert not any(event[0] == "down" for event in one.journal.events)
         before = 0
-        values: list[Value] = []
+        values: list[PeerMessage] = []
         while heartbeat not in values:
             data = await stranger.reader.read(65536)
             before += len(data)
-            values += [decode_value(payload.data) for payload in stranger.decoder.feed(data)]
+            values += [decode_message(payload.data) for payload in stranger.decoder.feed(data)]
         assert before < 8 << 20
         while len(values) < sent + 2:
             values += [
-                decode_value(payload.data) for payload in stranger.decoder.feed(await stranger.reader.read(1 << 20))
+                decode_message(payload.data) for payload in stranger.decoder.feed(await stranger.reader.read(1 << 20))
             ]
         assert [value.offset for value in values if isinstance(value, SnapshotChunk)] == [0, *range(sent)]
         stranger.writer.close()
@@ -572,7 +572,7 @@ def test_values_of_one_iteration_leave_in_one_write(run: Run, monkeypatch: pytes
         assert takes == []
         await two.journal.wait(lambda _: len(two.values) == 100, "the values")
         assert takes == [
-            100 * (HEADER_BYTES + len(encode_value(chunk(1)))) + sum(number > 127 for number in range(100))
+            100 * (HEADER_BYTES + len(encode_message(chunk(1)))) + sum(number > 127 for number in range(100))
         ]
         await close(one, two)
 

@@ -10,7 +10,7 @@ from unittest.mock import Mock, call
 
 import pytest
 
-from raftkv.codec.peer_messages import Fence, Value
+from raftkv.codec.peer_messages import PeerMessage, Quarantine
 from raftkv.kv.log_clock import LogClock
 from raftkv.node.driver import NEWS_MS, Turns
 from raftkv.raft import Role
@@ -85,7 +85,7 @@ def stage(monkeypatch: pytest.MonkeyPatch) -> Stage:
     return Stage(monkeypatch)
 
 
-VALUE: Value = Fence(1, "")
+VALUE: PeerMessage = Quarantine(1, "")
 
 
 def test_time_passes_before_a_message_is_taken(stage: Stage) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.storage import ephemeral_disk
-from raftkv.storage.ephemeral_disk import VanishingDisk
+from raftkv.storage.ephemeral_disk import EphemeralDisk
 
 
 @pytest.fixture
@@ -22,26 +22,26 @@ def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def test_nothing_is_left_of_it(place: Path) -> None:
     """It is there for its user alone, and gone when it is told to vanish."""
-    disk = VanishingDisk()
+    disk = EphemeralDisk()
     disk.create("file").close()
     assert [*place.iterdir()] == [disk.root]
     if sys.platform != "win32":
         assert stat.S_IMODE(disk.root.stat().st_mode) == 0o700
-    disk.vanish()
+    disk.destroy()
     assert not [*place.iterdir()]
 
 
 def test_what_a_killed_process_has_left_is_removed_by_the_next(place: Path) -> None:
     """That nobody holds it any more tells it from the directory of a node that lives, and the name from what others have there."""
-    living, dead = VanishingDisk(), VanishingDisk()
+    living, dead = EphemeralDisk(), EphemeralDisk()
     (place / "of others").mkdir()
     dead._held.release()
-    made = VanishingDisk()
+    made = EphemeralDisk()
     assert {*place.iterdir()} == {living.root, made.root, place / "of others"}
 
 
 def test_a_place_without_room_is_not_taken(place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A container may have a few megabytes of such memory: the node would be full at once."""
     monkeypatch.setattr(ephemeral_disk, "LEAST_BYTES", 1 << 60)
-    monkeypatch.setattr(ephemeral_disk, "temporary_place", lambda: place / "temporary")
-    assert VanishingDisk().root.parent == place / "temporary"
+    monkeypatch.setattr(ephemeral_disk, "temp_directory", lambda: place / "temporary")
+    assert EphemeralDisk().root.parent == place / "temporary"

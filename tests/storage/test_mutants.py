@@ -12,22 +12,22 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from raftkv.codec.wal_record import Record, encode_group
+from raftkv.codec.wal_record import Record, encode_wal_batch
 from raftkv.errors import Corrupt, StorageError
 from raftkv.raft.types import Entry, EntryKind, HardState, Index, SnapshotMeta, Term
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.storage import disk as disk_module
 from raftkv.storage.disk import DirectoryLock, Disk, File
 from raftkv.storage.wal import corrupt_log, replay, segment
-from raftkv.storage.wal.corrupt_log import RottenEntry, RottenLog
+from raftkv.storage.wal.corrupt_log import CorruptEntry, CorruptLog
 from raftkv.storage.wal.hard_state import SLOT_BYTES, HardStateFile, HardStateSlot, encode_slot
 from raftkv.storage.wal.index import LogIndex
 from raftkv.storage.wal.manifest import Manifest, store_manifest
-from raftkv.storage.wal.recovery_rules import RotAction, TailAction, TailFacts, decide_tail
-from raftkv.storage.wal.replay import RottenGroup
+from raftkv.storage.wal.recovery_rules import CorruptionAction, TailAction, TailFacts, decide_tail
+from raftkv.storage.wal.replay import CorruptBatch
 from raftkv.storage.wal.segment import segment_path
 from raftkv.storage.wal.wal import LogWrite, Wal
-from raftkv.storage.wal.writer import LogThread
+from raftkv.storage.wal.writer import WalWriter
 from tests.storage.wal.log_model import (
     SMALL,
     Driver,
@@ -90,7 +90,7 @@ class View:
         self.rename = disk.rename
         self.hard_link = disk.hard_link
         self.unlink = disk.unlink
-        self.freeing_later = disk.freeing_later
+        self.deferred_free = disk.deferred_free
         self.mkdir = disk.mkdir
         self.remove_tree = disk.remove_tree
         self.sync_directory: Callable[[str], None] = disk.sync_directory
@@ -195,7 +195,7 @@ def test_hazard_3_a_write_that_returns_before_its_sync() -> None:
         sweep(WORKLOADS["appends"], view=UnsyncedSegments)
 
 
-class EagerThread(LogThread):
+class EagerThread(WalWriter):
     """Reports a write when it is queued."""
 
     def submit(self, write: LogWrite) -> None:
@@ -203,7 +203,7 @@ class EagerThread(LogThread):
         self._on_persisted(write.number)
 
 
-def _applied_beyond_the_log(thread_type: type[LogThread]) -> bool:
+def _applied_beyond_the_log(thread_type: type[WalWriter]) -> bool:
     """Whether a state machine that applies what is reported can be ahead of the log after a crash."""
     disk = SimDisk(random.Random(1))
     driver = Driver(disk)
@@ -213,7 +213,7 @@ def _applied_beyond_the_log(thread_type: type[LogThread]) -> bool:
     disk.fail_at(disk.operations + 2, StorageError("cannot sync: Input/output error"))
     thread = thread_type(opened, heard.hear, heard.hear)
     thread.submit(LogWrite(1, entries=entries(1, 1)))
-    thread.begin()
+    thread.wake()
     heard.wait_for(lambda events: any(isinstance(event, StorageError) for event in events))
     thread.close(20)
     disk.crash(Survival.LOST)
@@ -224,7 +224,7 @@ def _applied_beyond_the_log(thread_type: type[LogThread]) -> bool:
 def test_hazard_3_and_55_a_report_that_leaves_before_the_sync() -> None:
     """Who applies, and makes durable, what was reported too early has a state beyond the end of the log."""
     assert _applied_beyond_the_log(EagerThread)
-    assert not _applied_beyond_the_log(LogThread)
+    assert not _applied_beyond_the_log(WalWriter)
 
 
 class FirstWins(LogIndex):
@@ -266,7 +266,7 @@ class ForgetsBegin(Wal):
     """Trims the log and does not record where it begins now."""
 
     def _store(self, manifest: Manifest) -> None:
-        super()._store(Manifest(manifest.group, SnapshotMeta(), manifest.segments, manifest.suspect))
+        super()._store(Manifest(manifest.group, SnapshotMeta(), manifest.segments, manifest.uncertain_through))
 
 
 @pytest.mark.long
@@ -310,7 +310,7 @@ def test_hazard_35_a_rename_before_the_content_is_synced(monkeypatch: pytest.Mon
 
 def _trusting(facts: TailFacts) -> TailAction:
     found = decide_tail(facts)
-    return TailAction.DROP if found is TailAction.SUSPECT else found
+    return TailAction.DROP if found is TailAction.UNCERTAIN else found
 
 
 def test_hazard_54_a_rotten_last_group_taken_for_torn(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -331,7 +331,7 @@ def test_hazard_54_a_seal_that_is_not_heeded(monkeypatch: pytest.MonkeyPatch) ->
 
     def heedless(facts: TailFacts) -> TailAction:
         found = decide_tail(facts)
-        return TailAction.SUSPECT if found is TailAction.CORRUPT else found
+        return TailAction.UNCERTAIN if found is TailAction.CORRUPT else found
 
     written = write_log(sealed=True)
     disk = written.fresh_disk()
@@ -354,7 +354,7 @@ def test_rot_that_counts_and_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> 
     """A node that opens a log with a hole in it finds out when somebody needs the entry, after it has voted with it."""
     written, disk = _rotten_disk()
     assert outcome(disk, written.model, written.before_last) == "repaired"
-    monkeypatch.setattr(replay, "decide_rot", lambda facts: RotAction.NOTE)
+    monkeypatch.setattr(replay, "decide_corruption", lambda facts: CorruptionAction.SKIP)
     written, disk = _rotten_disk()
     with pytest.raises(Corrupt, match="entry 5"):
         outcome(disk, written.model, written.before_last)
@@ -362,7 +362,7 @@ def test_rot_that_counts_and_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_rot_that_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that ends its log before the rot, and thinks nothing of it, forgets what it has acknowledged."""
-    monkeypatch.setattr(segment, "decide_rot", lambda facts: RotAction.CORRUPT)
+    monkeypatch.setattr(segment, "decide_corruption", lambda facts: CorruptionAction.CORRUPT)
     monkeypatch.setattr(replay, "decide_tail", lambda facts: TailAction.DROP)
     written, disk = _rotten_disk()
     with pytest.raises(AssertionError, match="acknowledged entries were lost in silence"):
@@ -372,22 +372,22 @@ def test_rot_that_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_repair_that_does_not_compare_the_checksum(monkeypatch: pytest.MonkeyPatch) -> None:
     """Where a header is lost nothing but the checksum of the group tells whether an entry is the one that was written."""
 
-    def write(self: RottenLog, bad: RottenGroup, records: list[Record]) -> bool:
-        encoded = encode_group(bad.segment, bad.group.offset, bad.group.head, records)
+    def write(self: CorruptLog, bad: CorruptBatch, records: list[Record]) -> bool:
+        encoded = encode_wal_batch(bad.segment, bad.group.offset, bad.group.head, records)
         self._survey.files[bad.segment].write_at(bad.group.offset, encoded.data)
         return True
 
-    def answered_wrongly() -> list[RottenEntry]:
+    def answered_wrongly() -> list[CorruptEntry]:
         _, disk = _rotten_disk()
-        log = RottenLog.open(disk, SMALL)
+        log = CorruptLog.open(disk, SMALL)
         before = disk.files()
         [bad] = log.needed
-        useless = log.mend({bad: Entry(5, 1, EntryKind.BATCH, b"5/2 " * 10)})
+        useless = log.repair({bad: Entry(5, 1, EntryKind.BATCH, b"5/2 " * 10)})
         assert disk.files() == before
         return useless
 
     assert len(answered_wrongly()) == 1
-    monkeypatch.setattr(RottenLog, "_write", write)
+    monkeypatch.setattr(CorruptLog, "_write", write)
     with pytest.raises(Corrupt, match="group 5 does not follow group 4"):
         answered_wrongly()
 
@@ -400,11 +400,11 @@ def test_a_log_ended_before_the_rot_without_suspicion(monkeypatch: pytest.Monkey
 
     def given_up() -> str:
         written, disk = _rotten_disk()
-        log = RottenLog.open(disk, SMALL)
-        log.end_before_rot()
+        log = CorruptLog.open(disk, SMALL)
+        log.truncate_at_corruption()
         log.close()
         wal = Wal.open(disk, SMALL)
-        assert wal.suspect == written.model.last.index, "acknowledged entries were lost in silence"
+        assert wal.uncertain_through == written.model.last.index, "acknowledged entries were lost in silence"
         return "suspect"
 
     assert given_up() == "suspect"
@@ -424,10 +424,10 @@ def test_hazard_54_a_suspicion_that_a_restart_ends(monkeypatch: pytest.MonkeyPat
     written = write_log(sealed=False)
     written.disk.flip(SECOND, written.last_group[0] + 100)
     first = Wal.open(written.disk, Driver(written.disk).settings)
-    assert first.recovered.suspect is not None
+    assert first.recovered.uncertain_through is not None
     first.close()
     again = Wal.open(written.disk, Driver(written.disk).settings)
-    assert again.recovered.suspect is None, "the double has no effect"
+    assert again.recovered.uncertain_through is None, "the double has no effect"
     again.close()
     monkeypatch.undo()
     with pytest.raises(AssertionError, match="acknowledged entries were lost in silence"):

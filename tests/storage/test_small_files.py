@@ -20,10 +20,10 @@ from raftkv.storage.identity import (
     Identity,
     cluster_id,
     create_identity,
-    draw_incarnation,
     identity_exists,
     load_identity,
-    succeed_identity,
+    random_incarnation,
+    replace_identity,
 )
 from raftkv.storage.wal.hard_state import create_hard_state, open_hard_state
 from raftkv.storage.wal.manifest import Manifest, SegmentEntry, load_manifest, store_manifest
@@ -61,14 +61,14 @@ def test_a_cluster_is_named_by_its_name_and_its_members() -> None:
 
 def test_incarnations_differ_and_are_in_range() -> None:
     """Two directories are never taken for the same."""
-    drawn = {draw_incarnation() for _ in range(100)}
+    drawn = {random_incarnation() for _ in range(100)}
     assert len(drawn) == 100
     assert all(1 <= number < 1 << 63 for number in drawn)
 
 
 def test_an_identity_is_read_back_from_either_copy() -> None:
     """Whichever copy is damaged or missing, it is made again from the other."""
-    identity = Identity(cluster_id("c", MEMBERS), "c", "n2", draw_incarnation(), 0, MEMBERS)
+    identity = Identity(cluster_id("c", MEMBERS), "c", "n2", random_incarnation(), 0, MEMBERS)
     spoil: list[Callable[[SimDisk, str], None]] = [
         lambda disk, path: disk.flip(path, 15),
         lambda disk, path: disk.shorten(path, 3),
@@ -157,7 +157,7 @@ def test_a_crash_while_an_identity_is_replaced_leaves_one_or_the_other(epoch: in
             create_identity(disk, IDENTITY)
             disk.crash_at(disk.operations + operation)
             try:
-                succeed_identity(disk, later)
+                replace_identity(disk, later)
                 crashed = False
                 disk.restart()
             except Crashed:
@@ -166,7 +166,7 @@ def test_a_crash_while_an_identity_is_replaced_leaves_one_or_the_other(epoch: in
             assert found in (IDENTITY, later)
             assert crashed or found == later
             seen.add(found.cluster_id)
-            assert succeed_identity(disk, later) == load_identity(disk)
+            assert replace_identity(disk, later) == load_identity(disk)
     assert seen == {IDENTITY.cluster_id, later.cluster_id}
 
 

@@ -71,7 +71,7 @@ class Probes:
             self.hits[21] += 1
         if installed is not None and installed.index > log.last.index:
             self.hits[32] += 1
-        if log.suspect is not None:
+        if log.uncertain_through is not None:
             self.hits[54] += 1
         if any(index > applied for index, _ in log.configurations):
             self.hits[56] += 1

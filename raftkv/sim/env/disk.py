@@ -414,7 +414,7 @@ class SimDisk:
         self._file(path)
         self._rename("unlink", path, _Naming((*self._parent(path), None)))
 
-    def freeing_later(self, paths: Collection[str]) -> AbstractContextManager[None]:
+    def deferred_free(self, paths: Collection[str]) -> AbstractContextManager[None]:
         return nullcontext()  # space that comes back late is no other than space that somebody else takes for a while
 
     def mkdir(self, path: str) -> None:

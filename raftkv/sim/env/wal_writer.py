@@ -1,4 +1,4 @@
-"""The thread that writes the log, on simulated time: `storage.wal.writer.LogThread` with its promises, and a disk that takes its time.
+"""The thread that writes the log, on simulated time: `storage.wal.writer.WalWriter` with its promises, and a disk that takes its time.
 
 Everything queued when the writer becomes free goes into one `Wal.write`, which happens at a later moment; that it is durable is told
 later still, in order. Silence seals the log. The space of the next segment is taken ahead; when there is none, that is told, and tried
@@ -31,7 +31,7 @@ class SimLog:
         wal: the open log.
         later: lets something happen after so many microseconds, in the life of this process.
         latency_us: draws how long the disk takes for the next write.
-        on_persisted, on_error, on_full: as in `LogThread`; called on the node's loop.
+        on_persisted, on_error, on_full: as in `WalWriter`; called on the node's loop.
     """
 
     def __init__(
@@ -72,8 +72,8 @@ class SimLog:
     def compact(self, meta: SnapshotMeta) -> None:
         self._put(lambda: self._wal.compact(meta))
 
-    def clear_suspect(self) -> None:
-        self._put(self._wal.clear_suspect)
+    def clear_uncertain_tail(self) -> None:
+        self._put(self._wal.clear_uncertain_tail)
 
     def _put(self, order: _Order) -> None:
         if self._failed is not None:

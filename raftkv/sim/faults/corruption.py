@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from raftkv.codec.wal_record import RECORD_BYTES, RecordType
+from raftkv.codec.wal_record import RECORD_HEADER_BYTES, RecordType
 from raftkv.sim.env.disk import SimDisk
 from raftkv.storage.wal.manifest import load_manifest
 from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH
-from raftkv.storage.wal.segment import Scan, ScannedGroup, read_header, segment_path
+from raftkv.storage.wal.segment import ScannedBatch, SegmentScan, read_header, segment_path
 
 
-def groups_of_log(disk: SimDisk) -> list[tuple[str, ScannedGroup, bool]]:
+def groups_of_log(disk: SimDisk) -> list[tuple[str, ScannedBatch, bool]]:
     """The sound groups of the log on `disk`: the file, the group, and whether something behind it tells that it was durable."""
-    found: list[tuple[str, ScannedGroup, bool]] = []
+    found: list[tuple[str, ScannedBatch, bool]] = []
     for listed in load_manifest(disk, MANIFEST_PATH).segments if disk.exists(MANIFEST_PATH) else ():
         path = segment_path(LOG_DIRECTORY, listed.id)
         file = disk.open(path)
@@ -19,8 +19,8 @@ def groups_of_log(disk: SimDisk) -> list[tuple[str, ScannedGroup, bool]]:
         if header is None:
             continue
         recorded = (listed.number, listed.checksum) if listed.end else None
-        scan = Scan(file, header, listed.end or listed.capacity, recorded)
-        groups = [group for group in scan.groups() if group.rot is None]
+        scan = SegmentScan(file, header, listed.end or listed.capacity, recorded)
+        groups = [group for group in scan.batches() if group.corruption is None]
         found += [(path, group, group is not groups[-1] or scan.sealed or recorded is not None) for group in groups]
     return found
 
@@ -36,5 +36,7 @@ def stretches_of_records(disk: SimDisk) -> list[tuple[str, int, int]]:
         )
         if durable and row:
             last = group.records[-1]
-            stretches.append((path, group.records[0].offset, last.offset + RECORD_BYTES + len(last.record.payload)))
+            stretches.append(
+                (path, group.records[0].offset, last.offset + RECORD_HEADER_BYTES + len(last.record.payload))
+            )
     return stretches

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec import Struct
 
-from raftkv.codec.wal_record import RECORD_BYTES
+from raftkv.codec.wal_record import RECORD_HEADER_BYTES
 from raftkv.errors import Corrupt
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.replies import Reply
@@ -116,7 +116,7 @@ class Grid:
             disk = self._written(member.id, number, self.entries[:length], sealed)
             self._contents.append(disk.files())
             for path, group, _ in groups_of_log(disk):
-                offset = group.records[0].offset + (8 if header else RECORD_BYTES)
+                offset = group.records[0].offset + (8 if header else RECORD_HEADER_BYTES)
                 self._rot.append((number, group.head.last.index, path, offset))
 
     def _written(self, name: NodeId, number: int, entries: Sequence[Entry], sealed: bool) -> SimDisk:

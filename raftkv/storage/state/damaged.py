@@ -24,7 +24,7 @@ _ASIDE = re.compile(re.escape(ASIDE_PATH) + r"(-[0-9]+)?")
 _MAX_NOTE_BYTES = 4096
 
 
-def note_damage(disk: Disk, reason: str) -> None:
+def mark_damaged(disk: Disk, reason: str) -> None:
     """Write the marker that reports the damage and its `reason` to the next start.
 
     Raises:
@@ -33,7 +33,7 @@ def note_damage(disk: Disk, reason: str) -> None:
     replace_file(disk, NOTE_PATH, reason.encode()[:_MAX_NOTE_BYTES])
 
 
-def damage(disk: Disk) -> str | None:
+def damage_reason(disk: Disk) -> str | None:
     """Return the reason in the marker file, or None if there is no marker."""
     if not disk.exists(NOTE_PATH):
         return None
@@ -49,7 +49,7 @@ def set_aside(disk: Disk) -> str:
     Raises:
         StorageError: the rename failed. After a restart, the directory has either name.
     """
-    taken = aside(disk)
+    taken = list_set_aside(disk)
     path, number = ASIDE_PATH, 1
     while path in taken:
         number += 1
@@ -59,19 +59,19 @@ def set_aside(disk: Disk) -> str:
     return path
 
 
-def aside(disk: Disk) -> list[str]:
+def list_set_aside(disk: Disk) -> list[str]:
     """Return the paths of the states that were set aside. Those that an operator has renamed are not included."""
     return [name for name in disk.list("") if _ASIDE.fullmatch(name)]
 
 
-def give_up_aside(disk: Disk) -> bool:
+def discard_set_aside(disk: Disk) -> bool:
     """Delete the states that were set aside, to free their space. Return whether there were any.
 
     Raises:
         StorageError: some could not be removed. The others were.
     """
     failure: StorageError | None = None
-    paths = aside(disk)
+    paths = list_set_aside(disk)
     for path in paths:
         try:
             disk.remove_tree(path)

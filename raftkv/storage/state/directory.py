@@ -52,17 +52,17 @@ from raftkv.errors import (
 from raftkv.kv.store import Rows, Store
 from raftkv.raft.types import Index, SnapshotMeta
 from raftkv.storage.disk import Disk, read_file, replace_file
-from raftkv.storage.state.damaged import give_up_aside
+from raftkv.storage.state.damaged import discard_set_aside
 from raftkv.storage.state.snapshot_staging import (
     Offer,
     Staging,
     check_offer,
     checksum,
-    condemning,
+    ignore_progress,
+    invalidate_on_error,
     load_offer,
-    nobody_waits,
+    reuse_files,
     store_offer,
-    take_over,
 )
 
 CURRENT_MAGIC: Final = b"RKVSTATE"
@@ -98,7 +98,7 @@ class Current(Struct, frozen=True, array_like=True):
 
     generation: str
     installed: SnapshotMeta | None = None
-    fenced: str | None = None
+    quarantined: str | None = None
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -164,11 +164,11 @@ class StateDirectory:
         return self._current.generation
 
     @property
-    def fenced(self) -> str | None:
+    def quarantined(self) -> str | None:
         """The reason why the live state must not be served, or None if it is not quarantined."""
-        return self._current.fenced
+        return self._current.quarantined
 
-    def fence(self, generation: str, reason: str) -> None:
+    def quarantine(self, generation: str, reason: str) -> None:
         """Durably mark the state of `generation` as wrong, until a snapshot replaces it. Blocks.
 
         Does nothing if that generation is no longer live.
@@ -210,7 +210,7 @@ class StateDirectory:
         return StateCheckpoint(self._disk, path, name, meta, files)
 
     def stage(
-        self, name: str, meta: SnapshotMeta, files: Sequence[FileInfo], moved: Callable[[], None] = nobody_waits
+        self, name: str, meta: SnapshotMeta, files: Sequence[FileInfo], moved: Callable[[], None] = ignore_progress
     ) -> Staging:
         """Return the staging area for a snapshot. Blocks.
 
@@ -237,14 +237,14 @@ class StateDirectory:
             self._disk.mkdir(path)
             self._disk.mkdir(f"{path}/data")
             store_offer(self._disk, path, offer)
-        with condemning(self._disk, path):
+        with invalidate_on_error(self._disk, path):
             staging = Staging(self._disk, path, offer, moved)
         # even if it does not fit: the offer will be repeated, and the next call closes this one
         self._staging = staging
         for other in self._parts():
             if other != path:
-                with condemning(self._disk, other):
-                    take_over(self._disk, other, staging, moved)
+                with invalidate_on_error(self._disk, other):
+                    reuse_files(self._disk, other, staging, moved)
                 self._disk.remove_tree(other)
         needed = sum(size for _, _, size in staging.missing())
         if needed + SPARE_BYTES > self._disk.free_space():
@@ -354,13 +354,13 @@ class StateDirectory:
         """Return the free space on the disk."""
         return self._disk.free_space()
 
-    def give_up_damaged(self) -> bool:
+    def discard_damaged_state(self) -> bool:
         """Delete a damaged state that was set aside, to free its space. Return whether there was one. Blocks.
 
         Raises:
             StorageError: it could not be removed completely.
         """
-        return give_up_aside(self._disk)
+        return discard_set_aside(self._disk)
 
     def close(self) -> None:
         """Close the live store. Idempotent. Errors are ignored, because unflushed writes are in the log."""

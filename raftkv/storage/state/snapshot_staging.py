@@ -109,7 +109,7 @@ class Staging:
             )
         with self._lock:
             self._check_open()
-            with condemning(self._disk, self.path):
+            with invalidate_on_error(self._disk, self.path):
                 with contextlib.closing(self._open_data(file)) as handle:
                     handle.write_at(offset, data)
                 self._note(file, offset, len(data), crc32c(data))
@@ -127,7 +127,7 @@ class Staging:
         """
         with self._lock:
             self._check_open()
-            with condemning(self._disk, self.path):
+            with invalidate_on_error(self._disk, self.path):
                 for number, info in enumerate(self.offer.files):
                     with contextlib.closing(self._open_data(number)) as handle:
                         self._verify(number, info, handle)
@@ -271,7 +271,7 @@ def _disown(disk: Disk, path: str) -> None:
 
 
 @contextlib.contextmanager
-def condemning(disk: Disk, path: str) -> Iterator[None]:
+def invalidate_on_error(disk: Disk, path: str) -> Iterator[None]:
     """Invalidate the staging area at `path` on a disk error in the block, since its content is then unknown.
 
     `DiskFull` and a checksum mismatch do not invalidate it.
@@ -286,7 +286,7 @@ def condemning(disk: Disk, path: str) -> Iterator[None]:
         raise
 
 
-def take_over(disk: Disk, path: str, staging: Staging, moved: Callable[[], None]) -> None:
+def reuse_files(disk: Disk, path: str, staging: Staging, moved: Callable[[], None]) -> None:
     """Move the complete files of the staging area at `path` that `staging` also needs into `staging`."""
     offer = load_offer(disk, path)
     if offer is None:
@@ -303,11 +303,11 @@ def _open_or_create(disk: Disk, path: str) -> File:
     return disk.open(path) if disk.exists(path) else disk.create(path)
 
 
-def nobody_waits() -> None:
+def ignore_progress() -> None:
     """The default progress callback, which does nothing."""
 
 
-def checksum(file: File, offset: int, size: int, moved: Callable[[], None] = nobody_waits) -> int:
+def checksum(file: File, offset: int, size: int, moved: Callable[[], None] = ignore_progress) -> int:
     """Return the CRC-32C of a range of `file`, calling `on_progress` after each read."""
     crc = 0
     while size > 0:

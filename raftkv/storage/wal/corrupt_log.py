@@ -23,17 +23,17 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from raftkv.codec.checksum import crc32c
-from raftkv.codec.wal_record import DATA_OFFSET, Record, SegmentHeader, Surveyed, encode_group, entry_record
+from raftkv.codec.wal_record import DATA_OFFSET, Record, SalvagedRecord, SegmentHeader, encode_wal_batch, entry_record
 from raftkv.errors import InvariantBroken
 from raftkv.raft.types import Configuration, Entry, EntryId, Index, SnapshotMeta, Term
-from raftkv.storage.disk import BLOCK_BYTES, DirectoryLock, Disk, File, Salvaged
-from raftkv.storage.state.damaged import give_up_aside
+from raftkv.storage.disk import BLOCK_BYTES, DirectoryLock, Disk, File, TolerantReader
+from raftkv.storage.state.damaged import discard_set_aside
 from raftkv.storage.wal.hard_state import open_hard_state
 from raftkv.storage.wal.manifest import Manifest, SegmentEntry, store_manifest
 from raftkv.storage.wal.replay import (
     LOG_DIRECTORY,
     MANIFEST_PATH,
-    RottenGroup,
+    CorruptBatch,
     Survey,
     WalSettings,
     segment_ids,
@@ -41,9 +41,9 @@ from raftkv.storage.wal.replay import (
 )
 from raftkv.storage.wal.segment import (
     MIN_SEGMENT_BYTES,
-    Window,
+    ReadAhead,
+    cleanup_on_error,
     create_segment_or_small,
-    giving_up,
     read_entry,
     segment_path,
 )
@@ -52,7 +52,7 @@ from raftkv.storage.wal.wal import LOCK_PATH
 _READ_BYTES = 256 << 10
 
 
-class RottenEntry(Struct, frozen=True):
+class CorruptEntry(Struct, frozen=True):
     """A corrupt log entry.
 
     Attributes:
@@ -72,29 +72,29 @@ class RottenEntry(Struct, frozen=True):
 class _Group:
     """A batch with corrupt live entries. `corrupt_records` maps each corrupt entry to its record."""
 
-    def __init__(self, bad: RottenGroup) -> None:
+    def __init__(self, bad: CorruptBatch) -> None:
         self.bad = bad
         path = segment_path(LOG_DIRECTORY, bad.segment)
         last = bad.group.head.last
-        self.places: dict[RottenEntry, Surveyed] = {}
-        for found in bad.rot.records:
+        self.places: dict[CorruptEntry, SalvagedRecord] = {}
+        for found in bad.corruption.records:
             if found.record is None:
-                self.places[RottenEntry(found.index, found.term, last, path, found.offset)] = found
+                self.places[CorruptEntry(found.index, found.term, last, path, found.offset)] = found
 
-    def records(self, entries: Mapping[RottenEntry, Entry]) -> list[Record] | None:
+    def records(self, entries: Mapping[CorruptEntry, Entry]) -> list[Record] | None:
         """Return the batch's records with the corrupt ones replaced from `entries`, or None if one is missing."""
-        replaced = {found.offset: entries.get(rotten) for rotten, found in self.places.items()}
+        replaced = {found.offset: entries.get(corrupt) for corrupt, found in self.places.items()}
         records: list[Record] = []
-        for found in self.bad.rot.records:
+        for found in self.bad.corruption.records:
             entry = replaced.get(found.offset)
             if found.record is not None:
                 records.append(found.record)
             elif entry is not None:
                 records.append(entry_record(entry))
-        return records if len(records) == len(self.bad.rot.records) else None
+        return records if len(records) == len(self.bad.corruption.records) else None
 
 
-class RottenLog:
+class CorruptLog:
     """A log for which `Wal.open` raised `LogCorrupt`. Create it with `CorruptLog.open`. Not thread-safe."""
 
     def __init__(self, disk: Disk, settings: WalSettings, survey: Survey, term: Term, lock: DirectoryLock) -> None:
@@ -106,7 +106,7 @@ class RottenLog:
         """The node's durable term."""
 
     @classmethod
-    def open(cls, disk: Disk, settings: WalSettings) -> RottenLog:
+    def open(cls, disk: Disk, settings: WalSettings) -> CorruptLog:
         """Lock the directory and read the log. Raises the errors of `Wal.open`, except `LogCorrupt`.
 
         As at every start, both hard state slots are rewritten: a repair can take long, and corruption must not
@@ -125,7 +125,7 @@ class RottenLog:
             return log
 
     @property
-    def needed(self) -> tuple[RottenEntry, ...]:
+    def needed(self) -> tuple[CorruptEntry, ...]:
         """The corrupt entries of all batches that need repair, in log order. Empty once the log is intact."""
         return self._needed
 
@@ -156,7 +156,7 @@ class RottenLog:
         first, last = max(first, index_.first), min(last, index_.last.index)
         taken = 0
         for stretch in index_.locate(first, last) if first <= last else ():
-            window = Window(self._survey.files[stretch.segment], _READ_BYTES)
+            window = ReadAhead(self._survey.files[stretch.segment], _READ_BYTES)
             for index, offset in enumerate(stretch.offsets, start=stretch.first):
                 if index in self._rotten:
                     continue
@@ -168,17 +168,17 @@ class RottenLog:
                     entries.append(found)
         return entries
 
-    def accepts(self, rotten: RottenEntry, entry: Entry) -> bool:
+    def accepts(self, corrupt: CorruptEntry, entry: Entry) -> bool:
         """Return whether `entry` matches everything still known about `corrupt`. `repair` does the full check."""
-        if entry.index != rotten.index or rotten.term not in (None, entry.term):
+        if entry.index != corrupt.index or corrupt.term not in (None, entry.term):
             return False
-        header = next((group.places[rotten].header for group in self._groups if rotten in group.places), None)
+        header = next((group.places[corrupt].header for group in self._groups if corrupt in group.places), None)
         if header is None:
             return True
         known = (header.kind, header.length, header.payload_crc)
         return known == (entry.kind, len(entry.payload), crc32c(entry.payload))
 
-    def mend(self, entries: Mapping[RottenEntry, Entry]) -> list[RottenEntry]:
+    def repair(self, entries: Mapping[CorruptEntry, Entry]) -> list[CorruptEntry]:
         """Durably rewrite every batch for which `entries` supplies all corrupt entries.
 
         Returns:
@@ -188,7 +188,7 @@ class RottenLog:
         Raises:
             StorageError: the data may or may not be durable. Reopen the log in a new process.
         """
-        useless: list[RottenEntry] = []
+        useless: list[CorruptEntry] = []
         mended = False
         for group in self._groups:
             records = group.records(entries)
@@ -202,10 +202,10 @@ class RottenLog:
             self._read_again()
         return useless
 
-    def _write(self, bad: RottenGroup, records: list[Record]) -> bool:
+    def _write(self, bad: CorruptBatch, records: list[Record]) -> bool:
         """Overwrite `bad` with `records` if they reproduce the original batch. Return whether they did."""
         group = bad.group
-        encoded = encode_group(bad.segment, group.offset, group.head, records)
+        encoded = encode_wal_batch(bad.segment, group.offset, group.head, records)
         if encoded.checksum != group.checksum or len(encoded.data) != group.end - group.offset:
             return False
         file = self._survey.files[bad.segment]
@@ -213,18 +213,18 @@ class RottenLog:
         file.sync()
         return True
 
-    def _rest_of_block(self, bad: RottenGroup, file: File) -> bytes:
+    def _rest_of_block(self, bad: CorruptBatch, file: File) -> bytes:
         """Return the padding to write after `bad` if it is the last batch of a closed segment.
 
         A disk can overwrite an unreadable block only as a whole.
         """
         end = bad.group.end
-        last = Salvaged(file)
+        last = TolerantReader(file)
         last.read_at(end - 1, 1)
         recorded = any(listed.id == bad.segment and listed.end == end for listed in self._survey.manifest.segments)
-        return bytes(-end % BLOCK_BYTES) if recorded and not last.is_whole else b""
+        return bytes(-end % BLOCK_BYTES) if recorded and not last.all_readable else b""
 
-    def begin_after(self, meta: SnapshotMeta) -> None:
+    def compact_to(self, meta: SnapshotMeta) -> None:
         """Compact the log up to `meta`, which the state must already include.
 
         Does nothing if the log already begins there or later, or does not contain that entry.
@@ -236,10 +236,12 @@ class RottenLog:
         if meta.index <= self.begin.index or self.term_at(meta.index) != meta.term:
             return
         manifest = self._survey.manifest
-        store_manifest(self._disk, MANIFEST_PATH, Manifest(manifest.group, meta, manifest.segments, manifest.suspect))
+        store_manifest(
+            self._disk, MANIFEST_PATH, Manifest(manifest.group, meta, manifest.segments, manifest.uncertain_through)
+        )
         self._read_again()
 
-    def end_before_rot(self) -> None:
+    def truncate_at_corruption(self) -> None:
         """Truncate the log before the first corrupt batch, and mark its tail uncertain up to its former end.
 
         Raises:
@@ -255,13 +257,13 @@ class RottenLog:
         ended = next(segment for segment in manifest.segments if segment.id == bad.segment)
         if group.offset > DATA_OFFSET:
             kept += (SegmentEntry(ended.id, ended.capacity, group.offset, group.head.number - 1, group.head.previous),)
-        first = min([found.index for found in bad.rot.records], default=last.index + 1)
+        first = min([found.index for found in bad.corruption.records], default=last.index + 1)
         # the entries that this batch overwrote were removed with their segments, or conflict with `begin`
         if first <= begin.index + 1 or not kept:
             kept, last = (), EntryId(begin.index, begin.term)
-        self._go_on(kept, begin, last, max(manifest.suspect or 0, self.last_index, self._survey.last))
+        self._go_on(kept, begin, last, max(manifest.uncertain_through or 0, self.last_index, self._survey.last))
 
-    def begin_anew(self, meta: SnapshotMeta) -> None:
+    def reset_to(self, meta: SnapshotMeta) -> None:
         """Discard all entries and restart the log after `meta`, the state's position. An uncertain tail stays so.
 
         Raises:
@@ -270,12 +272,14 @@ class RottenLog:
         """
         if not self._groups:
             raise InvariantBroken("the log is whole: it is not begun anew here")
-        suspect = self._survey.manifest.suspect
+        uncertain_through = self._survey.manifest.uncertain_through
         if self._survey.last > self.last_index:
-            suspect = max(suspect or 0, self._survey.last)
-        self._go_on((), meta, EntryId(meta.index, meta.term), suspect)
+            uncertain_through = max(uncertain_through or 0, self._survey.last)
+        self._go_on((), meta, EntryId(meta.index, meta.term), uncertain_through)
 
-    def _go_on(self, kept: tuple[SegmentEntry, ...], begin: SnapshotMeta, last: EntryId, suspect: Index | None) -> None:
+    def _go_on(
+        self, kept: tuple[SegmentEntry, ...], begin: SnapshotMeta, last: EntryId, uncertain_through: Index | None
+    ) -> None:
         """Continue after entry `last` in a new segment that follows `kept`. Storing the manifest commits this."""
         manifest, first = self._survey.manifest, self._groups[0].bad.group
         header = SegmentHeader(
@@ -288,18 +292,18 @@ class RottenLog:
         )
         header, file = create_segment_or_small(self._disk, LOG_DIRECTORY, header, MIN_SEGMENT_BYTES)
         listed = (*kept, SegmentEntry(header.id, header.capacity))
-        with giving_up(self._disk, segment_path(LOG_DIRECTORY, header.id), file):
-            store_manifest(self._disk, MANIFEST_PATH, Manifest(manifest.group, begin, listed, suspect))
+        with cleanup_on_error(self._disk, segment_path(LOG_DIRECTORY, header.id), file):
+            store_manifest(self._disk, MANIFEST_PATH, Manifest(manifest.group, begin, listed, uncertain_through))
         file.close()
         self._read_again()
 
-    def give_up_damaged(self) -> bool:
+    def discard_damaged_state(self) -> bool:
         """Delete a damaged state that was set aside, to free its space. Return whether there was one.
 
         Raises:
             StorageError: it could not be removed completely.
         """
-        return give_up_aside(self._disk)
+        return discard_set_aside(self._disk)
 
     def close(self) -> None:
         """Close the files and unlock the directory. Idempotent."""
@@ -314,13 +318,13 @@ class RottenLog:
 
     def _take(self, survey: Survey) -> None:
         self._survey = survey
-        self._groups = [_Group(bad) for bad in survey.rotten]
-        self._needed = tuple(rotten for group in self._groups for rotten in group.places)
+        self._groups = [_Group(bad) for bad in survey.corrupt]
+        self._needed = tuple(corrupt for group in self._groups for corrupt in group.places)
         counting = [
-            rotten
+            corrupt
             for group in self._groups
-            for rotten, found in group.places.items()
-            if survey.index.counts(found.index, group.bad.segment, found.offset)
+            for corrupt, found in group.places.items()
+            if survey.index.is_live(found.index, group.bad.segment, found.offset)
         ]
-        self._rotten = {rotten.index for rotten in counting}
-        self._unknown = {rotten.index for rotten in counting if rotten.term is None}
+        self._rotten = {corrupt.index for corrupt in counting}
+        self._unknown = {corrupt.index for corrupt in counting if corrupt.term is None}

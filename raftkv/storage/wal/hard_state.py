@@ -24,8 +24,8 @@ from msgspec import Meta, Struct
 from raftkv.codec.envelope import ENVELOPE_BYTES, Damaged, UnknownVersion, unwrap, wrap
 from raftkv.errors import Corrupt, InvalidRequest, StorageError
 from raftkv.raft.types import HardState
-from raftkv.storage.disk import Disk, File, Salvaged
-from raftkv.storage.wal.recovery_rules import WAY_BACK, Copy, SlotsAction, decide_slots
+from raftkv.storage.disk import Disk, File, TolerantReader
+from raftkv.storage.wal.recovery_rules import RECOVERY_ADVICE, FileStatus, SlotsAction, decide_slots
 
 HARD_STATE_PATH = "hard_state"
 HARD_STATE_MAGIC = b"raftkvHS"
@@ -107,16 +107,16 @@ def create_hard_state(disk: Disk) -> HardStateFile:
     return created
 
 
-def inspect_hard_state(disk: Disk) -> HardStateSlot | Copy:
+def inspect_hard_state(disk: Disk) -> HardStateSlot | FileStatus:
     """Return the newest valid slot, `FileStatus.MISSING`, or `FileStatus.BAD` if no slot is valid. Writes nothing."""
     if not disk.exists(HARD_STATE_PATH):
-        return Copy.MISSING
+        return FileStatus.MISSING
     file = disk.open(HARD_STATE_PATH)
     try:
         slots = [slot for slot in (_read_slot(file, 0), _read_slot(file, 1)) if isinstance(slot, HardStateSlot)]
     finally:
         file.close()
-    return max(slots, key=lambda slot: slot.sequence, default=Copy.BAD)
+    return max(slots, key=lambda slot: slot.sequence, default=FileStatus.BAD)
 
 
 def open_hard_state(disk: Disk) -> HardStateFile:
@@ -143,7 +143,7 @@ def _written_again(file: File) -> HardStateSlot:
             f"offset {number * SLOT_BYTES}: {slot if isinstance(slot, str) else f'sequence {slot.sequence}'}"
             for number, slot in enumerate((first, second))
         )
-        raise Corrupt(f"{HARD_STATE_PATH}: the node's term and vote cannot be known ({reasons}). {WAY_BACK}")
+        raise Corrupt(f"{HARD_STATE_PATH}: the node's term and vote cannot be known ({reasons}). {RECOVERY_ADVICE}")
     # Use a new sequence number, so that the slots never hold different states under the same number. Overwrite the
     # newest valid slot last, so that one slot is valid at every moment.
     slot = HardStateSlot(newest.sequence + 1, newest.state)
@@ -167,7 +167,9 @@ def _choose(first: HardStateSlot | str, second: HardStateSlot | str) -> tuple[Ha
 def _read_slot(file: File, number: int) -> HardStateSlot | str:
     """Return the content of slot `number`, or a description of its defect."""
     try:
-        payload = unwrap(HARD_STATE_MAGIC, HARD_STATE_VERSION, Salvaged(file).read_at(number * SLOT_BYTES, SLOT_BYTES))
+        payload = unwrap(
+            HARD_STATE_MAGIC, HARD_STATE_VERSION, TolerantReader(file).read_at(number * SLOT_BYTES, SLOT_BYTES)
+        )
         return _decoder.decode(payload)
     except (Damaged, ValueError, RecursionError) as error:
         return str(error)

@@ -23,7 +23,7 @@ from raftkv.errors import InvariantBroken
 from raftkv.raft.types import Configuration, EntryId, Index, SnapshotMeta, Term
 
 
-class Hole(Exception):
+class LogGap(Exception):
     """Entries are missing or out of order. The message says which."""
 
 
@@ -41,7 +41,7 @@ class SegmentView:
         return self.first + len(self.offsets) - 1 if self.offsets else 0
 
 
-class Stretch(Struct, frozen=True):
+class EntryRange(Struct, frozen=True):
     """Consecutive entries in one segment: the index of the first, and the offset of each."""
 
     segment: int
@@ -86,7 +86,7 @@ class LogIndex:
             self._cut(index)
         if not self._run_term or self._run_term[-1] != term:
             if self._run_term and term < self._run_term[-1]:
-                raise Hole(f"entry {index} has term {term} and the one before it has term {self._run_term[-1]}")
+                raise LogGap(f"entry {index} has term {term} and the one before it has term {self._run_term[-1]}")
             self._run_first.append(index)
             self._run_term.append(term)
         view = self._views[-1]
@@ -158,14 +158,14 @@ class LogIndex:
             return None
         return self._run_term[bisect_right(self._run_first, index) - 1]
 
-    def locate(self, first: Index, last: Index) -> list[Stretch]:
+    def locate(self, first: Index, last: Index) -> list[EntryRange]:
         """Return the locations of the entries `first` to `last`, which must be in the log."""
-        found: list[Stretch] = []
+        found: list[EntryRange] = []
         following = first
         for view in self._views:
             if view.offsets and view.first <= following <= view.last and following <= last:
                 offsets = view.offsets[following - view.first : last - view.first + 1]
-                found.append(Stretch(view.id, following, offsets))
+                found.append(EntryRange(view.id, following, offsets))
                 following += len(offsets)
         if following != last + 1:
             raise InvariantBroken(
@@ -173,14 +173,14 @@ class LogIndex:
             )
         return found
 
-    def counts(self, index: Index, segment: int, offset: int) -> bool:
+    def is_live(self, index: Index, segment: int, offset: int) -> bool:
         """Return whether the record of entry `index` at this location is neither compacted nor overwritten."""
         if not self.begin.index < index <= self.last.index:
             return False
         (stretch,) = self.locate(index, index)
         return (stretch.segment, stretch.offsets[0]) == (segment, offset)
 
-    def settle(self, begin: SnapshotMeta) -> None:
+    def finish_replay(self, begin: SnapshotMeta) -> None:
         """End the replay: start the log after `begin`, or after the last installed snapshot if that is newer.
 
         Raises:
@@ -190,24 +190,24 @@ class LogIndex:
             begin = self.begin
         first = next((view.first for view in self._views if view.offsets), None)
         if self.last.index < begin.index:
-            raise Hole(
+            raise LogGap(
                 f"the log ends at entry {self.last.index}, and it was durable up to entry {begin.index} at least"
             )
         if first is None:
             if self.last != EntryId(begin.index, begin.term):
-                raise Hole(f"the entries {begin.index + 1} to {self.last.index} are missing")
+                raise LogGap(f"the entries {begin.index + 1} to {self.last.index} are missing")
         else:
             if first > begin.index + 1:
-                raise Hole(f"the entries {begin.index + 1} to {first - 1} are missing")
+                raise LogGap(f"the entries {begin.index + 1} to {first - 1} are missing")
             known = begin.index >= first and begin.index not in self._unknown
             if known and self._run_term[bisect_right(self._run_first, begin.index) - 1] != begin.term:
-                raise Hole(f"entry {begin.index} does not have term {begin.term}, at which the log was compacted")
+                raise LogGap(f"entry {begin.index} does not have term {begin.term}, at which the log was compacted")
         self.compact(begin)
 
     def _cut(self, index: Index) -> None:
         """Discard the entries from `index` on."""
         if not self.begin.index < index <= self.last.index:
-            raise Hole(f"entry {index} follows entry {self.last.index}")
+            raise LogGap(f"entry {index} follows entry {self.last.index}")
         self._unknown = {at for at in self._unknown if at < index}
         for view in self._views:
             if view.offsets and view.last >= index:

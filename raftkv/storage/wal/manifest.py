@@ -22,7 +22,7 @@ from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
 from raftkv.errors import Corrupt, StorageError, Unreadable
 from raftkv.raft.types import Index, SnapshotMeta
 from raftkv.storage.disk import Disk, read_file, replace_file
-from raftkv.storage.wal.recovery_rules import WAY_BACK
+from raftkv.storage.wal.recovery_rules import RECOVERY_ADVICE
 
 MANIFEST_MAGIC = b"raftkvMF"
 MANIFEST_VERSION = 1
@@ -59,7 +59,7 @@ class Manifest(Struct, frozen=True, array_like=True):
     group: int
     begin: SnapshotMeta
     segments: tuple[SegmentEntry, ...]
-    suspect: Index | None = None
+    uncertain_through: Index | None = None
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -83,8 +83,10 @@ def load_manifest(disk: Disk, path: str) -> Manifest:
     except UnknownVersion as error:
         raise StorageError(f"{path}: {error}. Start the version of raftkv that wrote it, or a newer one") from error
     except (Damaged, Unreadable, ValueError, RecursionError) as error:
-        raise Corrupt(f"{path}: {error}. {WAY_BACK}") from error
+        raise Corrupt(f"{path}: {error}. {RECOVERY_ADVICE}") from error
     ids = [segment.id for segment in manifest.segments]
     if not ids or ids != sorted(set(ids)):
-        raise Corrupt(f"{path}: it lists the segments {ids}, which is not a growing row of at least one. {WAY_BACK}")
+        raise Corrupt(
+            f"{path}: it lists the segments {ids}, which is not a growing row of at least one. {RECOVERY_ADVICE}"
+        )
     return manifest

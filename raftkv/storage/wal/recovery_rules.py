@@ -32,7 +32,7 @@ import enum
 
 from msgspec import Struct
 
-WAY_BACK = (
+RECOVERY_ADVICE = (
     "The way back: do not delete or edit single files. Restore the whole data directory from a copy taken while the node was "
     "stopped and that has missed no write since, or else move the directory away and start the node with an empty one: it then "
     "gets all data from the other nodes, and counts again once it has been replaced as a member"
@@ -40,7 +40,7 @@ WAY_BACK = (
 """Advice for the operator, appended to the message of a `Corrupt` error that the node cannot repair."""
 
 
-class Copy(enum.Enum):
+class FileStatus(enum.Enum):
     """The condition of a small file that is written whole."""
 
     MISSING = "missing"
@@ -57,17 +57,17 @@ class CopiesAction(enum.Enum):
     CORRUPT = "stop"
 
 
-def decide_copies(first: Copy, second: Copy, *, differ: bool) -> CopiesAction:
+def decide_copies(first: FileStatus, second: FileStatus, *, differ: bool) -> CopiesAction:
     """Decide on the two copies of an immutable file. `differ` means that both are valid but not equal.
 
     The first copy is durable before the second is written, and each is created atomically.
     """
     found = (first, second)
-    if found == (Copy.MISSING, Copy.MISSING):
+    if found == (FileStatus.MISSING, FileStatus.MISSING):
         return CopiesAction.NONE
-    if Copy.GOOD not in found:
+    if FileStatus.GOOD not in found:
         return CopiesAction.CORRUPT
-    if found != (Copy.GOOD, Copy.GOOD):
+    if found != (FileStatus.GOOD, FileStatus.GOOD):
         return CopiesAction.REPAIR
     return CopiesAction.CORRUPT if differ else CopiesAction.USE
 
@@ -103,7 +103,7 @@ class DirectoryAction(enum.Enum):
     HARD_STATE_BAD = "stop: no slot of the hard state is sound"
 
 
-def decide_directory(*, identity: bool, manifest: Copy, hard_state: Copy, used: bool) -> DirectoryAction:
+def decide_directory(*, identity: bool, manifest: FileStatus, hard_state: FileStatus, used: bool) -> DirectoryAction:
     """Decide whether to create, open or refuse a data directory.
 
     The files are created in this order, each durable before the next: hard state, first segment, manifest, identity.
@@ -115,24 +115,24 @@ def decide_directory(*, identity: bool, manifest: Copy, hard_state: Copy, used: 
     """
     if not identity and used:
         return DirectoryAction.IDENTITY_LOST
-    if not identity and manifest is Copy.MISSING:
+    if not identity and manifest is FileStatus.MISSING:
         return DirectoryAction.CREATE
-    if manifest is Copy.MISSING:
+    if manifest is FileStatus.MISSING:
         return DirectoryAction.MANIFEST_LOST
-    if manifest is Copy.BAD:
+    if manifest is FileStatus.BAD:
         return DirectoryAction.MANIFEST_BAD
-    if hard_state is Copy.MISSING:
+    if hard_state is FileStatus.MISSING:
         return DirectoryAction.HARD_STATE_LOST
-    if hard_state is Copy.BAD:
+    if hard_state is FileStatus.BAD:
         return DirectoryAction.HARD_STATE_BAD
     return DirectoryAction.OPEN if identity else DirectoryAction.OPEN_NEW
 
 
-class HeaderFound(enum.Enum):
+class HeaderStatus(enum.Enum):
     """The condition of the header of a segment that the manifest lists."""
 
-    SOUND = "sound, and what the manifest and the segment before it say"
-    ILLEGIBLE = "does not match its checksum"
+    VALID = "sound, and what the manifest and the segment before it say"
+    INVALID = "does not match its checksum"
     OTHER_VERSION = "sound, of a format version that this program does not know"
     MISMATCH = "sound, of another segment, group or place in the log"
 
@@ -143,23 +143,23 @@ class SegmentAction(enum.Enum):
     READ = "read it"
     MISSING = "stop: the file is not there"
     SHORT = "stop: the file is shorter than what was written to it"
-    ILLEGIBLE = "stop: its header is damaged"
+    INVALID = "stop: its header is damaged"
     OTHER_VERSION = "stop: a newer program wrote it"
     MISMATCH = "stop: it is another file than the one that was listed"
 
 
-def decide_segment(*, exists: bool, long_enough: bool, header: HeaderFound) -> SegmentAction:
+def decide_segment(*, exists: bool, long_enough: bool, header: HeaderStatus) -> SegmentAction:
     """Decide on a listed segment. Its header and full length were durable before the manifest listed it."""
     if not exists:
         return SegmentAction.MISSING
     match header:
-        case HeaderFound.ILLEGIBLE:
-            return SegmentAction.ILLEGIBLE if long_enough else SegmentAction.SHORT
-        case HeaderFound.OTHER_VERSION:
+        case HeaderStatus.INVALID:
+            return SegmentAction.INVALID if long_enough else SegmentAction.SHORT
+        case HeaderStatus.OTHER_VERSION:
             return SegmentAction.OTHER_VERSION
-        case HeaderFound.MISMATCH:
+        case HeaderStatus.MISMATCH:
             return SegmentAction.MISMATCH
-        case HeaderFound.SOUND:
+        case HeaderStatus.VALID:
             return SegmentAction.READ if long_enough else SegmentAction.SHORT
 
 
@@ -200,7 +200,7 @@ def decide_unlisted(facts: UnlistedFacts) -> UnlistedAction:
     return UnlistedAction.CORRUPT
 
 
-class RotFacts(Struct, frozen=True):
+class CorruptionFacts(Struct, frozen=True):
     """Facts about a batch whose header is valid and in sequence, but whose body is corrupt.
 
     Attributes:
@@ -212,36 +212,36 @@ class RotFacts(Struct, frozen=True):
     """
 
     checksum_known: bool
-    accounted: bool
+    identified: bool
     reset: bool
-    counts: bool
+    live: bool
 
 
-class RotAction(enum.Enum):
+class CorruptionAction(enum.Enum):
     """What to do about a batch with a corrupt body."""
 
-    NOTE = "go on behind it: nothing that counts is rotten"
+    SKIP = "go on behind it: nothing that counts is rotten"
     REPAIR = "ask the other nodes for the entries, and write the group again at its place"
     CORRUPT = "judge it as the end of what can be read"
 
 
-def decide_rot(facts: RotFacts) -> RotAction:
+def decide_corruption(facts: CorruptionFacts) -> CorruptionAction:
     """Decide whether replay can continue past a corrupt batch, and whether the batch needs repair.
 
     `live` is tested last because it is known only after the whole log has been read. Without the checksum, there is no
     proof that the batch was ever durable, and no way to verify a repaired batch against the original.
     """
-    if not facts.checksum_known or not facts.accounted or facts.reset:
-        return RotAction.CORRUPT
-    return RotAction.REPAIR if facts.counts else RotAction.NOTE
+    if not facts.checksum_known or not facts.identified or facts.reset:
+        return CorruptionAction.CORRUPT
+    return CorruptionAction.REPAIR if facts.live else CorruptionAction.SKIP
 
 
 class Next(enum.Enum):
     """What the open segment contains where the next batch header would be, after the last valid batch or seal."""
 
     ZERO = "64 zero bytes, or the end of the segment"
-    ILLEGIBLE = "bytes that are no group record"
-    GROUP = "a sound group record of the next group, and a bad body"
+    INVALID = "bytes that are no group record"
+    BATCH = "a sound group record of the next group, and a bad body"
     FOREIGN = "a sound group record that does not belong here: another number, or it chains to another group"
 
 
@@ -250,7 +250,7 @@ class Beyond(enum.Enum):
 
     ZERO = "zeroes to the end of the segment"
     BYTES = "bytes, but no sound record of a later group"
-    GROUP = "a sound record of a later group, or a seal, or a place that cannot be read, where some may stand"
+    BATCH = "a sound record of a later group, or a seal, or a place that cannot be read, where some may stand"
 
 
 class TailFacts(Struct, frozen=True):
@@ -265,9 +265,9 @@ class TailFacts(Struct, frozen=True):
 
     next: Next
     beyond: Beyond
-    missing_piece: bool
+    unwritten_sector: bool
     sealed: bool
-    vouched: bool
+    compacted_past_end: bool
 
 
 class TailAction(enum.Enum):
@@ -276,23 +276,23 @@ class TailAction(enum.Enum):
     APPEND = "all is sound and sealed: write the seal again, go on after it"
     REWRITE = "all is sound and not sealed: write the last group again in a new segment, end this one before it"
     DROP = "what follows was never acknowledged: end this segment before it, go on in a new one"
-    SUSPECT = "what follows may have been acknowledged: end this segment before it, go on in a new one, as suspect"
+    UNCERTAIN = "what follows may have been acknowledged: end this segment before it, go on in a new one, as suspect"
     CORRUPT = "stop: what is bad was acknowledged"
 
 
 def decide_tail(facts: TailFacts) -> TailAction:
     """Decide on the end of the log, by rules 1 to 4 of this module."""
-    if facts.vouched or facts.next is Next.FOREIGN or facts.beyond is Beyond.GROUP:
+    if facts.compacted_past_end or facts.next is Next.FOREIGN or facts.beyond is Beyond.BATCH:
         return TailAction.CORRUPT
     match facts.next, facts.beyond:
         case Next.ZERO, Beyond.ZERO:
             return TailAction.APPEND if facts.sealed else TailAction.REWRITE
-        case Next.ILLEGIBLE, Beyond.ZERO:
+        case Next.INVALID, Beyond.ZERO:
             # A complete batch would have left bytes after its header, so this was a seal or a torn batch.
             return TailAction.DROP
-        case Next.GROUP, Beyond.BYTES:
+        case Next.BATCH, Beyond.BYTES:
             return TailAction.CORRUPT  # a later write was started, so this batch's fsync had returned
-        case Next.ILLEGIBLE, _:
-            return TailAction.SUSPECT
+        case Next.INVALID, _:
+            return TailAction.UNCERTAIN
         case _:
-            return TailAction.DROP if facts.missing_piece else TailAction.SUSPECT
+            return TailAction.DROP if facts.unwritten_sector else TailAction.UNCERTAIN

@@ -23,21 +23,21 @@ from msgspec import Struct
 
 from raftkv.codec.wal_record import (
     ALIGNMENT,
+    BATCH_HEADER_BYTES,
     DATA_OFFSET,
-    GROUP_BYTES,
+    BatchHeader,
     Damage,
-    GroupHead,
     Record,
     RecordType,
     SegmentHeader,
-    encode_group,
+    encode_wal_batch,
     record_configuration,
     record_entry,
     record_snapshot,
 )
-from raftkv.errors import Corrupt, DiskFull, InvalidSettings, Rotten, StorageError
+from raftkv.errors import Corrupt, DiskFull, InvalidSettings, LogCorrupt, StorageError
 from raftkv.raft.types import Entry, EntryId, EntryKind, HardState, Index, SnapshotMeta, Term
-from raftkv.storage.disk import Disk, File, Salvaged
+from raftkv.storage.disk import Disk, File, TolerantReader
 from raftkv.storage.identity import IDENTITY_PATHS, identity_exists
 from raftkv.storage.wal.hard_state import (
     HARD_STATE_PATH,
@@ -47,36 +47,36 @@ from raftkv.storage.wal.hard_state import (
     inspect_hard_state,
     open_hard_state,
 )
-from raftkv.storage.wal.index import Hole, LogIndex
+from raftkv.storage.wal.index import LogGap, LogIndex
 from raftkv.storage.wal.manifest import Manifest, SegmentEntry, load_manifest, store_manifest
 from raftkv.storage.wal.recovery_rules import (
-    WAY_BACK,
-    Copy,
+    RECOVERY_ADVICE,
+    CorruptionAction,
+    CorruptionFacts,
     DirectoryAction,
-    RotAction,
-    RotFacts,
+    FileStatus,
     SegmentAction,
     TailAction,
     TailFacts,
     UnlistedAction,
     UnlistedFacts,
+    decide_corruption,
     decide_directory,
-    decide_rot,
     decide_segment,
     decide_tail,
     decide_unlisted,
 )
 from raftkv.storage.wal.segment import (
     MIN_SEGMENT_BYTES,
-    Rot,
-    Scan,
-    ScannedGroup,
+    Corruption,
+    ScannedBatch,
+    SegmentScan,
     Tail,
     check_header,
+    cleanup_on_error,
+    contains_batch,
     create_segment,
     create_segment_or_small,
-    giving_up,
-    holds_group,
     is_blank,
     read_header,
     segment_id,
@@ -133,12 +133,12 @@ class Position(Struct, frozen=True):
     sealed: bool
 
 
-class RottenGroup(Struct, frozen=True):
+class CorruptBatch(Struct, frozen=True):
     """A corrupt batch and the id of its segment."""
 
     segment: int
-    group: ScannedGroup
-    rot: Rot
+    group: ScannedBatch
+    corruption: Corruption
 
 
 class Survey(Struct):
@@ -151,7 +151,7 @@ class Survey(Struct):
     manifest: Manifest
     files: dict[int, File]
     index: LogIndex
-    rotten: list[RottenGroup]
+    corrupt: list[CorruptBatch]
     last: Index
 
 
@@ -168,7 +168,7 @@ class OpenedLog(Struct):
     position: Position
     tail: tuple[Entry, ...]
     created: bool
-    passed: tuple[str, ...] = ()
+    skipped_corruption: tuple[str, ...] = ()
 
 
 def open_log(disk: Disk, settings: WalSettings) -> OpenedLog:
@@ -229,19 +229,19 @@ def _create(disk: Disk, settings: WalSettings) -> OpenedLog:
     return OpenedLog(hard_state, manifest, {1: file}, index, Position(DATA_OFFSET, 0, 0, 0, True), (), created=True)
 
 
-def _manifest_copy(disk: Disk) -> Copy:
+def _manifest_copy(disk: Disk) -> FileStatus:
     if not disk.exists(MANIFEST_PATH):
-        return Copy.MISSING
+        return FileStatus.MISSING
     try:
         load_manifest(disk, MANIFEST_PATH)
     except Corrupt:
-        return Copy.BAD
-    return Copy.GOOD
+        return FileStatus.BAD
+    return FileStatus.GOOD
 
 
-def _hard_state_copy(disk: Disk) -> Copy:
+def _hard_state_copy(disk: Disk) -> FileStatus:
     found = inspect_hard_state(disk)
-    return Copy.GOOD if isinstance(found, HardStateSlot) else found
+    return FileStatus.GOOD if isinstance(found, HardStateSlot) else found
 
 
 def _is_used(disk: Disk) -> bool:
@@ -252,7 +252,7 @@ def _is_used(disk: Disk) -> bool:
     for id_ in segment_ids(disk):
         file = disk.open(segment_path(LOG_DIRECTORY, id_))
         try:
-            if any(Salvaged(file).read_at(DATA_OFFSET, GROUP_BYTES)):
+            if any(TolerantReader(file).read_at(DATA_OFFSET, BATCH_HEADER_BYTES)):
                 return True
         finally:
             file.close()
@@ -269,19 +269,19 @@ def _refuse_directory(disk: Disk, action: DirectoryAction) -> None:
     match action:
         case DirectoryAction.IDENTITY_LOST:
             raise Corrupt(
-                f"{' and '.join(IDENTITY_PATHS)} are missing, and the log of this directory has been used. {WAY_BACK}"
+                f"{' and '.join(IDENTITY_PATHS)} are missing, and the log of this directory has been used. {RECOVERY_ADVICE}"
             )
         case DirectoryAction.MANIFEST_LOST:
             raise Corrupt(
-                f"{MANIFEST_PATH} is missing, and this directory belongs to a node: its log is lost. {WAY_BACK}"
+                f"{MANIFEST_PATH} is missing, and this directory belongs to a node: its log is lost. {RECOVERY_ADVICE}"
             )
         case DirectoryAction.HARD_STATE_LOST:
-            raise Corrupt(f"{HARD_STATE_PATH} is missing: the node's term and vote are lost. {WAY_BACK}")
+            raise Corrupt(f"{HARD_STATE_PATH} is missing: the node's term and vote are lost. {RECOVERY_ADVICE}")
         case DirectoryAction.HARD_STATE_BAD:
             open_hard_state(disk)  # raises an error that describes each slot
         case _:
             load_manifest(disk, MANIFEST_PATH)
-    raise Corrupt(f"the data directory is not whole: {action.value}. {WAY_BACK}")
+    raise Corrupt(f"the data directory is not whole: {action.value}. {RECOVERY_ADVICE}")
 
 
 class _Read(Struct):
@@ -291,10 +291,10 @@ class _Read(Struct):
     that can be removed.
     """
 
-    scan: Scan
+    scan: SegmentScan
     tail: Tail
     action: TailAction
-    last_group: ScannedGroup | None
+    last_group: ScannedBatch | None
     unlisted: list[int]
 
 
@@ -311,14 +311,14 @@ class _Replay:
         self._window: deque[Entry] = deque()
         self._window_bytes = 0
         self._commit = 0
-        self._rot: list[RottenGroup] = []
+        self._rot: list[CorruptBatch] = []
 
     def run(self) -> OpenedLog:
         """Recover and open the log."""
         read = self._read()
-        rotten = self._judge_rot()
-        if rotten:
-            raise self._refuse_rot(rotten[0])
+        corrupt = self._judge_rot()
+        if corrupt:
+            raise self._refuse_rot(corrupt[0])
         for file in self._files.values():
             file.sync()  # a repair may have crashed between rewriting a batch and syncing it
         hard_state = open_hard_state(self._disk)
@@ -328,16 +328,23 @@ class _Replay:
             if read.unlisted:
                 self._disk.sync_directory(LOG_DIRECTORY)
         position = self._continue(read.scan, read.tail, read.action, read.last_group)
-        damages = [(segment_path(LOG_DIRECTORY, bad.segment), bad.rot.damage) for bad in self._rot]
-        passed = tuple([f"{path} at offset {damage.offset}: {damage.what}" for path, damage in damages])
+        damages = [(segment_path(LOG_DIRECTORY, bad.segment), bad.corruption.damage) for bad in self._rot]
+        skipped_corruption = tuple([f"{path} at offset {damage.offset}: {damage.what}" for path, damage in damages])
         return OpenedLog(
-            hard_state, self._manifest, self._files, self._index, position, tuple(self._window), self._created, passed
+            hard_state,
+            self._manifest,
+            self._files,
+            self._index,
+            position,
+            tuple(self._window),
+            self._created,
+            skipped_corruption,
         )
 
     def survey(self) -> Survey:
         """Read the log without modifying it."""
         read = self._read()
-        last = _doubtful(read.scan, read.tail) if read.action is TailAction.SUSPECT else self._index.last.index
+        last = _doubtful(read.scan, read.tail) if read.action is TailAction.UNCERTAIN else self._index.last.index
         return Survey(self._manifest, self._files, self._index, self._judge_rot(), last)
 
     def _read(self) -> _Read:
@@ -347,23 +354,23 @@ class _Replay:
                 f"{MANIFEST_PATH} is of Raft group {self._manifest.group} and group {self._settings.group} was asked for: "
                 "this is the data directory of another group"
             )
-        scan: Scan | None = None
-        last_group: ScannedGroup | None = None
+        scan: SegmentScan | None = None
+        last_group: ScannedBatch | None = None
         for entry in self._manifest.segments:
             scan = self._open_segment(entry, scan)
             last_group = None
-            for group in scan.groups():
+            for group in scan.batches():
                 self._apply(entry, group)
                 last_group = group
             self._commit = max(self._commit, scan.commit)
             if entry.end:
                 self._check_closed(entry, scan)
         if scan is None:
-            raise Corrupt(f"{MANIFEST_PATH} lists no segment. {WAY_BACK}")
+            raise Corrupt(f"{MANIFEST_PATH} lists no segment. {RECOVERY_ADVICE}")
         tail = scan.tail()
         action = decide_tail(
             TailFacts(
-                tail.next, tail.beyond, tail.missing_piece, scan.sealed, scan.last.index < self._manifest.begin.index
+                tail.next, tail.beyond, tail.unwritten_sector, scan.sealed, scan.last.index < self._manifest.begin.index
             )
         )
         if action is TailAction.CORRUPT:
@@ -371,30 +378,32 @@ class _Replay:
         self._settle()
         return _Read(scan, tail, action, last_group, self._judge_unlisted(scan))
 
-    def _judge_rot(self) -> list[RottenGroup]:
+    def _judge_rot(self) -> list[CorruptBatch]:
         """Return the corrupt batches that contain corrupt live entries."""
-        rotten: list[RottenGroup] = []
+        corrupt: list[CorruptBatch] = []
         for bad in self._rot:
-            counts = any(
-                found.record is None and self._index.counts(found.index, bad.segment, found.offset)
-                for found in bad.rot.records
+            live = any(
+                found.record is None and self._index.is_live(found.index, bad.segment, found.offset)
+                for found in bad.corruption.records
             )
-            if decide_rot(RotFacts(True, True, False, counts)) is RotAction.REPAIR:
-                rotten.append(bad)
-        return rotten
+            if decide_corruption(CorruptionFacts(True, True, False, live)) is CorruptionAction.REPAIR:
+                corrupt.append(bad)
+        return corrupt
 
-    def _refuse_rot(self, bad: RottenGroup) -> Rotten:
-        return Rotten(
-            _describe_rot(segment_path(LOG_DIRECTORY, bad.segment), bad.rot.damage, bad.group.before, bad.group.head)
+    def _refuse_rot(self, bad: CorruptBatch) -> LogCorrupt:
+        return LogCorrupt(
+            _describe_rot(
+                segment_path(LOG_DIRECTORY, bad.segment), bad.corruption.damage, bad.group.before, bad.group.head
+            )
         )
 
-    def _open_segment(self, entry: SegmentEntry, before: Scan | None) -> Scan:
+    def _open_segment(self, entry: SegmentEntry, before: SegmentScan | None) -> SegmentScan:
         """Open a listed segment and check it against the manifest and the preceding segment."""
         path = segment_path(LOG_DIRECTORY, entry.id)
         exists = self._disk.exists(path)
         if exists:
             self._files[entry.id] = file = self._disk.open(path)
-            header = read_header(Salvaged(file))
+            header = read_header(TolerantReader(file))
             number, checksum, last = (
                 (before.number + 1, before.checksum, before.last) if before else (0, 0, EntryId(0, 0))
             )
@@ -406,7 +415,7 @@ class _Replay:
                 if before is None:
                     self._index.last = header.last
                 self._index.add_segment(entry.id)
-                return Scan(
+                return SegmentScan(
                     file, header, entry.end or entry.capacity, (entry.number, entry.checksum) if entry.end else None
                 )
             if action is SegmentAction.OTHER_VERSION:
@@ -418,16 +427,16 @@ class _Replay:
             action, size = SegmentAction.MISSING, 0
         raise Corrupt(
             f"{path}: {action.value.removeprefix('stop: ')} (it has {size} bytes; {entry.end or entry.capacity} are expected); "
-            f"it holds the entries after index {max(self._index.last.index, self._manifest.begin.index)}. {WAY_BACK}"
+            f"it holds the entries after index {max(self._index.last.index, self._manifest.begin.index)}. {RECOVERY_ADVICE}"
         )
 
-    def _apply(self, entry: SegmentEntry, group: ScannedGroup) -> None:
+    def _apply(self, entry: SegmentEntry, group: ScannedBatch) -> None:
         """Add the records of a batch to the index."""
         for located in group.records:
             self._take(entry.id, located.offset, located.record.index, located.record.term, located.record)
-        if group.rot is not None:
-            self._rot.append(RottenGroup(entry.id, group, group.rot))
-            for found in group.rot.records:
+        if group.corruption is not None:
+            self._rot.append(CorruptBatch(entry.id, group, group.corruption))
+            for found in group.corruption.records:
                 self._take(entry.id, found.offset, found.index, found.term, found.record)
 
     def _take(self, segment: int, offset: int, index: Index, term: Term | None, record: Record | None) -> None:
@@ -447,10 +456,10 @@ class _Replay:
                 if entry.kind is EntryKind.CONFIGURATION:
                     self._index.configure(index, record_configuration(record))
                 self._remember(entry)
-        except (Hole, ValueError) as error:
+        except (LogGap, ValueError) as error:
             path = segment_path(LOG_DIRECTORY, segment)
             raise Corrupt(
-                f"{path} at offset {offset}: entry {index} (term {term}) has sound checksums and cannot be: {error}. {WAY_BACK}"
+                f"{path} at offset {offset}: entry {index} (term {term}) has sound checksums and cannot be: {error}. {RECOVERY_ADVICE}"
             ) from error
 
     def _remember(self, entry: Entry) -> None:
@@ -463,25 +472,25 @@ class _Replay:
         while window and (self._window_bytes > self._settings.tail_bytes or len(window) > self._settings.tail_entries):
             self._window_bytes -= len(window.popleft().payload)
 
-    def _check_closed(self, entry: SegmentEntry, scan: Scan) -> None:
+    def _check_closed(self, entry: SegmentEntry, scan: SegmentScan) -> None:
         if (scan.position, scan.number, scan.checksum) == (entry.end, entry.number, entry.checksum):
             return
         raise self._corrupt_tail(scan, scan.tail(), entry)
 
-    def _corrupt_tail(self, scan: Scan, tail: Tail, entry: SegmentEntry | None = None) -> Corrupt:
+    def _corrupt_tail(self, scan: SegmentScan, tail: Tail, entry: SegmentEntry | None = None) -> Corrupt:
         path = segment_path(LOG_DIRECTORY, entry.id if entry else self._manifest.segments[-1].id)
         damage = tail.damage or Damage(scan.position, "groups that were written are not there", after=scan.last)
         return Corrupt(_describe_rot(path, damage, scan.last, tail.head))
 
     def _settle(self) -> None:
         try:
-            self._index.settle(self._manifest.begin)
-        except Hole as error:
-            raise Corrupt(f"{LOG_DIRECTORY}: {error}. {WAY_BACK}") from error
+            self._index.finish_replay(self._manifest.begin)
+        except LogGap as error:
+            raise Corrupt(f"{LOG_DIRECTORY}: {error}. {RECOVERY_ADVICE}") from error
         while self._window and self._window[0].index <= self._index.begin.index:
             self._window_bytes -= len(self._window.popleft().payload)
 
-    def _judge_unlisted(self, scan: Scan) -> list[int]:
+    def _judge_unlisted(self, scan: SegmentScan) -> list[int]:
         """Return the ids of the unlisted segment files, after checking that each is safe to remove."""
         listed = {entry.id for entry in self._manifest.segments}
         newest = self._manifest.segments[-1].id
@@ -490,46 +499,58 @@ class _Replay:
             path = segment_path(LOG_DIRECTORY, id_)
             file = self._disk.open(path)
             try:
-                content = Salvaged(file)
+                content = TolerantReader(file)
                 header, size = read_header(content), file.size()
                 facts = UnlistedFacts(
                     older=id_ < newest,
                     blank=is_blank(content, DATA_OFFSET, size),
                     copy=header is not None and header.copy,
-                    beyond=header is None or holds_group(content, id_, DATA_OFFSET, size, header.first_number + 1),
+                    beyond=header is None or contains_batch(content, id_, DATA_OFFSET, size, header.first_number + 1),
                 )
             finally:
                 file.close()
             if decide_unlisted(facts) is UnlistedAction.CORRUPT:
                 raise Corrupt(
                     f"{path} holds groups after number {scan.number} and {MANIFEST_PATH} does not list it: "
-                    f"the manifest is older than the log, which a disk that keeps its promises does not allow. {WAY_BACK}"
+                    f"the manifest is older than the log, which a disk that keeps its promises does not allow. {RECOVERY_ADVICE}"
                 )
         return unlisted
 
-    def _continue(self, scan: Scan, tail: Tail, action: TailAction, last_group: ScannedGroup | None) -> Position:
+    def _continue(self, scan: SegmentScan, tail: Tail, action: TailAction, last_group: ScannedBatch | None) -> Position:
         """Perform `action` on the tail so that new batches can be appended. Return the write position."""
         if action is TailAction.APPEND:
             if scan.position > DATA_OFFSET:
                 # The seal is readable but may not be durable. If it were lost, the next batch would follow a gap of
                 # zeroes.
                 file = self._files[self._manifest.segments[-1].id]
-                file.write_at(scan.position - GROUP_BYTES, file.read_at(scan.position - GROUP_BYTES, GROUP_BYTES))
+                file.write_at(
+                    scan.position - BATCH_HEADER_BYTES,
+                    file.read_at(scan.position - BATCH_HEADER_BYTES, BATCH_HEADER_BYTES),
+                )
                 file.sync()
             return Position(scan.position, scan.number, scan.checksum, self._committed(), True)
         if action is TailAction.REWRITE and last_group is not None:
             before = (last_group.offset, last_group.head.number - 1, last_group.head.previous, last_group.before)
             try:
-                return self._next_segment(*before, copy=last_group, suspect=self._manifest.suspect)
+                return self._next_segment(*before, copy=last_group, uncertain_through=self._manifest.uncertain_through)
             except DiskFull:
                 return self._rewrite_in_place(scan, last_group)
-        suspect = self._manifest.suspect
-        if action is TailAction.SUSPECT:
-            suspect = max(suspect or 0, _doubtful(scan, tail))
-        return self._next_segment(scan.position, scan.number, scan.checksum, scan.last, copy=None, suspect=suspect)
+        uncertain_through = self._manifest.uncertain_through
+        if action is TailAction.UNCERTAIN:
+            uncertain_through = max(uncertain_through or 0, _doubtful(scan, tail))
+        return self._next_segment(
+            scan.position, scan.number, scan.checksum, scan.last, copy=None, uncertain_through=uncertain_through
+        )
 
     def _next_segment(
-        self, end: int, number: int, checksum: int, last: EntryId, *, copy: ScannedGroup | None, suspect: Index | None
+        self,
+        end: int,
+        number: int,
+        checksum: int,
+        last: EntryId,
+        *,
+        copy: ScannedBatch | None,
+        uncertain_through: Index | None,
     ) -> Position:
         """Close the open segment at `end`, after batch `number`, and continue in a new segment.
 
@@ -546,7 +567,7 @@ class _Replay:
         position = Position(DATA_OFFSET, number, checksum, self._committed(), True)
         moved: list[int] = []
         if copy is not None:
-            group = encode_group(header.id, DATA_OFFSET, copy.head, records)
+            group = encode_wal_batch(header.id, DATA_OFFSET, copy.head, records)
             file.write_at(DATA_OFFSET, group.data)
             file.sync()
             moved = group.offsets
@@ -557,9 +578,12 @@ class _Replay:
         if end > DATA_OFFSET:
             kept += (SegmentEntry(old.id, old.capacity, end, number, checksum),)
         manifest = Manifest(
-            self._manifest.group, self._index.begin, (*kept, SegmentEntry(header.id, header.capacity)), suspect
+            self._manifest.group,
+            self._index.begin,
+            (*kept, SegmentEntry(header.id, header.capacity)),
+            uncertain_through,
         )
-        with giving_up(self._disk, segment_path(LOG_DIRECTORY, header.id), file):
+        with cleanup_on_error(self._disk, segment_path(LOG_DIRECTORY, header.id), file):
             store_manifest(self._disk, MANIFEST_PATH, manifest)
         self._manifest = manifest
         self._files[header.id] = file
@@ -580,7 +604,7 @@ class _Replay:
                 self._files[old.id].truncate(end)  # only frees space, so it need not be durable
         return position
 
-    def _rewrite_in_place(self, scan: Scan, last_group: ScannedGroup) -> Position:
+    def _rewrite_in_place(self, scan: SegmentScan, last_group: ScannedBatch) -> Position:
         """Rewrite the last batch in place, because there is no space for a new segment.
 
         Writing marks the pages dirty again, so the fsync reports whether they really reached the disk. The bytes are
@@ -596,12 +620,12 @@ class _Replay:
         return min(max(self._commit, self._index.begin.index), self._index.last.index)
 
 
-def _doubtful(scan: Scan, tail: Tail) -> Index:
+def _doubtful(scan: SegmentScan, tail: Tail) -> Index:
     """Return the largest index that the bad last batch may have held."""
     return tail.head.last.index if tail.head else max(scan.last.index + 1, tail.last)
 
 
-def _describe_rot(path: str, damage: Damage, before: EntryId, head: GroupHead | None) -> str:
+def _describe_rot(path: str, damage: Damage, before: EntryId, head: BatchHeader | None) -> str:
     """Return the error message for `damage` in the batch that follows entry `before`."""
     if damage.entry is not None:
         which = f"this is entry {damage.entry.index} (term {damage.entry.term})"
@@ -612,5 +636,5 @@ def _describe_rot(path: str, damage: Damage, before: EntryId, head: GroupHead | 
         which += f", in a group that ends with entry {head.last.index} (term {head.last.term})"
     return (
         f"{path} at offset {damage.offset}: {damage.what}; {which}. "
-        f"It was durable and has rotted, so the node may have promised it. {WAY_BACK}"
+        f"It was durable and has rotted, so the node may have promised it. {RECOVERY_ADVICE}"
     )

@@ -19,32 +19,39 @@ from msgspec.structs import replace
 from raftkv.codec.checksum import crc32c
 from raftkv.codec.wal_record import (
     ALIGNMENT,
+    BATCH_HEADER_BYTES,
     DATA_OFFSET,
     FORMAT_VERSION,
-    GROUP_BYTES,
-    RECORD_BYTES,
+    RECORD_HEADER_BYTES,
     SECTOR_BYTES,
     SEGMENT_HEADER_BYTES,
+    BatchHeader,
     Damage,
-    GroupHead,
-    Located,
+    LocatedRecord,
     RecordType,
+    SalvagedRecord,
     SegmentHeader,
-    Surveyed,
-    decode_group,
-    decode_head,
+    decode_batch_header,
     decode_record_header,
     decode_segment_header,
+    decode_wal_batch,
     encode_segment_header,
-    find_head,
+    find_batch_header,
+    has_unwritten_sector,
     largest_index,
-    missing_piece,
-    survey_group,
+    salvage_batch,
 )
 from raftkv.errors import DiskFull
 from raftkv.raft.types import Entry, EntryId, EntryKind, Index
-from raftkv.storage.disk import Disk, File, Salvaged
-from raftkv.storage.wal.recovery_rules import Beyond, HeaderFound, Next, RotAction, RotFacts, decide_rot
+from raftkv.storage.disk import Disk, File, TolerantReader
+from raftkv.storage.wal.recovery_rules import (
+    Beyond,
+    CorruptionAction,
+    CorruptionFacts,
+    HeaderStatus,
+    Next,
+    decide_corruption,
+)
 
 MIN_SEGMENT_BYTES = 2 * DATA_OFFSET
 """The minimum length of a segment."""
@@ -74,7 +81,7 @@ def create_segment(disk: Disk, directory: str, header: SegmentHeader) -> File:
     """
     path = segment_path(directory, header.id)
     file = _create_blank(disk, path, header.capacity)
-    with giving_up(disk, path, file):
+    with cleanup_on_error(disk, path, file):
         file.write_at(0, encode_segment_header(header))
         file.sync()
         disk.sync_directory(directory)
@@ -111,7 +118,7 @@ def create_spare(disk: Disk, path: str, capacity: int) -> None:
         StorageError: the disk failed.
     """
     file = _create_blank(disk, path, capacity)
-    with giving_up(disk, path, file):
+    with cleanup_on_error(disk, path, file):
         file.sync()
     file.close()
 
@@ -133,7 +140,7 @@ def adopt_spare(disk: Disk, path: str, directory: str, header: SegmentHeader) ->
 
 
 @contextlib.contextmanager
-def giving_up(disk: Disk, path: str, file: File) -> Iterator[None]:
+def cleanup_on_error(disk: Disk, path: str, file: File) -> Iterator[None]:
     """Close a new, still unreferenced file if the block fails. On `DiskFull`, also remove it to allow a retry."""
     try:
         yield
@@ -151,34 +158,34 @@ def _create_blank(disk: Disk, path: str, capacity: int) -> File:
     if disk.exists(path):
         disk.unlink(path)
     file = disk.create(path)
-    with giving_up(disk, path, file):
+    with cleanup_on_error(disk, path, file):
         file.preallocate(capacity)
     return file
 
 
-def read_header(file: File | Salvaged) -> SegmentHeader | None:
+def read_header(file: File | TolerantReader) -> SegmentHeader | None:
     """Return the header of a segment file, or None if it is invalid."""
     return decode_segment_header(file.read_at(0, SEGMENT_HEADER_BYTES))
 
 
-def check_header(found: SegmentHeader | None, expected: SegmentHeader, *, first: bool) -> HeaderFound:
+def check_header(found: SegmentHeader | None, expected: SegmentHeader, *, first: bool) -> HeaderStatus:
     """Compare a segment header with what the manifest and the preceding segment predict.
 
     The `first` segment has no predecessor, so its position in the log is not checked.
     """
     if found is None:
-        return HeaderFound.ILLEGIBLE
+        return HeaderStatus.INVALID
     if found.version != FORMAT_VERSION:
-        return HeaderFound.OTHER_VERSION
+        return HeaderStatus.OTHER_VERSION
     same_file = (found.id, found.group, found.capacity) == (expected.id, expected.group, expected.capacity)
-    return HeaderFound.SOUND if same_file and (first or _place(found) == _place(expected)) else HeaderFound.MISMATCH
+    return HeaderStatus.VALID if same_file and (first or _place(found) == _place(expected)) else HeaderStatus.MISMATCH
 
 
 def _place(header: SegmentHeader) -> tuple[int, int, EntryId]:
     return header.first_number, header.checksum, header.last
 
 
-def is_blank(file: File | Salvaged, offset: int, end: int) -> bool:
+def is_blank(file: File | TolerantReader, offset: int, end: int) -> bool:
     """Return whether the file contains only zeroes from `offset` to `end`."""
     while offset < end:
         chunk = file.read_at(offset, min(_CHUNK_BYTES, end - offset))
@@ -190,24 +197,24 @@ def is_blank(file: File | Salvaged, offset: int, end: int) -> bool:
     return True
 
 
-def holds_group(file: File | Salvaged, segment: int, offset: int, end: int, least_number: int) -> bool:
+def contains_batch(file: File | TolerantReader, segment: int, offset: int, end: int, least_number: int) -> bool:
     """Return whether a valid batch header or seal numbered `least_number` or higher lies in `offset` to `end`."""
     offset += -offset % ALIGNMENT
     while offset < end:
         chunk = file.read_at(offset, min(_CHUNK_BYTES, end - offset))
-        if len(chunk) < GROUP_BYTES:
+        if len(chunk) < BATCH_HEADER_BYTES:
             break
-        if chunk != _ZEROES[: len(chunk)] and find_head(segment, offset, chunk, least_number) is not None:
+        if chunk != _ZEROES[: len(chunk)] and find_batch_header(segment, offset, chunk, least_number) is not None:
             return True
         offset += len(chunk)
     return False
 
 
-class Window:
+class ReadAhead:
     """A read-ahead buffer for sequential reads of a file. Unreadable blocks read as invalid data."""
 
     def __init__(self, file: File, chunk_bytes: int = _CHUNK_BYTES) -> None:
-        self._file = Salvaged(file)
+        self._file = TolerantReader(file)
         self._chunk_bytes = chunk_bytes
         self._offset = 0
         self._chunk = b""
@@ -222,28 +229,28 @@ class Window:
         return self._chunk[begin : begin + length]
 
 
-def read_entry(window: Window, segment: int, offset: int, index: Index, max_bytes: int) -> Entry | str:
+def read_entry(window: ReadAhead, segment: int, offset: int, index: Index, max_bytes: int) -> Entry | str:
     """Return entry `index` from the record at `offset`, or a description of its defect.
 
     A payload longer than `max_bytes` counts as a defect.
     """
-    header = decode_record_header(segment, offset, window.read(offset, RECORD_BYTES))
+    header = decode_record_header(segment, offset, window.read(offset, RECORD_HEADER_BYTES))
     if header is None or header.index != index or header.length > max_bytes:
         return "the record does not match its checksum"
-    payload = window.read(offset + RECORD_BYTES, header.length)
+    payload = window.read(offset + RECORD_HEADER_BYTES, header.length)
     if len(payload) == header.length and crc32c(payload) == header.payload_crc:
         return Entry(index, header.term, EntryKind(header.kind), payload)
     return "the payload does not match its checksum"
 
 
-class Rot(Struct, frozen=True):
+class Corruption(Struct, frozen=True):
     """The first defect of a corrupt batch, and what could be recovered of each of its records."""
 
     damage: Damage
-    records: list[Surveyed]
+    records: list[SalvagedRecord]
 
 
-class ScannedGroup(Struct, frozen=True):
+class ScannedBatch(Struct, frozen=True):
     """A batch that occupies `offset` to `end`. `before` is the last log entry before it.
 
     If `corruption` is set, the batch is corrupt but the scan could continue past it, and `records` is empty.
@@ -251,11 +258,11 @@ class ScannedGroup(Struct, frozen=True):
 
     offset: int
     end: int
-    head: GroupHead
+    head: BatchHeader
     checksum: int
-    records: list[Located]
+    records: list[LocatedRecord]
     before: EntryId
-    rot: Rot | None = None
+    corruption: Corruption | None = None
 
 
 class Tail(Struct, frozen=True):
@@ -267,13 +274,13 @@ class Tail(Struct, frozen=True):
 
     next: Next
     beyond: Beyond
-    missing_piece: bool
+    unwritten_sector: bool
     damage: Damage | None = None
-    head: GroupHead | None = None
+    head: BatchHeader | None = None
     last: Index = 0
 
 
-class Scan:
+class SegmentScan:
     """Reads the batches of one segment in order, up to `end` or to the first batch that cannot be skipped.
 
     `recorded` is the number and checksum of the batch that ends at `end`, if the manifest records them.
@@ -288,10 +295,10 @@ class Scan:
     """
 
     def __init__(self, file: File, header: SegmentHeader, end: int, recorded: tuple[int, int] | None = None) -> None:
-        self.rotten: Damage | None = None
+        self.first_damage: Damage | None = None
         self._recorded = recorded
         self._file = file
-        self._window = Window(file)
+        self._window = ReadAhead(file)
         self._id = header.id
         self._end = end
         self.position = DATA_OFFSET
@@ -300,14 +307,14 @@ class Scan:
         self.last = header.last
         self.commit = 0
         self.sealed = True
-        self._stopped_at: GroupHead | None = None
+        self._stopped_at: BatchHeader | None = None
         self._damage: Damage | None = None
         self._foreign = False
 
-    def groups(self) -> Iterator[ScannedGroup]:
+    def batches(self) -> Iterator[ScannedBatch]:
         """Yield the batches. Afterwards, `position` shows where the scan stopped and `tail` shows why."""
-        while self.position + GROUP_BYTES <= self._end:
-            head = decode_head(self._id, self.position, self._window.read(self.position, GROUP_BYTES))
+        while self.position + BATCH_HEADER_BYTES <= self._end:
+            head = decode_batch_header(self._id, self.position, self._window.read(self.position, BATCH_HEADER_BYTES))
             if head is None:
                 return
             if not self._belongs(head):
@@ -320,25 +327,25 @@ class Scan:
             if head.seal:
                 self.sealed = True
                 self.commit = max(self.commit, head.commit)
-                self.position += GROUP_BYTES
+                self.position += BATCH_HEADER_BYTES
                 continue
-            data = self._window.read(self.position, GROUP_BYTES + head.body_bytes)
-            records, checksum, damage = decode_group(self._id, self.position, head, data)
-            rot: Rot | None = None
+            data = self._window.read(self.position, BATCH_HEADER_BYTES + head.body_bytes)
+            records, checksum, damage = decode_wal_batch(self._id, self.position, head, data)
+            corruption: Corruption | None = None
             if damage is not None:
                 passed = self._pass(head, data, damage)
                 if passed is None:
                     self._stopped_at, self._damage = head, damage
                     return
-                rot, checksum = passed
+                corruption, checksum = passed
                 records = []
-                self.rotten = self.rotten or damage
+                self.first_damage = self.first_damage or damage
             offset, before = self.position, self.last
             self.position += len(data)
             self.number, self.checksum, self.last = head.number, checksum, head.last
             self.commit = max(self.commit, head.commit)
             self.sealed = False
-            yield ScannedGroup(offset, self.position, head, checksum, records, before, rot)
+            yield ScannedBatch(offset, self.position, head, checksum, records, before, corruption)
 
     def tail(self) -> Tail:
         """Describe the bytes at `position`. Call this after `batches` is exhausted."""
@@ -346,14 +353,14 @@ class Scan:
         if head is not None:
             if self._foreign:
                 return Tail(Next.FOREIGN, Beyond.BYTES, False, self._damage, head)
-            length = GROUP_BYTES + head.body_bytes
-            missing = missing_piece(self.position, head, self._window.read(self.position, length))
-            return Tail(Next.GROUP, self._beyond(self.position + length), missing, self._damage, head)
-        beyond = self._beyond(self.position + GROUP_BYTES)
+            length = BATCH_HEADER_BYTES + head.body_bytes
+            missing = has_unwritten_sector(self.position, head, self._window.read(self.position, length))
+            return Tail(Next.BATCH, self._beyond(self.position + length), missing, self._damage, head)
+        beyond = self._beyond(self.position + BATCH_HEADER_BYTES)
         sector_end = self.position + SECTOR_BYTES - self.position % SECTOR_BYTES
-        content = Salvaged(self._file)
+        content = TolerantReader(self._file)
         missing = is_blank(content, self.position, min(sector_end, self._end))
-        if is_blank(content, self.position, min(self.position + GROUP_BYTES, self._end)):
+        if is_blank(content, self.position, min(self.position + BATCH_HEADER_BYTES, self._end)):
             damage = (
                 None
                 if beyond is Beyond.ZERO
@@ -361,45 +368,45 @@ class Scan:
             )
             return Tail(Next.ZERO, beyond, missing, damage, last=self._largest_index(beyond))
         damage = Damage(self.position, "the record of a group does not match its checksum", after=self.last)
-        return Tail(Next.ILLEGIBLE, beyond, missing, damage, last=self._largest_index(beyond))
+        return Tail(Next.INVALID, beyond, missing, damage, last=self._largest_index(beyond))
 
     def _largest_index(self, beyond: Beyond) -> Index:
         if beyond is Beyond.ZERO:
             return 0
         return largest_index(
-            self._id, self.position, Salvaged(self._file).read_at(self.position, self._end - self.position)
+            self._id, self.position, TolerantReader(self._file).read_at(self.position, self._end - self.position)
         )
 
-    def _pass(self, head: GroupHead, data: bytes, damage: Damage) -> tuple[Rot, int] | None:
+    def _pass(self, head: BatchHeader, data: bytes, damage: Damage) -> tuple[Corruption, int] | None:
         """Return what is known of the corrupt batch at `position` and its checksum, or None if it cannot be skipped."""
         checksum = self._checksum_told(self.position + len(data), head.number)
-        records = survey_group(self._id, self.position, head, data)
-        rotten = [found.header for found in records or () if found.record is None]
-        reset = any(header is not None and header.type == RecordType.RESET for header in rotten)
-        action = decide_rot(RotFacts(checksum is not None, records is not None, reset, True))
-        if action is RotAction.CORRUPT or records is None or checksum is None:
+        records = salvage_batch(self._id, self.position, head, data)
+        corrupt = [found.header for found in records or () if found.record is None]
+        reset = any(header is not None and header.type == RecordType.RESET for header in corrupt)
+        action = decide_corruption(CorruptionFacts(checksum is not None, records is not None, reset, True))
+        if action is CorruptionAction.CORRUPT or records is None or checksum is None:
             return None
-        return Rot(damage, records), checksum
+        return Corruption(damage, records), checksum
 
     def _checksum_told(self, offset: int, number: int) -> int | None:
         """Return the checksum of batch `number`, which ends at `offset`, from the next header or the manifest."""
-        if offset + GROUP_BYTES <= self._end:
-            head = decode_head(self._id, offset, self._window.read(offset, GROUP_BYTES))
+        if offset + BATCH_HEADER_BYTES <= self._end:
+            head = decode_batch_header(self._id, offset, self._window.read(offset, BATCH_HEADER_BYTES))
             if head is not None and head.number == number + (0 if head.seal else 1):
                 return head.previous
         if self._recorded is not None and (offset, number) == (self._end, self._recorded[0]):
             return self._recorded[1]
         return None
 
-    def _belongs(self, head: GroupHead) -> bool:
-        if head.previous != self.checksum or self.position + GROUP_BYTES + head.body_bytes > self._end:
+    def _belongs(self, head: BatchHeader) -> bool:
+        if head.previous != self.checksum or self.position + BATCH_HEADER_BYTES + head.body_bytes > self._end:
             return False
         return head.number == self.number + (0 if head.seal else 1)
 
     def _beyond(self, offset: int) -> Beyond:
-        content = Salvaged(self._file)
+        content = TolerantReader(self._file)
         if is_blank(content, offset, self._end):
             return Beyond.ZERO
-        if holds_group(content, self._id, offset, self._end, self.number + 1) or not content.is_whole:
-            return Beyond.GROUP
+        if contains_batch(content, self._id, offset, self._end, self.number + 1) or not content.all_readable:
+            return Beyond.BATCH
         return Beyond.BYTES

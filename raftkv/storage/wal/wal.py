@@ -30,23 +30,23 @@ from msgspec import Struct
 
 from raftkv.codec.wal_record import (
     ALIGNMENT,
+    BATCH_HEADER_BYTES,
     DATA_OFFSET,
-    GROUP_BYTES,
-    RECORD_BYTES,
-    GroupHead,
+    RECORD_HEADER_BYTES,
+    BatchHeader,
     RecordType,
     SegmentHeader,
-    encode_group,
     encode_seal,
-    group_bytes,
+    encode_wal_batch,
+    encoded_batch_bytes,
 )
 from raftkv.errors import Corrupt, DiskFull, InvariantBroken, StorageError
 from raftkv.raft.types import Configuration, Entry, EntryId, HardState, Index, SnapshotMeta, Term
 from raftkv.storage.disk import DirectoryLock, Disk, File
 from raftkv.storage.wal.hard_state import HardStateSlot, encode_slot
-from raftkv.storage.wal.index import Stretch
+from raftkv.storage.wal.index import EntryRange
 from raftkv.storage.wal.manifest import Manifest, SegmentEntry, store_manifest
-from raftkv.storage.wal.recovery_rules import WAY_BACK
+from raftkv.storage.wal.recovery_rules import RECOVERY_ADVICE
 from raftkv.storage.wal.replay import (
     LOG_DIRECTORY,
     MANIFEST_PATH,
@@ -57,15 +57,15 @@ from raftkv.storage.wal.replay import (
     open_log,
 )
 from raftkv.storage.wal.segment import (
-    Window,
+    ReadAhead,
     adopt_spare,
+    cleanup_on_error,
     create_segment,
     create_spare,
-    giving_up,
     read_entry,
     segment_path,
 )
-from raftkv.storage.wal.write_plan import LogWrite, Plan, plan_group
+from raftkv.storage.wal.write_plan import LogWrite, Plan, plan_batch
 
 __all__ = ["LOCK_PATH", "LogWrite", "RecoveredLog", "Wal", "WalSettings"]
 
@@ -89,7 +89,7 @@ class RecoveredLog(Struct, frozen=True):
     tail: tuple[Entry, ...]
     configurations: tuple[tuple[Index, Configuration], ...]
     committed: Index
-    suspect: Index | None
+    uncertain_through: Index | None
     created: bool
 
 
@@ -114,7 +114,7 @@ class Wal:
         self._readers: Counter[int] = Counter()
         """The number of reads in progress for each segment. A segment is not closed or removed while it is read."""
         self._created = opened.created
-        self.passed = opened.passed
+        self.skipped_corruption = opened.skipped_corruption
         """Descriptions of the corruption that recovery ignored because it affects no live entry."""
         self.recovered = self._describe(opened.tail)
 
@@ -158,9 +158,9 @@ class Wal:
         return self._index.begin
 
     @property
-    def suspect(self) -> Index | None:
+    def uncertain_through(self) -> Index | None:
         """The largest index that may have been acknowledged and then lost, or None."""
-        return self._manifest.suspect
+        return self._manifest.uncertain_through
 
     @property
     def size_bytes(self) -> int:
@@ -189,13 +189,13 @@ class Wal:
             StorageError: the data may or may not be durable. The log is poisoned.
         """
         self._check_usable()
-        plan = plan_group(self._index, self._position.commit, writes, self._settings.max_entry_bytes)
+        plan = plan_batch(self._index, self._position.commit, writes, self._settings.max_entry_bytes)
         if plan.hard_state is not None:
             encode_slot(HardStateSlot(0, plan.hard_state))  # reject an oversized node id before anything is written
         if plan.records:
-            size = group_bytes(plan.records)
+            size = encoded_batch_bytes(plan.records)
             # leave room for a seal
-            if self._position.offset + size + GROUP_BYTES > self._manifest.segments[-1].capacity:
+            if self._position.offset + size + BATCH_HEADER_BYTES > self._manifest.segments[-1].capacity:
                 self._begin_segment(size)
         try:
             if plan.hard_state is not None and plan.hard_state != self._hard_state.current:
@@ -219,7 +219,7 @@ class Wal:
         taken = 0
         with self._held(first, last) as stretches:
             for stretch, file in stretches:
-                window = Window(file, min(_READ_BYTES, max_bytes + RECORD_BYTES))
+                window = ReadAhead(file, min(_READ_BYTES, max_bytes + RECORD_HEADER_BYTES))
                 for index, offset in enumerate(stretch.offsets, start=stretch.first):
                     entry = self._read_entry(window, stretch.segment, offset, index)
                     taken += len(entry.payload)
@@ -267,7 +267,7 @@ class Wal:
         with self._reserving("compacting the log"):
             dead = self._index.dead_segments(meta.index)
             kept = tuple(segment for segment in self._manifest.segments if segment.id not in dead)
-            manifest = Manifest(self._manifest.group, meta, kept, self._manifest.suspect)
+            manifest = Manifest(self._manifest.group, meta, kept, self._manifest.uncertain_through)
             try:
                 self._store(manifest)
             except DiskFull:
@@ -291,9 +291,9 @@ class Wal:
         self._check_usable()
         position = self._position
         segment = self._manifest.segments[-1]
-        if position.sealed or position.offset + GROUP_BYTES > segment.capacity:
+        if position.sealed or position.offset + BATCH_HEADER_BYTES > segment.capacity:
             return
-        head = GroupHead(position.number, position.commit, position.checksum, self._index.last, seal=True)
+        head = BatchHeader(position.number, position.commit, position.checksum, self._index.last, seal=True)
         data = encode_seal(segment.id, position.offset, head)
         try:
             file = self._files[segment.id]
@@ -319,7 +319,7 @@ class Wal:
                 create_spare(self._disk, SPARE_PATH, self._settings.segment_bytes)
             self._spare = True
 
-    def clear_suspect(self) -> None:
+    def clear_uncertain_tail(self) -> None:
         """Durably record that the node again has every entry that it may have acknowledged.
 
         Raises:
@@ -327,7 +327,7 @@ class Wal:
             StorageError: the log is poisoned.
         """
         self._check_usable()
-        if self._manifest.suspect is not None:
+        if self._manifest.uncertain_through is not None:
             with self._reserving("recording that the node is not suspect any more"):
                 manifest = self._manifest
                 self._store(Manifest(manifest.group, manifest.begin, manifest.segments, None))
@@ -355,15 +355,15 @@ class Wal:
             tail=tail,
             configurations=tuple(self._index.configurations),
             committed=self._position.commit,
-            suspect=self._manifest.suspect,
+            uncertain_through=self._manifest.uncertain_through,
             created=self._created,
         )
 
     def _write_group(self, plan: Plan) -> None:
         position = self._position
         segment = self._manifest.segments[-1].id
-        head = GroupHead(position.number + 1, plan.commit, position.checksum, plan.last)
-        group = encode_group(segment, position.offset, head, plan.records)
+        head = BatchHeader(position.number + 1, plan.commit, position.checksum, plan.last)
+        group = encode_wal_batch(segment, position.offset, head, plan.records)
         file = self._files[segment]
         file.write_at(position.offset, group.data)
         file.sync()
@@ -395,8 +395,8 @@ class Wal:
             if position.offset > DATA_OFFSET:
                 kept += (SegmentEntry(full.id, full.capacity, position.offset, position.number, position.checksum),)
             listed = (*kept, SegmentEntry(header.id, capacity))
-            with giving_up(self._disk, segment_path(LOG_DIRECTORY, header.id), file):
-                self._store(Manifest(self._manifest.group, self._index.begin, listed, self._manifest.suspect))
+            with cleanup_on_error(self._disk, segment_path(LOG_DIRECTORY, header.id), file):
+                self._store(Manifest(self._manifest.group, self._index.begin, listed, self._manifest.uncertain_through))
             with self._looking:
                 self._files[header.id] = file
                 self._index.add_segment(header.id)
@@ -423,7 +423,7 @@ class Wal:
             self._index.drop_segments(ids)
         self._close_segments(ids)
         paths = [segment_path(LOG_DIRECTORY, id_) for id_ in ids]
-        with self._disk.freeing_later(paths if self._spare else ()):  # without a spare, the space is needed immediately
+        with self._disk.deferred_free(paths if self._spare else ()):  # without a spare, the space is needed immediately
             for path in paths:
                 self._disk.unlink(path)
             if paths:
@@ -435,7 +435,7 @@ class Wal:
             self._manifest = manifest
 
     @contextlib.contextmanager
-    def _held(self, first: Index, last: Index) -> Iterator[list[tuple[Stretch, File]]]:
+    def _held(self, first: Index, last: Index) -> Iterator[list[tuple[EntryRange, File]]]:
         """Yield the locations and files of the entries `first` to `last`, and keep the files open meanwhile.
 
         The range is clipped to the log. Later appends and truncations do not affect the bytes at these locations.
@@ -466,13 +466,13 @@ class Wal:
         for file in files:
             file.close()
 
-    def _read_entry(self, window: Window, segment: int, offset: int, index: Index) -> Entry:
+    def _read_entry(self, window: ReadAhead, segment: int, offset: int, index: Index) -> Entry:
         found = read_entry(window, segment, offset, index, self._settings.max_entry_bytes)
         if isinstance(found, Entry):
             return found
         raise Corrupt(
             f"{segment_path(LOG_DIRECTORY, segment)} at offset {offset}: {found}; "
-            f"this is entry {index} (term {self.term_at(index)}). {WAY_BACK}"
+            f"this is entry {index} (term {self.term_at(index)}). {RECOVERY_ADVICE}"
         )
 
     def _check_usable(self) -> None:

@@ -48,7 +48,7 @@ class Plan(Struct, frozen=True):
     commit: Index
 
 
-def plan_group(index: LogIndex, commit: Index, writes: Sequence[LogWrite], max_entry_bytes: int) -> Plan:
+def plan_batch(index: LogIndex, commit: Index, writes: Sequence[LogWrite], max_entry_bytes: int) -> Plan:
     """Plan one batch for all of `writes`. `commit` is the largest commit index known to the log.
 
     A snapshot that the log does not contain discards everything planned before it, so a `RESET` record is always the

@@ -31,7 +31,7 @@ from raftkv.storage.wal.wal import Wal
 from raftkv.storage.wal.write_plan import LogWrite
 
 _ENTRY_OVERHEAD_BYTES = 64
-STAY_SECONDS = 0.002
+INLINE_WAIT_SECONDS = 0.002
 """The longest time that `wait_inline` blocks."""
 _QUICK_SECONDS = 0.001
 """Wait inline only if the median write takes at most this long."""
@@ -46,7 +46,7 @@ class WriterSettings(Struct, frozen=True, kw_only=True):
         InvalidSettings: a value is not positive, or the batch limit exceeds the backlog limit.
     """
 
-    max_group_bytes: int = 8 << 20
+    max_batch_bytes: int = 8 << 20
     """Maximum bytes per fsync. A single larger write gets a batch of its own."""
     max_backlog_bytes: int = 512 << 20
     """Maximum queued bytes. Beyond this, `submit` raises `Busy`."""
@@ -59,9 +59,9 @@ class WriterSettings(Struct, frozen=True, kw_only=True):
         for name in self.__struct_fields__:
             if getattr(self, name) <= 0:
                 raise InvalidSettings(f"{name} is {getattr(self, name)}; it must be above 0")
-        if self.max_group_bytes > self.max_backlog_bytes:
+        if self.max_batch_bytes > self.max_backlog_bytes:
             raise InvalidSettings(
-                f"max_group_bytes is {self.max_group_bytes}; it must be at most max_backlog_bytes ({self.max_backlog_bytes})"
+                f"max_group_bytes is {self.max_batch_bytes}; it must be at most max_backlog_bytes ({self.max_backlog_bytes})"
             )
 
 
@@ -71,14 +71,14 @@ class _Order(Struct, frozen=True):
     size: int
     write: LogWrite | None = None
     compact: SnapshotMeta | None = None
-    clear_suspect: bool = False
+    clear_uncertain_tail: bool = False
 
 
 _LAST = _Order(0)
 """Sentinel that ends the thread. Nothing is queued after it."""
 
 
-class LogThread:
+class WalWriter:
     """Writes to `wal` on a dedicated thread, which the constructor starts.
 
     Args:
@@ -173,13 +173,13 @@ class LogThread:
             raise Busy(f"{self._backlog_bytes} bytes wait to be written to the log already")
         self._put(_Order(size, write))
 
-    def begin(self) -> None:
+    def wake(self) -> None:
         """Wake the thread to process the queue."""
         with self._lock:
             if self._called.locked():
                 self._called.release()
 
-    def stay(self) -> int | None:
+    def wait_inline(self) -> int | None:
         """Wake the thread, and briefly wait for the newest write if it is the only one and fsync is usually fast.
 
         Each write is awaited at most once. Otherwise a hung disk would delay every call.
@@ -191,12 +191,12 @@ class LogThread:
         if not self._fresh_bytes:
             return None
         fresh_bytes, self._fresh_bytes = self._fresh_bytes, 0
-        self.begin()
+        self.wake()
         with self._lock:
             if self._backlog_bytes != fresh_bytes or self._usual_seconds > _QUICK_SECONDS:
                 return None
             self._stays = True
-        if not self._done.acquire(timeout=STAY_SECONDS):
+        if not self._done.acquire(timeout=INLINE_WAIT_SECONDS):
             with self._lock:
                 if self._stays:
                     self._stays = False
@@ -207,17 +207,17 @@ class LogThread:
     def compact(self, meta: SnapshotMeta) -> None:
         """Queue a compaction up to `meta`. See `Wal.compact`."""
         self._put(_Order(_ENTRY_OVERHEAD_BYTES, compact=meta))
-        self.begin()
+        self.wake()
 
-    def clear_suspect(self) -> None:
+    def clear_uncertain_tail(self) -> None:
         """Queue clearing the mark of an uncertain log tail. See `Wal.clear_uncertain_tail`."""
-        self._put(_Order(_ENTRY_OVERHEAD_BYTES, clear_suspect=True))
-        self.begin()
+        self._put(_Order(_ENTRY_OVERHEAD_BYTES, clear_uncertain_tail=True))
+        self.wake()
 
     def retry(self) -> None:
         """Retry immediately, because disk space may have been freed."""
         self._retry = True
-        self.begin()
+        self.wake()
 
     def close(self, timeout_seconds: float | None = None) -> bool:
         """Write what is queued unless the disk is full, seal and close the log, and wait for the thread to end.
@@ -227,7 +227,7 @@ class LogThread:
         with self._lock:
             self._closing = True
             self._queue.append(_LAST)
-        self.begin()
+        self.wake()
         self._thread.join(timeout_seconds)
         return not self._thread.is_alive()
 
@@ -283,7 +283,7 @@ class LogThread:
         orders = [queue.popleft()]
         if queue and orders[0].write is not None:
             taken = orders[0].size
-            while queue and queue[0].write is not None and taken + queue[0].size <= self._settings.max_group_bytes:
+            while queue and queue[0].write is not None and taken + queue[0].size <= self._settings.max_batch_bytes:
                 taken += queue[0].size
                 orders.append(queue.popleft())
         return orders
@@ -304,8 +304,8 @@ class LogThread:
             self._usual_seconds = sorted(self._writes_seconds)[len(self._writes_seconds) // 2]
         elif first.compact is not None:
             self._timed(self._wal.compact, first.compact)
-        elif first.clear_suspect:
-            self._timed(self._wal.clear_suspect)
+        elif first.clear_uncertain_tail:
+            self._timed(self._wal.clear_uncertain_tail)
         with self._lock:
             self._backlog_bytes -= sum([order.size for order in orders])
             if not writes:

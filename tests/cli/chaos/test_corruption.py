@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.errors import Rotten, StorageError
+from raftkv.errors import LogCorrupt, StorageError
 from raftkv.raft.types import Entry, EntryKind, HardState, Member, SnapshotMeta
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, cluster_id, create_identity
-from raftkv.storage.wal.corrupt_log import RottenLog
+from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
 from raftkv_cli.chaos.corruption import is_suspect, may_rot, rot
 
@@ -48,9 +48,9 @@ def test_one_byte_of_a_closed_segment_rots_and_is_found(tmp_path: Path, choice: 
     assert name != max(name for name in before if name.endswith(".log"))
     assert sum(one != other for one, other in zip(before[name], after[name], strict=True)) == 1
     assert flip.file == f"wal/{name}"
-    with pytest.raises(Rotten, match=f"^{flip.file} at offset {flip.offset}: "):
+    with pytest.raises(LogCorrupt, match=f"^{flip.file} at offset {flip.offset}: "):
         Wal.open(OsDisk(tmp_path), SETTINGS)
-    log = RottenLog.open(OsDisk(tmp_path), SETTINGS)
+    log = CorruptLog.open(OsDisk(tmp_path), SETTINGS)
     assert [(rotten.file, rotten.offset, rotten.index) for rotten in log.needed] == [
         (flip.file, flip.offset, flip.index)
     ]
@@ -101,7 +101,7 @@ def test_a_group_with_rot_that_no_longer_counts_is_spared(tmp_path: Path) -> Non
         flip = rot(tmp_path, random.Random(choice))
         assert flip is not None
         indices.add(flip.index)
-        with pytest.raises(Rotten, match=f"^{flip.file} at offset {flip.offset}: "):
+        with pytest.raises(LogCorrupt, match=f"^{flip.file} at offset {flip.offset}: "):
             Wal.open(OsDisk(tmp_path), SETTINGS)
         (tmp_path / flip.file).write_bytes(before[Path(flip.file).name])
     assert min(indices) > 30
@@ -122,12 +122,12 @@ def test_a_suspect_node_is_known_by_its_manifest(tmp_path: Path) -> None:
     written(tmp_path, 60).close()
     assert not is_suspect(tmp_path)
     rot(tmp_path, random.Random(1))
-    log = RottenLog.open(OsDisk(tmp_path), SETTINGS)
-    log.end_before_rot()
+    log = CorruptLog.open(OsDisk(tmp_path), SETTINGS)
+    log.truncate_at_corruption()
     log.close()
     assert is_suspect(tmp_path)
     wal = Wal.open(OsDisk(tmp_path), SETTINGS)
-    wal.clear_suspect()
+    wal.clear_uncertain_tail()
     wal.close()
     assert not is_suspect(tmp_path)
 

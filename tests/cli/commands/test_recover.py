@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftkv.storage.disk import OsDisk
-from raftkv.storage.state.damaged import note_damage
+from raftkv.storage.state.damaged import mark_damaged
 from raftkv_cli.chaos.corruption import rot
 from raftkv_cli.main import main
 from tests.cli.chaos.test_corruption import contents, written
@@ -38,7 +38,7 @@ def test_what_is_said_about_the_state_is_no_part_of_the_answer(tmp_path: Path) -
     """A program that reads the answer gets JSON and nothing else, also when the state was damaged; that goes to standard error."""
     written(tmp_path, 5).close()
     (tmp_path / "state").mkdir()
-    note_damage(OsDisk(tmp_path), "a file is missing")
+    mark_damaged(OsDisk(tmp_path), "a file is missing")
     result = CliRunner().invoke(main, ["recover", "--data-dir", str(tmp_path), "--json"])
     assert json.loads(result.stdout)["last"] == [5, 1]
     assert "state_damaged" in result.stderr

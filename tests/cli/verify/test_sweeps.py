@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftkv.errors import InvalidSettings
-from raftkv.storage.wal.corrupt_log import RottenLog
+from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv_cli.verify.corruption import rot
 from raftkv_cli.verify.explore import explore
 from raftkv_cli.verify.sweep import sweep
@@ -86,7 +86,7 @@ def test_rot_takes_no_lengths_that_it_cannot_run(lengths: str) -> None:
 
 def test_rot_names_a_case_that_ends_badly(monkeypatch: pytest.MonkeyPatch) -> None:
     """With a planted fault, by which a node drops what is rotten instead of asking for it, cases are named and the exit code is 1."""
-    monkeypatch.setattr(RottenLog, "needed", property(lambda self: ()))
+    monkeypatch.setattr(CorruptLog, "needed", property(lambda self: ()))
     ended = CliRunner().invoke(rot, ["--lengths", "1,1,1"])
     assert ended.exit_code == 1
     assert "not as it must be" in ended.output

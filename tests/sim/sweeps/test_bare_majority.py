@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftkv.codec.wal_record import RECORD_BYTES
+from raftkv.codec.wal_record import RECORD_HEADER_BYTES
 from raftkv.sim.checkers.liveness import unsettled
 from raftkv.sim.cluster import recorded
 from raftkv.sim.faults.corruption import groups_of_log
@@ -45,7 +45,7 @@ class Scenario(Trial):
         path, group = next(
             (path, group) for path, group, _ in groups_of_log(node.disk) if group.head.last.index == CORRUPT_INDEX
         )
-        node.disk.flip(path, group.records[0].offset + RECORD_BYTES, 1)
+        node.disk.flip(path, group.records[0].offset + RECORD_HEADER_BYTES, 1)
         node.doubtful = True
 
 

@@ -17,7 +17,7 @@ from raftkv.sim.cluster import Run, run_seed
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.swarm import Rates
 from raftkv.sim.sweeps.corruption import TUNING, Grid, GridNode, GridReport, Trial, run_grid
-from raftkv.storage.wal.corrupt_log import RottenLog
+from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv.storage.wal.wal import Wal
 from tests.sim.scenarios import COMPACTING, storm
 from tests.sim.scenarios import TUNING as STORM
@@ -165,11 +165,11 @@ class Truncating(GridNode):
     """Cuts its log off at the rot, and thinks nothing of it."""
 
     def _begin_repair(self) -> bool:
-        log = RottenLog.open(self.disk, TUNING.wal)
-        log.end_before_rot()
+        log = CorruptLog.open(self.disk, TUNING.wal)
+        log.truncate_at_corruption()
         log.close()
         wal = Wal.open(self.disk, TUNING.wal)
-        wal.clear_suspect()
+        wal.clear_uncertain_tail()
         wal.close()
         return False
 
@@ -178,8 +178,8 @@ class Voting(GridNode):
     """Takes part while it does not know what it has promised, with a log that ends before the rot."""
 
     def _begin_repair(self) -> bool:
-        log = RottenLog.open(self.disk, TUNING.wal)
-        log.end_before_rot()
+        log = CorruptLog.open(self.disk, TUNING.wal)
+        log.truncate_at_corruption()
         log.close()
         return False
 

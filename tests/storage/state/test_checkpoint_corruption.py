@@ -13,7 +13,7 @@ from raftkv.errors import StateDamaged
 from raftkv.kv.state_machine import KvMachine
 from raftkv.recovery.startup import open_state, snapshot_meta_of
 from raftkv.storage.disk import OsDisk
-from raftkv.storage.state.damaged import ASIDE_PATH, aside, note_damage
+from raftkv.storage.state.damaged import ASIDE_PATH, list_set_aside, mark_damaged
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.rocksdb import RocksEngine
 from tests.storage.state.test_directory import fill, rocks
@@ -68,14 +68,14 @@ def test_a_state_that_was_given_up_by_a_checkpoint_is_begun_anew(tmp_path: Path)
         state.checkpoint()
     state.close()
     disk = OsDisk(tmp_path / "0")
-    note_damage(disk, str(found.value))
+    mark_damaged(disk, str(found.value))
 
     def directory() -> StateDirectory:
         return StateDirectory(disk, RocksEngine(tmp_path / "0"), snapshot_meta_of)
 
     again, machine = open_state(disk, directory, KvMachine, structlog.get_logger("raftkv"))
     assert machine.applied_index == 0
-    assert aside(disk) == [ASIDE_PATH]
+    assert list_set_aside(disk) == [ASIDE_PATH]
     fill(again.store, 1)
     again.checkpoint().discard()
     again.close()

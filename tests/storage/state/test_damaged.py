@@ -10,7 +10,15 @@ from raftkv.errors import StateDamaged, StorageError
 from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine
-from raftkv.storage.state.damaged import ASIDE_PATH, NOTE_PATH, aside, damage, give_up_aside, note_damage, set_aside
+from raftkv.storage.state.damaged import (
+    ASIDE_PATH,
+    NOTE_PATH,
+    damage_reason,
+    discard_set_aside,
+    list_set_aside,
+    mark_damaged,
+    set_aside,
+)
 from raftkv.storage.state.directory import StateDirectory
 
 
@@ -25,37 +33,37 @@ def test_a_state_without_a_note_is_not_damaged() -> None:
     """Nothing is set aside that nobody complained about."""
     disk = SimDisk(random.Random(1))
     _with_state(disk)
-    assert damage(disk) is None
+    assert damage_reason(disk) is None
 
 
 def test_a_note_survives_a_crash_and_says_why() -> None:
     """The next start learns what the last one stumbled over."""
     disk = SimDisk(random.Random(1))
     _with_state(disk)
-    note_damage(disk, "block 7 is rotten")
+    mark_damaged(disk, "block 7 is rotten")
     disk.crash(Survival.LOST)
     disk.restart()
-    assert damage(disk) == "block 7 is rotten"
+    assert damage_reason(disk) == "block 7 is rotten"
 
 
 def test_a_note_that_cannot_be_read_still_says_that_there_is_damage() -> None:
     """The disk that has spoiled the state may have spoiled that, too."""
     disk = SimDisk(random.Random(1))
     _with_state(disk)
-    note_damage(disk, "block 7 is rotten")
+    mark_damaged(disk, "block 7 is rotten")
     disk.spoil(NOTE_PATH, 0)
-    assert "Input/output error" in str(damage(disk))
+    assert "Input/output error" in str(damage_reason(disk))
 
 
 def test_a_state_that_is_set_aside_leaves_an_empty_one_and_is_kept() -> None:
     """The damaged files stay for whoever wants to look, and do not come back."""
     disk = SimDisk(random.Random(1))
     _with_state(disk)
-    note_damage(disk, "rot")
+    mark_damaged(disk, "rot")
     assert set_aside(disk) == ASIDE_PATH
     disk.crash(Survival.LOST)
     disk.restart()
-    assert damage(disk) is None
+    assert damage_reason(disk) is None
     assert disk.exists(f"{ASIDE_PATH}/CURRENT")
     directory = StateDirectory(disk, ModelEngine(disk), snapshot_meta_of)
     assert directory.store.get(b"key") is None
@@ -67,10 +75,10 @@ def test_a_state_is_set_aside_beside_what_could_not_be_removed() -> None:
     for _ in range(3):
         _with_state(disk)
         set_aside(disk)
-    assert aside(disk) == [ASIDE_PATH, f"{ASIDE_PATH}-2", f"{ASIDE_PATH}-3"]
+    assert list_set_aside(disk) == [ASIDE_PATH, f"{ASIDE_PATH}-2", f"{ASIDE_PATH}-3"]
     assert not disk.exists("state")
-    assert give_up_aside(disk)
-    assert aside(disk) == []
+    assert discard_set_aside(disk)
+    assert list_set_aside(disk) == []
 
 
 class _Stuck(SimDisk):
@@ -89,23 +97,23 @@ def test_what_cannot_be_removed_does_not_protect_the_rest() -> None:
         _with_state(disk)
         set_aside(disk)
     with pytest.raises(StorageError, match="Permission denied"):
-        give_up_aside(disk)
-    assert aside(disk) == [ASIDE_PATH]
+        discard_set_aside(disk)
+    assert list_set_aside(disk) == [ASIDE_PATH]
 
 
 def test_what_was_set_aside_can_be_given_up() -> None:
     """Its space comes back, and the state that took its place is left alone."""
     disk = SimDisk(random.Random(1))
-    assert not give_up_aside(disk)
+    assert not discard_set_aside(disk)
     _with_state(disk)
     set_aside(disk)
     _with_state(disk)
     used = sum(map(len, disk.files().values()))
-    assert give_up_aside(disk)
+    assert discard_set_aside(disk)
     assert not disk.exists(ASIDE_PATH)
     assert sum(map(len, disk.files().values())) == used // 2
     assert StateDirectory(disk, ModelEngine(disk), snapshot_meta_of).store.get(b"key") == b"value"
-    assert not give_up_aside(disk)
+    assert not discard_set_aside(disk)
 
 
 def test_a_damaged_current_is_an_error_of_the_state_and_not_of_the_log() -> None:
@@ -125,6 +133,6 @@ def test_what_somebody_else_keeps_beside_it_is_not_ours_to_remove() -> None:
         disk.put(f"{name}/CURRENT", b"somebody's")
     _with_state(disk)
     set_aside(disk)
-    assert aside(disk) == [ASIDE_PATH]
-    assert give_up_aside(disk)
+    assert list_set_aside(disk) == [ASIDE_PATH]
+    assert discard_set_aside(disk)
     assert [name for name in kept if disk.exists(f"{name}/CURRENT")] == kept

@@ -19,19 +19,19 @@ WRONG = "it differs from the majority's at index 2"
 
 
 def test_a_fence_is_found_by_every_later_start() -> None:
-    """What `fence` has returned for survives losses of power, and what the node does with the state otherwise."""
+    """What `quarantine` has returned for survives losses of power, and what the node does with the state otherwise."""
     disk = prepared(0)
     state = model(disk)
-    assert state.fenced is None
-    state.fence(state.generation, WRONG)
-    assert state.fenced == WRONG
+    assert state.quarantined is None
+    state.quarantine(state.generation, WRONG)
+    assert state.quarantined == WRONG
     for _ in range(2):
         disk.crash(Survival.LOST)
         state = model(disk)
-        assert state.fenced == WRONG
+        assert state.quarantined == WRONG
         state.checkpoint().discard()
         state.reopen()
-        assert (state.fenced, meta_of(state.store).index) == (WRONG, 2)
+        assert (state.quarantined, meta_of(state.store).index) == (WRONG, 2)
 
 
 def test_a_fence_ends_with_the_state_that_it_was_put_up_for() -> None:
@@ -39,14 +39,14 @@ def test_a_fence_ends_with_the_state_that_it_was_put_up_for() -> None:
     disk = prepared(0)
     state = model(disk)
     old = state.generation
-    state.fence(old, WRONG)
+    state.quarantine(old, WRONG)
     receive(state, leader(10))
-    assert (state.fenced, state.generation != old) == (None, True)
-    state.fence(old, WRONG)
-    assert state.fenced is None
+    assert (state.quarantined, state.generation != old) == (None, True)
+    state.quarantine(old, WRONG)
+    assert state.quarantined is None
     disk.crash(Survival.LOST)
     state = model(disk)
-    assert (state.fenced, meta_of(state.store).index) == (None, 10)
+    assert (state.quarantined, meta_of(state.store).index) == (None, 10)
 
 
 def test_a_fence_does_not_wait_for_a_checkpoint(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -55,33 +55,33 @@ def test_a_fence_does_not_wait_for_a_checkpoint(monkeypatch: pytest.MonkeyPatch)
     make = type(state.store).checkpoint
 
     def fenced_meanwhile(store: Any, directory: Any) -> None:
-        state.fence(state.generation, WRONG)
+        state.quarantine(state.generation, WRONG)
         make(store, directory)
 
     monkeypatch.setattr(type(state.store), "checkpoint", fenced_meanwhile)
     state.checkpoint()
-    assert state.fenced == WRONG
+    assert state.quarantined == WRONG
 
 
 def sweep(directory: type[StateDirectory] = StateDirectory) -> set[tuple[int, str | None]]:
     """A crash in every operation of a fence and the installation after it, with every fate of what was not synced: what is found
     afterwards. Once the fence stood, the old state is never found without it."""
     outcomes = set()
-    fenced: list[bool] = []
+    quarantined: list[bool] = []
 
     def run(disk: SimDisk) -> None:
-        fenced.clear()
+        quarantined.clear()
         state = model(disk, directory=directory)
-        state.fence(state.generation, WRONG)
-        fenced.append(True)
+        state.quarantine(state.generation, WRONG)
+        quarantined.append(True)
         receive(state, leader(10))
 
     for operation, survival, disk, finished in crash_points(run):
         state = model(disk)
-        found = meta_of(state.store).index, state.fenced
+        found = meta_of(state.store).index, state.quarantined
         outcomes.add(found)
         where = operation, survival, disk.history[-1]
-        assert found in ((10, None), (2, WRONG)) or (not fenced and found == (2, None)), where
+        assert found in ((10, None), (2, WRONG)) or (not quarantined and found == (2, None)), where
         assert found == (10, None) or not finished, where
     return outcomes
 
@@ -98,23 +98,23 @@ def test_a_kill_and_a_loss_of_power_later_leave_the_fence_or_the_new_state() -> 
         for chance in range(12):
             disk = prepared(1000 * chance + operation)
             disk.crash_at(disk.operations + operation)
-            fenced = False
+            quarantined = False
             try:
                 state = model(disk)
-                state.fence(state.generation, WRONG)
-                fenced = True
+                state.quarantine(state.generation, WRONG)
+                quarantined = True
                 receive(state, leader(10))
                 finished = True
             except Crashed:
                 finished = False
             disk.crash(Survival.CLEAN)
             state = model(disk)
-            found = meta_of(state.store).index, state.fenced
-            assert found != (2, None) or not fenced
+            found = meta_of(state.store).index, state.quarantined
+            assert found != (2, None) or not quarantined
             state.close()
             disk.crash(Survival.REORDERED if chance else Survival.LOST)
             state = model(disk)
-            assert (meta_of(state.store).index, state.fenced) == found
+            assert (meta_of(state.store).index, state.quarantined) == found
         if finished:
             break
 
@@ -130,7 +130,7 @@ class LiftedFirst(StateDirectory):
 class Unsynced(StateDirectory):
     """Remembers a fence without waiting for the disk."""
 
-    def fence(self, generation: str, reason: str) -> None:
+    def quarantine(self, generation: str, reason: str) -> None:
         self._current = Current(generation, self._current.installed, reason)
 
 
@@ -138,8 +138,8 @@ class Carried(StateDirectory):
     """Puts the fence of the old state up for the new one."""
 
     def _switch(self, current: Current) -> None:
-        fenced = self._current.fenced if hasattr(self, "_current") else None
-        super()._switch(Current(current.generation, current.installed, current.fenced or fenced))
+        quarantined = self._current.quarantined if hasattr(self, "_current") else None
+        super()._switch(Current(current.generation, current.installed, current.quarantined or quarantined))
 
 
 @pytest.mark.parametrize("double", [LiftedFirst, Unsynced, Carried])
@@ -151,7 +151,7 @@ def test_fences_that_fail_are_caught(double: type[StateDirectory]) -> None:
 
 @pytest.mark.parametrize("error", [StorageError("Input/output error"), DiskFull("no space left")])
 def test_an_error_at_any_step_of_a_fence_is_told(error: StorageError) -> None:
-    """When `fence` returns the fence stands; when it raises, the next start finds it or does not, and the state is whole."""
+    """When `quarantine` returns the fence stands; when it raises, the next start finds it or does not, and the state is whole."""
     outcomes = set()
     raised = True
     operation = 0
@@ -161,15 +161,15 @@ def test_an_error_at_any_step_of_a_fence_is_told(error: StorageError) -> None:
         state = model(disk)
         disk.fail_at(disk.operations + operation, error)
         try:
-            state.fence(state.generation, WRONG)
+            state.quarantine(state.generation, WRONG)
             raised = False
         except StorageError:
             raised = True
         disk.restart()
         state = model(disk)
         assert meta_of(state.store).index == 2
-        assert state.fenced == WRONG or raised
-        outcomes.add((state.fenced, raised))
+        assert state.quarantined == WRONG or raised
+        outcomes.add((state.quarantined, raised))
     assert outcomes == {(None, True), (WRONG, True), (WRONG, False)}
 
 
@@ -179,12 +179,12 @@ def test_a_lack_of_space_leaves_the_fence_to_be_tried_again() -> None:
     state = model(disk)
     disk.capacity_bytes = sum(map(len, disk.files().values()))
     with pytest.raises(DiskFull):
-        state.fence(state.generation, WRONG)
-    assert state.fenced is None
+        state.quarantine(state.generation, WRONG)
+    assert state.quarantined is None
     disk.capacity_bytes = None
-    state.fence(state.generation, WRONG)
+    state.quarantine(state.generation, WRONG)
     disk.crash(Survival.LOST)
-    assert model(disk).fenced == WRONG
+    assert model(disk).quarantined == WRONG
 
 
 def test_a_current_without_a_word_on_fences_has_none() -> None:
@@ -192,4 +192,4 @@ def test_a_current_without_a_word_on_fences_has_none() -> None:
     disk = prepared(0)
     disk.put("state/CURRENT", wrap(CURRENT_MAGIC, FORMAT_VERSION, b"\x92\xacgen-00000001\xc0"))
     state = model(disk)
-    assert (state.fenced, state.installed, meta_of(state.store).index) == (None, None, 2)
+    assert (state.quarantined, state.installed, meta_of(state.store).index) == (None, None, 2)

@@ -200,7 +200,7 @@ def continue_and_check(driver: Driver) -> None:
     driver.check()
     driver.write(LogWrite(0, None, None, entries(first + 3, first + 3, term), first))
     driver.wal.close()
-    assert driver.open().recovered.suspect is driver.wal.suspect
+    assert driver.open().recovered.uncertain_through is driver.wal.uncertain_through
     driver.check()
     driver.wal.close()
 

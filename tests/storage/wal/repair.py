@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from raftkv.raft.types import Entry, EntryId
 from raftkv.sim.env.disk import SimDisk
-from raftkv.storage.wal.corrupt_log import RottenEntry, RottenLog
+from raftkv.storage.wal.corrupt_log import CorruptEntry, CorruptLog
 from raftkv.storage.wal.wal import WalSettings
 from tests.storage.wal.log_model import SMALL, LogModel
 
 
-def answers(log: RottenLog, model: LogModel) -> dict[RottenEntry, Entry]:
+def answers(log: CorruptLog, model: LogModel) -> dict[CorruptEntry, Entry]:
     """What a node whose log is `model` has for the rotten entries of `log`: those of their terms, or whose anchors it holds."""
-    found: dict[RottenEntry, Entry] = {}
+    found: dict[CorruptEntry, Entry] = {}
     for rotten in log.needed:
         known = rotten.anchor if rotten.term is None else EntryId(rotten.index, rotten.term)
         if rotten.index > model.begin.index and model.term_at(known.index) == known.term:
@@ -21,9 +21,9 @@ def answers(log: RottenLog, model: LogModel) -> dict[RottenEntry, Entry]:
 
 def heal(disk: SimDisk, model: LogModel, settings: WalSettings = SMALL) -> None:
     """Make the rotten log on `disk` whole."""
-    log = RottenLog.open(disk, settings)
+    log = CorruptLog.open(disk, settings)
     found = answers(log, model)
     assert all(log.accepts(rotten, entry) for rotten, entry in found.items())
-    assert log.mend(found) == []
+    assert log.repair(found) == []
     assert log.needed == ()
     log.close()

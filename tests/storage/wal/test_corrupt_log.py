@@ -9,15 +9,15 @@ from collections.abc import Callable
 
 import pytest
 
-from raftkv.codec.wal_record import RECORD_BYTES
-from raftkv.errors import Corrupt, DiskFull, InvariantBroken, Rotten, StorageError
+from raftkv.codec.wal_record import RECORD_HEADER_BYTES
+from raftkv.errors import Corrupt, DiskFull, InvariantBroken, LogCorrupt, StorageError
 from raftkv.raft.types import Entry, EntryId, EntryKind, HardState, Index, SnapshotMeta
 from raftkv.sim.env.disk import Crashed, SimDisk, Survival
-from raftkv.storage.wal.corrupt_log import RottenLog
+from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv.storage.wal.hard_state import HARD_STATE_PATH, SLOT_BYTES
 from raftkv.storage.wal.manifest import load_manifest
 from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH
-from raftkv.storage.wal.segment import MIN_SEGMENT_BYTES, Scan, read_header, segment_path
+from raftkv.storage.wal.segment import MIN_SEGMENT_BYTES, SegmentScan, read_header, segment_path
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
 from tests.storage.wal.log_model import SMALL, Driver, LogModel, continue_and_check, entries, entry, observed, same_log
 from tests.storage.wal.repair import answers, heal
@@ -53,10 +53,10 @@ def places(driver: Driver) -> dict[EntryId, tuple[str, int]]:
         header = read_header(file)
         assert header is not None
         recorded = (listed.number, listed.checksum) if listed.end else None
-        for group in Scan(file, header, listed.end or listed.capacity, recorded).groups():
+        for group in SegmentScan(file, header, listed.end or listed.capacity, recorded).batches():
             for located in group.records:
                 found[EntryId(located.record.index, located.record.term)] = (path, located.offset)
-            for known in group.rot.records if group.rot is not None else ():
+            for known in group.corruption.records if group.corruption is not None else ():
                 if known.header is not None and known.term is not None:
                     found[EntryId(known.index, known.term)] = (path, known.offset)
     return found
@@ -65,15 +65,15 @@ def places(driver: Driver) -> dict[EntryId, tuple[str, int]]:
 def rot(driver: Driver, index: Index, term: int = 1, *, header: bool = False) -> None:
     """Let entry `index` rot: its payload, or the header of its record."""
     path, offset = places(driver)[EntryId(index, term)]
-    driver.disk.flip(path, offset + (5 if header else RECORD_BYTES + 3), 0x10)
+    driver.disk.flip(path, offset + (5 if header else RECORD_HEADER_BYTES + 3), 0x10)
 
 
 def needed(driver: Driver) -> list[tuple[Index, int | None]]:
     """The rotten entries of the log, as far as they are known; that nothing is changed by asking."""
     before = but_hard_state(driver.disk)
-    with pytest.raises(Rotten):
+    with pytest.raises(LogCorrupt):
         Wal.open(driver.disk, SMALL)
-    log = RottenLog.open(driver.disk, SMALL)
+    log = CorruptLog.open(driver.disk, SMALL)
     found = [(rotten.index, rotten.term) for rotten in log.needed]
     log.close()
     assert but_hard_state(driver.disk) == before
@@ -117,7 +117,7 @@ def test_rot_does_not_gather_in_the_hard_state_while_the_log_is_rotten() -> None
     rot(driver, 2)
     for offset in (5, SLOT_BYTES + 5):
         driver.disk.flip(HARD_STATE_PATH, offset)
-        RottenLog.open(driver.disk, SMALL).close()
+        CorruptLog.open(driver.disk, SMALL).close()
         assert len({driver.disk.content(HARD_STATE_PATH)[at : at + SLOT_BYTES] for at in (0, SLOT_BYTES)}) == 1
 
 
@@ -141,7 +141,7 @@ def test_a_group_of_which_only_its_record_is_left_is_mended() -> None:
     path, offset = places(driver)[EntryId(3, 1)]
     driver.disk.overwrite(path, offset, random.Random(2).randbytes(3 * 72))
     assert needed(driver) == [(3, None), (4, None), (5, 4)]
-    log = RottenLog.open(driver.disk, SMALL)
+    log = CorruptLog.open(driver.disk, SMALL)
     assert [rotten.anchor for rotten in log.needed] == [EntryId(5, 4)] * 3
     assert [log.term_at(index) for index in range(1, 7)] == [1, 1, None, None, 4, 4]
     log.close()
@@ -156,9 +156,9 @@ def test_an_entry_that_is_not_the_one_that_was_written_is_not_taken() -> None:
     [place] = [where for entry_id, where in places(driver).items() if entry_id.index == 2]
     wrong = Entry(2, 1, EntryKind.BATCH, b"x" * len(right.payload))
     for header in (False, True):
-        driver.disk.flip(place[0], place[1] + (5 if header else RECORD_BYTES + 3))
+        driver.disk.flip(place[0], place[1] + (5 if header else RECORD_HEADER_BYTES + 3))
         before = but_hard_state(driver.disk)
-        log = RottenLog.open(driver.disk, SMALL)
+        log = CorruptLog.open(driver.disk, SMALL)
         [rotten] = log.needed
         assert log.accepts(rotten, right)
         assert not log.accepts(rotten, entry(3))
@@ -169,7 +169,7 @@ def test_an_entry_that_is_not_the_one_that_was_written_is_not_taken() -> None:
             Entry(2, 1, EntryKind.NOOP, right.payload),
             Entry(2, 1, EntryKind.BATCH, right.payload + b"x"),
         ):
-            assert log.mend({rotten: other}) == [rotten]
+            assert log.repair({rotten: other}) == [rotten]
         assert log.needed == (rotten,)
         log.close()
         assert but_hard_state(driver.disk) == before
@@ -180,11 +180,11 @@ def test_part_of_a_group_is_not_written() -> None:
     driver = log_of(*MANY)
     for index in (1, 4, 6):
         rot(driver, index)
-    log = RottenLog.open(driver.disk, SMALL)
+    log = CorruptLog.open(driver.disk, SMALL)
     found = answers(log, driver.acked)
     fourth = next(rotten for rotten in log.needed if rotten.index == 4)
     del found[fourth]
-    assert log.mend(found) == []
+    assert log.repair(found) == []
     assert [rotten.index for rotten in log.needed] == [4, 6]
     log.close()
     heal(driver.disk, driver.acked)
@@ -197,7 +197,7 @@ def test_what_is_intact_can_be_read() -> None:
     driver = log_of(*MANY)
     rot(driver, 4)
     rot(driver, 6, header=True)
-    log = RottenLog.open(driver.disk, SMALL)
+    log = CorruptLog.open(driver.disk, SMALL)
     assert [found.index for found in log.read(1, 99, 1 << 20)] == [1, 2, 3, 5, 7, 8, 9, 10]
     assert log.read(3, 5, 1) == [driver.acked.entries[2]]
     assert log.read(4, 4, 1 << 20) == []
@@ -210,7 +210,7 @@ def test_a_rotten_entry_that_was_overwritten_does_not_hide_the_one_that_counts()
     driver = log_of(entries(1, 2), entries(3, 5), entries(4, 6, 2))
     rot(driver, 3)
     rot(driver, 4, 1)
-    log = RottenLog.open(driver.disk, SMALL)
+    log = CorruptLog.open(driver.disk, SMALL)
     assert [(rotten.index, rotten.term) for rotten in log.needed] == [(3, 1), (4, 1)]
     assert [found.id for found in log.read(3, 6, 1 << 20)] == [EntryId(4, 2), EntryId(5, 2), EntryId(6, 2)]
     assert [log.term_at(index) for index in (3, 4)] == [1, 2]
@@ -223,8 +223,8 @@ def test_rot_in_what_was_overwritten_does_not_stop_the_node() -> None:
     rot(driver, 4, 1)
     rot(driver, 5, 1, header=True)
     wal = driver.open()
-    assert len(wal.passed) == 1
-    assert FIRST in wal.passed[0]
+    assert len(wal.skipped_corruption) == 1
+    assert FIRST in wal.skipped_corruption[0]
     continue_and_check(driver)
 
 
@@ -236,7 +236,7 @@ def test_rot_before_the_beginning_of_the_log_does_not_stop_the_node() -> None:
     driver.wal.close()
     for index in (2, 4):
         rot(driver, index)
-    assert len(driver.open().passed) == 2
+    assert len(driver.open().skipped_corruption) == 2
     continue_and_check(driver)
 
 
@@ -267,33 +267,33 @@ def test_a_rotten_reset_stops_the_node(header: bool) -> None:
     rot(driver, 20, 3, header=header)
     with pytest.raises(Corrupt) as caught:
         Wal.open(driver.disk, SMALL)
-    assert not isinstance(caught.value, Rotten)
+    assert not isinstance(caught.value, LogCorrupt)
 
 
 def test_rot_without_a_witness_stops_the_node_or_makes_it_suspect() -> None:
     """A bad last group without a seal is not known to have been durable, so it is not repaired but judged as before."""
     driver = log_of(*FOUR, sealed=False)
     rot(driver, 4)
-    assert driver.open().suspect == 4
+    assert driver.open().uncertain_through == 4
 
 
-Repair = Callable[[RottenLog, LogModel], None]
+Repair = Callable[[CorruptLog, LogModel], None]
 
 
-def _mend(log: RottenLog, model: LogModel) -> None:
-    log.mend(answers(log, model))
+def _mend(log: CorruptLog, model: LogModel) -> None:
+    log.repair(answers(log, model))
 
 
-def _begin_after(log: RottenLog, model: LogModel) -> None:
-    log.begin_after(SnapshotMeta(7, model.term_at(7) or 0))
+def _begin_after(log: CorruptLog, model: LogModel) -> None:
+    log.compact_to(SnapshotMeta(7, model.term_at(7) or 0))
 
 
-def _end_before_rot(log: RottenLog, model: LogModel) -> None:
-    log.end_before_rot()
+def _end_before_rot(log: CorruptLog, model: LogModel) -> None:
+    log.truncate_at_corruption()
 
 
-def _begin_anew(log: RottenLog, model: LogModel) -> None:
-    log.begin_anew(SnapshotMeta(20, 3))
+def _begin_anew(log: CorruptLog, model: LogModel) -> None:
+    log.reset_to(SnapshotMeta(20, 3))
 
 
 def _rotten_log() -> Driver:
@@ -322,7 +322,7 @@ def crashes(way: Repair, *, little_space: bool = False) -> list[Driver]:
     for survival in Survival:
         for operation in itertools.count(1):
             driver = _rotten_log()
-            log = RottenLog.open(driver.disk, LARGE if little_space else SMALL)
+            log = CorruptLog.open(driver.disk, LARGE if little_space else SMALL)
             if little_space:
                 _little_space(driver.disk)
             driver.disk.crash_at(driver.disk.operations + operation)
@@ -343,7 +343,7 @@ def test_a_crash_while_entries_are_written_again_leaves_rot_or_none() -> None:
     for driver in crashes(_mend):
         try:
             driver.open()
-        except Rotten:
+        except LogCorrupt:
             heal(driver.disk, driver.acked)
             driver.open()
         driver.check()
@@ -355,8 +355,8 @@ def test_a_crash_while_the_log_is_begun_after_the_state_changes_all_or_nothing()
     for driver in crashes(_begin_after):
         try:
             driver.open()
-        except Rotten:
-            log = RottenLog.open(driver.disk, SMALL)
+        except LogCorrupt:
+            log = CorruptLog.open(driver.disk, SMALL)
             _begin_after(log, driver.acked)
             assert log.needed == ()
             log.close()
@@ -364,7 +364,7 @@ def test_a_crash_while_the_log_is_begun_after_the_state_changes_all_or_nothing()
         found = observed(driver.wal)
         assert found.begin == SnapshotMeta(7, 1)
         assert found.entries == driver.acked.entries[7:]
-        assert driver.wal.suspect is None
+        assert driver.wal.uncertain_through is None
 
 
 @pytest.mark.parametrize("little_space", [False, True])
@@ -373,14 +373,14 @@ def test_a_crash_while_the_log_is_ended_before_the_rot_changes_all_or_nothing(li
     for driver in crashes(_end_before_rot, little_space=little_space):
         try:
             driver.open()
-        except Rotten:
-            log = RottenLog.open(driver.disk, SMALL)
-            log.end_before_rot()
+        except LogCorrupt:
+            log = CorruptLog.open(driver.disk, SMALL)
+            log.truncate_at_corruption()
             assert log.needed == ()
             log.close()
             driver.open()
         assert observed(driver.wal).entries == driver.acked.entries[:2]
-        assert driver.wal.suspect == 11
+        assert driver.wal.uncertain_through == 11
         assert driver.wal.hard_state == driver.acked.hard_state
         driver.acked = driver.doing = observed(driver.wal)
         continue_and_check(driver)
@@ -392,14 +392,14 @@ def test_a_crash_while_the_log_is_begun_anew_changes_all_or_nothing(little_space
     for driver in crashes(_begin_anew, little_space=little_space):
         try:
             driver.open()
-        except Rotten:
-            log = RottenLog.open(driver.disk, SMALL)
+        except LogCorrupt:
+            log = CorruptLog.open(driver.disk, SMALL)
             _begin_anew(log, driver.acked)
             assert log.needed == ()
             log.close()
             driver.open()
         wal = driver.wal
-        assert (wal.begin, wal.last_index, wal.suspect) == (SnapshotMeta(20, 3), 20, None)
+        assert (wal.begin, wal.last_index, wal.uncertain_through) == (SnapshotMeta(20, 3), 20, None)
         assert wal.hard_state == driver.acked.hard_state
         driver.acked = driver.doing = observed(wal)
         continue_and_check(driver)
@@ -410,18 +410,18 @@ def test_a_log_that_is_begun_anew_is_as_doubtful_as_it_was() -> None:
     driver = log_of(*FOUR[:3], entries(4, 6), sealed=False)
     path, offset = places(driver)[EntryId(4, 1)]
     rot(driver, 2)
-    driver.disk.flip(path, offset + RECORD_BYTES)
-    log = RottenLog.open(driver.disk, SMALL)
-    log.begin_anew(SnapshotMeta(5, 2))
+    driver.disk.flip(path, offset + RECORD_HEADER_BYTES)
+    log = CorruptLog.open(driver.disk, SMALL)
+    log.reset_to(SnapshotMeta(5, 2))
     log.close()
-    assert driver.open().suspect == 6
+    assert driver.open().uncertain_through == 6
 
 
 @pytest.mark.parametrize("way", [_end_before_rot, _begin_anew])
 def test_a_full_disk_leaves_the_log_and_takes_nothing_more(way: Repair) -> None:
     """When there is space for a segment and none for the manifest, the segment goes again: it is tried more than once."""
     driver = _rotten_log()
-    log = RottenLog.open(driver.disk, SMALL)
+    log = CorruptLog.open(driver.disk, SMALL)
     before = driver.disk.files()
     driver.disk.capacity_bytes = sum(map(len, before.values())) + SMALL.segment_bytes
     for _ in range(2):
@@ -439,7 +439,7 @@ def test_a_disk_without_space_for_a_whole_segment_is_enough(way: Repair) -> None
     """The log goes on in the smallest segment, is opened with that, and comes to its usual length when there is space again."""
     driver = _rotten_log()
     driver.settings = LARGE
-    log = RottenLog.open(driver.disk, LARGE)
+    log = CorruptLog.open(driver.disk, LARGE)
     _little_space(driver.disk)
     way(log, driver.acked)
     log.close()
@@ -462,12 +462,12 @@ def test_what_an_ambiguous_last_group_may_have_held_is_suspect_too(legible: bool
     driver = log_of(*FOUR[:3], entries(4, 6), sealed=False)
     path, offset = places(driver)[EntryId(4, 1)]
     rot(driver, 2)
-    driver.disk.flip(path, offset + (RECORD_BYTES if legible else -40))
-    log = RottenLog.open(driver.disk, SMALL)
+    driver.disk.flip(path, offset + (RECORD_HEADER_BYTES if legible else -40))
+    log = CorruptLog.open(driver.disk, SMALL)
     assert log.last_index == 3
-    log.end_before_rot()
+    log.truncate_at_corruption()
     log.close()
-    assert driver.open().suspect == 6
+    assert driver.open().uncertain_through == 6
 
 
 def test_a_log_that_ends_before_its_beginning_begins_anew() -> None:
@@ -477,11 +477,11 @@ def test_a_log_that_ends_before_its_beginning_begins_anew() -> None:
     driver.compact(5)
     driver.wal.close()
     rot(driver, 7)
-    log = RottenLog.open(driver.disk, SMALL)
-    log.end_before_rot()
+    log = CorruptLog.open(driver.disk, SMALL)
+    log.truncate_at_corruption()
     log.close()
     wal = driver.open()
-    assert (wal.begin.index, wal.last_index, wal.suspect) == (5, 5, 10)
+    assert (wal.begin.index, wal.last_index, wal.uncertain_through) == (5, 5, 10)
     driver.acked = driver.doing = observed(wal)
     continue_and_check(driver)
 
@@ -500,11 +500,11 @@ def test_a_log_whose_first_group_wrote_over_forgotten_entries_begins_anew() -> N
     driver.disk.crash(Survival.LOST)
     assert not driver.disk.exists(FIRST)
     rot(driver, 3, term=2)
-    log = RottenLog.open(driver.disk, SMALL)
-    log.end_before_rot()
+    log = CorruptLog.open(driver.disk, SMALL)
+    log.truncate_at_corruption()
     log.close()
     wal = driver.open()
-    assert (wal.begin, wal.last_index, wal.suspect) == (SnapshotMeta(2, 1), 2, 5)
+    assert (wal.begin, wal.last_index, wal.uncertain_through) == (SnapshotMeta(2, 1), 2, 5)
     driver.acked = driver.doing = observed(wal)
     continue_and_check(driver)
 
@@ -516,11 +516,11 @@ def test_what_a_rotten_group_wrote_over_does_not_come_back() -> None:
     driver.compact(3)
     driver.wal.close()
     rot(driver, 5, 2)
-    log = RottenLog.open(driver.disk, SMALL)
-    log.end_before_rot()
+    log = CorruptLog.open(driver.disk, SMALL)
+    log.truncate_at_corruption()
     log.close()
     wal = driver.open()
-    assert (wal.begin.index, wal.begin.term, wal.last_index, wal.suspect) == (3, 2, 3, 5)
+    assert (wal.begin.index, wal.begin.term, wal.last_index, wal.uncertain_through) == (3, 2, 3, 5)
     driver.acked = driver.doing = observed(wal)
     continue_and_check(driver)
 
@@ -529,9 +529,9 @@ def test_a_log_does_not_begin_after_a_state_that_it_contradicts() -> None:
     """A state with another term at its last entry, or beyond the log's end, or before its beginning, does not stand for the log."""
     driver = log_of(*FOUR)
     rot(driver, 2)
-    log = RottenLog.open(driver.disk, SMALL)
+    log = CorruptLog.open(driver.disk, SMALL)
     for meta in (SnapshotMeta(3, 2), SnapshotMeta(5, 1), SnapshotMeta(0, 0)):
-        log.begin_after(meta)
+        log.compact_to(meta)
         assert log.begin == SnapshotMeta()
     log.close()
 
@@ -539,11 +539,11 @@ def test_a_log_does_not_begin_after_a_state_that_it_contradicts() -> None:
 def test_a_whole_log_is_not_given_up() -> None:
     """Nothing is ended when there is no rot."""
     driver = log_of(*FOUR)
-    log = RottenLog.open(driver.disk, SMALL)
+    log = CorruptLog.open(driver.disk, SMALL)
     with pytest.raises(InvariantBroken):
-        log.end_before_rot()
+        log.truncate_at_corruption()
     with pytest.raises(InvariantBroken):
-        log.begin_anew(SnapshotMeta(20, 3))
+        log.reset_to(SnapshotMeta(20, 3))
     log.close()
     assert same_log(observed(driver.open()), driver.acked)
 
@@ -551,11 +551,11 @@ def test_a_whole_log_is_not_given_up() -> None:
 def test_a_failed_sync_of_a_mended_group_is_not_taken_for_success() -> None:
     """The error goes up, and the node stops; after the crash of the machine the rot may be back, and is repaired again."""
     driver = _rotten_log()
-    log = RottenLog.open(driver.disk, SMALL)
+    log = CorruptLog.open(driver.disk, SMALL)
     found = answers(log, driver.acked)
     driver.disk.fail_at(driver.disk.operations + 2, StorageError("cannot sync: Input/output error"))
     with pytest.raises(StorageError):
-        log.mend(found)
+        log.repair(found)
     driver.disk.crash(Survival.LOST)
     heal(driver.disk, driver.acked)
     driver.open()

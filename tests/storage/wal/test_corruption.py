@@ -12,15 +12,15 @@ import google_crc32c
 import pytest
 
 from raftkv.codec.envelope import unwrap, wrap
-from raftkv.codec.wal_record import DATA_OFFSET, GROUP_BYTES, SECTOR_BYTES
-from raftkv.errors import Corrupt, Rotten, StorageError
+from raftkv.codec.wal_record import BATCH_HEADER_BYTES, DATA_OFFSET, SECTOR_BYTES
+from raftkv.errors import Corrupt, LogCorrupt, StorageError
 from raftkv.raft.types import Entry, EntryKind, HardState, Index
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.storage.disk import BLOCK_BYTES
 from raftkv.storage.identity import load_identity
 from raftkv.storage.wal.manifest import load_manifest
 from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH
-from raftkv.storage.wal.segment import Scan, read_header, segment_path
+from raftkv.storage.wal.segment import SegmentScan, read_header, segment_path
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
 from tests.storage.wal.log_model import SMALL, Driver, LogModel, entries, entry, observed, same_log
 from tests.storage.wal.repair import heal
@@ -71,7 +71,7 @@ def outcome(disk: SimDisk, model: LogModel, before_last: LogModel) -> str:
     `model`, as from another node."""
     try:
         wal = Wal.open(disk, SMALL)
-    except Rotten:
+    except LogCorrupt:
         heal(disk, model)
         assert outcome(disk, model, before_last) == "harmless"
         return "repaired"
@@ -79,9 +79,9 @@ def outcome(disk: SimDisk, model: LogModel, before_last: LogModel) -> str:
         return "corrupt" if "The way back" in str(error) else "a refusal that does not help"
     found = observed(wal)
     assert found.hard_state == model.hard_state, "a term or vote was forgotten"
-    if wal.recovered.suspect is not None:
+    if wal.recovered.uncertain_through is not None:
         assert same_log(found, before_last) or same_log(found, model)
-        assert wal.recovered.suspect >= model.last.index, "what it may have promised is forgotten"
+        assert wal.recovered.uncertain_through >= model.last.index, "what it may have promised is forgotten"
         return "suspect"
     assert same_log(found, model), "acknowledged entries were lost in silence"
     return "harmless"
@@ -168,8 +168,8 @@ def expected(written: Written, path: str, offset: int) -> str:
     file = written.disk.open(path)
     header = read_header(file)
     assert header is not None
-    for group in Scan(file, header, file.size()).groups():
-        if group.offset + GROUP_BYTES <= offset < group.end:
+    for group in SegmentScan(file, header, file.size()).batches():
+        if group.offset + BATCH_HEADER_BYTES <= offset < group.end:
             last = group.records[-1]
             return "repaired" if offset < last.offset + 32 + len(last.record.payload) else "harmless"
     return "corrupt"
@@ -225,10 +225,10 @@ def test_a_last_group_cut_at_any_byte_loses_nothing_acknowledged(payload_bytes: 
         assert same_log(observed(wal), written.before_last)
         boundary = begin + length + -(begin + length) % SECTOR_BYTES
         if any(whole[length:64]) or boundary < end:
-            assert wal.recovered.suspect is None, length
+            assert wal.recovered.uncertain_through is None, length
         else:
-            assert wal.recovered.suspect == written.model.last.index, length
-        verdicts.add(wal.recovered.suspect is None)
+            assert wal.recovered.uncertain_through == written.model.last.index, length
+        verdicts.add(wal.recovered.uncertain_through is None)
     assert verdicts == {True, False}
 
 
@@ -247,7 +247,7 @@ def test_any_lost_sectors_of_a_group_under_way_lose_nothing_acknowledged() -> No
                 disk.overwrite(SECOND, low, bytes(high - low))
         wal = Wal.open(disk, SMALL)
         assert same_log(observed(wal), written.before_last)
-        assert wal.recovered.suspect is None
+        assert wal.recovered.uncertain_through is None
 
 
 def test_a_group_that_may_hold_zeroes_is_not_taken_for_torn() -> None:
@@ -259,7 +259,7 @@ def test_a_group_that_may_hold_zeroes_is_not_taken_for_torn() -> None:
     used = len(driver.disk.content(FIRST).rstrip(b"\0"))
     driver.disk.overwrite(FIRST, used - 8, bytes(8))
     driver.disk.crash(Survival.LOST)
-    assert driver.open().recovered.suspect == 2
+    assert driver.open().recovered.uncertain_through == 2
 
 
 @pytest.mark.parametrize("path", [FIRST, SECOND, "wal/manifest", "hard_state"])
@@ -388,17 +388,17 @@ def _suspect_driver() -> tuple[Driver, Index]:
 def test_suspicion_outlives_restarts_until_it_is_cleared() -> None:
     """A node that forgot by being restarted that it may have forgotten something would vote."""
     driver, lost = _suspect_driver()
-    assert driver.wal.suspect == lost
+    assert driver.wal.uncertain_through == lost
     driver.check()
     driver.write(LogWrite(1, entries=entries(7, 7, 3)))
     driver.disk.crash(Survival.LOST)
-    assert driver.open().recovered.suspect == lost
+    assert driver.open().recovered.uncertain_through == lost
     driver.wal.close()
-    assert driver.open().recovered.suspect == lost
-    driver.wal.clear_suspect()
-    assert driver.wal.suspect is None
+    assert driver.open().recovered.uncertain_through == lost
+    driver.wal.clear_uncertain_tail()
+    assert driver.wal.uncertain_through is None
     driver.disk.crash(Survival.LOST)
-    assert driver.open().recovered.suspect is None
+    assert driver.open().recovered.uncertain_through is None
     driver.check()
 
 
@@ -408,10 +408,14 @@ def test_a_last_group_without_its_record_makes_all_suspect_that_it_held() -> Non
     begin, end = written.last_group
     disk = written.fresh_disk()
     disk.flip(SECOND, begin + 3)
-    assert Wal.open(disk, SMALL).recovered.suspect == written.model.last.index == written.before_last.last.index + 2
+    assert (
+        Wal.open(disk, SMALL).recovered.uncertain_through
+        == written.model.last.index
+        == written.before_last.last.index + 2
+    )
     disk = written.fresh_disk()
     disk.overwrite(SECOND, begin, b"\xff" * (end - begin))
-    assert Wal.open(disk, SMALL).recovered.suspect == written.before_last.last.index + 1
+    assert Wal.open(disk, SMALL).recovered.uncertain_through == written.before_last.last.index + 1
 
 
 def test_a_log_that_was_compacted_beyond_what_is_sound_has_rotted() -> None:

@@ -15,12 +15,12 @@ import pytest
 from raftkv.storage.wal.recovery_rules import (
     Beyond,
     CopiesAction,
-    Copy,
+    CorruptionAction,
+    CorruptionFacts,
     DirectoryAction,
-    HeaderFound,
+    FileStatus,
+    HeaderStatus,
     Next,
-    RotAction,
-    RotFacts,
     SegmentAction,
     SlotsAction,
     TailAction,
@@ -28,8 +28,8 @@ from raftkv.storage.wal.recovery_rules import (
     UnlistedAction,
     UnlistedFacts,
     decide_copies,
+    decide_corruption,
     decide_directory,
-    decide_rot,
     decide_segment,
     decide_slots,
     decide_tail,
@@ -73,22 +73,26 @@ TAIL_FACTS = [TailFacts(*facts) for facts in itertools.product(Next, Beyond, BOO
 def test_the_end_of_the_log_is_judged_as_the_table_says(facts: TailFacts) -> None:
     """Every combination of facts about the end of the open segment has the outcome of its row."""
     assert decide_tail(facts).name == _look_up(
-        TAIL, (facts.next, facts.beyond, facts.missing_piece, facts.sealed, facts.vouched)
+        TAIL, (facts.next, facts.beyond, facts.unwritten_sector, facts.sealed, facts.compacted_past_end)
     )
 
 
 @pytest.mark.parametrize("facts", TAIL_FACTS)
 def test_nothing_is_cut_off_that_has_something_after_it(facts: TailFacts) -> None:
     """Rule 1: once something is known to follow, or the manifest vouches, what is bad is rot."""
-    if facts.beyond is Beyond.GROUP or facts.vouched or (facts.next is Next.GROUP and facts.beyond is Beyond.BYTES):
+    if (
+        facts.beyond is Beyond.BATCH
+        or facts.compacted_past_end
+        or (facts.next is Next.BATCH and facts.beyond is Beyond.BYTES)
+    ):
         assert decide_tail(facts) is TailAction.CORRUPT
 
 
 @pytest.mark.parametrize("facts", TAIL_FACTS)
 def test_without_proof_a_bad_last_group_makes_the_node_suspect(facts: TailFacts) -> None:
     """Rule 2: a legible group with a bad body is dropped without suspicion only if a piece of it was never written."""
-    if facts.next is Next.GROUP and not facts.missing_piece:
-        assert decide_tail(facts) in (TailAction.SUSPECT, TailAction.CORRUPT)
+    if facts.next is Next.BATCH and not facts.unwritten_sector:
+        assert decide_tail(facts) in (TailAction.UNCERTAIN, TailAction.CORRUPT)
 
 
 @pytest.mark.parametrize("facts", TAIL_FACTS)
@@ -105,23 +109,27 @@ ROT = """
     yes  yes  no   yes  -> REPAIR
     yes  yes  no   no   -> NOTE
 """
-ROT_FACTS = [RotFacts(*facts) for facts in itertools.product(BOOLS, BOOLS, BOOLS, BOOLS)]
+ROT_FACTS = [CorruptionFacts(*facts) for facts in itertools.product(BOOLS, BOOLS, BOOLS, BOOLS)]
 
 
 @pytest.mark.parametrize("facts", ROT_FACTS)
-def test_a_rotten_group_is_judged_as_the_table_says(facts: RotFacts) -> None:
+def test_a_rotten_group_is_judged_as_the_table_says(facts: CorruptionFacts) -> None:
     """Every combination of facts about a bad group that was durable has the outcome of its row."""
-    assert decide_rot(facts).name == _look_up(ROT, (facts.checksum_known, facts.accounted, facts.reset, facts.counts))
+    assert decide_corruption(facts).name == _look_up(
+        ROT, (facts.checksum_known, facts.identified, facts.reset, facts.live)
+    )
 
 
 @pytest.mark.parametrize("facts", ROT_FACTS)
-def test_rot_that_counts_is_never_passed_over(facts: RotFacts) -> None:
+def test_rot_that_counts_is_never_passed_over(facts: CorruptionFacts) -> None:
     """Rules 1 and 6: the node goes on only behind what does not count; and whether it can be passed while reading is known before
     it is known whether it counts."""
-    if facts.counts:
-        assert decide_rot(facts) is not RotAction.NOTE
-    other = RotFacts(facts.checksum_known, facts.accounted, facts.reset, not facts.counts)
-    assert (decide_rot(facts) is RotAction.CORRUPT) == (decide_rot(other) is RotAction.CORRUPT)
+    if facts.live:
+        assert decide_corruption(facts) is not CorruptionAction.SKIP
+    other = CorruptionFacts(facts.checksum_known, facts.identified, facts.reset, not facts.live)
+    assert (decide_corruption(facts) is CorruptionAction.CORRUPT) == (
+        decide_corruption(other) is CorruptionAction.CORRUPT
+    )
 
 
 DIRECTORY = """
@@ -137,10 +145,10 @@ DIRECTORY = """
 
 
 @pytest.mark.parametrize(
-    ("identity", "manifest", "hard_state", "used"), list(itertools.product(BOOLS, Copy, Copy, BOOLS))
+    ("identity", "manifest", "hard_state", "used"), list(itertools.product(BOOLS, FileStatus, FileStatus, BOOLS))
 )
 def test_a_data_directory_is_judged_as_the_table_says(
-    identity: bool, manifest: Copy, hard_state: Copy, used: bool
+    identity: bool, manifest: FileStatus, hard_state: FileStatus, used: bool
 ) -> None:
     """Every combination of what is found in a data directory has the outcome of its row."""
     found = decide_directory(identity=identity, manifest=manifest, hard_state=hard_state, used=used)
@@ -159,12 +167,12 @@ COPIES = """
 """
 
 
-@pytest.mark.parametrize(("first", "second", "differ"), list(itertools.product(Copy, Copy, BOOLS)))
-def test_two_copies_are_judged_as_the_table_says(first: Copy, second: Copy, differ: bool) -> None:
+@pytest.mark.parametrize(("first", "second", "differ"), list(itertools.product(FileStatus, FileStatus, BOOLS)))
+def test_two_copies_are_judged_as_the_table_says(first: FileStatus, second: FileStatus, differ: bool) -> None:
     """One sound copy is enough; two that differ, or none where there should be one, are not."""
     found = decide_copies(first, second, differ=differ)
     assert found.name == _look_up(COPIES, (first, second, differ))
-    if Copy.GOOD not in (first, second):
+    if FileStatus.GOOD not in (first, second):
         assert found in (CopiesAction.NONE, CopiesAction.CORRUPT)
 
 
@@ -194,12 +202,12 @@ SEGMENT = """
 """
 
 
-@pytest.mark.parametrize(("exists", "long_enough", "header"), list(itertools.product(BOOLS, BOOLS, HeaderFound)))
-def test_a_listed_segment_is_judged_as_the_table_says(exists: bool, long_enough: bool, header: HeaderFound) -> None:
+@pytest.mark.parametrize(("exists", "long_enough", "header"), list(itertools.product(BOOLS, BOOLS, HeaderStatus)))
+def test_a_listed_segment_is_judged_as_the_table_says(exists: bool, long_enough: bool, header: HeaderStatus) -> None:
     """A listed segment is read only if it is there, whole, and the one that was listed."""
     found = decide_segment(exists=exists, long_enough=long_enough, header=header)
     assert found.name == _look_up(SEGMENT, (exists, long_enough, header))
-    assert (found is SegmentAction.READ) == (exists and long_enough and header is HeaderFound.SOUND)
+    assert (found is SegmentAction.READ) == (exists and long_enough and header is HeaderStatus.VALID)
 
 
 UNLISTED = """

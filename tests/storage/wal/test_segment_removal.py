@@ -34,7 +34,7 @@ def test_only_a_file_without_a_name_is_emptied(tmp_path: Path) -> None:
         (tmp_path / name).write_bytes(CONTENT)
     disk.hard_link("linked", "backup")
     with (tmp_path / "goes").open("rb") as gone:
-        with disk.freeing_later([*names, "missing"]):
+        with disk.deferred_free([*names, "missing"]):
             disk.unlink("linked")
             disk.unlink("goes")
         wait_until_freed()
@@ -48,7 +48,7 @@ def test_nothing_is_emptied_when_the_removal_fails(tmp_path: Path) -> None:
     (tmp_path / "goes").write_bytes(CONTENT)
 
     def remove() -> None:
-        with disk.freeing_later(["goes"]):
+        with disk.deferred_free(["goes"]):
             disk.unlink("goes")
             disk.sync_directory("missing")
 

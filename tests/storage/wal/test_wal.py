@@ -277,7 +277,7 @@ def _refuses_everything(driver: Driver) -> None:
     acts: list[Callable[[], None]] = [
         lambda: wal.write([LogWrite(99, HardState(99))]),
         wal.seal,
-        wal.clear_suspect,
+        wal.clear_uncertain_tail,
         lambda: wal.compact(SnapshotMeta(1, 1)),
     ]
     for act in acts:

@@ -15,7 +15,7 @@ from raftkv.errors import Busy, InvalidSettings, StorageError
 from raftkv.raft.types import HardState, SnapshotMeta
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.storage.wal.wal import LogWrite, Wal
-from raftkv.storage.wal.writer import LogThread, WriterSettings
+from raftkv.storage.wal.writer import WalWriter, WriterSettings
 from tests.storage.wal.log_model import SMALL, Driver, entries, entry
 
 DEADLINE_SECONDS = 20
@@ -95,19 +95,19 @@ class Bench:
         self.wal: Wal = driver.open()
         self.gate = Gate(self.disk)
         self.heard = Heard()
-        self.thread = LogThread(
+        self.thread = WalWriter(
             self.wal,
             self.heard.hear,
             self.heard.hear,
             lambda full: self.heard.hear("full" if full else "space"),
-            settings or WriterSettings(idle_seconds=1000, retry_seconds=1000, max_group_bytes=4000),
+            settings or WriterSettings(idle_seconds=1000, retry_seconds=1000, max_batch_bytes=4000),
             clock or (lambda: 0.0),
         )
 
     def submit(self, write: LogWrite) -> None:
         """Have a write begun at once."""
         self.thread.submit(write)
-        self.thread.begin()
+        self.thread.wake()
 
     def recovered(self) -> Wal:
         self.disk.before_operation = None
@@ -172,7 +172,7 @@ def test_all_that_arrives_during_a_sync_shares_the_next_one(bench: Bench) -> Non
 
 def test_a_group_is_bounded_by_bytes() -> None:
     """A backlog is written in groups of a bounded size, a single larger write alone."""
-    bench = Bench(WriterSettings(idle_seconds=1000, max_group_bytes=1000))
+    bench = Bench(WriterSettings(idle_seconds=1000, max_batch_bytes=1000))
     bench.gate.close(f"sync {SEGMENT}")
     bench.submit(LogWrite(1, entries=entries(1, 1)))
     bench.gate.wait_until_held()
@@ -187,7 +187,7 @@ def test_a_group_is_bounded_by_bytes() -> None:
 
 def test_a_backlog_beyond_its_bound_is_refused() -> None:
     """The queue cannot grow without limit; what is refused is not written."""
-    bench = Bench(WriterSettings(idle_seconds=1000, max_group_bytes=1000, max_backlog_bytes=1000))
+    bench = Bench(WriterSettings(idle_seconds=1000, max_batch_bytes=1000, max_backlog_bytes=1000))
     bench.gate.close(f"sync {SEGMENT}")
     bench.submit(LogWrite(1, entries=entries(1, 1)))
     bench.gate.wait_until_held()
@@ -249,14 +249,14 @@ def test_whoever_stays_for_a_write_is_not_called_back(bench: Bench) -> None:
     called_back = []
     for number in range(1, 101):
         bench.thread.submit(LogWrite(number, entries=entries(number, number)))
-        durable = bench.thread.stay()
+        durable = bench.thread.wait_inline()
         if durable is None:
             called_back.append(number)
             bench.heard.wait_for(lambda events, number=number: number in events)  # type: ignore[misc]
         else:
             assert durable == number
     assert bench.heard.events == called_back
-    assert bench.thread.stay() is None
+    assert bench.thread.wait_inline() is None
 
 
 def test_nobody_stays_for_a_disk_that_hangs() -> None:
@@ -264,7 +264,7 @@ def test_nobody_stays_for_a_disk_that_hangs() -> None:
     with benched() as bench:
         bench.gate.close(f"sync {SEGMENT}")
         bench.thread.submit(LogWrite(1, entries=entries(1, 1)))
-        assert bench.thread.stay() is None
+        assert bench.thread.wait_inline() is None
         bench.gate.open()
         bench.heard.wait_for(lambda events: 1 in events)
 
@@ -274,9 +274,9 @@ def test_nobody_stays_twice_for_the_same_write(monkeypatch: pytest.MonkeyPatch) 
     with benched() as bench:
         bench.gate.close(f"sync {SEGMENT}")
         bench.thread.submit(LogWrite(1, entries=entries(1, 1)))
-        assert bench.thread.stay() is None
+        assert bench.thread.wait_inline() is None
         monkeypatch.setattr(bench.thread, "_done", Mock())  # whoever stayed would find the write done at once
-        assert bench.thread.stay() is None
+        assert bench.thread.wait_inline() is None
         bench.gate.open()
         bench.heard.wait_for(lambda events: 1 in events)
 
@@ -289,13 +289,13 @@ def test_nobody_stays_for_a_slow_disk_or_for_many_writes() -> None:
     bench.submit(LogWrite(1, entries=entries(1, 1)))
     bench.gate.wait_until_held()
     bench.submit(LogWrite(2, entries=entries(2, 2)))
-    assert bench.thread.stay() is None
+    assert bench.thread.wait_inline() is None
     now[0] += 0.01
     bench.gate.open()
     bench.heard.wait_for(lambda events: 2 in events)
     bench.gate.close(f"sync {SEGMENT}")
     bench.thread.submit(LogWrite(3, entries=entries(3, 3)))
-    assert bench.thread.stay() is None
+    assert bench.thread.wait_inline() is None
     bench.gate.open()
     bench.heard.wait_for(lambda events: 3 in events)
     bench.thread.close(DEADLINE_SECONDS)
@@ -398,7 +398,7 @@ def test_a_full_disk_keeps_writes_waiting_until_there_is_space(bench: Bench) -> 
 def test_a_full_disk_is_tried_again_by_itself() -> None:
     """Also if nobody says that there is space, whether writes wait or not."""
     for waiting in (False, True):
-        bench = Bench(WriterSettings(idle_seconds=1000, retry_seconds=0.001, max_group_bytes=4000))
+        bench = Bench(WriterSettings(idle_seconds=1000, retry_seconds=0.001, max_batch_bytes=4000))
         _fill(bench)
         bench.submit(LogWrite(2, entries=(entry(2, 1, 3000),)))
         bench.heard.wait_for(lambda events: "full" in events)
@@ -430,16 +430,16 @@ def test_compaction_overtakes_writes_that_wait_for_space(bench: Bench) -> None:
 def test_compaction_overtakes_the_end_of_a_doubt_that_waits_for_space(bench: Bench) -> None:
     """That needs a little space, too, and must not keep away what gives some back."""
     _fill(bench, writes=4, spare_bytes=0)
-    bench.wal._manifest = replace(bench.wal._manifest, suspect=4)
+    bench.wal._manifest = replace(bench.wal._manifest, uncertain_through=4)
     tried = bench.gate.passed("create wal/manifest.new")
-    bench.thread.clear_suspect()
+    bench.thread.clear_uncertain_tail()
     bench.gate.wait_until_passed("create wal/manifest.new", tried + 1)
     bench.thread.compact(SnapshotMeta(3, 1))
     bench.submit(LogWrite(5, HardState(1)))
     bench.heard.wait_for(lambda events: 5 in events)
     assert bench.thread.close(DEADLINE_SECONDS)
     wal = bench.recovered()
-    assert (wal.first_index, wal.suspect) == (4, None)
+    assert (wal.first_index, wal.uncertain_through) == (4, None)
 
 
 def test_closing_with_a_full_disk_ends_without_the_waiting_writes(bench: Bench) -> None:
@@ -474,11 +474,11 @@ def test_suspicion_is_cleared_through_the_thread() -> None:
     bench.gate.open()
     bench.disk.flip(SEGMENT, bench.disk.content(SEGMENT).index(b"2/1 "))
     wal = bench.recovered()
-    assert wal.suspect == 2
-    thread = LogThread(wal, bench.heard.hear, bench.heard.hear)
-    thread.clear_suspect()
+    assert wal.uncertain_through == 2
+    thread = WalWriter(wal, bench.heard.hear, bench.heard.hear)
+    thread.clear_uncertain_tail()
     assert thread.close(DEADLINE_SECONDS)
-    assert bench.recovered().suspect is None
+    assert bench.recovered().uncertain_through is None
 
 
 def test_settings_out_of_range_are_named() -> None:
@@ -486,7 +486,7 @@ def test_settings_out_of_range_are_named() -> None:
     with pytest.raises(InvalidSettings, match="idle_seconds is 0; it must be above 0"):
         WriterSettings(idle_seconds=0)
     with pytest.raises(InvalidSettings, match="max_group_bytes is 9; it must be at most max_backlog_bytes"):
-        WriterSettings(max_group_bytes=9, max_backlog_bytes=8)
+        WriterSettings(max_batch_bytes=9, max_backlog_bytes=8)
 
 
 def test_compaction_needs_no_space_of_its_own(bench: Bench) -> None:
