@@ -27,7 +27,6 @@ MOVED: Final = {
     "raftkv.client.verbatim": "raftkv.client.raw_replies",
     "raftkv.client.view": "raftkv.client.options",
     "raftkv.links": "raftkv.testing.fault_proxy",
-    "raftkv.objects.syncobj.old_files": "raftkv.objects.syncobj.legacy_import",
     "raftkv.objects.syncobj.requests": "raftkv.objects.syncobj.admin_protocol",
     "raftkv.objects.syncobj.sealed": "raftkv.objects.syncobj.signed_pickle",
     "raftkv.recover": "raftkv.recovery.force_new_cluster",

@@ -24,7 +24,7 @@ from msgspec import Struct
 from raftkv.errors import InvalidSettings, InvariantBroken, RaftkvError
 from raftkv.objects import Machine
 from raftkv.objects.machine.definition import definition_of
-from raftkv.objects.machine.state import RAISED, MachineState, Raised, Returned, spelled
+from raftkv.objects.machine.state import COMMAND_ERRORS, MachineState, Raised, Returned, fingerprint
 from raftkv.objects.machine.state import Call as Record
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
 
@@ -169,7 +169,9 @@ def _work(place: str, number: int, connection: Connection) -> None:
 def _run(kind: type[Machine], number: int, steps: list[Step]) -> Iterator[Seen]:
     state = MachineState(kind)
     time_ms = _BEGIN_MS
-    state.apply(state.agreement({name: min(known) for name, known in definition_of(kind).commands.items()}), time_ms)
+    state.apply(
+        state.activation_record({name: min(known) for name, known in definition_of(kind).commands.items()}), time_ms
+    )
     try:
         yield _seen_of(state, None)
         for step in steps:
@@ -185,7 +187,7 @@ def _run(kind: type[Machine], number: int, steps: list[Step]) -> Iterator[Seen]:
             yield _seen_of(state, None)
     except RaftkvError as error:
         yield Seen(b"", "", b"", "", broken=str(error))
-    except RAISED as error:
+    except COMMAND_ERRORS as error:
         yield Seen(b"", "", b"", "", broken=f"the state cannot be saved: {error!r}")
 
 
@@ -194,10 +196,10 @@ def _call(state: MachineState, kind: type[Machine], step: Call, time_ms: int) ->
         query = definition_of(kind).queries[step.name]
         try:
             return Returned(query.run(state.machine, query.arguments(step.arguments)))
-        except RAISED as error:
+        except COMMAND_ERRORS as error:
             return Raised(error)
     if step.version > state.version(step.name):
-        state.apply(state.agreement({step.name: step.version}), time_ms)
+        state.apply(state.activation_record({step.name: step.version}), time_ms)
     return state.apply(msgspec.msgpack.encode(Record(step.name, step.version, step.arguments)), time_ms)
 
 
@@ -210,5 +212,5 @@ def _seen_of(state: MachineState, outcome: object) -> Seen:
     else:
         told, shown = b"", "did nothing"
     return Seen(
-        told, shown[:_SHOWN], spelled(state.machine), repr(state.machine)[:_SHOWN], isinstance(outcome, Returned)
+        told, shown[:_SHOWN], fingerprint(state.machine), repr(state.machine)[:_SHOWN], isinstance(outcome, Returned)
     )

@@ -21,7 +21,7 @@ from typing import Any, Generic, Literal, SupportsIndex, TypeVar, cast, overload
 
 from raftkv.client.command import AnyCommand, Awaited, Key, Text, Value, encode, listed
 from raftkv.client.commands import Commands
-from raftkv.client.options import PLAIN, View, Views
+from raftkv.client.options import DEFAULT_VIEW, View, Views
 from raftkv.client.pipeline import CommandQueue, all_delivered, any_command, delivered, raise_error, whole
 from raftkv.client.protocol import (
     CLOSED,
@@ -31,11 +31,11 @@ from raftkv.client.protocol import (
     Core,
     Effect,
     Exchange,
-    Lane,
     Listen,
     Open,
     Outcome,
     Pause,
+    Slot,
     place_for,
 )
 from raftkv.client.replies import Answer, ReplyReader
@@ -115,8 +115,8 @@ async def _open(address: Address, here: Connect | None) -> _Streams:
 class _Line:
     """A pool slot with its streams. It performs the effects that the core yields."""
 
-    def __init__(self, lane: Lane, epoch: int, here: Connect | None) -> None:
-        self.lane = lane
+    def __init__(self, slot: Slot, epoch: int, here: Connect | None) -> None:
+        self.slot = slot
         self.epoch = epoch
         """The pool's epoch when this connection was created."""
         self._here = here
@@ -131,9 +131,9 @@ class _Line:
                 case Open(address, timeout_s):
                     self.close()
                     self._streams = await _connect(address, timeout_s, self._here)
-                    if self.lane.ended is not None:  # ended while connecting
+                    if self.slot.ended is not None:  # ended while connecting
                         self.close()
-                        return Broken(self.lane.ended)
+                        return Broken(self.slot.ended)
                     self._reader = ReplyReader()
                     place = self._streams[1].get_extra_info("peername")
                     return [place[0].encode(), place[1]] if isinstance(place, tuple) else None
@@ -212,20 +212,20 @@ class _Line:
         if self._reader.pending or reader.ended or reader.unread or writer.is_closing():
             self.drop()
 
-    def aim(self, address: Address | None) -> None:
+    def target(self, address: Address | None) -> None:
         """Direct the next call to `address`, reconnecting if necessary. None means any node."""
-        if address not in (None, self.lane.address):
+        if address not in (None, self.slot.address):
             self.drop()
-            self.lane.aim = address
+            self.slot.target = address
 
     def drop(self) -> None:
         """Close the connection. The next call reconnects."""
-        self.lane.address = None
+        self.slot.address = None
         self.close()
 
     def end(self, reason: str) -> None:
         """Close the connection permanently. The first `reason` given is kept."""
-        self.lane.ended = self.lane.ended or reason
+        self.slot.ended = self.slot.ended or reason
         self.drop()
 
     def close(self) -> None:
@@ -278,7 +278,7 @@ class _Pool:
         """Connections of subscriptions."""
         self._epoch += 1
 
-    async def take(self, timeout_s: float, commands: Sequence[AnyCommand] = (), view: View = PLAIN) -> _Line:
+    async def take(self, timeout_s: float, commands: Sequence[AnyCommand] = (), view: View = DEFAULT_VIEW) -> _Line:
         """Borrow a connection for `commands`, preferring one to the node that `view` selects.
 
         Raises:
@@ -300,13 +300,13 @@ class _Pool:
             if counts:
                 self._free.release()
             raise Unavailable(self.core.ended or CLOSED)
-        aim = self.core.aim(commands, view)
+        target = self.core.target(commands, view)
         room = not self.idle or len(self._busy) + len(self.idle) < self._most
-        place = place_for([line.lane for line in self.idle], aim, room)
-        line = _Line(self.core.lane(), self._epoch, self.here) if place is None else self.idle.pop(place)
+        place = place_for([line.slot for line in self.idle], target, room)
+        line = _Line(self.core.slot(), self._epoch, self.here) if place is None else self.idle.pop(place)
         (self._busy if counts else self._waiting).add(line)
         line.check()
-        line.aim(aim)
+        line.target(target)
         return line
 
     def _belong(self) -> None:
@@ -329,7 +329,7 @@ class _Pool:
         self._belong()
         if self._closed:
             raise Unavailable(self.core.ended or CLOSED)
-        line = _Line(self.core.lane(), self._epoch, self.here)
+        line = _Line(self.core.slot(), self._epoch, self.here)
         self._kept.add(line)
         return line
 
@@ -380,7 +380,7 @@ class _Pool:
             flow.close()
             listened = isinstance(error, asyncio.CancelledError) and isinstance(effect, Listen)
             # A cancelled Listen has no request outstanding, so its connection stays usable.
-            if not listened or line.lane.address is None:
+            if not listened or line.slot.address is None:
                 line.drop()
             raise
 
@@ -550,7 +550,7 @@ class AsyncClient(Awaited[Text], Commands, Views):
         line = await pool.take(timeout_s, commands, view)
         try:
             return await pool.drive(
-                line, pool.core.perform(line.lane, commands, timeout_s - (monotonic() - began_s), view)
+                line, pool.core.perform(line.slot, commands, timeout_s - (monotonic() - began_s), view)
             )
         finally:
             pool.give_back(line)
@@ -601,7 +601,7 @@ class AsyncTransaction(CommandQueue, Generic[Text]):
     async def __aenter__(self) -> AsyncTransaction[Text]:
         pool = self._client._pool
         line = await pool.take(self._timeout_s)
-        attempt = Attempt(pool.core, line.lane, self._watch, self._timeout_s, self._client._view, self._end_s)
+        attempt = Attempt(pool.core, line.slot, self._watch, self._timeout_s, self._client._view, self._end_s)
         self._place = line, attempt
         try:
             whole(await pool.drive(line, attempt.begin()))
@@ -667,7 +667,7 @@ class AsyncSubscription(Generic[Text]):
         self._decode = client._decode
         self._line = line = self._pool.extra()
         self._listener = Listener(
-            self._pool.core, line.lane, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s
+            self._pool.core, line.slot, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s
         )
 
     async def __aenter__(self) -> AsyncSubscription[Text]:

@@ -239,7 +239,7 @@ class Client(Blocking[Text], Commands, Views):
         line = pool.take(timeout_s, commands, view)
         try:
             return pool.drive(
-                line, pool.core.perform(line.lane, commands, timeout_s - (time.monotonic() - began_s), view)
+                line, pool.core.perform(line.slot, commands, timeout_s - (time.monotonic() - began_s), view)
             )
         finally:
             pool.give_back(line)
@@ -321,7 +321,7 @@ class Transaction(CommandQueue, Generic[Text]):
     def __enter__(self) -> Transaction[Text]:
         pool = self._client._pool
         line = pool.take(self._timeout_s)
-        attempt = Attempt(pool.core, line.lane, self._watch, self._timeout_s, self._client._view, self._end_s)
+        attempt = Attempt(pool.core, line.slot, self._watch, self._timeout_s, self._client._view, self._end_s)
         self._place = line, attempt
         try:
             whole(pool.drive(line, attempt.begin()))
@@ -382,7 +382,7 @@ class Subscription(Generic[Text]):
         self._decode = client._decode
         self._line = line = self._pool.extra()
         self._listener = Listener(
-            self._pool.core, line.lane, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s
+            self._pool.core, line.slot, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s
         )
         self._pool.drive(line, self._listener.begin())
 

@@ -30,12 +30,12 @@ class Dedicated:
         self._timeout_s = settings.timeout_s
         self._pool = Pool(core, 1, VerbatimReader)
         self._line = self._pool.extra()
-        self._conversation = Conversation(core, self._line.lane)
+        self._conversation = Conversation(core, self._line.slot)
 
     @property
     def address(self) -> Address | None:
         """The connected node, or None."""
-        return self._line.lane.address
+        return self._line.slot.address
 
     @property
     def in_transaction(self) -> bool:

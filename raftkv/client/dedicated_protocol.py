@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftkv.client.command import AnyCommand, Command, Kind
-from raftkv.client.protocol import Broken, Core, Effect, Exchange, Lane, Outcome, Pause, kind_of
+from raftkv.client.protocol import Broken, Core, Effect, Exchange, Outcome, Pause, Slot, kind_of
 from raftkv.client.replies import Answer, as_is, as_list, encode_request
 from raftkv.client.retry import REFUSALS
 from raftkv.client.url import LONGEST_TIMEOUT_S
@@ -53,9 +53,9 @@ class Conversation:
         lane: The slot to use exclusively.
     """
 
-    def __init__(self, core: Core, lane: Lane) -> None:
+    def __init__(self, core: Core, slot: Slot) -> None:
         self._core = core
-        self._lane = lane
+        self._slot = slot
         self.known: dict[str, Known] = {}
         """The server's commands by upper-case name. Empty until a node has been reached."""
         self.in_transaction = False
@@ -94,7 +94,7 @@ class Conversation:
         if known.blocking or known.kind not in (Kind.READ, Kind.WRITE):
             return (yield from self._say_once(command, deadline_s, known.blocking))
         command = Command(command.args, known.kind, as_is)
-        [outcome] = yield from self._core.perform(self._lane, [command], max(deadline_s - self._core.clock(), 0.001))
+        [outcome] = yield from self._core.perform(self._slot, [command], max(deadline_s - self._core.clock(), 0.001))
         said: Answer | RaftkvError = outcome
         return said
 
@@ -103,7 +103,7 @@ class Conversation:
         outcome = yield Exchange(b"", 1, LONGEST_TIMEOUT_S)
         if isinstance(outcome, list):
             return outcome[0]
-        yield from self._core.leave(self._lane)
+        yield from self._core.leave(self._slot)
         return Unavailable(outcome.reason if outcome is not None else "there was no message")
 
     def forget(self) -> None:
@@ -116,13 +116,13 @@ class Conversation:
         """Send a command inside WATCH or MULTI, where failover is impossible."""
         known = self.known.get(command.name, Known(Kind.OTHER, False))
         reason = "it was closed"
-        if self._lane.address is not None:
+        if self._slot.address is not None:
             patience_s = LONGEST_TIMEOUT_S if known.blocking and not self.in_transaction else timeout_s
             outcome = yield Exchange(encode_request(command.args), 1, patience_s)
             if isinstance(outcome, list):
                 return self._noted(command, outcome[0])
             reason = outcome.reason if outcome is not None else reason
-            yield from self._core.leave(self._lane)
+            yield from self._core.leave(self._slot)
             without_effect = known.kind is Kind.READ or command.name in _ON_CONNECTION
             may_have_happened = command.name == "EXEC" if self.in_transaction else not without_effect
             if may_have_happened:
@@ -150,7 +150,7 @@ class Conversation:
                 reason = str(answer)
             else:
                 reason = outcome.reason if isinstance(outcome, Broken) else "there was no answer"
-            yield from self._core.leave(self._lane)
+            yield from self._core.leave(self._slot)
             if not isinstance(outcome, list) and command.name not in _ON_CONNECTION:
                 return Uncertain(f"the connection broke ({reason}); {command.name} may have happened")
             failures += 1
@@ -161,24 +161,24 @@ class Conversation:
 
     def _reach(self, deadline_s: float) -> Generator[Effect, Outcome, str | None]:
         """Connect and load the command table. Return None on success, or the reason for the failure."""
-        core, lane = self._core, self._lane
+        core, slot = self._core, self._slot
         failures = 0
         problem: str | None = "no node was asked"
         while (left_s := deadline_s - core.clock()) > 0:
-            problem = yield from core.connect(lane, left_s)
+            problem = yield from core.connect(slot, left_s)
             if problem is None and self.known:
                 return None
             if problem is None:
-                answer, problem = yield from core.ask(lane, encode_request((b"COMMAND",)), left_s)
+                answer, problem = yield from core.ask(slot, encode_request((b"COMMAND",)), left_s)
                 if problem is None:
                     self.known = commands_in(answer)
-                    return None if self.known else f"{lane.address} does not tell its commands: {str(answer)[:200]}"
+                    return None if self.known else f"{slot.address} does not tell its commands: {str(answer)[:200]}"
             failures += 1
             yield from self._pause(failures, deadline_s)
         return problem
 
     def _pause(self, failures: int, deadline_s: float) -> Generator[Effect, Outcome, None]:
-        seconds = min(self._core.routes.pause_s(failures, 1.0), deadline_s - self._core.clock())
+        seconds = min(self._core.topology.pause_s(failures, 1.0), deadline_s - self._core.clock())
         if seconds > 0:
             yield Pause(seconds)
 

@@ -9,7 +9,7 @@
     near:10.0.0.1,10.0.0.2:7001         the named nodes in turn, or the others if none of these is healthy
     leader                              no load balancing
 
-A node is named by host or by host:port. Policies are stateless. `Routes` tracks which nodes are healthy and passes
+A node is named by host or by host:port. Policies are stateless. `Topology` tracks which nodes are healthy and passes
 those in.
 """
 
@@ -47,7 +47,7 @@ class RoundRobin:
         return nodes[turn % len(nodes)]
 
 
-class AtRandom:
+class RandomChoice:
     """Choose a node uniformly at random."""
 
     def choose(self, nodes: Sequence[Candidate], turn: int, rng: random.Random) -> Candidate:
@@ -106,7 +106,7 @@ def _near(text: str) -> Policy:
 _SIMPLE: Final[dict[str, Policy | None]] = {
     "leader": None,
     "round-robin": RoundRobin(),
-    "random": AtRandom(),
+    "random": RandomChoice(),
     "least-latency": LeastLatency(),
 }
 _WITH_NODES: Final[dict[str, Callable[[str], Policy]]] = {"weighted": _weighted, "near": _near}

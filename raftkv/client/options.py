@@ -29,7 +29,7 @@ class View:
     spread: Policy | None = None
 
 
-PLAIN: Final = View()
+DEFAULT_VIEW: Final = View()
 """The default options, which any Redis-compatible server supports."""
 
 LINEARIZABLE: Final = (b"RAFTKV.READ", b"linearizable")
@@ -46,7 +46,7 @@ class Told:
         self.writes: tuple[bytes, ...] = QUORUM
 
 
-class Seen:
+class SessionIndex:
     """The log index that a session read must wait for.
 
     `index` covers all the client's writes and session reads. While it is None, the next session read is linearizable,
@@ -73,7 +73,7 @@ class Seen:
             self.index = max(index, self.index or 0)
 
 
-def reads_request(view: View, seen: Seen) -> tuple[bytes, ...]:
+def reads_request(view: View, seen: SessionIndex) -> tuple[bytes, ...]:
     """Return the RAFTKV.READ command that sets the view's read consistency."""
     match view.reads:
         case "bounded":

@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import TypeVar, cast
 
 from raftkv.client.command import AnyCommand
-from raftkv.client.options import PLAIN, View
+from raftkv.client.options import DEFAULT_VIEW, View
 from raftkv.client.protocol import (
     CLOSED,
     KEEP_ALIVE_S,
@@ -25,11 +25,11 @@ from raftkv.client.protocol import (
     Core,
     Effect,
     Exchange,
-    Lane,
     Listen,
     Open,
     Outcome,
     Pause,
+    Slot,
     place_for,
 )
 from raftkv.client.raw_replies import VerbatimReader
@@ -66,8 +66,8 @@ def _connect(address: Address, timeout_s: float) -> socket.socket:
 class Line:
     """A pool slot with its socket. It performs the effects that the core yields. An idle socket is non-blocking."""
 
-    def __init__(self, lane: Lane, epoch: int, reader: Callable[[], Reader], connect: Connect) -> None:
-        self.lane = lane
+    def __init__(self, slot: Slot, epoch: int, reader: Callable[[], Reader], connect: Connect) -> None:
+        self.slot = slot
         self.epoch = epoch
         """The pool's epoch when this connection was created."""
         self._socket: socket.socket | None = None
@@ -88,9 +88,9 @@ class Line:
                     self._process = os.getpid()
                     self._reader = self._new_reader()
                     self._socket = connection  # from here on another thread may close it
-                    if self.lane.ended is not None:  # ended while connecting
+                    if self.slot.ended is not None:  # ended while connecting
                         self.close()
-                        return Broken(self.lane.ended)
+                        return Broken(self.slot.ended)
                     place = connection.getpeername()
                     return [place[0].encode(), place[1]] if isinstance(place, tuple) else None
                 case Exchange(data, count, timeout_s, limit_s):
@@ -195,20 +195,20 @@ class Line:
             pass
         self.drop()
 
-    def aim(self, address: Address | None) -> None:
+    def target(self, address: Address | None) -> None:
         """Direct the next call to `address`, reconnecting if necessary. None means any node."""
-        if address not in (None, self.lane.address):
+        if address not in (None, self.slot.address):
             self.drop()
-            self.lane.aim = address
+            self.slot.target = address
 
     def drop(self) -> None:
         """Close the connection. The next call reconnects."""
-        self.lane.address = None
+        self.slot.address = None
         self.close()
 
     def end(self, reason: str) -> None:
         """Close the connection permanently, keeping the first `reason` given. Safe to call from another thread."""
-        self.lane.ended = self.lane.ended or reason
+        self.slot.ended = self.slot.ended or reason
         self.drop()
 
     def close(self) -> None:
@@ -276,7 +276,7 @@ class Pool:
         self._queue: list[weakref.ref[_Turn]] = []
         """Threads waiting for a connection. A signal handler queues ahead of the call that it interrupted."""
 
-    def take(self, timeout_s: float, commands: Sequence[AnyCommand] = (), view: View = PLAIN) -> Line:
+    def take(self, timeout_s: float, commands: Sequence[AnyCommand] = (), view: View = DEFAULT_VIEW) -> Line:
         """Borrow a connection for `commands`, preferring one to the node that `view` selects.
 
         Raises:
@@ -288,13 +288,13 @@ class Pool:
             if counts and (not self._has_room or self._turns()):
                 self._queue_up(timeout_s)
             self.check()
-            aim = self.core.aim(commands, view)
-            line = self._choose(aim)
+            target = self.core.target(commands, view)
+            line = self._choose(target)
             (self._busy if counts else self._waiting).add(line)
             if counts:
                 self._call_next()
         line.check()
-        line.aim(aim)
+        line.target(target)
         return line
 
     def check(self) -> None:
@@ -331,12 +331,12 @@ class Pool:
         if self._queue and self._has_room and (turns := self._turns()):
             turns[0].notify()
 
-    def _choose(self, aim: Address | None) -> Line:
+    def _choose(self, target: Address | None) -> Line:
         """Take an idle connection or create one."""
         idle, self._idle = self._idle, []  # detach the list, so that a signal handler cannot take the same connection
         room = not idle or len(self._busy) + len(idle) < self._most
-        place = place_for([line.lane for line in idle], aim, room)
-        line = Line(self.core.lane(), self._epoch, self._reader, self.connect) if place is None else idle.pop(place)
+        place = place_for([line.slot for line in idle], target, room)
+        line = Line(self.core.slot(), self._epoch, self._reader, self.connect) if place is None else idle.pop(place)
         self._idle[:0] = idle
         return line
 
@@ -348,7 +348,7 @@ class Pool:
         """
         with self._lock:
             self.check()
-            line = Line(self.core.lane(), self._epoch, self._reader, self.connect)
+            line = Line(self.core.slot(), self._epoch, self._reader, self.connect)
             self._kept.add(line)
             return line
 

@@ -4,7 +4,7 @@
 returns the results of the commands. The blocking and asyncio pools perform the effects, so the protocol is written once
 and tests can play the network. The clock and the source of randomness are injected.
 
-A `Lane` is the protocol state of one pool slot: its current connection, if any, and a session that outlives that
+A `Slot` is the protocol state of one pool slot: its current connection, if any, and a session that outlives that
 connection. Only one call uses a slot at a time.
 
 A call goes to the leader, or for load-balanced reads, to the node that the policy selects. Calls periodically refresh
@@ -21,11 +21,11 @@ from typing import Any, Final, Literal
 
 from raftkv.client.command import AnyCommand, Kind
 from raftkv.client.load_balancing import Policy
-from raftkv.client.options import PLAIN, Seen, Told, View, reads_request, writes_request
+from raftkv.client.options import DEFAULT_VIEW, SessionIndex, Told, View, reads_request, writes_request
 from raftkv.client.replies import Answer, encode_request
 from raftkv.client.retry import REFUSALS, UNDER_REPLICATED, Call
 from raftkv.client.session import Session
-from raftkv.client.topology import Routes
+from raftkv.client.topology import Topology
 from raftkv.client.url import Address, Settings
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable
 
@@ -100,7 +100,7 @@ _Step = Generator[Effect, Outcome, str | None]
 """A step that returns None on success, or the reason why it must be retried."""
 
 
-class Lane:
+class Slot:
     """The protocol state of one pool slot.
 
     Attributes:
@@ -111,27 +111,27 @@ class Lane:
         told: The consistency options last set on the connection.
     """
 
-    __slots__ = ("address", "aim", "ended", "session", "told")
+    __slots__ = ("address", "ended", "session", "target", "told")
 
     def __init__(self, session: Session) -> None:
         self.session = session
         self.address: Address | None = None
-        self.aim: Address | None = None
+        self.target: Address | None = None
         self.ended: str | None = None
         self.told = Told()
 
 
-def place_for(lanes: Sequence[Lane], aim: Address | None, room: bool) -> int | None:
-    """Choose an idle slot for a call to `aim`. Return its index, or None if a new slot should be created.
+def place_for(idle_slots: Sequence[Slot], target: Address | None, room: bool) -> int | None:
+    """Choose an idle slot for a call to `target`. Return its index, or None if a new slot should be created.
 
-    `lanes` is ordered from least to most recently used. Prefer the most recent slot connected to `aim`, then an
+    `idle_slots` is ordered from least to most recently used. Prefer the most recent slot connected to `target`, then an
     unconnected one, then a new one if there is `room`. Otherwise reconnect the least recently used.
     """
-    if aim is None and lanes:
-        return len(lanes) - 1
-    for wanted in (aim, None):
-        for position in reversed(range(len(lanes))):
-            if lanes[position].address == wanted:
+    if target is None and idle_slots:
+        return len(idle_slots) - 1
+    for wanted in (target, None):
+        for position in reversed(range(len(idle_slots))):
+            if idle_slots[position].address == wanted:
                 return position
     return None if room else 0
 
@@ -157,7 +157,7 @@ class Core:
     ) -> None:
         self.settings = settings
         self.clock = clock
-        self.routes = Routes(settings.addresses, rng.randrange(len(settings.addresses)), settings.discover)
+        self.topology = Topology(settings.addresses, rng.randrange(len(settings.addresses)), settings.discover)
         self.sessions: bool | None = None
         """Whether the server supports sessions and the other RAFTKV.* commands. None until known."""
         self.cluster: bytes | None = None
@@ -165,7 +165,7 @@ class Core:
         data, so nodes that report another ID are rejected."""
         self.ended: str | None = None
         """Why no node will be reachable again, or None. Once set, requests in flight are not retried."""
-        self.seen = Seen()
+        self.seen = SessionIndex()
         self._rng = rng
         self._draw = draw
         self._protocol = protocol
@@ -179,16 +179,16 @@ class Core:
             login = settings.username.encode(), settings.password.encode()
         self._login = login
 
-    def lane(self) -> Lane:
+    def slot(self) -> Slot:
         """Return a new slot with a fresh session."""
-        return Lane(Session(self._draw))
+        return Slot(Session(self._draw))
 
     # Running a call.
 
-    def aim(self, commands: Sequence[AnyCommand], view: View) -> Address | None:
+    def target(self, commands: Sequence[AnyCommand], view: View) -> Address | None:
         """Return the preferred node for a call, or None for no preference."""
         policy = self._policy(commands, view)
-        return self.routes.leader if policy is None else self.routes.spread(policy, self.clock(), self._rng)
+        return self.topology.leader if policy is None else self.topology.spread(policy, self.clock(), self._rng)
 
     def _policy(self, commands: Sequence[AnyCommand], view: View) -> Policy | None:
         """Return the load-balancing policy for a call, or None for the leader. Calls with effects use the leader."""
@@ -197,7 +197,7 @@ class Core:
         kinds = (self._kinds.get(command.name, command.kind) for command in commands)
         return view.spread if all(kind.harmless for kind in kinds) else None
 
-    def perform(self, lane: Lane, commands: Sequence[AnyCommand], timeout_s: float, view: View = PLAIN) -> Flow:
+    def perform(self, slot: Slot, commands: Sequence[AnyCommand], timeout_s: float, view: View = DEFAULT_VIEW) -> Flow:
         """Run `commands` in order, retrying until each has an outcome or the time is up.
 
         Args:
@@ -218,13 +218,13 @@ class Core:
         try:
             reason = None
             if any(command.kind is Kind.UNKNOWN for command in commands):
-                reason = yield from self.learn_kinds(lane, commands, deadline_s)
+                reason = yield from self.learn_kinds(slot, commands, deadline_s)
             if reason is None:
                 commands = [self.with_kind(command) for command in commands]
                 call = Call(
-                    commands, None if self.sessions is False else lane.session, view, self._policy(commands, view)
+                    commands, None if self.sessions is False else slot.session, view, self._policy(commands, view)
                 )
-                reason = yield from self._finish(lane, call, deadline_s, timeout_s)
+                reason = yield from self._finish(slot, call, deadline_s, timeout_s)
             finished = True
         except ReplyError as error:
             if call is None or not call.begun:
@@ -233,11 +233,11 @@ class Core:
             call.refusal = error
         finally:
             if not finished:  # cancelled, interrupted or rejected: sent commands may still be applied and answered
-                lane.address = None
-                if not lane.session.opened:  # never try to open the same session ID twice
-                    lane.session.renew()
+                slot.address = None
+                if not slot.session.opened:  # never try to open the same session ID twice
+                    slot.session.renew()
                 if call is not None:
-                    call.settle()
+                    call.finish_session()
         if call is not None and call.refusal is not None and not call.floats:
             reason = str(call.refusal)  # a node's refusal is more informative than a later timeout
         late = self.ended or (
@@ -249,10 +249,10 @@ class Core:
             call.give_up(late)
         return call.outcomes
 
-    def _finish(self, lane: Lane, call: Call, deadline_s: float, reserve_s: float) -> _Step:
+    def _finish(self, slot: Slot, call: Call, deadline_s: float, reserve_s: float) -> _Step:
         """Advance `call` until it is complete. Blocking commands may not spend the last `reserve_s` seconds waiting."""
         while not call.over:
-            reason = yield from self.insist(partial(self._advance, lane, call, reserve_s), deadline_s)
+            reason = yield from self.insist(partial(self._advance, slot, call, reserve_s), deadline_s)
             if reason is not None:
                 return reason
         return None
@@ -274,25 +274,25 @@ class Core:
                 return self.ended
             reason, earlier = problem, problem if left_s > half_s or not failures else earlier
             failures += 1
-            seconds = min(self.routes.pause_s(failures, self._rng.random()), deadline_s - self.clock())
+            seconds = min(self.topology.pause_s(failures, self._rng.random()), deadline_s - self.clock())
             if seconds > 0:
                 yield Pause(seconds)
         return reason if reason == earlier else f"{reason} (before that: {earlier})"
 
-    def _advance(self, lane: Lane, call: Call, reserve_s: float, left_s: float) -> _Step:
+    def _advance(self, slot: Slot, call: Call, reserve_s: float, left_s: float) -> _Step:
         """Connect if necessary, send the next batch and process its replies."""
         end_s = self.clock() + left_s
         wait_s = left_s - reserve_s
-        problem = yield from self.connect(lane, left_s, call.policy)
-        if problem is None and self.sessions is None and call.view != PLAIN:
-            problem = yield from self._recognise(lane, self.left_s(end_s))
+        problem = yield from self.connect(slot, left_s, call.policy)
+        if problem is None and self.sessions is None and call.view != DEFAULT_VIEW:
+            problem = yield from self._recognise(slot, self.left_s(end_s))
         if problem is None and call.needs_session:
-            problem = yield from self._open_session(lane, self.left_s(end_s))
+            problem = yield from self._open_session(slot, self.left_s(end_s))
             if self.sessions is False:
                 call.without_sessions()
         if problem is not None:
             return problem
-        if self.sessions is False and call.view != PLAIN:
+        if self.sessions is False and call.view != DEFAULT_VIEW:
             call.refuse(
                 InvalidRequest(
                     "these nodes are none of raftkv: they cannot promise what reading, writing or spreading ask for"
@@ -301,37 +301,37 @@ class Core:
             return None
         left_s = end_s - self.clock()
         if left_s <= 0:  # send nothing, so that the failure stays definite
-            return f"{lane.address} took all of the time to let the client in"
+            return f"{slot.address} took all of the time to let the client in"
         # Connection setup does not shorten a blocking wait, as long as enough time remains for the reply.
         wait_s = min(wait_s, left_s - reserve_s / 2)
         data, count = call.next_request(wait_s)
         waits_s = max(min(call.waits_s, wait_s), 0.0)
         patience_s = waits_s + self._patience_s(left_s - waits_s) if call.repeatable else left_s
         sent_s = self.clock()
-        outcome = yield from self._exchange(lane, call, data, count, patience_s, left_s)
+        outcome = yield from self._exchange(slot, call, data, count, patience_s, left_s)
         if isinstance(outcome, Broken):
             if self.clock() >= sent_s + patience_s:
                 self.seen.lose()  # the node may be waiting for an index that was lost with a leader
-            yield from self.leave(lane)
+            yield from self.leave(slot)
             problem = call.answered(outcome.answers, broken=outcome.reason)
         else:
             problem = call.answered(outcome or [])
             if call.elsewhere:
-                yield from self.leave(lane)
-            elif lane.address is not None:
+                yield from self.leave(slot)
+            elif slot.address is not None:
                 now_s = self.clock()
-                self.routes.answered(lane.address, now_s, None if call.policy is None else now_s - sent_s)
+                self.topology.answered(slot.address, now_s, None if call.policy is None else now_s - sent_s)
         return None if call.over else problem
 
     def _exchange(
-        self, lane: Lane, call: Call, data: bytes, count: int, patience_s: float, left_s: float
+        self, slot: Slot, call: Call, data: bytes, count: int, patience_s: float, left_s: float
     ) -> Generator[Effect, Outcome, Outcome]:
         """Send a batch, preceded by any changed consistency options, and return the replies to the batch alone.
 
         For session reads, RAFTKV.INDEX follows the batch. A lagging node may refuse a read and then report an index
         that is too old. If no index was known before, an index that follows a refusal is therefore ignored.
         """
-        told, seen, view = lane.told, self.seen, call.view
+        told, seen, view = slot.told, self.seen, call.view
         call_reads, call_writes = call.reads, call.writes
         reads = reads_request(view, seen) if call_reads else told.reads
         writes = writes_request(view, patience_s) if call_writes else told.writes
@@ -354,11 +354,11 @@ class Core:
             seen.lose()
         return Broken(outcome.reason, answers) if isinstance(outcome, Broken) else answers
 
-    def _recognise(self, lane: Lane, left_s: float) -> _Step:
+    def _recognise(self, slot: Slot, left_s: float) -> _Step:
         """Detect whether the server is raftkv. Any other server would run the commands without the view's guarantees."""
-        answer, problem = yield from self.ask(lane, encode_request((b"RAFTKV.READ",)), left_s)
+        answer, problem = yield from self.ask(slot, encode_request((b"RAFTKV.READ",)), left_s)
         if problem is None and isinstance(answer, ReplyError) and answer.code != "ERR":
-            yield from self.leave(lane)
+            yield from self.leave(slot)
             return str(answer)
         if problem is None:
             self.sessions = not isinstance(answer, ReplyError)
@@ -370,13 +370,13 @@ class Core:
 
     def _patience_s(self, left_s: float) -> float:
         """Return how long to wait for one node: half the remaining time if another node could be tried."""
-        return left_s / 2 if len(self.routes.addresses) > 1 and left_s > 0.2 else left_s
+        return left_s / 2 if len(self.topology.addresses) > 1 and left_s > 0.2 else left_s
 
     # Command kinds.
 
-    def learn_kinds(self, lane: Lane, commands: Sequence[AnyCommand], deadline_s: float) -> _Step:
+    def learn_kinds(self, slot: Slot, commands: Sequence[AnyCommand], deadline_s: float) -> _Step:
         """Look up the kinds of `commands`. Return None on success, or the reason for failing by the deadline."""
-        return (yield from self.insist(partial(self._learn_kinds, lane, commands), deadline_s))
+        return (yield from self.insist(partial(self._learn_kinds, slot, commands), deadline_s))
 
     def with_kind(self, command: AnyCommand) -> AnyCommand:
         """Return `command` with its kind resolved. It stays UNKNOWN if the server does not know the command."""
@@ -386,18 +386,18 @@ class Core:
             else replace(command, kind=self._kinds.get(command.name, Kind.UNKNOWN))
         )
 
-    def _learn_kinds(self, lane: Lane, commands: Sequence[AnyCommand], left_s: float) -> _Step:
+    def _learn_kinds(self, slot: Slot, commands: Sequence[AnyCommand], left_s: float) -> _Step:
         """Send COMMAND INFO for the names whose kind is not cached."""
         unknown = (command.name for command in commands if command.kind is Kind.UNKNOWN)
         names = list(dict.fromkeys(name for name in unknown if name not in self._kinds))
         if not names:
             return None
         end_s = self.clock() + left_s
-        problem = yield from self.connect(lane, left_s)
+        problem = yield from self.connect(slot, left_s)
         if problem is not None:
             return problem
         request = encode_request((b"COMMAND", b"INFO", *(name.encode("utf-8", "replace") for name in names)))
-        answer, problem = yield from self.ask(lane, request, self.left_s(end_s))
+        answer, problem = yield from self.ask(slot, request, self.left_s(end_s))
         if problem is None and isinstance(answer, list):
             self._kinds.update({name: kind_of(row) for name, row in zip(names, answer, strict=False)})
         return problem or (
@@ -406,7 +406,7 @@ class Core:
 
     # Connections.
 
-    def connect(self, lane: Lane, left_s: float, policy: Policy | None = None) -> _Step:
+    def connect(self, slot: Slot, left_s: float, policy: Policy | None = None) -> _Step:
         """Ensure that the slot is connected, and refresh the member list if that is due.
 
         Connect to the node that `policy` selects. Without a policy, connect to the leader if its address is known, or
@@ -414,48 +414,48 @@ class Core:
         """
         end_s = self.clock() + left_s
         strays = False
-        if lane.address is None:
-            aim, lane.aim = lane.aim, None
-            if aim is None:
+        if slot.address is None:
+            target, slot.target = slot.target, None
+            if target is None:
                 now_s = self.clock()
-                aim = self.routes.pick(now_s) if policy is None else self.routes.spread(policy, now_s, self._rng)
-            problem = yield from self._greet(lane, aim, left_s)
+                target = self.topology.pick(now_s) if policy is None else self.topology.spread(policy, now_s, self._rng)
+            problem = yield from self._greet(slot, target, left_s)
             if problem is not None:
                 return problem
-            strays = policy is None and self.routes.leader != lane.address
-        if not (strays or self.routes.is_due(self.clock())):
+            strays = policy is None and self.topology.leader != slot.address
+        if not (strays or self.topology.is_due(self.clock())):
             return None
-        problem = yield from self._look_around(lane, self.left_s(end_s))
-        leader = self.routes.leader
-        if problem is None and strays and leader is not None and leader != lane.address:
-            return (yield from self._greet(lane, leader, self.left_s(end_s)))
+        problem = yield from self._look_around(slot, self.left_s(end_s))
+        leader = self.topology.leader
+        if problem is None and strays and leader is not None and leader != slot.address:
+            return (yield from self._greet(slot, leader, self.left_s(end_s)))
         return problem
 
-    def _look_around(self, lane: Lane, left_s: float) -> _Step:
+    def _look_around(self, slot: Slot, left_s: float) -> _Step:
         """Ask the connected node for the leader and the member list."""
-        address = lane.address
-        self.routes.asks(self.clock())
+        address = slot.address
+        self.topology.asks(self.clock())
         outcome = yield Exchange(WHO, 2, self._patience_s(left_s))
         if not isinstance(outcome, list) or address is None:
-            yield from self.leave(lane)
+            yield from self.leave(slot)
             return outcome.reason if isinstance(outcome, Broken) else "there was no answer"
         role, slots = outcome
-        self.routes.told(members_in(slots), self.clock())
+        self.topology.told(members_in(slots), self.clock())
         leader = _leader_in(role, address)
-        if leader == address or (leader is not None and self.routes.worth_following(leader, self.clock())):
-            self.routes.leads(leader)
+        if leader == address or (leader is not None and self.topology.worth_following(leader, self.clock())):
+            self.topology.leads(leader)
         else:
-            self.routes.follows(address)
+            self.topology.follows(address)
         return None
 
-    def _greet(self, lane: Lane, address: Address, left_s: float) -> _Step:
-        lane.address = None
-        most_s = left_s if len(self.routes.addresses) == 1 else CONNECT_S
+    def _greet(self, slot: Slot, address: Address, left_s: float) -> _Step:
+        slot.address = None
+        most_s = left_s if len(self.topology.addresses) == 1 else CONNECT_S
         end_s = self.clock() + left_s
         outcome = yield Open(address, min(left_s, most_s))
         match outcome:
             case [bytes(host), int(port)]:
-                self.routes.leads_to(address, Address(host.decode("ascii", "replace"), port))
+                self.topology.leads_to(address, Address(host.decode("ascii", "replace"), port))
         if not isinstance(outcome, Broken):
             outcome = yield Exchange(self._hello(), 1, min(self.left_s(end_s), most_s))
         answer = outcome[0] if isinstance(outcome, list) else None
@@ -463,16 +463,16 @@ class Core:
         if isinstance(answer, dict | list):
             foreign = self._foreign(answer)
             if foreign is None:
-                lane.address = address
-                lane.told = Told()
+                slot.address = address
+                slot.told = Told()
                 if _told_in(answer, b"role") == b"master":
-                    self.routes.leads(address)
+                    self.topology.leads(address)
                 else:
-                    self.routes.follows(address)
+                    self.topology.follows(address)
                 return None
             reason = foreign
         yield Close()
-        self.routes.failed(address, self.clock())
+        self.topology.failed(address, self.clock())
         if isinstance(answer, ReplyError) and answer.code in _DENIED:
             raise answer
         return f"{address}: {reason}"
@@ -492,35 +492,35 @@ class Core:
         login = () if self._login is None else (b"AUTH", *self._login)
         return encode_request((b"HELLO", b"%d" % self._protocol, *login))
 
-    def ask(self, lane: Lane, request: bytes, left_s: float) -> Generator[Effect, Outcome, tuple[Answer, str | None]]:
+    def ask(self, slot: Slot, request: bytes, left_s: float) -> Generator[Effect, Outcome, tuple[Answer, str | None]]:
         """Send one request that is safe to retry. Return (reply, None), or (None, reason) if the connection failed."""
         outcome = yield Exchange(request, 1, self._patience_s(left_s))
         if isinstance(outcome, list):
             return outcome[0], None
-        yield from self.leave(lane)
+        yield from self.leave(slot)
         return None, outcome.reason if outcome is not None else "there was no answer"
 
-    def leave(self, lane: Lane) -> Generator[Effect, Outcome, None]:
+    def leave(self, slot: Slot) -> Generator[Effect, Outcome, None]:
         """Close the slot's connection and mark its node as failed."""
-        if lane.address is not None:
-            self.routes.failed(lane.address, self.clock())
-        lane.address = None
+        if slot.address is not None:
+            self.topology.failed(slot.address, self.clock())
+        slot.address = None
         yield Close()
 
-    def _open_session(self, lane: Lane, left_s: float) -> _Step:
-        answer, problem = yield from self.ask(lane, lane.session.opening(), left_s)
+    def _open_session(self, slot: Slot, left_s: float) -> _Step:
+        answer, problem = yield from self.ask(slot, slot.session.opening(), left_s)
         if answer == b"OK" or (isinstance(answer, ReplyError) and answer.code == UNDER_REPLICATED):
-            self.sessions = lane.session.opened = True
+            self.sessions = slot.session.opened = True
             return None
         # The request may still be applied. If the same ID were in use by then, it could revive an expired session.
-        lane.session.renew()
+        slot.session.renew()
         if problem is not None:
             return problem
         if self.sessions is None and isinstance(answer, ReplyError) and answer.code == "ERR":
             self.sessions = False
             return None
         if isinstance(answer, ReplyError) and answer.code in REFUSALS:
-            yield from self.leave(lane)
+            yield from self.leave(slot)
         return f"a node answered {str(answer)[:200]}"
 
 

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from raftkv.client.command import AnyCommand, Kind
 from raftkv.client.load_balancing import Policy
-from raftkv.client.options import PLAIN, View
+from raftkv.client.options import DEFAULT_VIEW, View
 from raftkv.client.replies import Answer, encode_request
 from raftkv.client.session import Session
 from raftkv.errors import Busy, ProtocolError, RaftkvError, Refused, ReplyError, Unavailable, Uncertain, UnderReplicated
@@ -83,7 +83,11 @@ class Call:
     """
 
     def __init__(
-        self, commands: Sequence[AnyCommand], session: Session | None, view: View = PLAIN, policy: Policy | None = None
+        self,
+        commands: Sequence[AnyCommand],
+        session: Session | None,
+        view: View = DEFAULT_VIEW,
+        policy: Policy | None = None,
     ) -> None:
         self.view = view
         self.policy = policy
@@ -311,9 +315,9 @@ class Call:
                 item.outcome = Uncertain(f"{reason}; {item.command.name} may have happened, or may yet")
             elif item.open:
                 item.outcome = late(f"{reason}; {item.command.name} did not happen")
-        self.settle()
+        self.finish_session()
 
-    def settle(self) -> None:
+    def finish_session(self) -> None:
         """Prepare the session for the next call: release unused numbers, or replace it if a write is unresolved."""
         if self._session is None:
             return
@@ -326,7 +330,7 @@ class Call:
                 return
             unused.append(item.number)
         if unused:
-            self._session.give_back(min(unused))
+            self._session.release_from(min(unused))
 
     @property
     def outcomes(self) -> list[Any]:

@@ -48,7 +48,7 @@ class Session:
         self._next += 1
         return number
 
-    def give_back(self, number: int) -> None:
+    def release_from(self, number: int) -> None:
         """Release `number` and all higher numbers. The caller guarantees that they were not applied and cannot be."""
         self._next = min(self._next, number)
 

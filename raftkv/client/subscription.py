@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Final, Generic
 
 from raftkv.client.command import Text
-from raftkv.client.protocol import WHO, Broken, Core, Effect, Exchange, Lane, Listen, Outcome, members_in
+from raftkv.client.protocol import WHO, Broken, Core, Effect, Exchange, Listen, Outcome, Slot, members_in
 from raftkv.client.replies import Answer, encode_request
 from raftkv.client.retry import REFUSALS
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Undecodable
@@ -65,12 +65,12 @@ class Listener:
     """
 
     def __init__(
-        self, core: Core, lane: Lane, channels: Sequence[bytes], patterns: Sequence[bytes], timeout_s: float
+        self, core: Core, slot: Slot, channels: Sequence[bytes], patterns: Sequence[bytes], timeout_s: float
     ) -> None:
         if not channels and not patterns:
             raise InvalidRequest("subscribe was given no channel and no pattern")
         self._core = core
-        self._lane = lane
+        self._slot = slot
         self._count = len(set(channels)) + len(set(patterns))
         named = [(b"SUBSCRIBE", *dict.fromkeys(channels)), (b"PSUBSCRIBE", *dict.fromkeys(patterns))]
         self._request = b"".join(encode_request(args) for args in named if len(args) > 1)
@@ -89,7 +89,7 @@ class Listener:
     @property
     def ended(self) -> bool:
         """Whether the subscription is closed and will not reconnect."""
-        return self._lane.ended is not None
+        return self._slot.ended is not None
 
     def begin(self) -> EventFlow:
         """Connect if necessary and subscribe. Messages published after this returns are delivered.
@@ -101,7 +101,7 @@ class Listener:
         try:
             problem = yield from self._core.insist(self._subscribe, self._core.clock() + self._timeout_s)
         except GeneratorExit:  # the caller gave up before the node confirmed
-            self._lane.address = None
+            self._slot.address = None
             raise
         if problem is not None:
             raise Unavailable(f"{problem}; there is no subscription within {self._timeout_s:g} s")
@@ -123,7 +123,7 @@ class Listener:
         looked = False
         while not self._events:
             self._check()
-            if self._lane.address is None:
+            if self._slot.address is None:
                 self._lost = self._lost or "there is no connection"
                 yield from self.begin()
                 continue
@@ -136,7 +136,7 @@ class Listener:
 
     def _check(self) -> None:
         """Raise `Unavailable` if the subscription is closed or its embedded node has stopped."""
-        ended = self._lane.ended or self._core.ended
+        ended = self._slot.ended or self._core.ended
         if ended is not None:
             raise Unavailable(ended)
 
@@ -145,13 +145,13 @@ class Listener:
 
         The probe timers persist across calls, so that many short polls also detect a hung node.
         """
-        routes = self._core.routes
-        if self._asked_s is None and (routes.is_due(now_s) or now_s >= self._heard_s + PULSE_S):
+        topology = self._core.topology
+        if self._asked_s is None and (topology.is_due(now_s) or now_s >= self._heard_s + PULSE_S):
             self._asked_s = now_s
-            request = WHO if routes.is_due(now_s) else _PING
-            routes.asks(now_s)
+            request = WHO if topology.is_due(now_s) else _PING
+            topology.asks(now_s)
             yield from self._take((yield Exchange(request, 0, self._timeout_s)))
-            if self._lane.address is None:
+            if self._slot.address is None:
                 return
         due_s = self._heard_s + PULSE_S if self._asked_s is None else self._asked_s + self._timeout_s
         left_s = (due_s if end_s is None else min(due_s, end_s)) - now_s
@@ -161,7 +161,7 @@ class Listener:
 
     def _subscribe(self, left_s: float) -> Generator[Effect, Outcome, str | None]:
         self._check()  # it may have been closed since the last attempt
-        problem = yield from self._core.connect(self._lane, left_s)
+        problem = yield from self._core.connect(self._slot, left_s)
         if problem is not None:
             return problem
         self._confirmed = 0
@@ -169,19 +169,19 @@ class Listener:
         self._refusal = None
         end_s = self._core.clock() + left_s
         yield from self._take((yield Exchange(self._request, 1, left_s)))
-        while self._confirmed < self._count and self._lane.address is not None and self._refusal is None:
+        while self._confirmed < self._count and self._slot.address is not None and self._refusal is None:
             if self._core.clock() >= end_s:
                 self._lost = "the node did not confirm the subscription"
-                yield from self._core.leave(self._lane)
+                yield from self._core.leave(self._slot)
                 break
             yield from self._take((yield Listen(end_s - self._core.clock())))
         refusal = self._refusal
         if refusal is not None:
-            yield from self._core.leave(self._lane)
+            yield from self._core.leave(self._slot)
             if refusal.code not in REFUSALS:
                 raise refusal
             return str(refusal)
-        return self._lost if self._lane.address is None else None
+        return self._lost if self._slot.address is None else None
 
     def _take(self, outcome: Outcome) -> Generator[Effect, Outcome, None]:
         """Process received replies and a broken connection."""
@@ -192,7 +192,7 @@ class Listener:
             self._note(answer)
         if isinstance(outcome, Broken):
             self._lost = outcome.reason
-            yield from self._core.leave(self._lane)
+            yield from self._core.leave(self._slot)
 
     def _note(self, answer: Answer) -> None:
         match answer:
@@ -203,7 +203,7 @@ class Listener:
             case [b"subscribe" | b"psubscribe", *_]:
                 self._confirmed += 1
             case [[0, *_], *_]:
-                self._core.routes.told(members_in(answer), self._core.clock())
+                self._core.topology.told(members_in(answer), self._core.clock())
             case ReplyError():
                 self._refusal = answer
             case _:

@@ -60,7 +60,7 @@ class _Standing:
         return self.latency_s * math.exp2(-max(now_s - self.asked_s, 0.0) / HALF_LIFE_S)
 
 
-class Routes:
+class Topology:
     """The nodes of a cluster as one client knows them. Times are seconds on a monotonic clock.
 
     Args:

@@ -24,8 +24,8 @@ from functools import partial
 from typing import Any
 
 from raftkv.client.command import AnyCommand, Command, Kind, read
-from raftkv.client.options import PLAIN, View
-from raftkv.client.protocol import Broken, Core, Effect, Exchange, Lane, Outcome
+from raftkv.client.options import DEFAULT_VIEW, View
+from raftkv.client.protocol import Broken, Core, Effect, Exchange, Outcome, Slot
 from raftkv.client.replies import Answer, as_integers, as_is, encode_request
 from raftkv.client.retry import REFUSALS, shaped
 from raftkv.errors import ProtocolError, RaftkvError, ReplyError, Unavailable, Uncertain, WatchFailed
@@ -55,17 +55,17 @@ class Attempt:
     def __init__(
         self,
         core: Core,
-        lane: Lane,
+        slot: Slot,
         keys: Sequence[bytes],
         timeout_s: float,
-        view: View = PLAIN,
+        view: View = DEFAULT_VIEW,
         end_s: float = math.inf,
     ) -> None:
         self._core = core
-        self._lane = lane
+        self._slot = slot
         self._keys = tuple(keys)
         self._timeout_s = timeout_s
-        self._view = replace(PLAIN, writes=view.writes)
+        self._view = replace(DEFAULT_VIEW, writes=view.writes)
         self._end_s = end_s
         self._looks = 0
         """The number of commands run immediately."""
@@ -110,16 +110,16 @@ class Attempt:
     def _read_revisions(self, timeout_s: float) -> Generator[Effect, Outcome, object]:
         """Return the revisions of the watched keys, or an error."""
         revisions: AnyCommand = read(as_integers, "RAFTKV.REVISIONS", *self._keys)
-        [outcome] = yield from self._core.perform(self._lane, [revisions], timeout_s, self._view)
+        [outcome] = yield from self._core.perform(self._slot, [revisions], timeout_s, self._view)
         return outcome
 
     def _watch(self, left_s: float) -> Generator[Effect, Outcome, str | None]:
         end_s = self._core.clock() + left_s
-        problem = yield from self._core.connect(self._lane, left_s)
+        problem = yield from self._core.connect(self._slot, left_s)
         if problem is not None:
             return problem
         answer, problem = yield from self._core.ask(
-            self._lane, encode_request((b"WATCH", *self._keys)), self._core.left_s(end_s)
+            self._slot, encode_request((b"WATCH", *self._keys)), self._core.left_s(end_s)
         )
         if isinstance(answer, ReplyError) and answer.code not in REFUSALS:
             self._result = answer
@@ -131,21 +131,21 @@ class Attempt:
         self._looks += 1
         self._wrote |= not command.kind.harmless
         if not self._bound:
-            return (yield from self._core.perform(self._lane, [command], self._seconds(), self._view))
-        if self._lane.address is None:
+            return (yield from self._core.perform(self._slot, [command], self._seconds(), self._view))
+        if self._slot.address is None:
             return Unavailable(_GONE)
         outcome = yield Exchange(encode_request(command.args), 1, self._patience_s())
         if isinstance(outcome, list):
             return [_looked(command, outcome[0])]
-        yield from self._core.leave(self._lane)
+        yield from self._core.leave(self._slot)
         if command.kind.harmless:
             return Unavailable(_GONE)
         return Uncertain(f"the connection broke; {command.name} may have happened")
 
     def abandon(self) -> TransactionFlow:
         """Abort the transaction and clear any WATCH on the connection."""
-        if self._bound and self._lane.address is not None:
-            yield from self._core.ask(self._lane, encode_request((b"UNWATCH",)), self._patience_s())
+        if self._bound and self._slot.address is not None:
+            yield from self._core.ask(self._slot, encode_request((b"UNWATCH",)), self._patience_s())
         return []
 
     # Committing.
@@ -161,7 +161,7 @@ class Attempt:
         core = self._core
         deadline_s = core.clock() + self._seconds()
         if core.sessions is not False and not self._bound:
-            reason = yield from core.learn_kinds(self._lane, commands, deadline_s)
+            reason = yield from core.learn_kinds(self._slot, commands, deadline_s)
             if reason is not None:
                 return Unavailable(f"{reason}; the transaction did not happen within {self._timeout_s:g} s")
             result = yield from self._commit_once([core.with_kind(command) for command in commands], deadline_s)
@@ -177,12 +177,12 @@ class Attempt:
 
     def _commit_once(self, commands: Sequence[AnyCommand], deadline_s: float) -> TransactionFlow:
         """Commit with one RAFTKV.EXEC write, then run the node commands. An unknown command fails the whole write."""
-        core, lane = self._core, self._lane
+        core, slot = self._core, self._slot
         together = [command for command in commands if _is_part(command)]
         answers: list[Answer] = []
         if together:
             write: AnyCommand = Command(self._request(together), Kind.WRITE, as_is)
-            [outcome] = yield from core.perform(lane, [write], deadline_s - core.clock(), self._view)
+            [outcome] = yield from core.perform(slot, [write], deadline_s - core.clock(), self._view)
             if outcome is None:
                 return WatchFailed(_CHANGED)
             if not isinstance(outcome, list) or len(outcome) != len(together):
@@ -202,7 +202,7 @@ class Attempt:
     ) -> Generator[Effect, Outcome, Outcomes]:
         """Run the node commands after the commit. An authentication failure now fails only these commands."""
         try:
-            return (yield from self._core.perform(self._lane, commands, deadline_s - self._core.clock()))
+            return (yield from self._core.perform(self._slot, commands, deadline_s - self._core.clock()))
         except ReplyError as error:
             return [Unavailable(f"{error}; {command.name} did not happen") for command in commands]
 
@@ -218,15 +218,15 @@ class Attempt:
         self, commands: Sequence[AnyCommand], left_s: float
     ) -> Generator[Effect, Outcome, str | None]:
         """Commit with MULTI and EXEC. Store the result and return None, or return the reason to retry."""
-        core, lane = self._core, self._lane
+        core, slot = self._core, self._slot
         end_s = core.clock() + left_s
-        problem = None if self._bound else (yield from core.connect(lane, left_s))
+        problem = None if self._bound else (yield from core.connect(slot, left_s))
         if problem is not None:
             return problem
         left_s = end_s - core.clock()
         if left_s <= 0:  # send nothing, so that the failure stays definite
-            return f"{lane.address} took all of the time to let the client in"
-        if lane.address is None:
+            return f"{slot.address} took all of the time to let the client in"
+        if slot.address is None:
             self._result = Unavailable(_GONE)
             return None
         data = b"".join(
@@ -234,13 +234,13 @@ class Attempt:
         )
         outcome = yield Exchange(data, len(commands) + 2, left_s)
         if not isinstance(outcome, list):
-            yield from core.leave(lane)
+            yield from core.leave(slot)
             broken = outcome.reason if isinstance(outcome, Broken) else "there was no answer"
             self._result = Uncertain(f"{broken}; the transaction may have happened")
             return None
         self._result = _result(commands, outcome)
         if isinstance(self._result, ReplyError) and self._result.code in REFUSALS:
-            yield from core.leave(lane)
+            yield from core.leave(slot)
             return str(self._result)
         return None
 

@@ -20,7 +20,7 @@ from raftkv.objects.dictionary import NOTHING, Changes, DictOperations, Items, t
 from raftkv.objects.node import Node
 from raftkv.objects.sequences import ListOperations, QueueOperations, ValueOperations
 from raftkv.objects.sets import Member, SetOperations
-from raftkv.objects.write_coalescing import LONG_FIELD_BYTES, TOGETHER_BYTES, Gathering
+from raftkv.objects.write_coalescing import LONG_FIELD_BYTES, TOGETHER_BYTES, WriteCoalescer
 
 Value = TypeVar("Value")
 _Other = TypeVar("_Other")
@@ -47,15 +47,15 @@ class ReplicatedDict(DictOperations[Value], ForTasks):
 
     def __init__(self, where: Where, name: str, values: type[Value] | None = None) -> None:
         super().__init__(where, name, values)
-        self._gatherings: dict[asyncio.AbstractEventLoop, tuple[object, Gathering]] = {}
+        self._coalescers: dict[asyncio.AbstractEventLoop, tuple[object, WriteCoalescer]] = {}
         """For each event loop, the underlying client and the write coalescer that uses it."""
         self._left: set[asyncio.Task[None]] = set()
-        """Commands in flight that may carry a cancelled write (see `Gathering`). Shared by all views."""
+        """Commands in flight that may carry a cancelled write (see `WriteCoalescer`). Shared by all views."""
 
     def within(self, timeout: float) -> Self:
         """Return a view of this dict with a timeout of `timeout` seconds per call."""
         view = super().within(timeout)
-        view._gatherings = {}
+        view._coalescers = {}
         return view
 
     async def _settled(self) -> Self:
@@ -102,14 +102,14 @@ class ReplicatedDict(DictOperations[Value], ForTasks):
             await super()._store(field, stored)
             return
         found, loop = self._found(), asyncio.get_running_loop()
-        client, gathering = self._gatherings.get(loop, (None, None))
-        if gathering is None or client is not found:  # a restarted node has a new client
-            for ended in [other for other in [*self._gatherings] if other.is_closed()]:
-                self._gatherings.pop(ended, None)  # another thread may have removed it
-            gathering = Gathering(self._plain(), encode(self._name), loop, self._left)
-            self._gatherings[loop] = found, gathering
-        if self._left_in(loop) <= gathering.under_way:  # the coalescer orders writes after its own commands
-            await gathering.store(field, stored)
+        client, coalescer = self._coalescers.get(loop, (None, None))
+        if coalescer is None or client is not found:  # a restarted node has a new client
+            for ended in [other for other in [*self._coalescers] if other.is_closed()]:
+                self._coalescers.pop(ended, None)  # another thread may have removed it
+            coalescer = WriteCoalescer(self._plain(), encode(self._name), loop, self._left)
+            self._coalescers[loop] = found, coalescer
+        if self._left_in(loop) <= coalescer.under_way:  # the coalescer orders writes after its own commands
+            await coalescer.store(field, stored)
         else:
             await super()._store(field, stored)
 

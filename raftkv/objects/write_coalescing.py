@@ -46,7 +46,7 @@ class _Call(NamedTuple):
     done: asyncio.Future[None]
 
 
-class Gathering:
+class WriteCoalescer:
     """Coalesces the writes that the tasks of one event loop make to the hash `key`."""
 
     def __init__(
@@ -102,7 +102,7 @@ class Gathering:
 
     def _send(self) -> None:
         self._due = False
-        calls = self._next()
+        calls = self._take_batch()
         if calls:
             command = self.loop.create_task(self._write(calls))
             self._commands[command] = calls
@@ -111,7 +111,7 @@ class Gathering:
             command.add_done_callback(partial(self._tell, fields))
             self._go_on()
 
-    def _next(self) -> list[_Call]:
+    def _take_batch(self) -> list[_Call]:
         """Take the calls for the next command. Return none if the first call's field is still in flight."""
         calls: list[_Call] = []
         size_bytes = 0

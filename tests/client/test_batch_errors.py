@@ -140,7 +140,7 @@ def test_who_is_let_in_no_more_keeps_his_transaction() -> None:
         outcome = step(effect)
         if isinstance(effect, Exchange) and b"RAFTKV.EXEC" in effect.data:
             happened.append(True)
-            stand.lane.address = None
+            stand.slot.address = None
         return outcome
 
     stand.step = refusing  # type: ignore[method-assign]
@@ -163,11 +163,11 @@ def test_a_number_that_was_used_is_given_to_no_other_command(answer: bytes | Rep
     """Else that would be answered what the first was, and never happen."""
     stand = Stand()
     stand.do(INCR)
-    session = stand.lane.session.name
+    session = stand.slot.session.name
     stand.script = lambda request: answer if request[2:3] == [b"2"] else ReplyError("CLUSTERDOWN no leader")
     outcomes = stand.do(INCR, INCR, timeout_s=0.5)
     assert [type(outcome) for outcome in outcomes] == [Uncertain, Unavailable]
-    assert stand.lane.session.name != session
+    assert stand.slot.session.name != session
 
 
 def test_all_of_a_repeated_transaction_has_one_deadline() -> None:

@@ -27,7 +27,7 @@ from raftkv.client.replies import (
     decoded,
     encode_request,
 )
-from raftkv.client.topology import AVOID_S, LONGEST_PAUSE_S, Routes
+from raftkv.client.topology import AVOID_S, LONGEST_PAUSE_S, Topology
 from raftkv.client.url import Address
 from raftkv.errors import InvalidRequest, ProtocolError, ReplyError
 
@@ -133,43 +133,43 @@ def test_a_request_is_an_array_of_strings() -> None:
 
 def test_nodes_have_their_turn() -> None:
     """One that failed is left alone while there are others, and is tried again when it has had time, or when all have failed."""
-    routes = Routes(NODES, 1)
-    assert routes.pick(0) == NODES[1]
-    routes.failed(NODES[1], 0)
-    assert routes.pick(0) == NODES[2]
-    routes.failed(NODES[2], 0.1)
-    routes.failed(NODES[0], 0.2)
-    assert routes.pick(0.3) == NODES[1]
-    assert routes.pick(AVOID_S + 0.05) == NODES[1]
-    routes.failed(NODES[1], AVOID_S + 0.05)
-    assert routes.pick(AVOID_S + 0.15) == NODES[2]
-    routes.answered(NODES[0], 0.3)
-    assert routes.pick(0.3) == NODES[0]
+    topology = Topology(NODES, 1)
+    assert topology.pick(0) == NODES[1]
+    topology.failed(NODES[1], 0)
+    assert topology.pick(0) == NODES[2]
+    topology.failed(NODES[2], 0.1)
+    topology.failed(NODES[0], 0.2)
+    assert topology.pick(0.3) == NODES[1]
+    assert topology.pick(AVOID_S + 0.05) == NODES[1]
+    topology.failed(NODES[1], AVOID_S + 0.05)
+    assert topology.pick(AVOID_S + 0.15) == NODES[2]
+    topology.answered(NODES[0], 0.3)
+    assert topology.pick(0.3) == NODES[0]
 
 
 def test_the_leader_comes_first_until_it_fails() -> None:
     """What leads is asked, and not any more when it fails or says that it follows."""
-    routes = Routes(NODES)
-    routes.leads(NODES[2])
-    assert routes.pick(0) == NODES[2]
-    routes.failed(NODES[2], 0)
-    assert routes.pick(0) == NODES[0]
-    assert not routes.worth_following(NODES[2], 0.5)
-    assert routes.worth_following(NODES[2], AVOID_S + 1)
-    routes.leads(NODES[1])
-    routes.follows(NODES[1])
-    assert routes.leader is None
+    topology = Topology(NODES)
+    topology.leads(NODES[2])
+    assert topology.pick(0) == NODES[2]
+    topology.failed(NODES[2], 0)
+    assert topology.pick(0) == NODES[0]
+    assert not topology.worth_following(NODES[2], 0.5)
+    assert topology.worth_following(NODES[2], AVOID_S + 1)
+    topology.leads(NODES[1])
+    topology.follows(NODES[1])
+    assert topology.leader is None
 
 
 def test_pauses_grow_to_a_bound() -> None:
     """No pause before every node had its turn; then longer ones, never longer than the bound."""
-    routes = Routes(NODES)
-    pauses = [routes.pause_s(failures, 1.0) for failures in range(200)]
+    topology = Topology(NODES)
+    pauses = [topology.pause_s(failures, 1.0) for failures in range(200)]
     assert pauses[:3] == [0, 0, 0]
     assert pauses[3] == 0.01
     assert pauses == sorted(pauses)
     assert pauses[-1] == LONGEST_PAUSE_S
-    assert routes.pause_s(50, 0.0) == LONGEST_PAUSE_S / 2
+    assert topology.pause_s(50, 0.0) == LONGEST_PAUSE_S / 2
 
 
 def test_what_decides_does_nothing() -> None:

@@ -9,7 +9,7 @@ import pytest
 from raftkv.client.command import blocking
 from raftkv.client.protocol import Effect, Exchange, Open, Outcome, Pause
 from raftkv.client.replies import as_is
-from raftkv.client.topology import Routes
+from raftkv.client.topology import Topology
 from raftkv.errors import Unavailable
 from tests.client.network import NODES
 from tests.client.test_protocol import INCR, Stand
@@ -33,7 +33,7 @@ class Slow(Stand):
 def test_a_call_ends_in_its_time_though_each_step_takes_long(nodes: int) -> None:
     """To connect, to greet, to ask who leads, to open a session and to write have one deadline together, and none its own."""
     stand = Slow()
-    stand.core.routes, stand.world.members = Routes(NODES[:nodes]), NODES[:nodes]
+    stand.core.topology, stand.world.members = Topology(NODES[:nodes]), NODES[:nodes]
     began_s = stand.world.now_s
     [outcome] = stand.do(INCR, timeout_s=0.5)
     assert stand.world.now_s <= began_s + 0.53  # the steps themselves take some ms
@@ -44,7 +44,7 @@ def test_a_wait_leaves_time_for_its_answer() -> None:
     """A node that was slow to let the client in is not told to wait until the call is over, when nobody would take what it took."""
     stand = Slow()
     stand.share = 0.1
-    stand.core.routes, stand.world.members = Routes(NODES[:1]), NODES[:1]
+    stand.core.topology, stand.world.members = Topology(NODES[:1]), NODES[:1]
     stand.script = lambda request: b"OK" if request[0] == b"RAFTKV.SESSION" else None
     assert stand.do(blocking(as_is, 30.0, "BLPOP", "k"), timeout_s=5.0) == [None]
     [waits_s] = [float(request[-1]) for request in stand.asked if request[4:5] == [b"BLPOP"]]

@@ -28,7 +28,7 @@ class Talk:
     def __init__(self, script: Script) -> None:
         self.script = script
         self.stand = Stand(self._answer)
-        self.conversation = Conversation(self.stand.core, self.stand.lane)
+        self.conversation = Conversation(self.stand.core, self.stand.slot)
 
     def _answer(self, request: list[bytes]) -> Answer:
         if request == [b"COMMAND"]:
@@ -149,7 +149,7 @@ def test_a_transaction_that_lost_its_connection_did_not_happen(name: bytes) -> N
 def test_a_transaction_whose_connection_was_closed_meanwhile_did_not_happen() -> None:
     """A connection that is found closed before EXEC was sent: nothing is sent to another node, which knows nothing of the transaction."""
     talk = begun()
-    talk.stand.lane.address = None
+    talk.stand.slot.address = None
     assert isinstance(talk.say(b"EXEC"), Unavailable)
     assert talk.sent("EXEC") == 0
 

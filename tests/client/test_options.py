@@ -15,7 +15,7 @@ from raftkv.client import options as view_module
 from raftkv.client import protocol as core_module
 from raftkv.client.command import AnyCommand, read, write
 from raftkv.client.load_balancing import policy_of
-from raftkv.client.options import PLAIN, Seen, Told, View, Writes
+from raftkv.client.options import DEFAULT_VIEW, SessionIndex, Told, View, Writes
 from raftkv.client.protocol import Broken, Close, Core, Effect, Exchange, Open, Outcome, Pause
 from raftkv.client.replies import Answer, as_is
 from raftkv.client.url import Address, Settings
@@ -26,7 +26,7 @@ from tests.client.network import NODES, slots_of
 from tests.scale import scaled
 
 VIEWS = (
-    PLAIN,
+    DEFAULT_VIEW,
     View(reads="session", spread=policy_of("random")),
     View(reads="session", writes="all", spread=policy_of("round-robin")),
     View(reads="local", writes="leader", spread=policy_of("random")),
@@ -150,7 +150,7 @@ class Program:
     def __init__(self, nodes: Nodes, core: Core) -> None:
         self.nodes = nodes
         self.core = core
-        self.lane = core.lane()
+        self.slot = core.slot()
         self.connection = Connection(nodes)
 
     def steps(self, calls: int) -> Generator[None, None, None]:
@@ -163,13 +163,13 @@ class Program:
                 for _ in range(rng.randint(1, 3))
             ]
             if (
-                self.lane.address is not None and rng.random() < 0.5
+                self.slot.address is not None and rng.random() < 0.5
             ):  # as the pool does with a place that another call had
-                self.lane.aim = self.core.aim(commands, view)
-                if self.lane.aim != self.lane.address:
-                    self.lane.address = None
+                self.slot.target = self.core.target(commands, view)
+                if self.slot.target != self.slot.address:
+                    self.slot.address = None
             known = Program.known
-            flow = self.core.perform(self.lane, commands, 1.0, view)
+            flow = self.core.perform(self.slot, commands, 1.0, view)
             outcome: Outcome = None
             while True:
                 try:
@@ -179,7 +179,7 @@ class Program:
                     break
                 if self.nodes.unlucky(0.02):
                     flow.close()
-                    self.lane.address = None
+                    self.slot.address = None
                     break
                 outcome = self.connection.do(effect)
                 yield
@@ -233,7 +233,7 @@ def test_an_entry_that_went_with_its_leader_is_not_waited_for_twice() -> None:
     nodes = Nodes(random.Random(1), 0.0)
     program = Program(nodes, Core(Settings(addresses=NODES), lambda: nodes.now_s, nodes.rng, nodes.rng.randbytes))
     program.core.seen.index = 1000
-    flow = program.core.perform(program.lane, [read(as_is, "GET", "k")], 4.0, View(reads="session"))
+    flow = program.core.perform(program.slot, [read(as_is, "GET", "k")], 4.0, View(reads="session"))
     told: list[object] = []
     outcome: Outcome = None
     while not told:
@@ -258,24 +258,24 @@ def believe_what_was_not_confirmed(patch: pytest.MonkeyPatch) -> None:
 
 def forget_writes_without_an_index(patch: pytest.MonkeyPatch) -> None:
     """A write whose entry nobody told is as if it had not been."""
-    patch.setattr(Seen, "lose", lambda self: None)
+    patch.setattr(SessionIndex, "lose", lambda self: None)
 
 
 def take_any_index(patch: pytest.MonkeyPatch) -> None:
     """An index counts that was asked for before a write was answered without one."""
 
-    def faulty(self: Seen, index: int, lost: int) -> None:
+    def faulty(self: SessionIndex, index: int, lost: int) -> None:
         self.index = max(index, self.index or 0)
 
-    patch.setattr(Seen, "learn", faulty)
+    patch.setattr(SessionIndex, "learn", faulty)
 
 
 def say_only_what_is_special(patch: pytest.MonkeyPatch) -> None:
     """Who asks for nothing special tells the connection nothing, and has what was there."""
     request = view_module.reads_request
 
-    def faulty(view: View, seen: Seen) -> tuple[bytes, ...]:
-        return faulty.last if view == PLAIN else request(view, seen)  # type: ignore[attr-defined]
+    def faulty(view: View, seen: SessionIndex) -> tuple[bytes, ...]:
+        return faulty.last if view == DEFAULT_VIEW else request(view, seen)  # type: ignore[attr-defined]
 
     faulty.last = (b"RAFTKV.READ", b"local")  # type: ignore[attr-defined]
     patch.setattr(core_module, "reads_request", faulty)
@@ -304,7 +304,7 @@ def test_a_view_is_checked_where_it_is_made() -> None:
     with connect("raftkv://n1") as client:
         view = client.reading("bounded", 0.2).writing("all").spreading("random").within(1)
         assert (view._view.reads, view._view.bound_ms, view._view.writes) == ("bounded", 200, "all")
-        assert client._view == PLAIN
+        assert client._view == DEFAULT_VIEW
         wrongs: tuple[Callable[[], Any], ...] = (
             lambda: client.reading("sometimes"),  # type: ignore[arg-type]
             lambda: client.reading("bounded"),

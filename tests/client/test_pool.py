@@ -120,10 +120,10 @@ def test_a_second_interrupt_gives_back_no_connection_with_an_answer_to_come() ->
             raise KeyboardInterrupt
 
     line = pool.take(1, READING)
-    line.lane.address = Address("127.0.0.1", 1)
+    line.slot.address = Address("127.0.0.1", 1)
     with pytest.raises(KeyboardInterrupt):
         pool.drive(line, interrupted())
-    assert line.lane.address is None
+    assert line.slot.address is None
 
 
 class Interrupt(Exception):

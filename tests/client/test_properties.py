@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from raftkv.client import retry as call_module
 from raftkv.client.command import AnyCommand, Kind, blocking, read, write
-from raftkv.client.protocol import Core, Effect, Lane, Outcome
+from raftkv.client.protocol import Core, Effect, Outcome, Slot
 from raftkv.client.replies import Answer, as_integer, as_popped, as_string_or_none, encode_request
 from raftkv.client.retry import Call
 from raftkv.client.session import Session
@@ -34,7 +34,7 @@ class Program:
     def __init__(self, world: World, core: Core, number: int) -> None:
         self.world = world
         self.core = core
-        self.lane: Lane = core.lane()
+        self.slot: Slot = core.slot()
         self.line = Line(world)
         self.own = f"own:{number}"
         self.number = number
@@ -66,7 +66,7 @@ class Program:
         for _ in range(CALLS):
             commands = self.commands()
             patience = self.world.rng.randrange(20) if self.world.unlucky(0.2) else None
-            outcomes = yield from self._drive(self.core.perform(self.lane, commands, TIMEOUT_S), patience)
+            outcomes = yield from self._drive(self.core.perform(self.slot, commands, TIMEOUT_S), patience)
             if outcomes is None:
                 outcomes = [Uncertain("cancelled")] * len(commands)
             assert len(outcomes) == len(commands)
@@ -180,7 +180,7 @@ def test_a_client_of_nodes_without_sessions_tells_the_truth(seed: int) -> None:
     """Without sessions less is known, and what is said is as true. (Order is not promised after a failure: the runs have none.)"""
     wrong, programs = run(seed, sessions=False)
     assert [complaint for complaint in wrong if "once:" in complaint] == []
-    assert all(not program.lane.session.opened for program in programs)
+    assert all(not program.slot.session.opened for program in programs)
 
 
 @pytest.mark.long
@@ -213,7 +213,7 @@ def go_on_in_a_session_with_open_outcomes(patch: pytest.MonkeyPatch) -> None:
         if numbers and self._session is not None:
             self._session.give_back(min(numbers))
 
-    patch.setattr(Call, "settle", faulty)
+    patch.setattr(Call, "finish_session", faulty)
 
 
 def retry_under_a_new_number(patch: pytest.MonkeyPatch) -> None:

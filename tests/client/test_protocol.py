@@ -9,11 +9,11 @@ import pytest
 
 from raftkv.client.command import AnyCommand, Kind, Value, blocking, read, write
 from raftkv.client.load_balancing import policy_of
-from raftkv.client.options import PLAIN, View
+from raftkv.client.options import DEFAULT_VIEW, View
 from raftkv.client.pipeline import any_command
-from raftkv.client.protocol import Broken, Effect, Exchange, Lane, Open, Outcome, Pause, kind_of, place_for
+from raftkv.client.protocol import Broken, Effect, Exchange, Open, Outcome, Pause, Slot, kind_of, place_for
 from raftkv.client.replies import Answer, ReplyReader, as_done, as_integer, as_is, as_string_or_none
-from raftkv.client.topology import ASK_S, LONGEST_AVOID_S, Routes
+from raftkv.client.topology import ASK_S, LONGEST_AVOID_S, Topology
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import Address
 from raftkv.codec.resp import RequestLimits, RequestParser, encode_reply
@@ -35,16 +35,16 @@ class Stand:
     def __init__(self, script: Script | None = None) -> None:
         self.world = World(random.Random(1))
         self.core = self.world.core()
-        self.lane = self.core.lane()
+        self.slot = self.core.slot()
         self.line = Line(self.world)
         self.script = script
         self.opened: list[Address] = []
         self.asked: list[list[bytes]] = []
         self.refusing: set[Address] = set()
 
-    def do(self, *commands: AnyCommand, timeout_s: float = 5.0, lane: Lane | None = None) -> list[object]:
+    def do(self, *commands: AnyCommand, timeout_s: float = 5.0, slot: Slot | None = None) -> list[object]:
         """One call; its outcomes."""
-        outcomes: list[object] = self.drive(self.core.perform(lane or self.lane, commands, timeout_s))
+        outcomes: list[object] = self.drive(self.core.perform(slot or self.slot, commands, timeout_s))
         return outcomes
 
     def drive(self, flow: Flow) -> list[object]:
@@ -118,11 +118,11 @@ def test_the_leader_is_followed() -> None:
     stand.do(GET)
     assert stand.line.address == NODES[2]
     stand.opened.clear()
-    stand.do(GET, lane=stand.core.lane())
+    stand.do(GET, slot=stand.core.slot())
     assert stand.opened == [NODES[2]]
     stand.refusing = {NODES[2]}
     stand.opened.clear()
-    assert stand.do(GET, lane=stand.core.lane()) == [None]
+    assert stand.do(GET, slot=stand.core.slot()) == [None]
     assert stand.opened[0] == NODES[2]
     assert stand.line.address in NODES[:2]
 
@@ -139,7 +139,7 @@ def test_only_nodes_that_the_client_was_told_of_are_followed() -> None:
 def test_members_that_come_are_known_when_those_of_the_url_are_gone() -> None:
     """The client was told of one node. It hears of others while it is in use, and needs none of the first any more."""
     stand = Stand()
-    stand.core.routes = Routes(NODES[:1])
+    stand.core.topology = Topology(NODES[:1])
     stand.world.members = NODES[:1]
     assert stand.do(INCR) == [1]
     stand.world.members = NODES[:2]
@@ -159,13 +159,13 @@ def test_members_that_come_are_known_when_those_of_the_url_are_gone() -> None:
 def test_members_are_asked_for_once_a_second_and_not_by_all() -> None:
     """It costs a request, whatever the number of calls and connections."""
     stand = Stand()
-    lanes = [stand.core.lane() for _ in range(3)]
+    idle_slots = [stand.core.slot() for _ in range(3)]
     for _ in range(5):
-        for lane in lanes:
-            stand.do(GET, lane=lane)
+        for slot in idle_slots:
+            stand.do(GET, slot=slot)
     assert stand.names().count("CLUSTER") == 1
     stand.world.now_s += ASK_S
-    waiting = [stand.core.perform(lane, [GET], 5.0) for lane in lanes]
+    waiting = [stand.core.perform(slot, [GET], 5.0) for slot in idle_slots]
     sent = [flow.send(None) for flow in waiting]
     assert [b"CLUSTER" in effect.data for effect in sent if isinstance(effect, Exchange)] == [True, False, False]
 
@@ -177,19 +177,19 @@ def test_a_node_that_leads_no_more_is_left() -> None:
     stand.world.leader = NODES[1]
     stand.world.now_s += ASK_S
     stand.do(GET)
-    assert stand.core.aim([INCR], PLAIN) == NODES[1]
+    assert stand.core.target([INCR], DEFAULT_VIEW) == NODES[1]
 
 
 def test_a_place_is_found_that_is_connected_to_the_right_node() -> None:
     """Else one without a connection, or another one if there is room, or the one that nobody has used for longest."""
-    lanes = [Stand().core.lane() for _ in range(4)]
-    for lane, address in zip(lanes, (NODES[0], NODES[1], NODES[0], None), strict=True):
-        lane.address = address
-    assert place_for(lanes, None, room=True) == 3
-    assert place_for(lanes, NODES[0], room=True) == 2
-    assert place_for(lanes, NODES[2], room=True) == 3
-    assert place_for(lanes[:3], NODES[2], room=True) is None
-    assert place_for(lanes[:3], NODES[2], room=False) == 0
+    idle_slots = [Stand().core.slot() for _ in range(4)]
+    for slot, address in zip(idle_slots, (NODES[0], NODES[1], NODES[0], None), strict=True):
+        slot.address = address
+    assert place_for(idle_slots, None, room=True) == 3
+    assert place_for(idle_slots, NODES[0], room=True) == 2
+    assert place_for(idle_slots, NODES[2], room=True) == 3
+    assert place_for(idle_slots[:3], NODES[2], room=True) is None
+    assert place_for(idle_slots[:3], NODES[2], room=False) == 0
     assert place_for([], None, room=True) is None
 
 
@@ -209,9 +209,9 @@ def test_a_read_that_a_node_refuses_goes_to_another() -> None:
     def served() -> set[Address | None]:
         found = set()
         for _ in range(6):
-            lane = stand.core.lane()
-            lane.aim = stand.core.aim([GET], view)
-            assert stand.drive(stand.core.perform(lane, [GET], 5.0, view)) == [b"1"]
+            slot = stand.core.slot()
+            slot.target = stand.core.target([GET], view)
+            assert stand.drive(stand.core.perform(slot, [GET], 5.0, view)) == [b"1"]
             found.add(stand.line.address)
         return found
 
@@ -287,7 +287,7 @@ def test_writes_that_the_leader_alone_acknowledges_keep_their_order() -> None:
 
     stand.script = refuse_one
     writes: list[AnyCommand] = [write(as_done, "SET", "k", value) for value in ("first", "second", "third")]
-    assert stand.drive(stand.core.perform(stand.lane, writes, 5.0, View(writes="leader"))) == [True] * 3
+    assert stand.drive(stand.core.perform(stand.slot, writes, 5.0, View(writes="leader"))) == [True] * 3
     assert refused
     assert stand.do(read(as_string_or_none, "GET", "k")) == [b"third"]
 
@@ -297,7 +297,7 @@ def test_only_what_is_answered_ok_anyhow_goes_without_its_number(options: tuple[
     """The leader alone acknowledges no other write, so one whose connection breaks can be asked for again."""
     stand = Stand()
     command: AnyCommand = write(as_is, "SET", "k", "v", *options)
-    stand.drive(stand.core.perform(stand.lane, [command], 5.0, View(writes="leader")))
+    stand.drive(stand.core.perform(stand.slot, [command], 5.0, View(writes="leader")))
     assert (b"SET" in [request[0] for request in stand.asked]) is early
 
 
@@ -335,7 +335,7 @@ def test_what_is_refused_for_the_whole_time_did_not_happen() -> None:
     for text, kind in (("CLUSTERDOWN no leader", Unavailable), ("OVERLOADED later", Busy)):
         stand = Stand()
         stand.do(INCR)
-        session = stand.lane.session.name
+        session = stand.slot.session.name
 
         def refuse(request: list[bytes], text: str = text) -> Answer:
             return ReplyError(text)
@@ -348,14 +348,14 @@ def test_what_is_refused_for_the_whole_time_did_not_happen() -> None:
         assert 2.0 <= stand.world.now_s - began_s < 2.5
         stand.script = None
         assert stand.do(INCR) == [2]
-        assert stand.lane.session.name == session
+        assert stand.slot.session.name == session
 
 
 def test_what_was_sent_and_never_answered_is_uncertain_and_ends_its_session() -> None:
     """The write may happen at any time, so its number must never mean another."""
     stand = Stand()
     stand.do(INCR)
-    session = stand.lane.session.name
+    session = stand.slot.session.name
 
     def breaking(request: list[bytes]) -> Answer:
         raise ConnectionResetError("reset")
@@ -366,7 +366,7 @@ def test_what_was_sent_and_never_answered_is_uncertain_and_ends_its_session() ->
     assert not outcome.definite
     stand.script = None
     assert stand.do(INCR) == [2]
-    assert stand.lane.session.name != session
+    assert stand.slot.session.name != session
 
 
 def test_a_read_that_is_never_answered_did_not_happen() -> None:
@@ -435,9 +435,9 @@ def test_a_number_that_was_used_up_without_a_trace_ends_the_session() -> None:
     stand.script = too_large
     [outcome] = stand.do(INCR)
     assert isinstance(outcome, ReplyError)
-    session = stand.lane.session.name
+    session = stand.slot.session.name
     assert stand.do(INCR) == [2]
-    assert stand.lane.session.name != session
+    assert stand.slot.session.name != session
 
 
 def test_errors_of_a_command_are_its_outcome() -> None:
@@ -512,7 +512,7 @@ def test_who_is_not_let_in_is_told_at_once() -> None:
     with pytest.raises(ReplyError, match="WRONGPASS"):
         stand.do(GET)
     assert len(stand.opened) == 1
-    assert stand.lane.address is None
+    assert stand.slot.address is None
 
 
 def test_a_node_that_hangs_is_not_waited_for_to_the_end() -> None:
@@ -585,12 +585,12 @@ def test_a_cancelled_call_leaves_its_connection_and_its_session_behind() -> None
     """The answers to what was sent may come, and must not be taken for those of the next call."""
     stand = Stand()
     stand.do(INCR)
-    session = stand.lane.session.name
-    flow = stand.core.perform(stand.lane, [INCR], 5.0)
+    session = stand.slot.session.name
+    flow = stand.core.perform(stand.slot, [INCR], 5.0)
     assert isinstance(flow.send(None), Exchange)
     flow.close()
-    assert stand.lane.address is None
-    assert stand.lane.session.name != session
+    assert stand.slot.address is None
+    assert stand.slot.session.name != session
 
 
 def test_nodes_without_sessions_are_sent_plain_writes() -> None:
@@ -616,20 +616,20 @@ def test_a_flow_that_is_carried_out_alone_ends() -> None:
     """The network of the property tests carries out a call as the shells do."""
     world = World(random.Random(3))
     core = world.core()
-    assert drive(Line(world), core.perform(core.lane(), [INCR, GET], 1.0)) == [1, b"1"]
+    assert drive(Line(world), core.perform(core.slot(), [INCR, GET], 1.0)) == [1, b"1"]
 
 
 def test_a_call_that_is_cancelled_while_it_opens_a_session_leaves_its_name_behind() -> None:
     """The request may take effect late, when the nodes have forgotten the session: nobody may count on that name then."""
     stand = Stand()
     stand.do(GET)
-    session = stand.lane.session.name
-    flow = stand.core.perform(stand.lane, [INCR], 5.0)
+    session = stand.slot.session.name
+    flow = stand.core.perform(stand.slot, [INCR], 5.0)
     effect = flow.send(None)
     assert isinstance(effect, Exchange)
     assert b"RAFTKV.SESSION" in effect.data
     flow.close()
-    assert stand.lane.session.name != session
+    assert stand.slot.session.name != session
 
 
 @pytest.mark.parametrize(
@@ -647,7 +647,7 @@ def test_what_is_done_on_a_connection_that_watches_tells_its_outcome(
     """A node that does not know what became of a write does not say that it did not happen."""
     stand = Stand()
     stand.world.sessions = False
-    attempt = Attempt(stand.core, stand.lane, (b"k",), 5.0)
+    attempt = Attempt(stand.core, stand.slot, (b"k",), 5.0)
     stand.script = lambda request: (
         b"OK" if request[0] == b"WATCH" else ReplyError("ERR unknown command 'RAFTKV.REVISIONS'")
     )
@@ -660,4 +660,4 @@ def test_what_is_done_on_a_connection_that_watches_tells_its_outcome(
 def test_a_transaction_that_watches_nothing_reads_on_any_connection() -> None:
     """Nothing binds it to one: it connects when it has none, and asks another node when that breaks."""
     stand = Stand()
-    assert stand.drive(Attempt(stand.core, stand.core.lane(), (), 5.0).look(GET)) == [None]
+    assert stand.drive(Attempt(stand.core, stand.core.slot(), (), 5.0).look(GET)) == [None]

@@ -32,7 +32,7 @@ class Script:
     def __init__(self, *outcomes: Outcome) -> None:
         self.world = World(random.Random(1))
         self.core = self.world.core()
-        self.lane = self.core.lane()
+        self.slot = self.core.slot()
         self.outcomes = list(outcomes)
         self.effects: list[Effect] = []
         self.members = NODES
@@ -40,7 +40,7 @@ class Script:
         """How often a sign of life is given."""
         self.confirms = False
         """Whether every request is confirmed that has no other outcome."""
-        self.listener = Listener(self.core, self.lane, [b"c"], [], 2.0)
+        self.listener = Listener(self.core, self.slot, [b"c"], [], 2.0)
 
     def drive(self, flow: EventFlow) -> Event | None:
         """Carry out a flow."""
@@ -118,12 +118,12 @@ def test_a_node_that_hangs_is_noticed(timeout_s: float | None) -> None:
 def test_a_subscription_hears_of_new_members() -> None:
     """It asks for them while it waits, so it finds another node when those that it began with are gone."""
     script = Script([CONFIRMED])
-    script.core.routes.told(NODES, script.world.now_s)
+    script.core.topology.told(NODES, script.world.now_s)
     script.drive(script.listener.begin())
     script.world.now_s += ASK_S
     script.members = NODES[1:]
     assert script.drive(script.listener.next(0.01)) is None
-    assert script.core.routes.members == NODES[1:]
+    assert script.core.topology.members == NODES[1:]
 
 
 def test_a_sign_of_life_may_wait_for_the_next_call() -> None:
@@ -136,7 +136,7 @@ def test_a_sign_of_life_may_wait_for_the_next_call() -> None:
     script.world.now_s += 60.0
     script.outcomes = [[b"PONG"]]
     assert script.drive(script.listener.next(0.01)) is None
-    assert script.lane.address is not None
+    assert script.slot.address is not None
 
 
 def test_a_call_takes_its_time_and_no_more() -> None:
@@ -163,7 +163,7 @@ def test_a_refusal_is_tried_again_or_told() -> None:
     with pytest.raises(Unavailable, match="stopping"):
         script.drive(script.listener.begin())
     with pytest.raises(InvalidRequest):
-        Listener(script.core, script.lane, [], [], 1.0)
+        Listener(script.core, script.slot, [], [], 1.0)
 
 
 def test_a_subscription_without_a_confirmation_is_none() -> None:
@@ -171,7 +171,7 @@ def test_a_subscription_without_a_confirmation_is_none() -> None:
     script = Script()
     with pytest.raises(Unavailable):
         script.drive(script.listener.begin())
-    assert script.lane.address is None
+    assert script.slot.address is None
 
 
 def test_what_an_attempt_that_failed_has_heard_is_missing_too() -> None:
@@ -248,7 +248,7 @@ def test_a_connection_that_listens_to_nothing_yet_is_left_to_nobody() -> None:
     while not isinstance(effect := flow.send(outcome), Listen) or script.outcomes:
         outcome = script._do(effect)
     flow.close()
-    assert script.lane.address is None
+    assert script.slot.address is None
     script.outcomes = [[CONFIRMED, [b"message", b"c", b"1"]]]
     assert [script.drive(script.listener.next(1.0)) for _ in range(2)] == [Missed("reset"), Message(b"c", b"1")]
 

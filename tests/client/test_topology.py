@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from raftkv.client.load_balancing import Candidate, policy_of
-from raftkv.client.topology import ASK_S, AVOID_S, HALF_LIFE_S, LONGEST_AVOID_S, SLOW_S, Routes
+from raftkv.client.topology import ASK_S, AVOID_S, HALF_LIFE_S, LONGEST_AVOID_S, SLOW_S, Topology
 from raftkv.client.url import Address, parse_url
 from raftkv.errors import InvalidSettings
 
@@ -75,7 +75,7 @@ class Spread:
     """Reads that are spread in turn, by a clock that the test moves."""
 
     def __init__(self) -> None:
-        self.routes = Routes(THREE)
+        self.topology = Topology(THREE)
         self.now_s = 100.0
 
     def ask(self, count: int = 30, failing: str = "", slow: str = "", slow_s: float = 1.0) -> Counter[str]:
@@ -84,12 +84,12 @@ class Spread:
         assert policy is not None
         asked: Counter[str] = Counter()
         for _ in range(count):
-            address = self.routes.spread(policy, self.now_s, random.Random(1))
+            address = self.topology.spread(policy, self.now_s, random.Random(1))
             asked[address.host] += 1
             if address.host in failing:
-                self.routes.failed(address, self.now_s)
+                self.topology.failed(address, self.now_s)
             else:
-                self.routes.answered(address, self.now_s, slow_s if address.host in slow else 0.001)
+                self.topology.answered(address, self.now_s, slow_s if address.host in slow else 0.001)
         return asked
 
 
@@ -101,7 +101,7 @@ def test_a_node_that_fails_leaves_the_rotation_and_returns() -> None:
     for _ in range(6):
         assert spread.ask(failing="b")["b"] == 1
         began_s = spread.now_s
-        while not spread.routes.worth_following(B, spread.now_s):
+        while not spread.topology.worth_following(B, spread.now_s):
             spread.now_s += 0.25
         rested_s.append(spread.now_s - began_s)
     assert rested_s == [AVOID_S, 2 * AVOID_S, 4 * AVOID_S, *[LONGEST_AVOID_S] * 3]
@@ -111,12 +111,12 @@ def test_a_node_that_fails_leaves_the_rotation_and_returns() -> None:
 def test_a_node_that_has_rested_is_tried_by_one_call() -> None:
     """It may hang: then the others do not wait for it as well."""
     spread = Spread()
-    spread.routes.failed(B, spread.now_s)
+    spread.topology.failed(B, spread.now_s)
     spread.now_s += AVOID_S
     policy = policy_of("random")
     assert policy is not None
     rng = random.Random(1)
-    assert Counter(spread.routes.spread(policy, spread.now_s, rng) for _ in range(30))[B] == 1
+    assert Counter(spread.topology.spread(policy, spread.now_s, rng) for _ in range(30))[B] == 1
 
 
 def test_a_node_that_is_slow_leaves_the_rotation_and_returns() -> None:
@@ -130,71 +130,71 @@ def test_a_node_that_is_slow_leaves_the_rotation_and_returns() -> None:
 
 def test_a_node_that_was_slow_once_is_not_slow_for_ever() -> None:
     """What it took counts for less as time passes, so that the policy that prefers the fastest asks it again."""
-    routes = Routes(THREE)
+    topology = Topology(THREE)
     policy = policy_of("least-latency")
     assert policy is not None
     for address, took_s in zip(THREE, (0.001, 0.002, 0.02), strict=True):
-        routes.answered(address, 0.0, took_s)
+        topology.answered(address, 0.0, took_s)
     rng = random.Random(1)
-    assert C not in {routes.spread(policy, 0.0, rng) for _ in range(50)}
+    assert C not in {topology.spread(policy, 0.0, rng) for _ in range(50)}
     for address in (A, B):
-        routes.answered(address, 6 * HALF_LIFE_S, 0.002)
-    assert C in {routes.spread(policy, 6 * HALF_LIFE_S, rng) for _ in range(50)}
+        topology.answered(address, 6 * HALF_LIFE_S, 0.002)
+    assert C in {topology.spread(policy, 6 * HALF_LIFE_S, rng) for _ in range(50)}
 
 
 def test_when_all_rest_one_is_asked_all_the_same() -> None:
     """That which has rested for longest."""
     spread = Spread()
     for number, address in enumerate((B, C, A)):
-        spread.routes.failed(address, spread.now_s + number / 10)
+        spread.topology.failed(address, spread.now_s + number / 10)
     policy = policy_of("round-robin")
     assert policy is not None
-    assert spread.routes.spread(policy, spread.now_s + 0.3, random.Random(1)) == B
+    assert spread.topology.spread(policy, spread.now_s + 0.3, random.Random(1)) == B
 
 
 def test_members_are_trusted_in_the_world_of_the_url_only() -> None:
     """An address that both name shows it; the URL's stay behind those that were told, and so do former members."""
-    routes = Routes((A, B))
-    routes.told((C, D), 0)
-    assert routes.members == (A, B)
-    assert not routes.is_due(ASK_S)
-    routes.told((B, C), 0)
-    assert (routes.members, routes.addresses) == ((B, C), (B, C, A))
-    assert routes.is_due(ASK_S)
-    routes.told((C, D), 0)
-    assert (routes.members, routes.addresses) == ((C, D), (C, D, B, A))
+    topology = Topology((A, B))
+    topology.told((C, D), 0)
+    assert topology.members == (A, B)
+    assert not topology.is_due(ASK_S)
+    topology.told((B, C), 0)
+    assert (topology.members, topology.addresses) == ((B, C), (B, C, A))
+    assert topology.is_due(ASK_S)
+    topology.told((C, D), 0)
+    assert (topology.members, topology.addresses) == ((C, D), (C, D, B, A))
     for address in (C, D):
-        routes.failed(address, 0)
-    assert routes.pick(0) in (A, B)
-    routes.told((), ASK_S)
-    assert routes.members == (C, D)
-    assert routes.is_due(2 * ASK_S)
+        topology.failed(address, 0)
+    assert topology.pick(0) in (A, B)
+    topology.told((), ASK_S)
+    assert topology.members == (C, D)
+    assert topology.is_due(2 * ASK_S)
 
 
 def test_a_name_is_in_the_world_that_it_leads_to() -> None:
     """Nodes tell numbers, and the URL may have names."""
     names = (Address("node-1", 7001), Address("node-2", 7001))
-    routes = Routes(names)
-    routes.leads_to(names[0], A)
-    routes.told(THREE, 0)
-    assert (routes.members, routes.addresses) == (THREE, (*THREE, *names))
+    topology = Topology(names)
+    topology.leads_to(names[0], A)
+    topology.told(THREE, 0)
+    assert (topology.members, topology.addresses) == (THREE, (*THREE, *names))
 
 
 def test_former_members_do_not_pile_up() -> None:
     """However often nodes are replaced, the URL's addresses are kept and few others."""
-    routes = Routes((A,))
+    topology = Topology((A,))
     for number in range(100):
-        routes.told((routes.members[0], Address("n", number + 1)), 0)
-        routes.told((Address("n", number + 1),), 0)
-    assert len(routes.addresses) < 20
-    assert routes.addresses[-1] == A
+        topology.told((topology.members[0], Address("n", number + 1)), 0)
+        topology.told((Address("n", number + 1),), 0)
+    assert len(topology.addresses) < 20
+    assert topology.addresses[-1] == A
 
 
 def test_a_client_that_is_to_stay_asks_nobody_else() -> None:
     """It does not ask who the members are, and goes to none that it is told of, nor to a leader that its URL does not name."""
-    routes = Routes((A,), discover=False)
-    assert not routes.is_due(0.0)
-    routes.told([A, B, C], 0.0)
-    assert routes.addresses == (A,)
-    assert not routes.worth_following(B, 0.0)
-    assert not routes.is_due(ASK_S * 2)
+    topology = Topology((A,), discover=False)
+    assert not topology.is_due(0.0)
+    topology.told([A, B, C], 0.0)
+    assert topology.addresses == (A,)
+    assert not topology.worth_following(B, 0.0)
+    assert not topology.is_due(ASK_S * 2)

@@ -21,7 +21,7 @@ PING: AnyCommand = about_node(as_string, "PING")
 
 def attempt(stand: Stand, *keys: bytes, timeout_s: float = 5.0, end_s: float = math.inf) -> Attempt:
     """A transaction that has begun."""
-    begun = Attempt(stand.core, stand.lane, keys, timeout_s, end_s=end_s)
+    begun = Attempt(stand.core, stand.slot, keys, timeout_s, end_s=end_s)
     assert stand.drive(begun.begin()) == []
     return begun
 
@@ -124,14 +124,14 @@ def test_what_was_refused_all_the_time_did_not_happen() -> None:
     """The refusal is definite, and the number is used again."""
     stand = Stand()
     stand.do(INCR)
-    session = stand.lane.session.name
+    session = stand.slot.session.name
     begun = attempt(stand, b"n", timeout_s=1.0)
     stand.script = lambda request: ReplyError("CLUSTERDOWN no leader")
     outcome = stand.drive(begun.commit([INCR]))
     assert isinstance(outcome, Unavailable)
     stand.script = None
     assert stand.do(INCR) == [2]
-    assert stand.lane.session.name == session
+    assert stand.slot.session.name == session
 
 
 def test_what_concerns_the_node_is_done_when_the_rest_has_happened() -> None:
@@ -241,7 +241,7 @@ def test_nodes_without_sessions_are_asked_by_multi_and_exec(quote: str) -> None:
     assert stand.drive(begun.commit([INCR])) == [1]
     assert stand.names() == ["WATCH", "MULTI", "INCR", "EXEC"]
     begun = attempt(stand, b"n")
-    stand.line.address = stand.lane.address = None
+    stand.line.address = stand.slot.address = None
     outcome = stand.drive(begun.commit([INCR]))
     assert isinstance(outcome, Unavailable)
     assert "connection that watched is gone" in str(outcome)

@@ -136,8 +136,8 @@ def test_every_node_is_replaced_under_load(begin: Begin) -> None:
     with counting(cluster) as client:
 
         def wait_for_client(count: int) -> None:
-            routes = client._pool.core.routes
-            cluster.wait(f"the client to know {count} members", lambda: len(routes.members) == count)
+            topology = client._pool.core.topology
+            cluster.wait(f"the client to know {count} members", lambda: len(topology.members) == count)
 
         cluster.join()
         cluster.join()

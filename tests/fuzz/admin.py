@@ -7,7 +7,7 @@ import zlib
 
 from raftkv.errors import ProtocolError
 from raftkv.objects.syncobj.admin_protocol import MOST_BYTES, Request, Words, is_request
-from raftkv.objects.syncobj.signed_pickle import own, pickled
+from raftkv.objects.syncobj.signed_pickle import pickled, unpickle
 from tests.fuzz.checks import bounded, expect, splits
 from tests.fuzz.target import Target
 
@@ -35,7 +35,7 @@ def run(data: bytes) -> None:
     if words is not None:
         expect(len(data) <= MOST_BYTES, "more is unpacked than is allowed")
         expect(all(type(word) in (str, int) for word in words), "there is something else among the words")
-        expect(own(data) == words, "the pickle holds something else")
+        expect(unpickle(data) == words, "the pickle holds something else")
 
 
 def seeds() -> list[bytes]:

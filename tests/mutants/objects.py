@@ -6,10 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftkv.objects.machine.journal import Journal, Place
+from raftkv.objects.machine.journal import EntryId, Journal
 from raftkv.objects.syncobj import admin_protocol, state
-from raftkv.objects.syncobj.signed_pickle import Seal, own
-from raftkv.objects.write_coalescing import Gathering
+from raftkv.objects.syncobj.signed_pickle import Signer, unpickle
+from raftkv.objects.write_coalescing import WriteCoalescer
 from tests.mutants.mutant import Checks, Shelf
 from tests.objects import test_write_coalescing
 from tests.objects.machine import test_journal_follower
@@ -26,7 +26,7 @@ def a_checkpoint_takes_the_newest_records_with_it(patch: pytest.MonkeyPatch) -> 
     patch.setattr(Journal, "save", lambda journal, place, state: original(journal, _end(journal, place), state))
 
 
-def _end(journal: Journal, place: Place) -> Place:
+def _end(journal: Journal, place: EntryId) -> EntryId:
     return max(place, journal.last(10))
 
 
@@ -35,7 +35,7 @@ def what_the_admin_command_sends_is_unpickled(patch: pytest.MonkeyPatch) -> None
     """A pickle is read as Python reads it."""
 
     def unpickled(pickle: bytes) -> object:
-        value = own(pickle)
+        value = unpickle(pickle)
         return value if isinstance(value, tuple) else (b"", value)
 
     patch.setattr(test_admin_protocol, "read_message", unpickled)
@@ -53,33 +53,33 @@ def every_connection_of_the_admin_command_has_the_same_number(patch: pytest.Monk
 @plant("security 1", by=Checks((test_signed_pickle.test_records_that_no_member_wrote_are_passed_over,), "forged"))
 def records_need_no_proof(patch: pytest.MonkeyPatch) -> None:
     """What comes with a record instead of its proof is not looked at."""
-    patch.setattr(Seal, "open", lambda seal, sealed: sealed[32:])
+    patch.setattr(Signer, "open", lambda signer, signed: signed[32:])
 
 
 @plant("82", by=Checks((test_write_coalescing.test_what_comes_at_once_goes_at_once,), "told too early"))
 def who_stores_is_told_when_his_command_leaves(patch: pytest.MonkeyPatch) -> None:
     """And not when it is answered."""
-    original = Gathering._next
+    original = WriteCoalescer._take_batch
 
-    def told(gathering: Gathering) -> object:
-        calls = original(gathering)
+    def told(coalescer: WriteCoalescer) -> object:
+        calls = original(coalescer)
         for call in calls:
             call.done.set_result(None)
         return calls
 
-    patch.setattr(Gathering, "_next", told)
+    patch.setattr(WriteCoalescer, "_take_batch", told)
 
 
 @plant("86", by=Checks((test_write_coalescing.test_what_was_stored_last_stays,), "two at a time"))
 def two_commands_write_a_field(patch: pytest.MonkeyPatch) -> None:
     """At a time, over two connections, so that the older value may come last."""
-    original = Gathering._next
+    original = WriteCoalescer._take_batch
 
-    def hurried(gathering: Gathering) -> object:
-        gathering._fields.clear()
-        return original(gathering)
+    def hurried(coalescer: WriteCoalescer) -> object:
+        coalescer._fields.clear()
+        return original(coalescer)
 
-    patch.setattr(Gathering, "_next", hurried)
+    patch.setattr(WriteCoalescer, "_take_batch", hurried)
 
 
 @plant(

@@ -12,7 +12,7 @@ import pytest
 
 import raftkv
 from raftkv import Node, aio
-from raftkv.objects.write_coalescing import Gathering
+from raftkv.objects.write_coalescing import WriteCoalescer
 from tests.objects.conftest import MakeNode
 
 Where = Node | raftkv.client.AsyncClient[bytes] | raftkv.client.AsyncClient[str]
@@ -114,9 +114,9 @@ def test_what_was_cancelled_does_not_come_back(
 ) -> None:
     """What a cancelled call was to store may still be on its way, with what others store. What is done after it comes after it."""
     held = asyncio.Event()
-    write = Gathering._write
+    write = WriteCoalescer._write
 
-    async def write_later(self: Gathering, calls: Any) -> None:
+    async def write_later(self: WriteCoalescer, calls: Any) -> None:
         if any(call.field == b"b" for call in calls):
             await held.wait()
         await write(self, calls)
@@ -133,7 +133,7 @@ def test_what_was_cancelled_does_not_come_back(
         await other
         assert await settings.get("a") == left
 
-    monkeypatch.setattr(Gathering, "_write", write_later)
+    monkeypatch.setattr(WriteCoalescer, "_write", write_later)
     in_loop(node, work)
 
 

@@ -12,7 +12,7 @@ import raftkv
 from raftkv import Node, aio
 from raftkv.client.command import AnyCommand
 from raftkv.errors import Busy, Unavailable
-from raftkv.objects.write_coalescing import TOGETHER_BYTES, Gathering
+from raftkv.objects.write_coalescing import TOGETHER_BYTES, WriteCoalescer
 
 TIMEOUT_S = 5.0
 
@@ -43,26 +43,26 @@ async def turns() -> None:
         await asyncio.sleep(0)
 
 
-def gather(work: Callable[[Writer, Gathering], Awaitable[None]]) -> None:
+def gather(work: Callable[[Writer, WriteCoalescer], Awaitable[None]]) -> None:
     """Run `work` in an event loop of its own."""
 
     async def run() -> None:
         writer: Any = Writer()
-        await work(writer, Gathering(writer, b"dict", asyncio.get_running_loop(), set()))
+        await work(writer, WriteCoalescer(writer, b"dict", asyncio.get_running_loop(), set()))
 
     asyncio.run(run())
 
 
-def store(gathering: Gathering, *fields: bytes) -> list[asyncio.Task[None]]:
+def store(coalescer: WriteCoalescer, *fields: bytes) -> list[asyncio.Task[None]]:
     """Have a task for each of `fields` store it."""
-    return [asyncio.create_task(gathering.store(field, b"value")) for field in fields]
+    return [asyncio.create_task(coalescer.store(field, b"value")) for field in fields]
 
 
-async def occupy(gathering: Gathering) -> list[asyncio.Task[None]]:
+async def occupy(coalescer: WriteCoalescer) -> list[asyncio.Task[None]]:
     """Have as many commands under way as there may be: what is stored next has to wait."""
     calls = []
     for field in (b"a", b"b", b"c", b"d"):
-        calls += store(gathering, field)
+        calls += store(coalescer, field)
         await turns()
     return calls
 
@@ -70,8 +70,8 @@ async def occupy(gathering: Gathering) -> list[asyncio.Task[None]]:
 def test_what_comes_at_once_goes_at_once() -> None:
     """In one command, in the order of the calls, which returns when that is answered."""
 
-    async def work(writer: Writer, gathering: Gathering) -> None:
-        calls = store(gathering, b"1", b"2", b"1")
+    async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
+        calls = store(coalescer, b"1", b"2", b"1")
         await turns()
         [(args, timeout_s, answer)] = writer.commands
         assert args == (b"HSET", b"dict", b"1", b"value", b"2", b"value", b"1", b"value")
@@ -86,15 +86,15 @@ def test_what_comes_at_once_goes_at_once() -> None:
 def test_few_never_wait_and_the_rest_goes_together() -> None:
     """Four commands at a time; who comes later goes with the next, also who has just been told of the last."""
 
-    async def work(writer: Writer, gathering: Gathering) -> None:
+    async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
         async def again() -> None:
-            await gathering.store(b"first", b"value")
-            await gathering.store(b"second", b"value")
+            await coalescer.store(b"first", b"value")
+            await coalescer.store(b"second", b"value")
 
         calls = [asyncio.create_task(again())]
         await turns()
-        calls += await occupy(gathering)
-        calls += store(gathering, b"e")
+        calls += await occupy(coalescer)
+        calls += store(coalescer, b"e")
         await turns()
         assert writer.fields == [[b"first"], [b"a"], [b"b"], [b"c"]]
         writer.commands[0][2].set_result(1)
@@ -110,12 +110,12 @@ def test_few_never_wait_and_the_rest_goes_together() -> None:
 def test_each_is_told_what_came_of_his_command() -> None:
     """All that it was for; and the next command goes all the same."""
 
-    async def work(writer: Writer, gathering: Gathering) -> None:
-        others = await occupy(gathering)
-        calls = store(gathering, b"1", b"2", b"3")
+    async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
+        others = await occupy(coalescer)
+        calls = store(coalescer, b"1", b"2", b"3")
         writer.commands[0][2].set_exception(Unavailable("there is no leader"))
         await turns()
-        later = store(gathering, b"later")
+        later = store(coalescer, b"later")
         writer.commands[4][2].set_exception(Unavailable("there is none yet"))
         await turns()
         errors = [call.exception() for call in (others[0], *calls)]
@@ -131,9 +131,9 @@ def test_each_is_told_what_came_of_his_command() -> None:
 def test_who_was_cancelled_in_time_stores_nothing() -> None:
     """A call that no command has left with never happens; one that has left goes on for the others."""
 
-    async def work(writer: Writer, gathering: Gathering) -> None:
-        others = await occupy(gathering)
-        calls = store(gathering, b"1", b"2", b"3")
+    async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
+        others = await occupy(coalescer)
+        calls = store(coalescer, b"1", b"2", b"3")
         await turns()
         calls[1].cancel()
         writer.commands[0][2].set_result(1)
@@ -153,13 +153,13 @@ def test_who_was_cancelled_in_time_stores_nothing() -> None:
 def test_who_came_late_keeps_his_time() -> None:
     """A command has the time that its first call has left, and no call loses more than a tenth of its own by that."""
 
-    async def work(writer: Writer, gathering: Gathering) -> None:
+    async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
         now_s = 100.0
-        gathering.clock = lambda: now_s
-        calls = await occupy(gathering)
+        coalescer.clock = lambda: now_s
+        calls = await occupy(coalescer)
         for began_s in (101.0, 101.5, 101.6, 104.0):
             now_s = began_s
-            calls += store(gathering, b"%.1f" % began_s)
+            calls += store(coalescer, b"%.1f" % began_s)
             await turns()
         for *_, answer in writer.commands[:2]:
             answer.set_result(1)
@@ -175,9 +175,9 @@ def test_who_came_late_keeps_his_time() -> None:
 def test_a_command_ends_somewhere() -> None:
     """After a MiB, about; then there is another one."""
 
-    async def work(writer: Writer, gathering: Gathering) -> None:
+    async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
         calls = [
-            asyncio.create_task(gathering.store(b"%d" % number, bytes(TOGETHER_BYTES // 2))) for number in range(5)
+            asyncio.create_task(coalescer.store(b"%d" % number, bytes(TOGETHER_BYTES // 2))) for number in range(5)
         ]
         await turns()
         assert writer.fields == [[b"0", b"1"], [b"2", b"3"], [b"4"]]
@@ -231,12 +231,12 @@ def test_a_loop_that_was_closed_in_the_middle_keeps_nobody_apart(node: Node, mon
     async def command() -> None:
         settings._left.add(asyncio.current_task())  # type: ignore[arg-type]  # it is one
 
-    async def note(gathering: Gathering, field: bytes, stored: bytes) -> None:
+    async def note(coalescer: WriteCoalescer, field: bytes, stored: bytes) -> None:
         together.append(field)
 
     asyncio.run(command())
     together: list[bytes] = []
-    monkeypatch.setattr(Gathering, "store", note)
+    monkeypatch.setattr(WriteCoalescer, "store", note)
     asyncio.run(settings.set("a", 2))
     assert together == [b"a"]
 
@@ -244,11 +244,11 @@ def test_a_loop_that_was_closed_in_the_middle_keeps_nobody_apart(node: Node, mon
 def test_who_waited_for_too_long_stores_nothing() -> None:
     """It is too late to ask for anything whose outcome would not be known in time."""
 
-    async def work(writer: Writer, gathering: Gathering) -> None:
+    async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
         now_s = 100.0
-        gathering.clock = lambda: now_s
-        others = await occupy(gathering)
-        [call] = store(gathering, b"late")
+        coalescer.clock = lambda: now_s
+        others = await occupy(coalescer)
+        [call] = store(coalescer, b"late")
         await turns()
         now_s += TIMEOUT_S
         writer.commands[0][2].set_result(1)
@@ -265,8 +265,8 @@ def test_who_waited_for_too_long_stores_nothing() -> None:
 def test_a_command_that_nobody_waits_for_is_given_up() -> None:
     """As a call that a task makes alone: what it was to store would come after what the program has stored since."""
 
-    async def work(writer: Writer, gathering: Gathering) -> None:
-        calls = store(gathering, b"1", b"2", b"3")
+    async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
+        calls = store(coalescer, b"1", b"2", b"3")
         await turns()
         [(*_, answer)] = writer.commands
         for call in (calls[2], calls[0]):
@@ -276,7 +276,7 @@ def test_a_command_that_nobody_waits_for_is_given_up() -> None:
         calls[1].cancel()
         await turns()
         assert answer.cancelled()
-        again = store(gathering, b"4")
+        again = store(coalescer, b"4")
         await turns()
         writer.commands[1][2].set_result(1)
         await again[0]
@@ -299,12 +299,12 @@ def test_who_asks_for_what_is_refused_spoils_nothing_for_others(node: Node) -> N
 def test_what_was_stored_last_stays() -> None:
     """A field goes with one command at a time, in the order of the calls, also when the first one was cancelled; others need not wait."""
 
-    async def work(writer: Writer, gathering: Gathering) -> None:
-        calls = store(gathering, b"1", b"2")
+    async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
+        calls = store(coalescer, b"1", b"2")
         await turns()
         calls[0].cancel()
         await turns()
-        calls += store(gathering, b"3", b"1", b"1")
+        calls += store(coalescer, b"3", b"1", b"1")
         await turns()
         assert writer.fields == [[b"1", b"2"], [b"3"]], "two at a time"
         writer.commands[0][2].set_result(2)
@@ -322,12 +322,12 @@ def test_event_loops_that_use_an_object_by_turns_keep_their_order(node: Node) ->
     settings = aio.ReplicatedDict(node, "two loops", int)
     with asyncio.Runner() as one, asyncio.Runner() as other:
         one.run(settings.set("a", 1))
-        [(_, first)] = settings._gatherings.values()
+        [(_, first)] = settings._coalescers.values()
         other.run(settings.set("a", 2))
         one.run(settings.set("a", 3))
-        assert settings._gatherings[one.get_loop()][1] is first
+        assert settings._coalescers[one.get_loop()][1] is first
         assert other.run(settings.get("a")) == 3
-        assert len(settings._gatherings) == 2
+        assert len(settings._coalescers) == 2
     asyncio.run(settings.within(20).set("a", 4))
     asyncio.run(settings.set("a", 5))
-    assert len(settings._gatherings) == 1
+    assert len(settings._coalescers) == 1

@@ -34,10 +34,10 @@ from raftkv.objects.node import Node
 if TYPE_CHECKING:
     from raftkv.server.local_reads import KeyNotifier
 
-Place = tuple[int, int]
+EntryId = tuple[int, int]
 """A stream entry ID: (log time in ms, sequence number)."""
 
-START: Final[Place] = (0, 0)
+START: Final[EntryId] = (0, 0)
 
 _PIECE_BYTES: Final = 4 << 20
 _ORPHAN_SECONDS: Final = 3600
@@ -49,7 +49,7 @@ _records: Final = msgspec.msgpack.Decoder(dict[str, bytes])
 _events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
 
 
-class Seal(Protocol):
+class Signer(Protocol):
     """Signs journal entries, so that readers accept only entries from cluster members."""
 
     def close(self, data: bytes) -> bytes:
@@ -62,7 +62,7 @@ class Seal(Protocol):
 class Checkpoint(Struct, frozen=True):
     """The snapshot pointer: the list `state` holds, in `pieces` chunks, the state up to the entry `place`."""
 
-    place: Place
+    place: EntryId
     state: str
     pieces: int
 
@@ -73,14 +73,14 @@ class Journal:
     With a `seal`, entries are signed, and entries without a valid signature are logged and skipped.
     """
 
-    def __init__(self, where: Node | Client[bytes] | Client[str], name: str, seal: Seal | None = None) -> None:
+    def __init__(self, where: Node | Client[bytes] | Client[str], name: str, seal: Signer | None = None) -> None:
         self.where = where
         """The node or client in use. It may be replaced by another node of the same cluster."""
         self.name = name
         self._pointer = f"{name}:checkpoint"
         self._seal = seal
         self._key = name.encode()
-        self._end: tuple[Place | None, KeyNotifier | None, int] = None, None, 0
+        self._end: tuple[EntryId | None, KeyNotifier | None, int] = None, None, 0
         """Where the last read reached the end: (entry ID, the embedded node's change notifier, its count before the
         read)."""
 
@@ -92,7 +92,7 @@ class Journal:
         client = self.where.client if isinstance(self.where, Node) else self.where.in_bytes().writing("quorum")
         return client.reading("linearizable" if not reads else "local" if isinstance(self.where, Node) else "session")
 
-    def append(self, records: Mapping[str, bytes], timeout_s: float) -> Place:
+    def append(self, records: Mapping[str, bytes], timeout_s: float) -> EntryId:
         """Append `records` in order as one entry and return its ID.
 
         Raises:
@@ -104,12 +104,12 @@ class Journal:
         entry = self._client().within(timeout_s).xadd(self.name, {_TOGETHER: data})
         return _place(entry or b"")
 
-    def last(self, timeout_s: float) -> Place:
+    def last(self, timeout_s: float) -> EntryId:
         """Return the ID of the newest entry, using a linearizable read."""
         newest = self._client().within(timeout_s).xrevrange(self.name, count=1)
         return _place(newest[0][0]) if newest else START
 
-    def read(self, after: Place, count: int, wait_s: float) -> list[tuple[Place, dict[str, bytes]]] | None:
+    def read(self, after: EntryId, count: int, wait_s: float) -> list[tuple[EntryId, dict[str, bytes]]] | None:
         """Read the entries that follow `after`.
 
         Args:
@@ -144,7 +144,7 @@ class Journal:
             self._end = entries[-1][0] if entries else after, news, heard
         return entries
 
-    def _wait(self, client: Client[bytes], after: Place, wait_s: float) -> None:
+    def _wait(self, client: Client[bytes], after: EntryId, wait_s: float) -> None:
         """Wait for an entry that follows `after`, the end of the journal at the last read."""
         _, news, heard = self._end
         if news is not None:
@@ -156,7 +156,7 @@ class Journal:
             if error.code != "UNBLOCKED":  # CLIENT UNBLOCK only ends the wait early
                 raise
 
-    def _check_there(self, place: Place) -> None:
+    def _check_there(self, place: EntryId) -> None:
         """Raise `Corrupt` if the entry `place` neither exists nor is covered by a snapshot.
 
         The reads are linearizable, because a single node may briefly lack the entry after reverting to an older state.
@@ -186,12 +186,12 @@ class Journal:
                 ) from error
         return found
 
-    def _saved(self, client: Client[bytes]) -> Place:
+    def _saved(self, client: Client[bytes]) -> EntryId:
         """Return the ID of the last entry that the current snapshot covers."""
         pointer = client.get(self._pointer)
         return START if pointer is None else self._decode(pointer).place
 
-    def load(self) -> tuple[Place, bytes | None]:
+    def load(self) -> tuple[EntryId, bytes | None]:
         """Return (last covered entry, data) of the current snapshot, or (START, None) if there is none.
 
         Raises:
@@ -210,7 +210,7 @@ class Journal:
                 return pointer.place, b"".join(found)
         raise Unavailable(f"the checkpoint of {self.name} was replaced whenever it was read; try again")
 
-    def save(self, place: Place, state: bytes) -> bool:
+    def save(self, place: EntryId, state: bytes) -> bool:
         """Store `state` as the snapshot up to `place` and trim older entries. Return False if it is not the newest."""
         client = self._client()
         key = f"{self.name}:{secrets.token_hex(8)}"
@@ -247,10 +247,10 @@ class Journal:
             ) from error
 
 
-def _place(entry: bytes) -> Place:
+def _place(entry: bytes) -> EntryId:
     ms, _, number = entry.partition(b"-")
     return int(ms), int(number)
 
 
-def _spelled(place: Place) -> str:
+def _spelled(place: EntryId) -> str:
     return f"{place[0]}-{place[1]}"

@@ -24,7 +24,7 @@ from typing import Final, Protocol
 import structlog
 
 from raftkv.errors import Busy, InvalidRequest, InvariantBroken, RaftkvError, Refused, Unavailable, Uncertain
-from raftkv.objects.machine.journal import START, Journal, Place
+from raftkv.objects.machine.journal import START, EntryId, Journal
 
 Done = Callable[[object], None]
 """Callback that receives a record's outcome or an error from `raftkv.errors`."""
@@ -68,7 +68,7 @@ class _Record:
     def __init__(self, data: bytes, done: Done) -> None:
         self.data = data
         self.done = done
-        self.place: Place | None = None
+        self.place: EntryId | None = None
 
 
 class Host:
@@ -86,7 +86,7 @@ class Host:
 
     def __init__(self, journal: Journal, state: State, *, patient: bool = False) -> None:
         self.lock = threading.RLock()
-        self.place: Place = START
+        self.place: EntryId = START
         """The ID of the last applied entry."""
         self.patient = patient
         self.most_queued = MOST_QUEUED
@@ -107,9 +107,9 @@ class Host:
         self._failure: BaseException | None = None
         self._reason = "it has not been opened"
         """Why the journal is currently unreadable, or "" if it is readable."""
-        self._skipped: Place = START
+        self._skipped: EntryId = START
         """The last entry covered by the most recently loaded snapshot."""
-        self._unsaved: tuple[Place, bytes] | None = None
+        self._unsaved: tuple[EntryId, bytes] | None = None
         self._save_failed = False
         self._journal_bytes = 0
         self._saved_bytes = 0
@@ -218,7 +218,7 @@ class Host:
             self._queue.extendleft(name for name in reversed(names) if name in self._records)
             self._changed.wait_for(lambda: self._closed, _PAUSE_SECONDS)
 
-    def _sent(self, names: list[str], place: Place) -> None:
+    def _sent(self, names: list[str], place: EntryId) -> None:
         with self._changed:
             for name in names:
                 if name in self._records:
@@ -300,7 +300,7 @@ class Host:
                 self._tell(name, outcome)
         return bool(entries)
 
-    def _apply(self, place: Place, records: dict[str, bytes]) -> list[tuple[str, object]]:
+    def _apply(self, place: EntryId, records: dict[str, bytes]) -> list[tuple[str, object]]:
         """Apply one entry and return (name, outcome) for the records that this process submitted."""
         outcomes = []
         own = self._origin
@@ -355,7 +355,7 @@ class Host:
             self._skipped = place
         self._give_up_skipped()
 
-    def _passed(self, place: Place) -> None:
+    def _passed(self, place: EntryId) -> None:
         with self._changed:
             self.place = place
             self._changed.notify_all()

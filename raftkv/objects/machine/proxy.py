@@ -165,7 +165,7 @@ class Replica:
             name: version for name, version in common_versions(programs).items() if version > self._state.version(name)
         }
         if newer:
-            self._host.call(self._state.agreement(newer), _left_s(end_s))
+            self._host.call(self._state.activation_record(newer), _left_s(end_s))
             self._host.checkpoint()  # so that later programs do not need the older versions for replay
         return bool(newer)
 

@@ -27,7 +27,7 @@ from raftkv.objects.machine.alias_check import check_places
 from raftkv.objects.machine.definition import Machine, Method, definition_of
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
 
-RAISED: Final = (Exception, SystemExit)
+COMMAND_ERRORS: Final = (Exception, SystemExit)
 """Exceptions that count as a command's outcome during rollback and dry runs."""
 _LEAST_BYTES: Final = 1 << 20
 _FEW: Final = 100
@@ -178,7 +178,7 @@ class MachineState:
         used = self._used.get(name)
         return 0 if used is None else used.version
 
-    def agreement(self, versions: dict[str, int]) -> bytes:
+    def activation_record(self, versions: dict[str, int]) -> bytes:
         """Return the record that activates these command `versions`."""
         commands = {name: Used(version, self._method(name, version).parameters) for name, version in versions.items()}
         return msgspec.msgpack.encode(Agreed(commands))
@@ -233,7 +233,7 @@ class MachineState:
         method = self._definition.queries[name]
         machine = deepcopy(self.machine) if check else self.machine
         value = method.run(machine, method.arguments(method.encode(args, named)))
-        if check and spelled(machine) != spelled(self.machine):
+        if check and fingerprint(machine) != fingerprint(self.machine):
             raise InvalidRequest(f"{method.name} is a query, and changes the state; nothing of that was kept")
         return value
 
@@ -270,7 +270,7 @@ class MachineState:
             method = self._method(call.command, call.version)
             try:
                 _run(method, machine, call, time_ms)
-            except RAISED as error:
+            except COMMAND_ERRORS as error:
                 raise InvariantBroken(
                     f"{method.name} is not deterministic: run again on the same state, it raised {error!r}"
                 ) from error
@@ -294,7 +294,7 @@ class MachineState:
             results = [self._rehearsed(method, machine, call) for machine in machines]
             if results[0][1] is not None:
                 self._check_comes_back(machines[0])
-            differing = [pair for pair in zip(*results, strict=True) if spelled(pair[0]) != spelled(pair[1])]
+            differing = [pair for pair in zip(*results, strict=True) if fingerprint(pair[0]) != fingerprint(pair[1])]
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             raise InvalidRequest(
                 f"{method.name} was not sent, for the state behind it could not be saved: {error}"
@@ -309,14 +309,14 @@ class MachineState:
     def _check_comes_back(self, machine: Machine) -> None:
         """Raise TypeError or ValueError unless `machine` restores exactly from its snapshot."""
         check_places(machine)
-        if spelled(self._restored(machine.snapshot())) != spelled(machine):
+        if fingerprint(self._restored(machine.snapshot())) != fingerprint(machine):
             raise ValueError("something in it is not of its type, and would come back as something else")
 
     def _rehearsed(self, method: Method, machine: Machine, call: Call) -> tuple[object, object]:
         """Run `call` and return (result, machine), or (repr of the exception, None) if it raises."""
         try:
             return _run(method, machine, call, self._time_ms), machine
-        except RAISED as error:
+        except COMMAND_ERRORS as error:
             return repr(error), None
 
 
@@ -345,7 +345,7 @@ def _without_padding(error: BaseException) -> BaseException:
     return error.with_traceback(place)
 
 
-def spelled(value: object) -> bytes:
+def fingerprint(value: object) -> bytes:
     """Return `comparable` bytes for `value`. A machine with a custom `snapshot` is compared by its snapshot."""
     return (
         value.snapshot()

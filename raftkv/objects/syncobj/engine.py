@@ -41,7 +41,7 @@ from raftkv.objects.machine.journal_follower import Host
 from raftkv.objects.syncobj.calls import Callback, Waiting, reason_of
 from raftkv.objects.syncobj.member import Member
 from raftkv.objects.syncobj.positions import with_number
-from raftkv.objects.syncobj.signed_pickle import Kind, Seal, marked, own
+from raftkv.objects.syncobj.signed_pickle import Kind, Signer, marked, unpickle
 from raftkv.objects.syncobj.state import ObjectState, Outcome
 
 JOURNAL: Final = "syncobj"
@@ -68,7 +68,7 @@ class Engine:
         conf: The PySyncObj configuration, which the program may change at any time.
     """
 
-    def __init__(self, member: Member, state: ObjectState, seal: Seal, conf: Any) -> None:
+    def __init__(self, member: Member, state: ObjectState, seal: Signer, conf: Any) -> None:
         self.member = member
         self.state = state
         self.conf = conf
@@ -223,13 +223,13 @@ class Engine:
             waiting = result.event = Waiting()
         done = self._done(callback, waiting)
         if self.state.applying and kind is Kind.CALL:
-            done(self.state.call(own(command)))
+            done(self.state.call(unpickle(command)))
             return
         if waiting is not None and self._ticking == threading.get_ident():
             raise SyncObjException(
                 "a callback waits for a call that can only be applied when it has returned; give the call a callback"
             )
-        own(command)  # fail now if it cannot be unpickled, before it stops every replica
+        unpickle(command)  # fail now if it cannot be unpickled, before it stops every replica
         if waiting is not None:
             self.begin()
         self.host.most_queued = self.conf.commandsQueueSize or sys.maxsize

@@ -38,7 +38,7 @@ def secret_of(password: str | bytes | None) -> bytes | None:
     return hashlib.scrypt(text, salt=b"raftkv.objects.syncobj", n=1 << 14, r=8, p=1, dklen=32)
 
 
-class Seal:
+class Signer:
     """Signs and verifies data with HMAC-SHA256. Without a `secret`, every client of the cluster can sign."""
 
     def __init__(self, secret: bytes | None) -> None:
@@ -70,6 +70,6 @@ def pickled(value: object, protocol: int | None = None) -> bytes:
     return pickle.dumps(value, protocol)
 
 
-def own(pickled: bytes) -> Any:
+def unpickle(pickled: bytes) -> Any:
     """Unpickle trusted data: from this process, signed by a member, or from a file that the program named."""
     return pickle.loads(pickled)  # noqa: S301 # trusted input only

@@ -17,9 +17,9 @@ from msgspec import Struct
 from pysyncobj import SyncObjConsumer, SyncObjException
 
 from raftkv.errors import Corrupt, InvariantBroken
-from raftkv.objects.syncobj.legacy_import import Left
+from raftkv.objects.syncobj.old_files import Left
 from raftkv.objects.syncobj.positions import CallPosition, appended_number, next_index, with_number
-from raftkv.objects.syncobj.signed_pickle import Kind, Seal, marked, own, pickled
+from raftkv.objects.syncobj.signed_pickle import Kind, Signer, marked, pickled, unpickle
 
 Members = dict[str, object]
 FunctionKey = str | tuple[int, str]
@@ -52,7 +52,7 @@ class ObjectState:
         self,
         owner: object,
         consumers: Sequence[SyncObjConsumer],
-        seal: Seal,
+        seal: Signer,
         version_changed: Callable[[int, int], None],
     ) -> None:
         self.version = 0
@@ -143,11 +143,11 @@ class ObjectState:
             InvariantBroken: The record needs newer code.
         """
         try:
-            kind, command = Kind(record[0]), own(record[1:])
+            kind, command = Kind(record[0]), unpickle(record[1:])
         except Exception as error:
             raise InvariantBroken(f"this program cannot read what another has called: {error!r}") from error
         position = self._position = CallPosition(next_index(self.last_index, time_ms), appended_number(record))
-        outcome = self._take_over(own(zlib.decompress(command))) if kind is Kind.LEFT else self._do(kind, command)
+        outcome = self._take_over(unpickle(zlib.decompress(command))) if kind is Kind.LEFT else self._do(kind, command)
         self.last_index = position.index
         return outcome
 
@@ -219,8 +219,8 @@ class ObjectState:
         data = self._seal.open(snapshot)
         if data[0] != Kind.STATE:
             raise Corrupt("a checkpoint holds something else")
-        _, first, first_parts = own(self._first)
-        version, members, parts = own(data[1:])
+        _, first, first_parts = unpickle(self._first)
+        version, members, parts = unpickle(data[1:])
         members = {**first, **members}
         vars(self._owner).update(members)  # in one step, because other threads may be reading
         for name in [name for name, value in self._members().items() if name not in members and _may_be_state(value)]:

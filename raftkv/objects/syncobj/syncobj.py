@@ -27,9 +27,9 @@ from raftkv.objects.machine.journal import START
 from raftkv.objects.syncobj.admin import Admin, perform
 from raftkv.objects.syncobj.calls import Callback
 from raftkv.objects.syncobj.engine import Engine
-from raftkv.objects.syncobj.legacy_import import read_files
 from raftkv.objects.syncobj.member import Cluster, Member, Seen, SyncObjConf, in_brackets
-from raftkv.objects.syncobj.signed_pickle import Kind, Seal, pickled, secret_of
+from raftkv.objects.syncobj.old_files import read_files
+from raftkv.objects.syncobj.signed_pickle import Kind, Signer, pickled, secret_of
 from raftkv.objects.syncobj.state import FunctionKey, ObjectState
 
 _CONNECTED: Final = 2
@@ -77,7 +77,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         others = dict.fromkeys(_address(other) for other in otherNodes if _address(other) != own)
         parts = [_consumer(one) for one in consumers or ()]
         secret = secret_of(conf.password)
-        seal = Seal(secret)
+        seal = Signer(secret)
         state = ObjectState(self, parts, seal, self.__version_changed)
         admin = Admin(functools.partial(perform, self), conf.password)
         self.__engine = Engine(Member(own, others, conf, secret, admin), state, seal, conf)

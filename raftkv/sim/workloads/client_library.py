@@ -24,9 +24,9 @@ from collections.abc import Callable, Generator, Sequence
 from typing import Any, Protocol
 
 from raftkv.client.command import AnyCommand, blocking, read, write
-from raftkv.client.load_balancing import AtRandom
-from raftkv.client.options import PLAIN, View
-from raftkv.client.protocol import Broken, Close, Core, Effect, Exchange, Lane, Open, Outcome, Pause
+from raftkv.client.load_balancing import RandomChoice
+from raftkv.client.options import DEFAULT_VIEW, View
+from raftkv.client.protocol import Broken, Close, Core, Effect, Exchange, Open, Outcome, Pause, Slot
 from raftkv.client.replies import Answer, as_done, as_integer, as_popped, as_string_or_none
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import Address, Settings
@@ -55,7 +55,7 @@ SHARED = b"library:all"
 """The number that all programs count in transactions."""
 
 
-SESSION = View(reads="session", spread=AtRandom())
+SESSION = View(reads="session", spread=RandomChoice())
 
 
 class Nodes(Protocol):
@@ -109,8 +109,8 @@ class Library:
         self._seen = 0
         self._transactions = 0
         self._core = core
-        self._lane: Lane = core.lane()
-        self._view = SESSION if number % 2 else PLAIN
+        self._slot: Slot = core.slot()
+        self._view = SESSION if number % 2 else DEFAULT_VIEW
         self._schedule = schedule
         self._trace = trace
         self._rng = rng
@@ -152,15 +152,15 @@ class Library:
                 self._commands = [increment if rng.random() < 0.7 else look for _ in range(count)]
             if self._view == SESSION:
                 self._take_place()
-            self._flow = self._core.perform(self._lane, self._commands, TIMEOUT_S, self._view)
+            self._flow = self._core.perform(self._slot, self._commands, TIMEOUT_S, self._view)
         self._go_on(None)
 
     def _take_place(self) -> None:
         """Have a connection to the node that the call is for, or none, as the pool of a client does."""
-        aim = self._core.aim(self._commands, self._view)
-        if aim not in (None, self._lane.address):
+        target = self._core.target(self._commands, self._view)
+        if target not in (None, self._slot.address):
             self._leave()
-            self._lane.address, self._lane.aim = None, aim
+            self._slot.address, self._slot.target = None, target
 
     def _push(self) -> AnyCommand:
         self._pushed += 1
@@ -168,7 +168,7 @@ class Library:
 
     def _transaction(self, increment: AnyCommand) -> Generator[Effect, Outcome, list[Any]]:
         """Count one more in the shared number. Returns no outcomes: what was told is judged here."""
-        attempt = Attempt(self._core, self._lane, (SHARED,), TIMEOUT_S)
+        attempt = Attempt(self._core, self._slot, (SHARED,), TIMEOUT_S)
         begun = yield from attempt.begin()
         looked = (
             begun

@@ -368,8 +368,8 @@ def test_what_was_refused_while_it_waited_waits_for_the_rest() -> None:
     assert stand.do(command) == [None]
     assert waits[0] == b"30"
     assert 9.5 < float(waits[1]) <= 10
-    stand.core.routes.asks(stand.world.now_s)
-    flow = stand.core.perform(stand.lane, [command], 5.0)
+    stand.core.topology.asks(stand.world.now_s)
+    flow = stand.core.perform(stand.slot, [command], 5.0)
     effect = flow.send(None)
     assert isinstance(effect, Exchange)
     assert 32 < effect.timeout_s <= 33

@@ -16,7 +16,7 @@ from raftkv.client import Client
 from raftkv.errors import Corrupt
 from raftkv.objects.machine import journal as journal_module
 from raftkv.objects.machine import journal_follower as host_module
-from raftkv.objects.machine.journal import START, Journal, Place
+from raftkv.objects.machine.journal import START, EntryId, Journal
 from raftkv.objects.machine.journal_follower import Host
 from tests.objects.conftest import node_at
 
@@ -365,7 +365,7 @@ def test_a_patient_host_keeps_the_order(node: Node) -> None:
 
         blocked = True
 
-        def append(self, records: Mapping[str, bytes], timeout_s: float) -> Place:
+        def append(self, records: Mapping[str, bytes], timeout_s: float) -> EntryId:
             if self.blocked:
                 raise raftkv.Unavailable("there is no leader")
             return super().append(records, timeout_s)
@@ -393,7 +393,7 @@ def test_nobody_waits_until_the_state_is_saved(node: Node) -> None:
     class Slow(Journal):
         """One that takes its time."""
 
-        def save(self, place: Place, state: bytes) -> bool:
+        def save(self, place: EntryId, state: bytes) -> bool:
             saving.set()
             return go_on.wait(60) and super().save(place, state)
 

@@ -33,7 +33,7 @@ def deposit(state: MachineState, who: str, amount: int, time_ms: int) -> Outcome
 def begun(kind: type[raftkv.Machine] = Bank) -> MachineState:
     """A state that takes deposits."""
     state = MachineState(kind)
-    state.apply(state.agreement({"deposit": 1}), 1)
+    state.apply(state.activation_record({"deposit": 1}), 1)
     return state
 
 
@@ -98,7 +98,7 @@ def test_what_is_in_two_places_is_not_saved(monkeypatch: pytest.MonkeyPatch) -> 
     commands are checked before, the first that does so is refused."""
     monkeypatch.setattr(machine_state, "_LEAST_BYTES", 1)
     state = MachineState(Shop)
-    state.apply(state.agreement({"place": 1, "fill": 1}), 1)
+    state.apply(state.activation_record({"place": 1, "fill": 1}), 1)
     with pytest.raises(raftkv.InvalidRequest, match="one list is in two places"):
         state.rehearse(state.call("place", ("one",), {}))
     calls = [("place", "one", None), ("fill", 60, 40), ("fill", -1, Raised), ("fill", 30, 10)]
@@ -145,7 +145,7 @@ class Meter(raftkv.Machine):
 def test_an_int_in_a_field_for_floats_stays_one() -> None:
     """A process that begins with a checkpoint would have 3.0 where the others have 3, and a large one would be another number."""
     one, other = MachineState(Meter), MachineState(Meter)
-    one.apply(one.agreement({"read": 1}), 1)
+    one.apply(one.activation_record({"read": 1}), 1)
     one.apply(msgspec.msgpack.encode(one.call("read", ("cellar", 2**53 + 1), {})), 2)
     other.restore(one.snapshot())
     assert repr(other.machine) == repr(one.machine)
@@ -174,7 +174,7 @@ def test_a_state_that_would_not_come_back_is_not_saved(monkeypatch: pytest.Monke
     commands are checked before, the first that does so is refused."""
     monkeypatch.setattr(machine_state, "_LEAST_BYTES", 1)
     state = MachineState(Half)
-    state.apply(state.agreement({"halve": 1, "fail": 1}), 1)
+    state.apply(state.activation_record({"halve": 1, "fail": 1}), 1)
     with pytest.raises(raftkv.InvalidRequest, match="could not be saved"):
         state.rehearse(state.call("halve", (), {}))
     for _ in range(3):
@@ -247,7 +247,7 @@ class Savings(Account):
 def test_what_would_come_back_as_another_type_is_not_saved(command: str, kind: str) -> None:
     """A command would do something else in a process that begins with that. Where commands are checked before, the type is named, too."""
     state = MachineState(Words)
-    state.apply(state.agreement({command: 1}), 1)
+    state.apply(state.activation_record({command: 1}), 1)
     call = state.call(command, ("a",), {})
     with pytest.raises(raftkv.InvalidRequest, match=f"a {kind} is in the state"):
         state.rehearse(call)
@@ -270,7 +270,7 @@ class Diary(raftkv.Machine):
 def test_a_time_without_a_zone_has_to_be_named() -> None:
     """It would come back as a text, where one in UTC comes back as it is."""
     state = MachineState(Diary)
-    state.apply(state.agreement({"open": 1}), 1)
+    state.apply(state.activation_record({"open": 1}), 1)
     assert isinstance(state.apply(msgspec.msgpack.encode(state.call("open", (9,), {})), 2), Returned)
     with pytest.raises(ValueError, match="a datetime is in the state"):
         state.snapshot()
@@ -312,7 +312,7 @@ class Everything(raftkv.Machine):
 def test_what_annotations_name_is_saved() -> None:
     """However they name it: as a part of a union, with a parameter or with a limit."""
     state, other = MachineState(Everything), MachineState(Everything)
-    state.apply(state.agreement({"fill": 1}), 1)
+    state.apply(state.activation_record({"fill": 1}), 1)
     state.rehearse(state.call("fill", (), {}))
     assert state.apply(msgspec.msgpack.encode(state.call("fill", (), {})), 2) == Returned(None)
     other.restore(state.snapshot())
@@ -322,7 +322,7 @@ def test_what_annotations_name_is_saved() -> None:
 def test_the_first_state_is_one_that_comes_back() -> None:
     """What a process begins with is what another has from a checkpoint: no command succeeds here that would fail there."""
     state = MachineState(Defaulting)
-    state.apply(state.agreement({"add": 1}), 1)
+    state.apply(state.activation_record({"add": 1}), 1)
     outcome = state.apply(msgspec.msgpack.encode(state.call("add", ("alice",), {})), 2)
     assert isinstance(outcome, Raised)
     assert isinstance(outcome.error, KeyError)
@@ -335,8 +335,8 @@ def test_only_the_version_in_use_is_run() -> None:
     state = begun(NewBank)
     old = msgspec.msgpack.encode(state.call("deposit", ("alice", 1), {}))
     assert state.apply(old, 10) == Returned(1)
-    state.apply(state.agreement({"deposit": 2}), 11)
-    state.apply(state.agreement({"deposit": 1}), 12)
+    state.apply(state.activation_record({"deposit": 2}), 11)
+    state.apply(state.activation_record({"deposit": 1}), 12)
     assert state.version("deposit") == 2
     assert state.apply(old, 13) == Superseded()
     assert deposit(state, "alice", 1, 14) == Returned(2)
@@ -345,7 +345,7 @@ def test_only_the_version_in_use_is_run() -> None:
 def test_what_a_class_does_not_know_is_not_applied() -> None:
     """Neither a version, nor a checkpoint of a class that has one, nor a record that is none."""
     new, old = begun(NewBank), begun()
-    agreed = new.agreement({"deposit": 2})
+    agreed = new.activation_record({"deposit": 2})
     new.apply(agreed, 10)
     with pytest.raises(UnknownFormat, match="version 2 of the command deposit, which Bank does not have"):
         old.apply(agreed, 10)

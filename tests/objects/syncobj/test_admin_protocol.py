@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.errors import ProtocolError
 from raftkv.objects.syncobj.admin_protocol import Request, Words, read_message
-from raftkv.objects.syncobj.signed_pickle import own, pickled
+from raftkv.objects.syncobj.signed_pickle import pickled, unpickle
 
 KEY = bytes(range(32))
 
@@ -37,7 +37,7 @@ def sent(value: object) -> bytes:
 
 def key_in(answer: bytes) -> bytes:
     """The number that a node has drawn for the connection."""
-    theirs, drawn = own(zlib.decompress(Cipher().decrypt(answer[4:])))
+    theirs, drawn = unpickle(zlib.decompress(Cipher().decrypt(answer[4:])))
     assert theirs == KEY
     return bytes(drawn)
 

@@ -4,7 +4,7 @@ import pysyncobj
 from structlog.testing import capture_logs
 
 from raftkv.objects import syncobj
-from raftkv.objects.syncobj.signed_pickle import Kind, Seal, marked, own, pickled
+from raftkv.objects.syncobj.signed_pickle import Kind, Signer, marked, pickled, unpickle
 from raftkv.objects.syncobj.state import ObjectState
 from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import QUICK, SECONDS, addresses
@@ -80,7 +80,7 @@ def test_replicas_read_the_same_live_in_a_replay_and_after_a_checkpoint(make):
 
 def test_a_checkpoint_within_one_millisecond_keeps_the_position():
     """The clock alone does not distinguish these calls. Release 0.1.0 can still unpickle the checkpoint."""
-    seal = Seal(None)
+    seal = Signer(None)
     live, restored = (ObjectState(type("Empty", (), {})(), [], seal, lambda *_: None) for _ in range(2))
     record = marked(Kind.VERSION, pickled(0))
     for state in (live, restored):
@@ -90,7 +90,7 @@ def test_a_checkpoint_within_one_millisecond_keeps_the_position():
     for state in (live, restored):
         state.apply(record, 5)
     assert live.last_index == restored.last_index == 5001, "positions differ"
-    assert own(seal.open(live.snapshot())[1:]) == (0, {}, [])
+    assert unpickle(seal.open(live.snapshot())[1:]) == (0, {}, [])
 
 
 def test_imported_calls_keep_the_positions_that_they_had(make, tmp_path):

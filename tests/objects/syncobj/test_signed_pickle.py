@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from raftkv.objects.machine.journal import START, Journal
-from raftkv.objects.syncobj.signed_pickle import Seal
+from raftkv.objects.syncobj.signed_pickle import Signer
 from tests.objects.conftest import node_at
 
 
 def test_records_that_no_member_wrote_are_passed_over() -> None:
     """Not even their names are read: neither in the one field of an entry, nor in the fields that older entries have."""
     with node_at(None) as node:
-        own, other = Journal(node, "sealed", Seal(b"ours")), Journal(node, "sealed", Seal(b"theirs"))
+        own, other = Journal(node, "sealed", Signer(b"ours")), Journal(node, "sealed", Signer(b"theirs"))
         own.append({"1:1": b"true"}, 10)
         other.append({"2:1": b"forged"}, 10)
         node.client.xadd("sealed", {"3:1": bytes(32) + b"forged"})
@@ -23,7 +23,7 @@ def test_records_that_no_member_wrote_are_passed_over() -> None:
 def test_what_a_member_has_written_counts_only_in_its_place() -> None:
     """Who copies a sealed record into another field makes none of it."""
     with node_at(None) as node:
-        own = Journal(node, "sealed", Seal(b"ours"))
+        own = Journal(node, "sealed", Signer(b"ours"))
         own.append({"1:1": b"true"}, 10)
         [(_, fields)] = node.client.xrange("sealed")
         node.client.xadd("sealed", {"x": next(iter(fields.values()))})

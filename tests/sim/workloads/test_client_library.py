@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.client import protocol as core_module
-from raftkv.client.options import Seen, View, reads_request
+from raftkv.client.options import SessionIndex, View, reads_request
 from raftkv.client.retry import Call
 from raftkv.errors import RaftkvError
 from raftkv.sim.cluster import Cluster, Run, run_seed, simulate
@@ -68,7 +68,7 @@ def test_the_storms_catch_a_session_that_reads_what_there_is(monkeypatch: pytest
     """A node that is behind has less than the program has written."""
     request = reads_request
 
-    def faulty(view: View, seen: Seen) -> tuple[bytes, ...]:
+    def faulty(view: View, seen: SessionIndex) -> tuple[bytes, ...]:
         return (b"RAFTKV.READ", b"local") if view.reads == "session" else request(view, seen)
 
     monkeypatch.setattr(core_module, "reads_request", faulty)
@@ -105,9 +105,9 @@ def forget_what_may_still_happen(patch: pytest.MonkeyPatch) -> None:
             item.number for item in self._items if item.number is not None and isinstance(item.outcome, RaftkvError)
         ]
         if numbers and self._session is not None:
-            self._session.give_back(min(numbers))
+            self._session.release_from(min(numbers))
 
-    patch.setattr(Call, "settle", faulty)
+    patch.setattr(Call, "finish_session", faulty)
 
 
 @pytest.mark.parametrize(

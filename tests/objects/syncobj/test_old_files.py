@@ -17,7 +17,8 @@ from click.testing import CliRunner
 import raftkv
 from raftkv.objects import syncobj
 from raftkv.objects.syncobj import ReplDict, SyncObjException
-from raftkv.objects.syncobj.legacy_import import read_files
+from raftkv.objects.syncobj.old_files import Left, read_files
+from raftkv.objects.syncobj.signed_pickle import pickled
 from raftkv_cli.main import main
 from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import QUICK, SECONDS, MakeObject, addresses
@@ -214,3 +215,8 @@ def test_a_program_with_the_old_import_is_told(tmp_path: Path) -> None:
 def run(code: str) -> str:
     """What a program writes."""
     return subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True).stdout
+
+
+def test_an_imported_state_is_pickled_under_its_released_name() -> None:
+    """Replicas that still run release 0.1.0 must be able to unpickle the import record."""
+    assert b"craftkv.objects.syncobj.old_files\nLeft\n" in pickled(Left({}, [], [], 1), 2)

@@ -19,7 +19,7 @@ from msgspec import Struct
 from pysyncobj.journal import APP_NAME, createJournal
 
 from raftkv.errors import InvalidRequest
-from raftkv.objects.syncobj.signed_pickle import Kind, own
+from raftkv.objects.syncobj.signed_pickle import Kind, unpickle
 
 _BEFORE_ALL: Final = 1
 """The index of the entry with which every PySyncObj log begins."""
@@ -86,7 +86,7 @@ def _read(journal: Path | None, dump: Path | None, methods: Sequence[str], newes
             continue
         last = index
         if command[0] == Kind.CALL:
-            said = own(command[1:])
+            said = unpickle(command[1:])
             number, *arguments = said if isinstance(said, tuple) else (said,)
             if number >= len(methods):
                 raise InvalidRequest(
@@ -94,7 +94,7 @@ def _read(journal: Path | None, dump: Path | None, methods: Sequence[str], newes
                 )
             calls.append((Kind.CALL, (methods[number], *arguments)))
         elif command[0] == Kind.VERSION:
-            version = own(command[1:])
+            version = unpickle(command[1:])
             calls.append((Kind.VERSION, version))
         else:
             calls.append((Kind.VERSION, version))  # a no-op that keeps later calls at their indexes
@@ -107,7 +107,7 @@ def _read(journal: Path | None, dump: Path | None, methods: Sequence[str], newes
 
 def _dumped(dump: Path) -> tuple[dict[str, Any], list[Any], int]:
     with gzip.open(dump) as file:
-        state, newest, *_ = own(file.read())
+        state, newest, *_ = unpickle(file.read())
     members, *parts = state if isinstance(state, list) else [state]
     return members, parts, newest[1]
 
