@@ -11,9 +11,9 @@ import click
 
 from raftkv.errors import InvalidSettings
 from raftkv.sim.cluster import Cluster, Run, simulate
-from raftkv.sim.faults.plan import Cut
+from raftkv.sim.faults.plan import PlanSubset
 from raftkv.sim.report import SUITE_FAULTS, SUITE_POINTS, SUITE_SEEDS, explain, report, text
-from raftkv.sim.runner import Broken, Result, run_seeds
+from raftkv.sim.runner import FailedSeed, Result, run_seeds
 from raftkv.sim.trace import Violation
 from raftkv_cli.output import json_option, print_json
 from raftkv_cli.verify.corruption import rot
@@ -89,14 +89,14 @@ def verify(
         raise InvalidSettings("--seed runs one seed; leave out --seeds and --suite")
     if trace and as_json:
         raise InvalidSettings("--trace prints lines for people; leave out --json")
-    cut = Cut(keep, storm_ms)
+    cut = PlanSubset(keep, storm_ms)
     count = seeds or (SUITE_SEEDS if suite else 20)
     chosen = range(first, first + count) if seed is None else range(seed, seed + 1)
     results = _run(chosen, jobs, cut, go_on)
-    found = [explain(result, cut) for result in results if isinstance(result, Broken)]
+    found = [explain(result, cut) for result in results if isinstance(result, FailedSeed)]
     if trace:
         for one in found:
-            _print_trace(one.seed, Cut(tuple(firing.number for firing in one.schedule), one.storm_ms))
+            _print_trace(one.seed, PlanSubset(tuple(firing.number for firing in one.schedule), one.storm_ms))
         if seed is not None and not found:
             _print_trace(seed, cut)
     summary = report(results, found)
@@ -112,7 +112,7 @@ def verify(
     sys.exit(1 if found or short else 0)
 
 
-def _run(seeds: range, jobs: int, cut: Cut, go_on: bool) -> list[Result]:
+def _run(seeds: range, jobs: int, cut: PlanSubset, go_on: bool) -> list[Result]:
     """Run the seeds, with a bar where somebody watches."""
     results: list[Result] = []
     with click.progressbar(length=len(seeds), label="seeds", file=sys.stderr, hidden=not sys.stderr.isatty()) as bar:
@@ -122,9 +122,9 @@ def _run(seeds: range, jobs: int, cut: Cut, go_on: bool) -> list[Result]:
     return results
 
 
-def _print_trace(seed: int, cut: Cut) -> None:
+def _print_trace(seed: int, cut: PlanSubset) -> None:
     """Print every event of a run."""
-    cluster = Cluster(seed, Run(cut=cut, whole_trace=True))
+    cluster = Cluster(seed, Run(subset=cut, whole_trace=True))
     result = simulate(cluster)
     for line in cluster.trace.lines():
         click.echo(line)

@@ -1,6 +1,6 @@
 """A simulated cluster and what a seed does with it: a storm in which only safety is demanded, then a calm in which it must recover.
 
-The calm has two parts (`sim.faults.scheduler`, `sim.checkers.liveness`): a core of healthy nodes must recover by itself, whatever the others do, and then, when
+The calm has two parts (`sim.faults.scheduler`, `sim.liveness`): a core of healthy nodes must recover by itself, whatever the others do, and then, when
 everything is healed, all of them. In the end the state of every node is compared with what the log says.
 """
 
@@ -15,16 +15,16 @@ from msgspec import Struct
 
 from raftkv.kv.versions import FIRST_VERSION
 from raftkv.raft.types import Configuration, Member
-from raftkv.sim.checkers.invariants import Watch
-from raftkv.sim.checkers.liveness import Calm, compare_states
+from raftkv.sim.checkers.invariants import ClusterChecker
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.network import SimNetwork
-from raftkv.sim.env.rng import Dice
+from raftkv.sim.env.rng import FastRandom
 from raftkv.sim.environment import World
-from raftkv.sim.faults.membership import tend
-from raftkv.sim.faults.plan import Cut, Firing, draw_plan, stream
-from raftkv.sim.faults.scheduler import MESSAGE_FAULTS, Faults
+from raftkv.sim.faults.membership import handle_orphans
+from raftkv.sim.faults.plan import PlannedFault, PlanSubset, draw_plan, stream
+from raftkv.sim.faults.scheduler import MESSAGE_FAULTS, FaultScheduler
 from raftkv.sim.faults.upgrades import finish_upgrade, upgrade_refused
+from raftkv.sim.liveness import LivenessChecker, compare_states
 from raftkv.sim.node import SimNode
 from raftkv.sim.swarm import Swarm, draw_swarm
 from raftkv.sim.trace import Trace, Violation
@@ -80,7 +80,7 @@ class Run(Struct, frozen=True, kw_only=True):
 
     swarm: Swarm | None = None
     node_class: type[SimNode] = SimNode
-    cut: Cut = Cut()
+    subset: PlanSubset = PlanSubset()
     whole_trace: bool = False
 
 
@@ -90,27 +90,29 @@ class Cluster:
     def __init__(self, seed: int, run: Run) -> None:
         self.seed = seed
         self.swarm = run.swarm or draw_swarm(seed, stream(seed, "swarm"))
-        self.cut = run.cut
+        self.subset = run.subset
         rng = stream(seed, "cluster")
         self.schedule = Schedule()
         self.trace = Trace(self.schedule, None if run.whole_trace else 250)
-        self.watch = Watch(self.trace, self.schedule, self.swarm.tuning.entry_load)
+        self.checker = ClusterChecker(self.trace, self.schedule, self.swarm.tuning.entry_load)
         names = tuple(f"n{number}" for number in range(1, self.swarm.nodes + self.swarm.spares + 1))
-        self.network = SimNetwork(self.schedule, Dice(rng.getrandbits(64)), names)
+        self.network = SimNetwork(self.schedule, FastRandom(rng.getrandbits(64)), names)
         self.world = World(
             schedule=self.schedule,
             network=self.network,
             trace=self.trace,
-            watch=self.watch,
+            checker=self.checker,
             tuning=self.swarm.tuning,
             members=tuple(Member(name, 0, f"{name}:7000") for name in names[: self.swarm.nodes]),
             changing=self.swarm.spares > 0,
             restores=self.swarm.rates.restore > 0,
         )
-        self.workload = Workload(self.swarm.load, self.schedule, self.trace, self.watch, Dice(rng.getrandbits(64)))
+        self.workload = Workload(
+            self.swarm.load, self.schedule, self.trace, self.checker, FastRandom(rng.getrandbits(64))
+        )
         self.subscribers = Subscribers(self.schedule, stream(seed, "subscribers"), self.workload)
         self.machines = [
-            run.node_class(name, self.world, self.subscribers, Dice(rng.getrandbits(64))) for name in names
+            run.node_class(name, self.world, self.subscribers, FastRandom(rng.getrandbits(64))) for name in names
         ]
         for node, rate, offset_ms in zip(
             self.machines, self.swarm.clock_rates, self.swarm.wall_offsets_ms, strict=True
@@ -120,24 +122,26 @@ class Cluster:
             node.spare = True
         for position in self.swarm.outdated:
             self.machines[position].supported_version = self.machines[position].max_version = FIRST_VERSION
-        probes = self.watch.probes
-        self.faults = Faults(seed, self.swarm, self.schedule, self.network, self.machines, self.trace, probes)
+        probes = self.checker.probes
+        self.faults = FaultScheduler(seed, self.swarm, self.schedule, self.network, self.machines, self.trace, probes)
         self.workload.nodes = self
         self.recovery_ms = 0
-        self.storm_began_ms = 0
+        self.faults_began_ms = 0
         by_name = {node.name: node for node in self.machines}
-        self.watch.versions.machines = by_name
+        self.checker.versions.machines = by_name
         probes.is_alive = lambda name: by_name[name].alive
         probes.is_sending = lambda name: by_name[name].replica._sender.floor is not None
-        self.watch.middle_ms = lambda: sorted(node.wall_offset_ms for node in self.nodes)[len(self.nodes) // 2]
+        self.checker.median_wall_offset_ms = lambda: sorted(node.wall_offset_ms for node in self.nodes)[
+            len(self.nodes) // 2
+        ]
         self.network.overtakes = probes.overtakes
         if self.swarm.spares:
-            self.watch.appoints = self._appointed
+            self.checker.on_configuration_committed = self._configuration_committed
             probes.is_member = lambda name, incarnation: all(
-                member.incarnation in (0, incarnation) for member in self.watch.members if member.id == name
+                member.incarnation in (0, incarnation) for member in self.checker.members if member.id == name
             )
 
-    def _appointed(self, configuration: Configuration) -> None:
+    def _configuration_committed(self, configuration: Configuration) -> None:
         """Who had lost its directory is trusted again when a committed configuration names what came after."""
         for machine in self.machines:
             known = {member.incarnation for member in configuration.members if member.id == machine.name}
@@ -155,9 +159,9 @@ class Cluster:
         return [node for node in self.nodes if node.serves]
 
     @property
-    def firings(self) -> tuple[Firing, ...]:
+    def planned_faults(self) -> tuple[PlannedFault, ...]:
         """The faults of the storm."""
-        return self.cut.of(draw_plan(self.seed, self.swarm.rates, self.swarm.storm_ms))
+        return self.subset.of(draw_plan(self.seed, self.swarm.rates, self.swarm.fault_phase_ms))
 
     # The phases.
 
@@ -171,42 +175,46 @@ class Cluster:
             self.schedule.after(self.world.tuning.turn_us[1], node.start)
         self.workload.begin(tuple(machine.name for machine in self.machines))
         if self.swarm.formed:
-            while self.schedule.now_us < FORMING_MS * 1_000 and not self.watch.formed:
+            while self.schedule.now_us < FORMING_MS * 1_000 and not self.checker.formed:
                 self.schedule.step()
-        self.storm_began_ms = self.schedule.now_us // 1_000
+        self.faults_began_ms = self.schedule.now_us // 1_000
         if self.swarm.subscribers:
             self.subscribers.begin(self.machines)
-        self.faults.begin(self.firings)
-        storm_ms = self.swarm.storm_ms if self.cut.storm_ms is None else min(self.cut.storm_ms, self.swarm.storm_ms)
-        self.schedule.run_until(self.schedule.now_us + storm_ms * 1_000)
+        self.faults.begin(self.planned_faults)
+        fault_phase_ms = (
+            self.swarm.fault_phase_ms
+            if self.subset.fault_phase_ms is None
+            else min(self.subset.fault_phase_ms, self.swarm.fault_phase_ms)
+        )
+        self.schedule.run_until(self.schedule.now_us + fault_phase_ms * 1_000)
         self.subscribers.stop()
-        core = self.faults.end(self.watch.formed)
-        calm = Calm(self.schedule, self.workload, self._tend)
+        core = self.faults.end(self.checker.formed)
+        liveness = LivenessChecker(self.schedule, self.workload, self._tend)
         self.trace.note("all", "CALM", "for the core", " ".join(node.name for node in core))
-        first_ms = calm.recover(core)
+        first_ms = liveness.recover(core)
         if any(node not in core for node in self.nodes):
             self.trace.note("all", "CALM", "for all")
             self.faults.heal()
-            first_ms = max(first_ms, calm.recover(self.nodes))
+            first_ms = max(first_ms, liveness.recover(self.nodes))
         self.recovery_ms = first_ms
         if self.swarm.outdated:
             finish_upgrade(self.faults)
-            calm.recover(self.nodes)
-        gone = {member.id for member in self.watch.members} - {node.name for node in self.nodes}
+            liveness.recover(self.nodes)
+        gone = {member.id for member in self.checker.members} - {node.name for node in self.nodes}
         if gone:
             raise Violation("membership", f"{gone} are members, and have ended")
-        compare_states(self.nodes, self.watch.model)
+        compare_states(self.nodes, self.checker.model)
         self.workload.check()
         self.subscribers.check()
         return self._outcome()
 
     def _tend(self) -> None:
         """What operators do during the calm."""
-        tend(self.faults)
+        handle_orphans(self.faults)
         upgrade_refused(self.faults)
 
     def _outcome(self) -> Outcome:
-        model, outcomes, fired = self.watch.model, self.workload.outcomes, self.network.fired
+        model, outcomes, fired = self.checker.model, self.workload.outcomes, self.network.fired
         faults = dict(self.trace.faults) | {kind: fired[kind] for kind in MESSAGE_FAULTS if fired[kind]}
         counts = self.trace.counts + type(fired)(
             {kind: count for kind, count in fired.items() if kind not in MESSAGE_FAULTS}
@@ -227,7 +235,9 @@ class Cluster:
             counts=dict(sorted(counts.items())),
             faults=dict(sorted(faults.items())),
             points=dict(sorted(self.trace.points.items())),
-            hazards=dict(sorted((self.watch.probes.hits + type(self.watch.probes.hits)({23: model.repeated})).items())),
+            hazards=dict(
+                sorted((self.checker.probes.hits + type(self.checker.probes.hits)({23: model.repeated})).items())
+            ),
             state=self.nodes[0].replica.machine.digest.hex(),
             trace=self.trace.digest(),
         )
@@ -235,7 +245,7 @@ class Cluster:
 
 def simulate(cluster: Cluster) -> Outcome | Violation:
     """Run `cluster`, and return what came of it: a `Violation` when a property does not hold, or when something fails that must not."""
-    with recorded(cluster.trace, cluster.world):
+    with capture_logs(cluster.trace, cluster.world):
         try:
             return cluster.run()
         except Violation as violation:
@@ -262,7 +272,7 @@ def run_seed(seed: int, run: Run | None = None) -> Outcome:
 
 
 @contextlib.contextmanager
-def recorded(trace: Trace, world: World) -> Iterator[None]:
+def capture_logs(trace: Trace, world: World) -> Iterator[None]:
     """Let what the product logs go into the trace instead of anywhere else. Global while it lasts, as structlog's settings are."""
 
     def record(logger: Any, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
@@ -272,9 +282,9 @@ def recorded(trace: Trace, world: World) -> Iterator[None]:
         if name in FORBIDDEN_EVENTS:
             raise Violation("healthy replicas", f"{node} logs {name}: {event}")
         if name == "replicas_differ":
-            world.watch.astray.replicas_differ(node)
+            world.checker.divergence.replicas_differ(node)
         elif name == "fenced":
-            world.watch.astray.fenced(node)
+            world.checker.divergence.fenced(node)
         raise structlog.DropEvent
 
     before = structlog.get_config()

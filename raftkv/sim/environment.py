@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
-
 from msgspec import Struct
 
 from raftkv.kv.deferral import ENTRY_LOAD
-from raftkv.kv.replies import Reply
 from raftkv.raft.config import Config
 from raftkv.raft.types import Member, NodeId
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.router.interfaces import RouterSettings
-from raftkv.sim.checkers.invariants import Watch
+from raftkv.sim.checkers.invariants import ClusterChecker
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.network import SimNetwork
 from raftkv.sim.trace import Trace
 from raftkv.storage.wal.wal import WalSettings
-
-if TYPE_CHECKING:
-    from raftkv.sim.node import SimNode
 
 
 class Tuning(Struct, frozen=True, kw_only=True):
@@ -44,23 +38,13 @@ class Tuning(Struct, frozen=True, kw_only=True):
     """The load that fills an entry. A small one has ordinary commands deferred."""
 
 
-class Replies(Protocol):
-    """Who takes the replies to clients."""
-
-    def replied(self, node: SimNode, connection: int, replies: list[Reply], close: bool) -> None:
-        """`replies` leave `node` on `connection`."""
-
-    def node_died(self, node: SimNode) -> None:
-        """All connections to `node` have broken."""
-
-
 class World(Struct, kw_only=True):
     """What all nodes of a cluster share."""
 
     schedule: Schedule
     network: SimNetwork
     trace: Trace
-    watch: Watch
+    checker: ClusterChecker
     tuning: Tuning
     members: tuple[Member, ...]
     """Those that the cluster begins with."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Sequence
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 import structlog
 from msgspec.structs import replace
@@ -56,15 +56,15 @@ from raftkv.recovery.startup import (
 )
 from raftkv.replica.replica import Replica
 from raftkv.router.router import Router
-from raftkv.sim.checkers.clock import WatchedClock
-from raftkv.sim.checkers.observed_machine import WatchedMachine
+from raftkv.sim.checkers.clock import ObservedClock
 from raftkv.sim.coverage.crash_points import point_of
 from raftkv.sim.coverage.probes import ProbedRaft
 from raftkv.sim.env.disk import Crashed, Survival
-from raftkv.sim.env.host import Host
 from raftkv.sim.env.store import ModelEngine, ModelStore
-from raftkv.sim.env.wal_writer import SimLog
-from raftkv.sim.environment import Replies, World
+from raftkv.sim.env.wal_writer import SimWalWriter
+from raftkv.sim.environment import World
+from raftkv.sim.host import Host
+from raftkv.sim.observed_machine import ObservedMachine
 from raftkv.sim.trace import Violation
 from raftkv.storage.history import HISTORY_PATH, STAMP_PREFIX
 from raftkv.storage.identity import Identity, cluster_id, create_identity, load_identity
@@ -75,6 +75,16 @@ _Result = TypeVar("_Result")
 
 CLUSTER_NAME = "simulated"
 REPAIR_TICK_MS = 100
+
+
+class Replies(Protocol):
+    """The receiver of the replies that nodes send to clients."""
+
+    def replied(self, node: SimNode, connection: int, replies: list[Reply], close: bool) -> None:
+        """Handle `replies` as they leave `node` on `connection`."""
+
+    def node_died(self, node: SimNode) -> None:
+        """Handle the loss of all connections to `node`."""
 
 
 class SimNode(Host):
@@ -91,11 +101,11 @@ class SimNode(Host):
         super().__init__(name, world, rng)
         self.alive = False
         self.paused = False
-        self.doubtful = False
+        self.lost_data = False
         """It went down while it had lost something, or lost it when it was down."""
         self.crash_in: tuple[int, random.Random] | None = None
         """It is to die in that many operations of its disk from now on."""
-        self.slip: Callable[[Index], None] | None = None
+        self.inject_divergence: Callable[[Index], None] | None = None
         """Its machine is to miscalculate at the next entry; told which."""
         self.ask_crash: Callable[[SimNode, str, str, int], Survival | None] = lambda node, kind, path, offset: None
         """Asked before each operation of its disk: does it die in that, and what survives?"""
@@ -105,7 +115,7 @@ class SimNode(Host):
         """The end of its log may be such that nobody can judge it, or its log is rotten."""
         self.repair: Repair | None = None
         """What the node does until its log is whole, while it is."""
-        self.lives = 0
+        self.start_count = 0
         self.as_standby = False
         """When it joins, it is to have no vote."""
         self.declared_restored = False
@@ -159,7 +169,7 @@ class SimNode(Host):
             if self._violation is not None:
                 raise self._violation
             if self._life == life and self.repair is None:
-                self.world.watch.looked_at(self)
+                self.world.checker.after_event(self)
         except Crashed as error:
             self._crashed(error)
         except Violation:
@@ -173,17 +183,23 @@ class SimNode(Host):
     def impaired(self) -> bool:
         """Whether it has lost something that it was trusted to keep, and has not got it back."""
         if not self.alive or self.repair is not None:
-            return self.wiped or self.doubtful or self.repair is not None
+            return self.wiped or self.lost_data or self.repair is not None
         raft = self.replica.raft
-        if self.wiped or not raft.counts or raft.fenced is not None or self.slip is not None or self.astray:
+        if (
+            self.wiped
+            or not raft.counts
+            or raft.fenced is not None
+            or self.inject_divergence is not None
+            or self.diverged
+        ):
             return True
         # The core does not doubt itself any more as soon as it takes a snapshot; the state comes a little later.
         return self._without_state and (raft.snapshot is not None or self.replica._installing is not None)
 
     @property
-    def astray(self) -> bool:
+    def diverged(self) -> bool:
         """Whether its state is not what the log says."""
-        return self.serves and self.world.watch.astray.holds(self.replica.machine.digest)
+        return self.serves and self.world.checker.divergence.holds(self.replica.machine.digest)
 
     @property
     def serves(self) -> bool:
@@ -196,7 +212,7 @@ class SimNode(Host):
         return self.replica.raft.membership._history if hasattr(self, "replica") else ()
 
     @property
-    def acquaintances(self) -> set[NodeId]:
+    def known_peers(self) -> set[NodeId]:
         """The other nodes that it can ask whether it is a member, or for what is rotten in its log."""
         if self.repair is not None:
             return set(self.repair._members)
@@ -210,7 +226,7 @@ class SimNode(Host):
             return
         world = self.world
         self._life += 1
-        self.lives += 1
+        self.start_count += 1
         self._boot += 1
         self._work_due = False
         self._deferred.clear()
@@ -226,7 +242,7 @@ class SimNode(Host):
             self._crashed(error)
             return
         except StorageError as error:
-            if not (self.rotten and isinstance(error, Corrupt)):
+            if not (self.unrecoverable and isinstance(error, Corrupt)):
                 self._fail(error)
                 return
             self._move_directory_away(error)
@@ -260,8 +276,8 @@ class SimNode(Host):
             (HISTORY_PATH, STAMP_PREFIX)
         ):  # too rare here to count as failure points; a storage test crashes at each
             return None
-        if self.rots_snapshot is not None and kind == "write" and path.endswith("/PROGRESS"):
-            self._rot_snapshot(path.replace("/PROGRESS", "/data/"))
+        if self.corrupt_next_snapshot is not None and kind == "write" and path.endswith("/PROGRESS"):
+            self._corrupt_snapshot(path.replace("/PROGRESS", "/data/"))
         survival = self.ask_crash(self, kind, path, offset)
         if survival is not None:
             self._point = point_of(kind, path, offset)
@@ -285,7 +301,7 @@ class SimNode(Host):
         identity = load_identity(disk) or self._new_identity(met)
         self.incarnation = identity.incarnation
         state, machine = self._open_state(only_copy=is_only_copy(self.wal.recovered, self.name))
-        world.watch.probes.opens(self.name, self.wal.recovered, machine, state.installed)
+        world.checker.probes.opens(self.name, self.wal.recovered, machine, state.installed)
         stored = retry_with_space(
             state.discard_damaged_state,
             lambda: stored_state(identity, self.wal, machine, state.quarantined),
@@ -294,7 +310,7 @@ class SimNode(Host):
         self._without_state = stored.fenced is not None
         if stored.fenced is not None:
             world.trace.count(self.name, "state_lost")
-            if not self.doubtful:
+            if not self.lost_data:
                 raise Violation("state kept", f"{self.name} starts without a state, and nothing has destroyed it")
         if stored.suspect is not None:
             world.trace.count(self.name, "suspect", stored.suspect)
@@ -308,14 +324,14 @@ class SimNode(Host):
         if world.restores:
             self.old_copy = OldCopyGuard(self.replica.raft, disk, self, lambda: self.wall_ms, self._rng, self._events)
             self.old_copy.open(restored=self.declared_restored)
-        world.watch.started(self)
+        world.checker.started(self)
 
     def _assemble(
         self, identity: Identity, stored: Stored, state: StateDirectory, machine: KvMachine, sought: dict[NodeId, str]
     ) -> None:
         """Put the parts of a life together, as `server.server` does."""
         tuning = self.world.tuning
-        self.clock = WatchedClock(self.name, lambda: self.world.schedule.now_us // 1_000)
+        self.clock = ObservedClock(self.name, lambda: self.world.schedule.now_us // 1_000)
         self.replica = Replica(
             raft=self.make_raft(stored),
             log=self.make_log(),
@@ -341,7 +357,7 @@ class SimNode(Host):
             after=self.after,
         )
         self.replica.attach(self.router)
-        self.world.watch.clocks.watch(self.replica, self.clock)
+        self.world.checker.clocks.observe(self.replica, self.clock)
         self.turns = Turns(
             self.replica,
             self.router,
@@ -364,7 +380,7 @@ class SimNode(Host):
             return StateDirectory(disk, engine, snapshot_meta_of, token=lambda: f"{self._rng.getrandbits(64):016x}")
 
         def found(reason: str) -> None:
-            if not self.doubtful:
+            if not self.lost_data:
                 raise Violation(
                     "state kept", f"{self.name} finds its state damaged, and nothing has damaged it: {reason}"
                 )
@@ -412,7 +428,7 @@ class SimNode(Host):
 
     def _meet_cluster(self) -> tuple[Member, ...]:
         """Where members change, a node without a log joins the cluster by way of a member, if there is one: whom its operator names."""
-        members = self.world.watch.members if self.world.changing else ()
+        members = self.world.checker.members if self.world.changing else ()
         others = [member for member in members if member.id != self.name]
         return (self._rng.choice(others),) if others else ()
 
@@ -436,16 +452,16 @@ class SimNode(Host):
     def make_raft(self, stored: Stored) -> Raft:
         """The core of this life."""
         return ProbedRaft(
-            self.world.tuning.config, stored, random.Random(self._rng.getrandbits(64)), self.world.watch.probes
+            self.world.tuning.config, stored, random.Random(self._rng.getrandbits(64)), self.world.checker.probes
         )
 
     def make_machine(self, store: Store) -> KvMachine:
         """The state machine on `store`."""
-        return WatchedMachine(store, self)
+        return ObservedMachine(store, self)
 
-    def make_log(self) -> SimLog:
+    def make_log(self) -> SimWalWriter:
         """The writer of this life's log."""
-        return SimLog(
+        return SimWalWriter(
             self.wal,
             self.later,
             self._fsync_us,
@@ -455,7 +471,7 @@ class SimNode(Host):
         )
 
     def _persisted(self, number: int) -> None:
-        self.world.watch.probes.persists(self.replica, number)
+        self.world.checker.probes.persists(self.replica, number)
         self.replica.persisted(number)
 
     def _session(self) -> bytes:
@@ -469,8 +485,8 @@ class SimNode(Host):
     def _crashed(self, crash: Crashed) -> None:
         """It died in the middle of an operation of its disk."""
         self.world.trace.points[self._point] += 1
-        self.world.watch.probes.crashes(self._point)
-        self.die(crash.survival or self.fate(), f"at {self._point}, {crash}")
+        self.world.checker.probes.crashes(self._point)
+        self.die(crash.survival or self.default_survival(), f"at {self._point}, {crash}")
 
     def die(self, survival: Survival, reason: str) -> None:
         """The node is gone. `survival` says what becomes of what was not durable."""
@@ -480,12 +496,12 @@ class SimNode(Host):
             self._ticks = self.turns.ticks
             self.declared_restored &= not self.replica.raft.counts
         if was_alive:
-            self.world.watch.probes.dies(self.replica)
+            self.world.checker.probes.dies(self.replica)
             if survival is not Survival.CLEAN:
-                self.world.watch.probes.loses_power(self.replica, self.wal, self.disk)
+                self.world.checker.probes.loses_power(self.replica, self.wal, self.disk)
         self.torn |= survival is Survival.TORN
-        self.slip = None
-        self.doubtful = self.impaired or survival is Survival.TORN
+        self.inject_divergence = None
+        self.lost_data = self.impaired or survival is Survival.TORN
         self.alive = False
         self.paused = False
         self._life += 1
@@ -508,13 +524,13 @@ class SimNode(Host):
         if isinstance(store, ModelStore):
             try:
                 store.crash(self._rng)
-                self.world.watch.probes.store_crashes(store.unflushed)
+                self.world.checker.probes.store_crashes(store.unflushed)
             except StorageError:
                 self.world.trace.note(self.name, "store_gone")
 
     def _fail(self, error: BaseException) -> None:
         """The product stops itself."""
-        if isinstance(error, UnknownFormat) and self.supported_version < self.world.watch.versions.version:
+        if isinstance(error, UnknownFormat) and self.supported_version < self.world.checker.versions.version:
             # The version checker has ruled out that it is a member, so it was removed while it ran the old release.
             self.supported_version = self.max_version = MACHINE_VERSION
             self.die(Survival.CLEAN, str(error))
@@ -607,18 +623,18 @@ class SimNode(Host):
         data = encode_message(value)  # type: ignore[arg-type]  # the replica and the router send nothing that the codec does not know
         loose = isinstance(value, (MessageBase, Health))
         if isinstance(value, ForwardWrites):
-            self.world.watch.probes.forwards(self.name, node, value)
-        if isinstance(value, SnapshotOffer) and self.astray:
+            self.world.checker.probes.forwards(self.name, node, value)
+        if isinstance(value, SnapshotOffer) and self.diverged:
             self.later(0, self._lose_wrong_state)
             return False
         if isinstance(value, MessageBase):
-            self.world.watch.sends(self, value)  # type: ignore[arg-type]  # every message is one of the union
+            self.world.checker.sends(self, value)  # type: ignore[arg-type]  # every message is one of the union
         return self.world.network.send(self.name, node, stream_of(value), data, loose=loose)  # type: ignore[arg-type]
 
     def _lose_wrong_state(self) -> None:
         """It would have handed a state that is astray to another node before that was found, and nobody could tell any more which of
         them are right. It may lose everything, and does."""
-        if self.astray:
+        if self.diverged:
             self.world.trace.faults["wipe"] += 1
             self.world.trace.note(self.name, "FAULT wipe", "instead of sending a state that is astray")
             self.kill()
@@ -634,8 +650,8 @@ class SimNode(Host):
         if self.repair is not None:
             self.repair.received(sender, value)
             return
-        if self.rots_snapshot is not None and isinstance(value, SnapshotChunkRequest):
-            self._rot_snapshot(f"state/snap-{value.id}/")
+        if self.corrupt_next_snapshot is not None and isinstance(value, SnapshotChunkRequest):
+            self._corrupt_snapshot(f"state/snap-{value.id}/")
         self.turns.take(sender, value, self.now_ms)
 
     def peer_connected(self, node: NodeId) -> None:
@@ -699,7 +715,7 @@ class SimNode(Host):
 
     def dismissed(self, reason: str) -> None:
         """It has been removed, and ends."""
-        self.world.watch.dismissed(self.name, reason)
+        self.world.checker.dismissed(self.name, reason)
         self.later(self._rng.randint(0, 50_000), self._retire)
 
     def _retire(self) -> None:
@@ -734,7 +750,7 @@ class SimNode(Host):
         """A client asks."""
 
         def ask() -> None:
-            self.world.watch.probes.asked(self.replica.raft, requests)
+            self.world.checker.probes.asked(self.replica.raft, requests)
             self.router.submit(connection, requests, self.now_ms)
             self.wake()
 

@@ -15,10 +15,10 @@ from msgspec import Struct
 from raftkv.sim.cluster import Cluster, Outcome, Run
 from raftkv.sim.coverage.crash_points import POINTS
 from raftkv.sim.coverage.hazards import HAZARDS
-from raftkv.sim.faults.plan import Cut, Firing
+from raftkv.sim.faults.plan import PlannedFault, PlanSubset
 from raftkv.sim.faults.scheduler import KINDS, MESSAGE_FAULTS
-from raftkv.sim.runner import Broken, Result
-from raftkv.sim.shrink import minimise
+from raftkv.sim.runner import FailedSeed, Result
+from raftkv.sim.shrink import shrink
 
 SUITE_SEEDS: Final = 3_500
 SUITE_FAULTS: Final = 1_000
@@ -28,7 +28,7 @@ SUITE_POINTS: Final = 100
 """How often a node must have died at each failure point in a suite."""
 
 
-class Covered(Struct, frozen=True):
+class HazardCoverage(Struct, frozen=True):
     """A hazard, and how often its situation arose."""
 
     number: int
@@ -37,15 +37,15 @@ class Covered(Struct, frozen=True):
     count: int
 
 
-class Found(Struct, frozen=True):
-    """A rule that a seed broke, and how to see it again. `schedule` is the smallest storm of `storm_ms` that was found to break the
+class FailureReport(Struct, frozen=True):
+    """A rule that a seed broke, and how to see it again. `schedule` is the smallest storm of `fault_phase_ms` that was found to break the
     same rule, after `runs` more runs, and `options` everything that the seed drew before its first event."""
 
     seed: int
     rule: str
     what: str
     options: dict[str, object]
-    schedule: tuple[Firing, ...]
+    schedule: tuple[PlannedFault, ...]
     storm_ms: int
     runs: int
     command: str
@@ -70,12 +70,12 @@ class Report(Struct, frozen=True, kw_only=True):
     slowest_recovery_seed: int
     faults: dict[str, int]
     failure_points: dict[str, int]
-    hazards: list[Covered]
+    hazards: list[HazardCoverage]
     events_by_name: dict[str, int]
-    found: list[Found]
+    found: list[FailureReport]
 
     @property
-    def uncovered(self) -> list[Covered]:
+    def uncovered(self) -> list[HazardCoverage]:
         """The hazards whose situation never arose."""
         return [row for row in self.hazards if not row.count]
 
@@ -91,26 +91,28 @@ class Report(Struct, frozen=True, kw_only=True):
         ]
 
 
-def explain(broken: Broken, cut: Cut) -> Found:
+def explain(broken: FailedSeed, subset: PlanSubset) -> FailureReport:
     """Find the smallest schedule, and say how to run it."""
-    schedule = minimise(broken.seed, broken.rule, Run(cut=cut))
-    cluster = Cluster(broken.seed, Run(cut=schedule.cut))
-    kept = ",".join(str(firing.number) for firing in schedule.firings) or "none"
-    storm_ms = cluster.swarm.storm_ms if schedule.cut.storm_ms is None else schedule.cut.storm_ms
-    return Found(
+    schedule = shrink(broken.seed, broken.rule, Run(subset=subset))
+    cluster = Cluster(broken.seed, Run(subset=schedule.subset))
+    kept = ",".join(str(planned.number) for planned in schedule.planned_faults) or "none"
+    fault_phase_ms = (
+        cluster.swarm.fault_phase_ms if schedule.subset.fault_phase_ms is None else schedule.subset.fault_phase_ms
+    )
+    return FailureReport(
         seed=broken.seed,
         rule=broken.rule,
         what=broken.what,
         options=msgspec.to_builtins(cluster.swarm),
-        schedule=schedule.firings,
-        storm_ms=storm_ms,
+        schedule=schedule.planned_faults,
+        storm_ms=fault_phase_ms,
         runs=schedule.runs,
-        command=f"raftkv verify --seed {broken.seed} --keep {kept} --storm-ms {storm_ms} --trace",
+        command=f"raftkv verify --seed {broken.seed} --keep {kept} --storm-ms {fault_phase_ms} --trace",
     )
 
 
-def report(results: Iterable[Result], found: list[Found]) -> Report:
-    """Sum up; `found` explains those of the results that are `Broken`."""
+def report(results: Iterable[Result], found: list[FailureReport]) -> Report:
+    """Sum up; `found` explains those of the results that are `FailedSeed`."""
     outcomes = [result for result in results if isinstance(result, Outcome)]
     seeds = [outcome.seed for outcome in outcomes] + [one.seed for one in found]
     faults: Counter[str] = Counter()
@@ -140,7 +142,7 @@ def report(results: Iterable[Result], found: list[Found]) -> Report:
         slowest_recovery_seed=slowest.seed if slowest else 0,
         faults={kind: faults[kind] for kind in (*KINDS, *MESSAGE_FAULTS)},
         failure_points={name: points[name] for name in sorted({*POINTS, *points})},
-        hazards=[Covered(row.number, row.title, row.situation, hazards[row.number]) for row in HAZARDS.values()],
+        hazards=[HazardCoverage(row.number, row.title, row.situation, hazards[row.number]) for row in HAZARDS.values()],
         events_by_name=dict(sorted(names.items())),
         found=found,
     )
@@ -180,14 +182,14 @@ def _columns(counts: dict[str, int]) -> Iterator[str]:
         yield "  " + "    ".join(cells[number::half])
 
 
-def _found(found: Found) -> Iterator[str]:
+def _found(found: FailureReport) -> Iterator[str]:
     yield f"BROKEN in seed {found.seed}: {found.rule}"
     yield f"  {found.what}"
     yield "drawn options"
     for name, value in found.options.items():
         yield f"  {name:18} {value}"
     yield f"smallest schedule found in {found.runs} more runs: {len(found.schedule)} faults in a storm of {found.storm_ms} ms"
-    for firing in found.schedule:
-        yield f"  {firing.at_ms:>7} ms  {firing.kind} (number {firing.number})"
+    for planned in found.schedule:
+        yield f"  {planned.at_ms:>7} ms  {planned.kind} (number {planned.number})"
     yield "once more:"
     yield f"  {found.command}"

@@ -19,11 +19,11 @@ from msgspec import Struct
 
 from raftkv.errors import InvariantBroken
 from raftkv.sim.cluster import Cluster, Outcome, Run, simulate
-from raftkv.sim.faults.plan import Cut
+from raftkv.sim.faults.plan import PlanSubset
 from raftkv.sim.trace import Violation
 
 
-class Broken(Struct, frozen=True, kw_only=True, tag="broken"):
+class FailedSeed(Struct, frozen=True, kw_only=True, tag="broken"):
     """A seed that broke a rule."""
 
     seed: int
@@ -31,58 +31,58 @@ class Broken(Struct, frozen=True, kw_only=True, tag="broken"):
     what: str
 
 
-Result = Outcome | Broken
+Result = Outcome | FailedSeed
 
 
 class _Task(Struct, frozen=True):
     seed: int
-    cut: Cut
+    subset: PlanSubset
 
 
 _decoder: msgspec.msgpack.Decoder[Result] = msgspec.msgpack.Decoder(Result)
 
 
-def run_one(seed: int, cut: Cut) -> Result:
+def run_one(seed: int, subset: PlanSubset) -> Result:
     """What comes of `seed` with only a part of its faults."""
-    result = simulate(Cluster(seed, Run(cut=cut)))
-    return Broken(seed=seed, rule=result.rule, what=result.what) if isinstance(result, Violation) else result
+    result = simulate(Cluster(seed, Run(subset=subset)))
+    return FailedSeed(seed=seed, rule=result.rule, what=result.what) if isinstance(result, Violation) else result
 
 
 def run_seeds(
-    seeds: Sequence[int], jobs: int = 1, cut: Cut | None = None, go_on: bool = False
+    seeds: Sequence[int], jobs: int = 1, subset: PlanSubset | None = None, go_on: bool = False
 ) -> Generator[Result, None, None]:
     """What comes of each of `seeds`, in their order, up to the first that fails, or of all if it is to `go_on`."""
-    part = cut or Cut()
+    part = subset or PlanSubset()
     results: Iterator[Result] = (
         (run_one(seed, part) for seed in seeds) if jobs == 1 else _in_processes(seeds, jobs, part)
     )
     for result in results:
         yield result
-        if isinstance(result, Broken) and not go_on:
+        if isinstance(result, FailedSeed) and not go_on:
             return
 
 
-def _in_processes(seeds: Sequence[int], jobs: int, cut: Cut) -> Iterator[Result]:
+def _in_processes(seeds: Sequence[int], jobs: int, subset: PlanSubset) -> Iterator[Result]:
     waiting = list(reversed(seeds))
     done: dict[int, Result] = {}
     with _workers(min(jobs, len(seeds))) as workers:
         busy: dict[Connection, int] = {}
         for connection in workers:
-            _give(connection, waiting, cut, busy)
+            _give(connection, waiting, subset, busy)
         for seed in seeds:
             while seed not in done:
                 for ready in wait(list(busy)):
                     connection = next(one for one in busy if one is ready)
                     number = busy.pop(connection)
                     done[number] = _answer(connection, number)
-                    _give(connection, waiting, cut, busy)
+                    _give(connection, waiting, subset, busy)
             yield done.pop(seed)
 
 
-def _give(connection: Connection, waiting: list[int], cut: Cut, busy: dict[Connection, int]) -> None:
+def _give(connection: Connection, waiting: list[int], subset: PlanSubset, busy: dict[Connection, int]) -> None:
     if waiting:
         seed = waiting.pop()
-        connection.send_bytes(msgspec.msgpack.encode(_Task(seed, cut)))
+        connection.send_bytes(msgspec.msgpack.encode(_Task(seed, subset)))
         busy[connection] = seed
 
 
@@ -124,4 +124,4 @@ def _work(connection: Connection) -> None:
     with contextlib.suppress(EOFError, BrokenPipeError):
         while True:
             task = decoder.decode(connection.recv_bytes())
-            connection.send_bytes(msgspec.msgpack.encode(run_one(task.seed, task.cut)))
+            connection.send_bytes(msgspec.msgpack.encode(run_one(task.seed, task.subset)))

@@ -13,70 +13,73 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from raftkv.sim.cluster import Cluster, Run, simulate
-from raftkv.sim.faults.plan import Cut, Firing
+from raftkv.sim.faults.plan import PlannedFault, PlanSubset
 from raftkv.sim.trace import Violation
 
 MAX_RUNS = 60
 
 
-class Schedule(Struct, frozen=True):
+class ShrunkPlan(Struct, frozen=True):
     """A schedule that breaks the rule: what is left of the plan, and how many runs it took to find that."""
 
-    cut: Cut
-    firings: tuple[Firing, ...]
+    subset: PlanSubset
+    planned_faults: tuple[PlannedFault, ...]
     runs: int
 
 
 class _Trials:
     """Runs parts of a plan until too many have been run."""
 
-    def __init__(self, breaks: Callable[[Cut], bool], max_runs: int) -> None:
+    def __init__(self, breaks: Callable[[PlanSubset], bool], max_runs: int) -> None:
         self.runs = 0
         self._breaks = breaks
         self._max_runs = max_runs
-        self._known: dict[Cut, bool] = {}
+        self._known: dict[PlanSubset, bool] = {}
 
     @property
     def over(self) -> bool:
         return self.runs >= self._max_runs
 
-    def breaks(self, keep: tuple[int, ...], storm_ms: int | None) -> bool:
+    def breaks(self, keep: tuple[int, ...], fault_phase_ms: int | None) -> bool:
         """Whether this part breaks the rule; False when there is no run left to find that out."""
-        cut = Cut(keep, storm_ms)
-        known = self._known.get(cut)
+        subset = PlanSubset(keep, fault_phase_ms)
+        known = self._known.get(subset)
         if known is None:
             if self.over:
                 return False
             self.runs += 1
-            known = self._known[cut] = self._breaks(cut)
+            known = self._known[subset] = self._breaks(subset)
         return known
 
 
-def minimise(seed: int, rule: str, run: Run, max_runs: int | None = None) -> Schedule:
+def shrink(seed: int, rule: str, run: Run, max_runs: int | None = None) -> ShrunkPlan:
     """Reduce the plan of `seed`, which breaks `rule` when it is run as `run` says.
 
     Args:
         max_runs: how many runs it may take; MAX_RUNS by default.
     """
 
-    def breaks(cut: Cut) -> bool:
-        result = simulate(Cluster(seed, replace(run, cut=cut)))
+    def breaks(subset: PlanSubset) -> bool:
+        result = simulate(Cluster(seed, replace(run, subset=subset)))
         return isinstance(result, Violation) and result.rule == rule
 
     whole = Cluster(seed, run)
     trials = _Trials(breaks, MAX_RUNS if max_runs is None else max_runs)
-    keep = _reduce(tuple(firing.number for firing in whole.firings), lambda kept: trials.breaks(kept, run.cut.storm_ms))
-    storm_ms = run.cut.storm_ms
-    low, high = 0, whole.swarm.storm_ms if storm_ms is None else storm_ms
+    keep = _reduce(
+        tuple(planned.number for planned in whole.planned_faults),
+        lambda kept: trials.breaks(kept, run.subset.fault_phase_ms),
+    )
+    fault_phase_ms = run.subset.fault_phase_ms
+    low, high = 0, whole.swarm.fault_phase_ms if fault_phase_ms is None else fault_phase_ms
     while high - low > 50 and not trials.over:
         middle = (low + high) // 2
         if trials.breaks(keep, middle):
-            high = storm_ms = middle
+            high = fault_phase_ms = middle
         else:
             low = middle
-    cut = Cut(keep, storm_ms)
-    kept = Cluster(seed, replace(run, cut=cut)).firings
-    return Schedule(Cut(tuple(firing.number for firing in kept), storm_ms), kept, trials.runs)
+    subset = PlanSubset(keep, fault_phase_ms)
+    kept = Cluster(seed, replace(run, subset=subset)).planned_faults
+    return ShrunkPlan(PlanSubset(tuple(planned.number for planned in kept), fault_phase_ms), kept, trials.runs)
 
 
 def _reduce(items: tuple[int, ...], breaks: Callable[[tuple[int, ...]], bool]) -> tuple[int, ...]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from raftkv.raft.config import Config
@@ -47,8 +47,8 @@ _TIMES = {
     Needs.ROTATION: 6,
     Needs.SNAPSHOT: 7,
     Needs.LAGGING: 14,
-    Needs.ROT_STATE: 4,
-    Needs.ROT_STAGED: 9,
+    Needs.CORRUPT_STATE: 4,
+    Needs.CORRUPT_STAGED: 9,
 }
 """How often seeds aim at a point: the more often, the less easily such points are reached."""
 
@@ -115,7 +115,7 @@ class Swarm(Struct, frozen=True, kw_only=True):
     the point at which `crash_at_point` crashes nodes."""
 
     nodes: int
-    storm_ms: int
+    fault_phase_ms: int = field(name="storm_ms")
     formed: bool
     """The faults begin when the cluster has formed, rather than at once."""
     tuning: Tuning
@@ -159,7 +159,7 @@ def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:
     count = rng.choice((1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 6, 7))
     drawn = Swarm(
         nodes=count,
-        storm_ms=rng.randint(3_500, 9_000),
+        fault_phase_ms=rng.randint(3_500, 9_000),
         formed=rng.random() < 0.8,
         tuning=_draw_tuning(rng),
         load=_draw_load(rng),
@@ -251,7 +251,7 @@ def aim(swarm: Swarm, point: Point, rng: random.Random) -> Swarm:
         settings = replace(tuning.replica, compact_entries=20, compact_bytes=4_096)
         tuning = replace(tuning, replica=settings, wal=replace(tuning.wal, segment_bytes=8_192))
         rates = replace(rates, compact=400)
-    if needs in (Needs.SNAPSHOT, Needs.LAGGING, Needs.ROT_STAGED, Needs.ROT_STATE):
+    if needs in (Needs.SNAPSHOT, Needs.LAGGING, Needs.CORRUPT_STAGED, Needs.CORRUPT_STATE):
         nodes = max(nodes, 3)
         tuning = replace(
             tuning,
@@ -261,9 +261,9 @@ def aim(swarm: Swarm, point: Point, rng: random.Random) -> Swarm:
         rates = replace(rates, lose_state=300, wipe=0, rot_manifest=0)
     if needs is Needs.LAGGING:
         rates = replace(rates, lose_state=0, compact=120, partition=400, pause=400)
-    if needs is Needs.ROT_STATE:
+    if needs is Needs.CORRUPT_STATE:
         rates = replace(rates, rot_state=250, lose_state=0)
-    if needs is Needs.ROT_STAGED:
+    if needs is Needs.CORRUPT_STAGED:
         rates = replace(rates, rot_snapshot=150)
     more = nodes - swarm.nodes
     return replace(

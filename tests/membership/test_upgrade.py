@@ -17,7 +17,7 @@ from raftkv.sim.cluster import Cluster, Run, simulate
 from raftkv.sim.swarm import Rates
 from tests.kv.driver import batch
 from tests.replica.single_replica import Lone
-from tests.sim.scenarios import COMPACTING, storm
+from tests.sim.scenarios import COMPACTING, swarm_with
 
 OLD = Health((), 0, 0, None, "")
 """What release 0.1.0 reports."""
@@ -193,7 +193,7 @@ def test_a_limit_below_the_version_in_force_is_logged_once_and_ignored():
 
 def test_a_snapshot_of_an_unknown_version_stops_the_node(monkeypatch):
     """The error says why. Here n3 can apply version 1 only from the moment that it needs a snapshot."""
-    cluster = Cluster(1, Run(swarm=storm(Rates(), tuning=COMPACTING, storm_ms=1_200)))
+    cluster = Cluster(1, Run(swarm=swarm_with(Rates(), tuning=COMPACTING, fault_phase_ms=1_200)))
     node = cluster.machines[2]
     failures = []
 

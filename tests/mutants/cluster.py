@@ -45,12 +45,12 @@ from raftkv.router.reads import ReadScheduler
 from raftkv.router.router import Router
 from raftkv.router.writes.sender import WriteSender
 from raftkv.router.writes.session import PendingBatch, WriteSession
-from raftkv.sim.checkers.observed_machine import WatchedMachine
 from raftkv.sim.cluster import Outcome
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
-from raftkv.sim.env.wal_writer import SimLog
+from raftkv.sim.env.wal_writer import SimWalWriter
 from raftkv.sim.node import SimNode
+from raftkv.sim.observed_machine import ObservedMachine
 from raftkv.storage.wal import replay
 from raftkv.storage.wal.manifest import store_manifest
 from raftkv.storage.wal.recovery_rules import TailAction, TailFacts, decide_tail
@@ -113,13 +113,13 @@ def few_elections(outcome: Outcome) -> str | None:
 @plant("3", by=found(scenarios.CRASHES, "durable first", "apply durable"))
 def the_log_reports_what_it_has_queued(patch: pytest.MonkeyPatch) -> None:
     """The log says that a write is durable when it is queued."""
-    submit = SimLog.submit
+    submit = SimWalWriter.submit
 
-    def eager(log: SimLog, write: LogWrite) -> None:
+    def eager(log: SimWalWriter, write: LogWrite) -> None:
         submit(log, write)
         log._later(0, lambda: log._on_persisted(write.number))
 
-    patch.setattr(SimLog, "submit", eager)
+    patch.setattr(SimWalWriter, "submit", eager)
 
 
 @plant("1", "2", by=found(scenarios.CRASHES, "durable first", "one vote"))
@@ -397,23 +397,23 @@ def the_position_is_written_apart(patch: pytest.MonkeyPatch) -> None:
 @plant("22", by=found(scenarios.QUIET, "equal states", "final state", "log's clock"))
 def a_state_depends_on_its_node(patch: pytest.MonkeyPatch) -> None:
     """One node's clock is ahead when it applies."""
-    apply = WatchedMachine.apply_in_turns
+    apply = ObservedMachine.apply_in_turns
 
-    def local(machine: WatchedMachine, index: int, term: int, payload: bytes) -> Turns:
+    def local(machine: ObservedMachine, index: int, term: int, payload: bytes) -> Turns:
         if machine._node.name == "n2":
             machine._position = replace(machine._position, clock_ms=machine._position.clock_ms + 1)
         return apply(machine, index, term, payload)
 
-    patch.setattr(WatchedMachine, "apply_in_turns", local)
+    patch.setattr(ObservedMachine, "apply_in_turns", local)
 
 
 @plant("61", by=found(scenarios.QUIET, "equal states", "healthy replicas"))
 def one_node_follows_newer_rules(patch: pytest.MonkeyPatch) -> None:
     """During a rolling upgrade the new program follows its new rules before the log says so."""
-    apply, increment = WatchedMachine.apply_in_turns, IncrementBy.apply
+    apply, increment = ObservedMachine.apply_in_turns, IncrementBy.apply
     upgraded = False
 
-    def applies(machine: WatchedMachine, index: int, term: int, payload: bytes) -> Turns:
+    def applies(machine: ObservedMachine, index: int, term: int, payload: bytes) -> Turns:
         nonlocal upgraded
         turns = apply(machine, index, term, payload)
         while True:
@@ -430,7 +430,7 @@ def one_node_follows_newer_rules(patch: pytest.MonkeyPatch) -> None:
             changes.put_row(b"!upgraded", b"")
         return reply
 
-    patch.setattr(WatchedMachine, "apply_in_turns", applies)
+    patch.setattr(ObservedMachine, "apply_in_turns", applies)
     patch.setattr(IncrementBy, "apply", new_rules)
 
 

@@ -19,7 +19,7 @@ _TUNING = replace(
     scenarios.ELECTIONS.tuning, entry_load=4, router=replace(scenarios.ELECTIONS.tuning.router, group_commands=4)
 )
 FULL_ENTRIES = replace(
-    scenarios.ELECTIONS, storm_ms=1_000, tuning=_TUNING, load=replace(scenarios.ELECTIONS.load, pipeline=12)
+    scenarios.ELECTIONS, fault_phase_ms=1_000, tuning=_TUNING, load=replace(scenarios.ELECTIONS.load, pipeline=12)
 )
 """Failovers while entries hold only one or two writes."""
 

@@ -19,7 +19,7 @@ import pytest
 
 from raftkv.errors import RaftkvError
 from raftkv.sim.cluster import Outcome, Run, run_seed
-from raftkv.sim.faults.scheduler import Faults
+from raftkv.sim.faults.scheduler import FaultScheduler
 from raftkv.sim.swarm import Swarm
 from raftkv.sim.trace import Violation
 from tests.router.test_mutants import complaint
@@ -94,7 +94,7 @@ class Storms:
             if (
                 self.judge is not None
             ):  # of the storm: a leader that is left out of the core afterwards would have to be replaced
-                patch.setattr(Faults, "_core", lambda faults, rng: faults.nodes)
+                patch.setattr(FaultScheduler, "_core", lambda faults, rng: faults.nodes)
             for seed in range(1, most + 1):
                 try:
                     outcome = run_seed(seed, Run(swarm=self.swarm))

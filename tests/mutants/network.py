@@ -17,13 +17,13 @@ from tests.client import test_slow_links as client_checks
 from tests.mutants.mutant import Checks, Shelf, Storms
 from tests.replica import test_slow_links as link_checks
 from tests.router.commands import test_pubsub_broadcast
-from tests.sim.scenarios import storm
+from tests.sim.scenarios import swarm_with
 
 SHELF = Shelf()
 plant = SHELF.plant
 
-BROKEN_CONNECTIONS = replace(storm(Rates(reset=600, partition=900)), subscribers=True)
-FULL_QUEUES = replace(storm(Rates(), network=NetworkFaults(refusal=0.05)), subscribers=True)
+BROKEN_CONNECTIONS = replace(swarm_with(Rates(reset=600, partition=900)), subscribers=True)
+FULL_QUEUES = replace(swarm_with(Rates(), network=NetworkFaults(refusal=0.05)), subscribers=True)
 
 
 @plant("network 1", by=Storms(("subscribers",), BROKEN_CONNECTIONS))

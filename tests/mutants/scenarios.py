@@ -17,86 +17,90 @@ from raftkv.recovery import startup
 from raftkv.replica.replica import Replica
 from raftkv.router import connection
 from raftkv.router.consistency import Freshness, Level
-from raftkv.sim.checkers.divergence import Astray
+from raftkv.sim.checkers.divergence import DivergenceChecker
 from raftkv.sim.env.disk import Survival
 from raftkv.sim.env.network import NetworkFaults
-from raftkv.sim.faults.base import Storm
-from raftkv.sim.faults.plan import Firing
-from raftkv.sim.faults.scheduler import KINDS, Faults
+from raftkv.sim.faults.base import FaultContext
+from raftkv.sim.faults.plan import PlannedFault
+from raftkv.sim.faults.scheduler import KINDS, FaultScheduler
 from raftkv.sim.node import SimNode
 from raftkv.sim.swarm import Rates
 from raftkv.storage.wal.segment import segment_path
-from tests.sim.scenarios import COMPACTING, TUNING, storm
+from tests.sim.scenarios import COMPACTING, TUNING, swarm_with
 
-CRASHES = storm(Rates(kill=700, power=700))
-ELECTIONS = storm(Rates(kill=800, partition=900, pause=700))
-BLACKOUTS = storm(Rates(blackout=900), nodes=1)
-QUIET = storm(Rates())
-ISOLATIONS = storm(Rates(partition=900), storm_ms=2_500)
+CRASHES = swarm_with(Rates(kill=700, power=700))
+ELECTIONS = swarm_with(Rates(kill=800, partition=900, pause=700))
+BLACKOUTS = swarm_with(Rates(blackout=900), nodes=1)
+QUIET = swarm_with(Rates())
+ISOLATIONS = swarm_with(Rates(partition=900), fault_phase_ms=2_500)
 
-PAUSES = storm(Rates(pause=200, transfer=100), storm_ms=2_000)
-HANDOVERS = storm(Rates(transfer=120, partition=500), storm_ms=2_500)
-CRASHES_IN_OPERATIONS = storm(
-    Rates(crash_in_operation=80, lose_state=300, kill=900, compact=150), tuning=COMPACTING, storm_ms=5_000
+PAUSES = swarm_with(Rates(pause=200, transfer=100), fault_phase_ms=2_000)
+HANDOVERS = swarm_with(Rates(transfer=120, partition=500), fault_phase_ms=2_500)
+CRASHES_IN_OPERATIONS = swarm_with(
+    Rates(crash_in_operation=80, lose_state=300, kill=900, compact=150), tuning=COMPACTING, fault_phase_ms=5_000
 )
-LAST_RESORT = storm(Rates(lose_state=300, partition=400, kill=500), tuning=COMPACTING, storm_ms=1_000)
-COMPACTION = storm(Rates(kill=700, power=700), tuning=COMPACTING)
-SNAPSHOTS = storm(Rates(kill=600, lose_state=500), tuning=COMPACTING)
+LAST_RESORT = swarm_with(Rates(lose_state=300, partition=400, kill=500), tuning=COMPACTING, fault_phase_ms=1_000)
+COMPACTION = swarm_with(Rates(kill=700, power=700), tuning=COMPACTING)
+SNAPSHOTS = swarm_with(Rates(kill=600, lose_state=500), tuning=COMPACTING)
 
 _ROUGH = NetworkFaults(
     loss=0.05, duplication=0.2, reordering=0.2, delay_us=(200, 4_000), slow_delay_us=(20_000, 400_000)
 )
-ROUGH = storm(Rates(partition=500, transfer=300, one_way=700, kill=700, pause=700), network=_ROUGH, storm_ms=4_000)
-ROUGH_OF_FIVE = storm(
-    Rates(partition=500, transfer=300, one_way=700, pause=700, reset=500), nodes=5, network=_ROUGH, storm_ms=4_000
+ROUGH = swarm_with(
+    Rates(partition=500, transfer=300, one_way=700, kill=700, pause=700), network=_ROUGH, fault_phase_ms=4_000
+)
+ROUGH_OF_FIVE = swarm_with(
+    Rates(partition=500, transfer=300, one_way=700, pause=700, reset=500), nodes=5, network=_ROUGH, fault_phase_ms=4_000
 )
 
 _SLOW_DISKS = replace(TUNING, fsync_us=(5_000, 80_000))
 _SLOW = NetworkFaults(
     loss=0.05, duplication=0.2, reordering=0.4, delay_us=(200, 4_000), slow_delay_us=(20_000, 600_000)
 )
-SPLITS = storm(Rates(kill=400, one_way=500, transfer=300), nodes=5, tuning=_SLOW_DISKS, network=_SLOW, storm_ms=4_000)
+SPLITS = swarm_with(
+    Rates(kill=400, one_way=500, transfer=300), nodes=5, tuning=_SLOW_DISKS, network=_SLOW, fault_phase_ms=4_000
+)
 """Elections that need several attempts, with messages that come long after they were sent."""
 
-POWER = storm(Rates(power=400, pause=1_500), storm_ms=4_000)
-DARKNESS = storm(Rates(blackout=600), storm_ms=4_000)
-SLOW_DISKS = storm(Rates(slow_disk=300))
-REOPENING = storm(Rates(full_disk=250), tuning=COMPACTING, storm_ms=4_000)
-FULL = storm(Rates(full_disk=600, lose_state=900, kill=900), tuning=COMPACTING, storm_ms=5_000)
+POWER = swarm_with(Rates(power=400, pause=1_500), fault_phase_ms=4_000)
+DARKNESS = swarm_with(Rates(blackout=600), fault_phase_ms=4_000)
+SLOW_DISKS = swarm_with(Rates(slow_disk=300))
+REOPENING = swarm_with(Rates(full_disk=250), tuning=COMPACTING, fault_phase_ms=4_000)
+FULL = swarm_with(Rates(full_disk=600, lose_state=900, kill=900), tuning=COMPACTING, fault_phase_ms=5_000)
 _SLOW_TO_ELECT = replace(TUNING, config=replace(TUNING.config, election_ticks=40, lease_ticks=39, heartbeat_ticks=4))
 _LOSSY = NetworkFaults(loss=0.3, delay_us=(200, 4_000))
 _RESTLESS = replace(QUIET.load, clients=12, pipeline=1, leave=0.3, think_us=(1_000, 15_000))
 """Clients that do not wait for a write that gets no answer, but go and ask another node."""
 
-LEASES = replace(storm(Rates(partition=1_000), tuning=_SLOW_TO_ELECT, storm_ms=6_000), load=_RESTLESS)
-RELAXED = storm(Rates(partition=600, pause=400, slow_disk=600))
+LEASES = replace(swarm_with(Rates(partition=1_000), tuning=_SLOW_TO_ELECT, fault_phase_ms=6_000), load=_RESTLESS)
+RELAXED = swarm_with(Rates(partition=600, pause=400, slow_disk=600))
 RELAXED = replace(RELAXED, load=replace(RELAXED.load, relaxed=1.0, leave=0.1))
 """Clients that take states that are not quite new."""
-TRANSFERS = storm(Rates(transfer=150, one_way=400), tuning=_SLOW_TO_ELECT, network=_LOSSY, storm_ms=6_000)
-HURRIED = storm(
+TRANSFERS = swarm_with(Rates(transfer=150, one_way=400), tuning=_SLOW_TO_ELECT, network=_LOSSY, fault_phase_ms=6_000)
+HURRIED = swarm_with(
     Rates(kill=800, partition=900, pause=700), tuning=replace(TUNING, router=replace(TUNING.router, timeout_ms=150))
 )
 _SHORT_SESSIONS = replace(TUNING, router=replace(TUNING.router, timeout_ms=150, session_renewal_ms=650))
-ABANDONING = storm(Rates(pause=300, partition=400), tuning=_SHORT_SESSIONS)
+ABANDONING = swarm_with(Rates(pause=300, partition=400), tuning=_SHORT_SESSIONS)
 """Clients wait so shortly, and nodes are silent so long, that sessions have to be given up."""
 
-_CHANGES = storm(
+_CHANGES = swarm_with(
     Rates(join=300, remove=400, replace=400, promote=400, demote=600, reshape=900, kill=900, partition=900),
-    storm_ms=4_000,
+    fault_phase_ms=4_000,
 )
 CHANGES = replace(_CHANGES, spares=3, clock_rates=(1.0,) * 6, wall_offsets_ms=(0,) * 6)
 """Operators change the members."""
 
-WIPES = storm(Rates(wipe=900, kill=900), tuning=COMPACTING, storm_ms=4_000)
+WIPES = swarm_with(Rates(wipe=900, kill=900), tuning=COMPACTING, fault_phase_ms=4_000)
 
 YEAR_MS = 365 * 86_400_000
 CLOCKS = replace(ELECTIONS, wall_offsets_ms=(0, YEAR_MS, -30))
 """One wall clock is a year ahead."""
 
-JUMPS = storm(Rates(clock_jump=150, transfer=100, kill=600), storm_ms=3_000)
+JUMPS = swarm_with(Rates(clock_jump=150, transfer=100, kill=600), fault_phase_ms=3_000)
 """Wall clocks step, while nodes run and while all are down."""
 
-_DIVERGENCE = storm(Rates(diverge=150, partition=700, kill=1_200, transfer=500))
+_DIVERGENCE = swarm_with(Rates(diverge=150, partition=700, kill=1_200, transfer=500))
 DIVERGENCE = replace(_DIVERGENCE, load=replace(_DIVERGENCE.load, readonly=0.5))
 """Machines miscalculate, also those of leaders, and clients read what is there."""
 
@@ -105,7 +109,7 @@ ELEMENTS = replace(QUIET, load=replace(QUIET.load, elements=0.9, ttl_ms=(20, 200
 LISTS = replace(QUIET, load=replace(QUIET.load, lists=0.5))
 SORTED_SETS = replace(QUIET, load=replace(QUIET.load, sorted_sets=0.5))
 MANY_WRITERS = replace(QUIET, load=replace(QUIET.load, clients=12, think_us=(200, 3_000)))
-LONG = replace(QUIET, storm_ms=6_000)
+LONG = replace(QUIET, fault_phase_ms=6_000)
 IDLE = replace(LONG, load=replace(QUIET.load, clients=2, pipeline=1, think_us=(200_000, 900_000)))
 
 
@@ -146,7 +150,7 @@ def false_fences(patch: pytest.MonkeyPatch) -> None:
     original = SimNode._health
 
     def health(node: SimNode, *arguments: Any) -> Any:
-        if node.name not in node.world.watch.leaders.values():
+        if node.name not in node.world.checker.leaders.values():
             for member in node.world.members:
                 if member.id != node.name:
                     node.send(member.id, Quarantine(1, "I believe that I lead"))
@@ -162,15 +166,15 @@ def _dies_with_a_rotten_tail(node: SimNode) -> None:
     node.kill(power=Survival.TORN)
     if place is not None:
         node.disk.flip(segment_path("wal", place.segment), place.offsets[0] + RECORD_HEADER_BYTES)
-        node.doubtful = True
+        node.lost_data = True
 
 
 def rotten_tails(patch: pytest.MonkeyPatch) -> None:
     """When a machine loses power, the tail of its log rots."""
 
-    def power(storm: Storm, rng: Random) -> None:
-        node = storm.victim(rng)
-        if node.serves and node.world.watch.formed and storm.may_impair(node):
+    def power(context: FaultContext, rng: Random) -> None:
+        node = context.pick_victim(rng)
+        if node.serves and node.world.checker.formed and context.may_impair(node):
             _dies_with_a_rotten_tail(node)
 
     patch.setitem(KINDS, "power", power)
@@ -179,37 +183,37 @@ def rotten_tails(patch: pytest.MonkeyPatch) -> None:
 def rotten_blackouts(patch: pytest.MonkeyPatch) -> None:
     """All machines lose power at once, and the tail of one log rots, often the leader's: what the others have not got is not missed."""
 
-    def blackout(storm: Storm, rng: Random) -> None:
-        node = storm.victim(rng)
-        if node.serves and node.world.watch.formed and storm.may_impair(node):
+    def blackout(context: FaultContext, rng: Random) -> None:
+        node = context.pick_victim(rng)
+        if node.serves and node.world.checker.formed and context.may_impair(node):
             _dies_with_a_rotten_tail(node)
-            for other in storm.nodes:
+            for other in context.nodes:
                 if other.alive:
                     other.kill(power=Survival.LOST)
 
     patch.setitem(KINDS, "blackout", blackout)
 
 
-def _at_the_beginning(patch: pytest.MonkeyPatch, impair: Callable[[Faults], None], after_ms: int = 500) -> None:
+def _at_the_beginning(patch: pytest.MonkeyPatch, impair: Callable[[FaultScheduler], None], after_ms: int = 500) -> None:
     """Let something be wrong from soon after the beginning of a storm to its end, and nothing else."""
 
-    def act(faults: Faults) -> None:
-        if not faults.calm and any(node.serves and node.replica.role == "leader" for node in faults.nodes):
+    def act(faults: FaultScheduler) -> None:
+        if not faults.ended and any(node.serves and node.replica.role == "leader" for node in faults.nodes):
             impair(faults)
-        elif not faults.calm:
+        elif not faults.ended:
             faults.schedule.after(50_000, lambda: act(faults))
 
-    def begin(faults: Faults, firings: Sequence[Firing]) -> None:
+    def begin(faults: FaultScheduler, firings: Sequence[PlannedFault]) -> None:
         faults.schedule.after(after_ms * 1_000, lambda: act(faults))
 
-    patch.setattr(Faults, "begin", begin)
+    patch.setattr(FaultScheduler, "begin", begin)
 
 
-def _leader(faults: Faults) -> SimNode:
+def _leader(faults: FaultScheduler) -> SimNode:
     return next(node for node in faults.nodes if node.serves and node.replica.role == "leader")
 
 
-def _others(faults: Faults) -> list[SimNode]:
+def _others(faults: FaultScheduler) -> list[SimNode]:
     leader = _leader(faults)
     return [node for node in faults.nodes if node is not leader]
 
@@ -217,7 +221,7 @@ def _others(faults: Faults) -> list[SimNode]:
 def partial_partition(patch: pytest.MonkeyPatch) -> None:
     """The leader and one follower do not hear each other; the third node hears both."""
 
-    def impair(faults: Faults) -> None:
+    def impair(faults: FaultScheduler) -> None:
         leader, other = _leader(faults).name, _others(faults)[0].name
         faults.network.cut(leader, other)
         faults.network.cut(other, leader)
@@ -228,7 +232,7 @@ def partial_partition(patch: pytest.MonkeyPatch) -> None:
 def deaf_leader(patch: pytest.MonkeyPatch) -> None:
     """The leader is heard and hears nobody."""
 
-    def impair(faults: Faults) -> None:
+    def impair(faults: FaultScheduler) -> None:
         leader = _leader(faults)
         for other in _others(faults):
             faults.network.cut(other.name, leader.name)
@@ -246,17 +250,17 @@ def lonely_follower(patch: pytest.MonkeyPatch) -> None:
 
     rng = Random(1)
 
-    def mend(faults: Faults, links: list[tuple[str, str]]) -> None:
+    def heal_link(faults: FaultScheduler, links: list[tuple[str, str]]) -> None:
         for link in links:
-            faults.network.mend(*link)
+            faults.network.heal_link(*link)
 
-    def cut(faults: Faults, links: list[tuple[str, str]]) -> None:
+    def cut(faults: FaultScheduler, links: list[tuple[str, str]]) -> None:
         for link in links:
             faults.network.cut(*link)
-        faults.undo(rng, (1_000, 1_000), lambda: mend(faults, links))
+        faults.undo(rng, (1_000, 1_000), lambda: heal_link(faults, links))
         faults.undo(rng, (1_500, 1_500), lambda: cut(faults, links))
 
-    def impair(faults: Faults) -> None:
+    def impair(faults: FaultScheduler) -> None:
         name = _others(faults)[0].name
         others = [node.name for node in faults.nodes if node.name != name]
         cut(faults, [(name, other) for other in others] + [(other, name) for other in others])
@@ -267,13 +271,13 @@ def lonely_follower(patch: pytest.MonkeyPatch) -> None:
 def left_behind(patch: pytest.MonkeyPatch) -> None:
     """A leader is cut off with writes that nobody else has, and is back after two others have led, again and again."""
 
-    def later(faults: Faults, act: Callable[[], None]) -> None:
-        faults.schedule.after(5_000, lambda: None if faults.calm else act())
+    def later(faults: FaultScheduler, act: Callable[[], None]) -> None:
+        faults.schedule.after(5_000, lambda: None if faults.ended else act())
 
     def leads(node: SimNode) -> bool:
         return node.serves and node.replica.role == "leader"
 
-    def cut(faults: Faults) -> None:
+    def cut(faults: FaultScheduler) -> None:
         old = _leader(faults)
         others = [node for node in faults.nodes if node is not old]
         for other in others:
@@ -281,26 +285,26 @@ def left_behind(patch: pytest.MonkeyPatch) -> None:
             faults.network.cut(other.name, old.name)
         later(faults, lambda: hand_over(faults, old, others))
 
-    def hand_over(faults: Faults, old: SimNode, others: list[SimNode]) -> None:
+    def hand_over(faults: FaultScheduler, old: SimNode, others: list[SimNode]) -> None:
         first = next(filter(leads, others), None)
         if first is None:
             later(faults, lambda: hand_over(faults, old, others))
             return
         first.run(lambda: first.transfer(None))
-        later(faults, lambda: mend(faults, old, [node for node in others if node is not first]))
+        later(faults, lambda: heal_link(faults, old, [node for node in others if node is not first]))
 
-    def mend(faults: Faults, old: SimNode, rest: list[SimNode]) -> None:
+    def heal_link(faults: FaultScheduler, old: SimNode, rest: list[SimNode]) -> None:
         if not any(map(leads, rest)):
-            later(faults, lambda: mend(faults, old, rest))
+            later(faults, lambda: heal_link(faults, old, rest))
             return
         for other in faults.nodes:
             if other is not old:
-                faults.network.mend(old.name, other.name)
-                faults.network.mend(other.name, old.name)
+                faults.network.heal_link(old.name, other.name)
+                faults.network.heal_link(other.name, old.name)
         faults.schedule.after(200_000, lambda: again(faults))
 
-    def again(faults: Faults) -> None:
-        if not faults.calm and any(map(leads, faults.nodes)):
+    def again(faults: FaultScheduler) -> None:
+        if not faults.ended and any(map(leads, faults.nodes)):
             cut(faults)
 
     _at_the_beginning(patch, cut)
@@ -309,8 +313,8 @@ def left_behind(patch: pytest.MonkeyPatch) -> None:
 def hung_disk(patch: pytest.MonkeyPatch) -> None:
     """The disk of the leader does not finish what it was given."""
     original = SimNode._fsync_us
-    patch.setattr(SimNode, "_fsync_us", lambda node: 20_000_000 if node.disk_pace else original(node))
-    _at_the_beginning(patch, lambda faults: setattr(_leader(faults), "disk_pace", "hung_disk"))
+    patch.setattr(SimNode, "_fsync_us", lambda node: 20_000_000 if node.disk_slowdown else original(node))
+    _at_the_beginning(patch, lambda faults: setattr(_leader(faults), "disk_slowdown", "hung_disk"))
 
 
 def slow_reopening(patch: pytest.MonkeyPatch) -> None:
@@ -328,7 +332,7 @@ def slow_reopening(patch: pytest.MonkeyPatch) -> None:
         replica._quarantine("the test says so")
 
     patch.setattr(Replica, "_reopen", reopen)
-    patch.setattr(Astray, "fenced", lambda astray, node: None)
+    patch.setattr(DivergenceChecker, "fenced", lambda diverged, node: None)
 
 
 def renumbered(group: Group, session: bytes, first: int) -> Group:

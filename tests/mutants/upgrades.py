@@ -19,12 +19,12 @@ from tests.mutants.cluster import found
 from tests.mutants.mutant import Checks, Shelf
 from tests.router import test_version_gate
 from tests.sim.faults.test_upgrades import OLD_JOINERS
-from tests.sim.scenarios import storm
+from tests.sim.scenarios import swarm_with
 
 SHELF = Shelf()
 plant = SHELF.plant
 
-LAST_NODE = replace(storm(Rates(upgrade=500, kill=600), storm_ms=1_200), outdated=(0,))
+LAST_NODE = replace(swarm_with(Rates(upgrade=500, kill=600), fault_phase_ms=1_200), outdated=(0,))
 """One node remains to be upgraded."""
 
 

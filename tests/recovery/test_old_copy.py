@@ -11,9 +11,9 @@ from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.swarm import Rates
 from tests.raft.bare import INCARNATIONS, bare, batch, hears, leading, ticks
-from tests.sim.scenarios import COMPACTING, first_violation, storm
+from tests.sim.scenarios import COMPACTING, first_violation, swarm_with
 
-RESTORES = storm(Rates(restore=150, kill=500, partition=600), tuning=COMPACTING, storm_ms=2_000)
+RESTORES = swarm_with(Rates(restore=150, kill=500, partition=600), tuning=COMPACTING, fault_phase_ms=2_000)
 _seeds = count()
 
 

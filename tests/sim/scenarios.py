@@ -28,7 +28,7 @@ COMPACTING = replace(TUNING, replica=replace(TUNING.replica, compact_entries=20)
 
 SWARM = Swarm(
     nodes=3,
-    storm_ms=3_000,
+    fault_phase_ms=3_000,
     formed=True,
     tuning=TUNING,
     load=Load(clients=6, keys=2, counters=2, pipeline=4, think_us=(1_000, 25_000), readonly=0.0, leave=0.0),
@@ -48,12 +48,12 @@ LIBRARIES = replace(
 """Programs that use the client library, and nodes that die under them."""
 
 
-def storm(
+def swarm_with(
     rates: Rates,
     *,
     tuning: Tuning = TUNING,
     nodes: int = 3,
-    storm_ms: int = 3_000,
+    fault_phase_ms: int = 3_000,
     network: NetworkFaults = SWARM.network,
 ) -> Swarm:
     """A swarm with these faults and nothing else out of the ordinary."""
@@ -62,7 +62,7 @@ def storm(
         rates=rates,
         tuning=tuning,
         nodes=nodes,
-        storm_ms=storm_ms,
+        fault_phase_ms=fault_phase_ms,
         network=network,
         clock_rates=(1.0,) * nodes,
         wall_offsets_ms=(0,) * nodes,

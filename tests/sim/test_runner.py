@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from raftkv.errors import InvariantBroken
-from raftkv.sim.faults.plan import Cut
+from raftkv.sim.faults.plan import PlanSubset
 from raftkv.sim.report import Report, report, text
-from raftkv.sim.runner import Broken, run_seeds
+from raftkv.sim.runner import FailedSeed, run_seeds
 
-SHORT = Cut(storm_ms=200)
+SHORT = PlanSubset(fault_phase_ms=200)
 
 
 @pytest.mark.long
@@ -24,9 +24,9 @@ def test_the_number_of_processes_changes_nothing() -> None:
 
 def test_the_first_seed_that_fails_ends_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
     """What comes after it is not run, unless the run is to go on."""
-    monkeypatch.setattr("raftkv.sim.checkers.liveness.CALM_MS", 1)
+    monkeypatch.setattr("raftkv.sim.liveness.RECOVERY_TIMEOUT_MS", 1)
     (only,) = run_seeds(range(200, 203), 1, SHORT)
-    assert isinstance(only, Broken)
+    assert isinstance(only, FailedSeed)
     assert (only.seed, only.rule) == (200, "liveness")
     assert len(list(run_seeds(range(200, 203), 1, SHORT, go_on=True))) == 3
 
@@ -40,7 +40,7 @@ def test_a_process_that_ends_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_a_report_says_what_did_not_happen() -> None:
     """Kinds of faults, failure points and hazards that never came are in the report with 0, and fall short of a suite."""
-    empty = report(list(run_seeds(range(200, 201), 1, Cut(keep=(), storm_ms=100))), [])
+    empty = report(list(run_seeds(range(200, 201), 1, PlanSubset(keep=(), fault_phase_ms=100))), [])
     assert isinstance(empty, Report)
     assert empty.runs == 1
     assert empty.faults["wipe"] == 0

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.sim.cluster import Run, run_seed
-from raftkv.sim.faults.plan import Cut, stream
+from raftkv.sim.faults.plan import PlanSubset, stream
 from raftkv.sim.swarm import draw_steady_swarm, draw_swarm
 from raftkv.sim.trace import Violation
 from tests.mutants.cluster import the_log_reports_what_it_has_queued
@@ -23,7 +23,7 @@ PAST = [
     if line[:1].isdigit()
 ]
 STEADY = {seed: draw_steady_swarm(seed, stream(seed, "swarm")) for seed in PAST}
-SHORT = Run(cut=Cut(storm_ms=600))
+SHORT = Run(cut=PlanSubset(fault_phase_ms=600))
 
 
 @pytest.mark.sample(6)

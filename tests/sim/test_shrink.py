@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from raftkv.sim import shrink as module
 from raftkv.sim.cluster import Cluster, Run, simulate
 from raftkv.sim.env.store import ModelStore
-from raftkv.sim.faults.plan import Cut, draw_plan
-from raftkv.sim.shrink import minimise
+from raftkv.sim.faults.plan import PlanSubset, draw_plan
+from raftkv.sim.shrink import shrink
 from raftkv.sim.swarm import Rates
 from raftkv.sim.trace import Violation
-from tests.sim.scenarios import COMPACTING, storm
+from tests.sim.scenarios import COMPACTING, swarm_with
 
 BUSY = Rates(kill=400, pause=600, reset=300, partition=700, transfer=500, clock_rate=300, slow_disk=600)
 
@@ -22,19 +22,19 @@ def test_a_schedule_is_reduced_to_what_it_takes(monkeypatch: pytest.MonkeyPatch)
     """A log that is cut before the state is durable is found by a crash: of a storm of seven kinds only a few firings are left, the storm
     is shorter, and what is left breaks the same rule."""
     monkeypatch.setattr(ModelStore, "flush", lambda self: None)
-    run = Run(swarm=storm(BUSY, tuning=COMPACTING, storm_ms=1_200))
+    run = Run(swarm=swarm_with(BUSY, tuning=COMPACTING, fault_phase_ms=1_200))
     result = simulate(Cluster(1, run))
     assert isinstance(result, Violation)
     assert result.rule == "state kept"
-    whole = Cluster(1, run).firings
-    small = minimise(1, result.rule, run, max_runs=40)
+    whole = Cluster(1, run).planned_faults
+    small = shrink(1, result.rule, run, max_runs=40)
     assert small.runs <= 40
-    assert len(small.firings) <= 3 < 15 < len(whole)
-    assert set(small.firings) <= set(whole)
-    assert any(firing.kind == "kill" for firing in small.firings)
-    assert small.cut.storm_ms is not None
-    assert small.cut.storm_ms < 1_200
-    again = simulate(Cluster(1, replace(run, cut=small.cut)))
+    assert len(small.planned_faults) <= 3 < 15 < len(whole)
+    assert set(small.planned_faults) <= set(whole)
+    assert any(planned.kind == "kill" for planned in small.planned_faults)
+    assert small.subset.fault_phase_ms is not None
+    assert small.subset.fault_phase_ms < 1_200
+    again = simulate(Cluster(1, replace(run, subset=small.subset)))
     assert isinstance(again, Violation)
     assert again.rule == result.rule
 
@@ -44,9 +44,9 @@ def test_what_breaks_without_a_fault_is_left_without_any(monkeypatch: pytest.Mon
     monkeypatch.setattr(
         "raftkv.raft.node.Raft.become_candidate", lambda self, transfer=False: self.become_follower(self.term, None)
     )
-    monkeypatch.setattr("raftkv.sim.checkers.liveness.CALM_MS", 3_000)
-    small = minimise(1, "liveness", Run(swarm=storm(BUSY, storm_ms=500)), max_runs=6)
-    assert small.firings == ()
+    monkeypatch.setattr("raftkv.sim.liveness.RECOVERY_TIMEOUT_MS", 3_000)
+    small = shrink(1, "liveness", Run(swarm=swarm_with(BUSY, fault_phase_ms=500)), max_runs=6)
+    assert small.planned_faults == ()
 
 
 @pytest.mark.parametrize("needed", [(5,), (2, 7), (0, 4, 9), (3, 4, 5, 6)])
@@ -58,11 +58,11 @@ def test_exactly_the_needed_firings_are_left(needed: tuple[int, ...]) -> None:
 def test_leaving_firings_out_changes_nothing_about_the_others() -> None:
     """A part of a plan has the times of the whole, whatever is left out, and the whole does not depend on a cut."""
     plan = draw_plan(7, BUSY, 3_000)
-    assert [firing.at_ms for firing in plan] == sorted(firing.at_ms for firing in plan)
-    keep = tuple(firing.number for firing in plan[::3])
-    assert Cut(keep).of(plan) == plan[::3]
-    assert Cut(storm_ms=1_000).of(plan) == tuple(firing for firing in plan if firing.at_ms < 1_000)
-    assert len({firing.number for firing in plan}) == len(plan)
+    assert [planned.at_ms for planned in plan] == sorted(planned.at_ms for planned in plan)
+    keep = tuple(planned.number for planned in plan[::3])
+    assert PlanSubset(keep).of(plan) == plan[::3]
+    assert PlanSubset(fault_phase_ms=1_000).of(plan) == tuple(planned for planned in plan if planned.at_ms < 1_000)
+    assert len({planned.number for planned in plan}) == len(plan)
 
 
 def test_each_kind_comes_as_often_as_its_rate_says() -> None:

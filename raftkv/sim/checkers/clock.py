@@ -28,7 +28,7 @@ SLACK_MS: Final = 8_000
 """Covers delayed reports and estimates that age on monotonic clocks of different rates."""
 
 
-class WatchedClock(LogClock):
+class ObservedClock(LogClock):
     """A node's clock that also keeps the checker's own record of what the node has heard. `true_ms` returns simulated time."""
 
     def __init__(self, node: str, true_ms: Callable[[], int]) -> None:
@@ -82,7 +82,7 @@ class ClockChecker:
         self._clock_ms = 0
         self._offset_ms = 0
 
-    def watch(self, replica: Replica, clock: WatchedClock) -> None:
+    def observe(self, replica: Replica, clock: ObservedClock) -> None:
         """Record every batch that `replica` proposes from now on."""
         propose = replica.propose
 

@@ -20,7 +20,7 @@ STRAY_ROW: Final = b"mastray"
 """What a machine that miscalculates writes besides."""
 
 
-class Astray:
+class DivergenceChecker:
     """What has gone astray in one cluster."""
 
     def __init__(self, probes: Probes) -> None:

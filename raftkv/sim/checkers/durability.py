@@ -18,12 +18,12 @@ from raftkv.raft.progress import PROBE, Progress
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, HardState, Incarnation, Index, NodeId, Term
 from raftkv.replica.replica import Replica
-from raftkv.sim.checkers.quorum import decides
+from raftkv.sim.quorum import is_quorum
 from raftkv.sim.trace import Violation
 from raftkv.storage.wal.wal import Wal
 
 
-class Promising(Protocol):
+class DurableNode(Protocol):
     """A node, as far as its promises are concerned."""
 
     @property
@@ -38,27 +38,27 @@ class Promising(Protocol):
     def torn(self) -> bool: ...
 
 
-class Promises:
+class DurabilityChecker:
     """The promises of one cluster."""
 
     def __init__(self) -> None:
-        self._nodes: dict[NodeId, Promising] = {}
+        self._nodes: dict[NodeId, DurableNode] = {}
         self._votes: dict[tuple[NodeId, Incarnation, Term], NodeId] = {}
         self._acknowledged: dict[tuple[NodeId, Incarnation], tuple[Term, Index]] = {}
         self._leading: dict[NodeId, tuple[Term, Index, dict[NodeId, Index], Configuration]] = {}
         """Of each leader: its term, what it had committed when it was seen last, how far it believed each peer to be, and who decided."""
 
-    def started(self, node: Promising) -> None:
+    def started(self, node: DurableNode) -> None:
         """A process of `node` has opened its directory: what an earlier one acknowledged must be there."""
         self._nodes[node.name] = node
         self._leading.pop(node.name, None)
         self._check_kept(node)
 
-    def restored(self, node: Promising) -> None:
+    def restored(self, node: DurableNode) -> None:
         """An old copy of the directory of `node` has been put back: it cannot keep what it acknowledged."""
         self._acknowledged = {key: value for key, value in self._acknowledged.items() if key[0] != node.name}
 
-    def sends(self, node: Promising, message: Message) -> None:
+    def sends(self, node: DurableNode, message: Message) -> None:
         """`message` leaves `node` now."""
         name, doubts = node.name, node.replica.raft.suspect is not None
         if isinstance(message, Vote) or (isinstance(message, VoteResponse | PreVoteResponse) and message.granted):
@@ -74,7 +74,7 @@ class Promises:
             if isinstance(message, AppendResponse):
                 self._acknowledges(node, message)
 
-    def _acknowledges(self, node: Promising, message: AppendResponse) -> None:
+    def _acknowledges(self, node: DurableNode, message: AppendResponse) -> None:
         leader = self._nodes.get(message.to)
         raft = None if leader is None else leader.replica.raft
         late = (
@@ -91,7 +91,7 @@ class Promises:
         if message.term > term or (message.term == term and message.match > match):
             self._acknowledged[key] = (message.term, message.match)
 
-    def looked_at(self, node: Promising) -> None:
+    def after_event(self, node: DurableNode) -> None:
         """An event of `node` is over."""
         self._check_kept(node)
         raft = node.replica.raft
@@ -122,14 +122,14 @@ class Promises:
         self._leading[node.name] = now
 
     @staticmethod
-    def _check_match(raft: Raft, peer: Promising, match: Index) -> None:
+    def _check_match(raft: Raft, peer: DurableNode, match: Index) -> None:
         """What a leader believes of a peer's log is so."""
         held, meant = peer.wal.term_at(match), raft.log.term_at(match)
         lost = peer.wal.last_index < match or (held is not None and meant is not None and held != meant)
         if lost and not (peer.wiped or peer.torn):
             raise Violation("match", f"{raft.node} believes that {peer.name} holds {match}@{meant}; there is {held}")
 
-    def _check_kept(self, node: Promising) -> None:
+    def _check_kept(self, node: DurableNode) -> None:
         """In the term in which it was acknowledged nothing can take an entry away."""
         raft = node.replica.raft
         term, match = self._acknowledged.get((node.name, raft.incarnation), (0, 0))
@@ -142,7 +142,7 @@ class Promises:
                 "kept", f"{node.name} acknowledged {match} in term {term}, and its log ends at {node.wal.last_index}"
             )
 
-    def _check_elected(self, node: Promising) -> None:
+    def _check_elected(self, node: DurableNode) -> None:
         """Who begins to lead has the votes of those who decided before its first entry, its own among them and on its disk if it is one of
         them; of a cluster that has not formed, everybody's."""
         raft = node.replica.raft
@@ -159,12 +159,12 @@ class Promises:
         if node.wal.hard_state == HardState(raft.term, node.name):
             givers.add(node.name)
         formed = all(known[voter] for voter in (*before.voters, *before.outgoing))
-        if not (decides(givers, before) if formed else givers.issuperset(before.voters)):
+        if not (is_quorum(givers, before) if formed else givers.issuperset(before.voters)):
             raise Violation(
                 "elected", f"{node.name} leads term {raft.term} by the votes of {sorted(givers)}, and {before} decides"
             )
 
-    def _check_committed(self, node: Promising, raft: Raft, before: Configuration) -> None:
+    def _check_committed(self, node: DurableNode, raft: Raft, before: Configuration) -> None:
         """A leader commits what a majority has on its disks, by an entry of its own term (paper, section 5.4.2). Who decided was the
         configuration `before` this event, or one that came with it."""
         index = raft.committed
@@ -179,7 +179,7 @@ class Promises:
         if any(other.wiped or other.torn for other in known):
             return
         holders = [other.name for other in known if self._holds(other.wal, index, term)]
-        if not any(decides(holders, configuration) for configuration in deciding):
+        if not any(is_quorum(holders, configuration) for configuration in deciding):
             raise Violation("majority", f"{node.name} commits {index}@{term}, which only {holders} have on their disks")
 
     @staticmethod

@@ -23,8 +23,8 @@ from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, EntryKind, Incarnation, Index, Member, NodeId, Term
 from raftkv.replica.replica import Replica
 from raftkv.sim.checkers.clock import ClockChecker
-from raftkv.sim.checkers.divergence import Astray
-from raftkv.sim.checkers.durability import Promises
+from raftkv.sim.checkers.divergence import DivergenceChecker
+from raftkv.sim.checkers.durability import DurabilityChecker
 from raftkv.sim.checkers.model import Model
 from raftkv.sim.checkers.versions import VersionChecker
 from raftkv.sim.coverage.probes import Probes
@@ -33,7 +33,7 @@ from raftkv.sim.trace import Trace, Violation
 from raftkv.storage.wal.wal import Wal
 
 
-class Watched(Protocol):
+class CheckedNode(Protocol):
     """A node, as the judge sees it."""
 
     @property
@@ -50,25 +50,25 @@ class Watched(Protocol):
     def wall_offset_ms(self) -> int: ...
 
 
-class Watch:
+class ClusterChecker:
     """Watches one cluster."""
 
     def __init__(self, trace: Trace, schedule: Schedule, entry_load: int = ENTRY_LOAD) -> None:
         self.leaders: dict[Term, NodeId] = {}
         self.probes = Probes(schedule, self.leaders)
-        self.astray = Astray(self.probes)
+        self.divergence = DivergenceChecker(self.probes)
         self.versions = VersionChecker()
         self.model = Model(self.probes.command_failed, entry_load)
         self.clocks = ClockChecker(lambda: schedule.now_us // 1_000)
-        self.middle_ms: Callable[[], int] = lambda: 0
+        self.median_wall_offset_ms: Callable[[], int] = lambda: 0
         """How far off the middle one of all wall clocks is."""
         self.newest: tuple[Index, Term, Term] = (0, 0, 0)
         """The newest entry known to be committed: index, term, and the term in which that was seen."""
-        self._promises = Promises()
+        self._durability = DurabilityChecker()
         self._trace = trace
         self.decided: tuple[Index, Configuration] = (0, Configuration())
         """The newest configuration known to be committed, and where it is in the log, or a log begins that knows it."""
-        self.appoints: Callable[[Configuration], None] = lambda configuration: None
+        self.on_configuration_committed: Callable[[Configuration], None] = lambda configuration: None
         """Told of each configuration when that is committed."""
         self._configurations: list[tuple[Index, Term, Configuration]] = []
         """Those that have been applied."""
@@ -91,7 +91,7 @@ class Watch:
         """Those of the newest committed configuration; nobody before the cluster has formed."""
         return self.decided[1].members
 
-    def started(self, node: Watched) -> None:
+    def started(self, node: CheckedNode) -> None:
         """A process of `node` has opened its directory."""
         raft = node.replica.raft
         if raft.term < node.wal.hard_state.term:
@@ -101,15 +101,15 @@ class Watch:
         self._compared.pop(node.name, None)
         self._compare_digest(node)
         self._check_membership(node.name, raft)
-        self._promises.started(node)
+        self._durability.started(node)
 
-    def restored(self, node: Watched) -> None:
+    def restored(self, node: CheckedNode) -> None:
         """An old copy of the directory of `node` has been put back."""
-        self._promises.restored(node)
+        self._durability.restored(node)
 
     # What a node says.
 
-    def sends(self, node: Watched, message: Message) -> None:
+    def sends(self, node: CheckedNode, message: Message) -> None:
         """`message` leaves `node` now."""
         name, stored = node.name, node.wal.hard_state
         if message.term > stored.term:
@@ -128,11 +128,11 @@ class Watch:
                 raise Violation(
                     "one vote", f"{name} votes for {candidate} and {self._votes[key]} in term {message.term}"
                 )
-        self._promises.sends(node, message)
+        self._durability.sends(node, message)
 
     # What it applies.
 
-    def applies(self, node: Watched, index: Index, term: Term, kind: EntryKind, payload: bytes | None) -> None:
+    def applies(self, node: CheckedNode, index: Index, term: Term, kind: EntryKind, payload: bytes | None) -> None:
         """The machine of `node` is about to apply an entry. `kind` is BATCH, or NOOP for all others."""
         about = (term, xxh3_64_intdigest(payload or b"") ^ kind)
         known = self._log.get(index)
@@ -153,12 +153,12 @@ class Watch:
         if node.wal.term_at(index) != term:
             raise Violation("apply durable", f"{node.name} applies {index}@{term}, which its durable log does not hold")
 
-    def _compare_digest(self, node: Watched) -> None:
+    def _compare_digest(self, node: CheckedNode) -> None:
         machine = node.replica.machine
         if machine.applied_index and self._compared.get(node.name) is not machine.digest:
             self._compared[node.name] = machine.digest
-            if self.astray.holds(machine.digest):
-                self.astray.check_own(node.name)
+            if self.divergence.holds(machine.digest):
+                self.divergence.check_own(node.name)
                 return
             offset_ms = node.wall_offset_ms
             known, other_ms = self._digests.setdefault(machine.applied_index, (machine.digest, offset_ms))
@@ -194,7 +194,7 @@ class Watch:
 
     # How it stands.
 
-    def looked_at(self, node: Watched) -> None:
+    def after_event(self, node: CheckedNode) -> None:
         """An event of `node` is over."""
         raft = node.replica.raft
         try:
@@ -213,14 +213,14 @@ class Watch:
             )
             if raft.role is Role.LEADER:
                 self._leads(node.name, raft)
-                self.probes.leads(raft, abs(node.wall_offset_ms - self.middle_ms()))
+                self.probes.leads(raft, abs(node.wall_offset_ms - self.median_wall_offset_ms()))
         if self._begins.get(node.name) != raft.log.begin.index:
             self._begins[node.name] = raft.log.begin.index
             self._check_membership(node.name, raft)
         if self._commits[node.name] != raft.committed:
             self._commits_of(node.name, raft)
         self._compare_digest(node)
-        self._promises.looked_at(node)
+        self._durability.after_event(node)
 
     def _leads(self, name: NodeId, raft: Raft) -> None:
         if self.leaders.setdefault(raft.term, name) != name:
@@ -256,4 +256,4 @@ class Watch:
             )
             if index > self.decided[0] and configuration != self.decided[1]:
                 self.decided = (index, configuration)
-                self.appoints(configuration)
+                self.on_configuration_committed(configuration)

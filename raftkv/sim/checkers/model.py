@@ -1,7 +1,7 @@
 """The committed log, understood a second time: what the state must be after each entry, and what each command must have answered.
 
 It knows only the commands that the workload uses, and does them in the plainest way, on dicts that keep every version. It shares with
-the product only the decoding of a batch and where an entry is full (`sim.workloads.deferrals`).
+the product only the decoding of a batch and where an entry is full (`sim.checkers.model_deferrals`).
 What is checked against it was therefore computed twice.
 
 A command that changes something carries a *tag* that is never used twice: the value that it sets, or the second key that it deletes
@@ -32,10 +32,10 @@ from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.kv.replies import OK, Reply
 from raftkv.kv.sessions import LIMITS
+from raftkv.sim.checkers.model_collections import WRITES, elements_of
+from raftkv.sim.checkers.model_deferrals import Deferrals
 from raftkv.sim.checkers.model_values import Elements, SortedSet, Value
 from raftkv.sim.trace import Violation
-from raftkv.sim.workloads.deferrals import Deferrals
-from raftkv.sim.workloads.hashes_and_sets import WRITES, elements_of
 
 TAG = b"tag:"
 """What the second key of a DEL begins with."""

@@ -22,7 +22,7 @@ Value = bytes | tuple[bytes, ...] | SortedSet | Elements | None
 """A string, a list, a sorted set, a hash or a set, or nothing."""
 
 
-def value_told(reply: Reply) -> Value:
+def value_of_reply(reply: Reply) -> Value:
     """The value of a key, as a reply tells it; one that no key has if it is none. An empty collection is nothing."""
     if isinstance(reply, list):
         return tuple(each for each in reply if isinstance(each, bytes)) or None

@@ -11,7 +11,7 @@ from raftkv.sim.trace import Violation
 
 
 class Installation(Protocol):
-    """What is installed on a machine; see `sim.env.host.Host`."""
+    """What is installed on a machine; see `sim.host.Host`."""
 
     supported_version: int
     max_version: int

@@ -31,8 +31,8 @@ class Needs(enum.Enum):
     ROTATION = "a segment that is full"
     SNAPSHOT = "a snapshot that is sent"
     LAGGING = "a snapshot that takes the place of a state"
-    ROT_STATE = "a state store that has rotted"
-    ROT_STAGED = "a snapshot that has rotted on its way"
+    CORRUPT_STATE = "a state store that has rotted"
+    CORRUPT_STAGED = "a snapshot that has rotted on its way"
 
 
 class Point(Struct, frozen=True):
@@ -73,18 +73,18 @@ _TABLE: Final[dict[str, tuple[tuple[str, ...], Needs]]] = {
     "rows": (_REPLACED, Needs.COMPACTION),
     "rows of old generation": (("unlink",), Needs.LAGGING),
     "generation names": (("sync_directory",), Needs.COMPACTION),
-    "damaged state": (("rename", "rmdir"), Needs.ROT_STATE),
-    "files of damaged state": (("unlink",), Needs.ROT_STATE),
+    "damaged state": (("rename", "rmdir"), Needs.CORRUPT_STATE),
+    "files of damaged state": (("unlink",), Needs.CORRUPT_STATE),
     "checkpoint": (("mkdir", "sync_directory", "rmdir"), Needs.SNAPSHOT),
     "checkpoint rows": ((*_REPLACED, "unlink"), Needs.SNAPSHOT),
     "staging": (("mkdir", "sync_directory", "rmdir"), Needs.SNAPSHOT),
     "offer": ((*_REPLACED, "unlink"), Needs.SNAPSHOT),
     "progress": (("create", "write", "unlink"), Needs.SNAPSHOT),
     "staged data": (("mkdir", "sync_directory"), Needs.SNAPSHOT),
-    "staged data left over": (("rmdir",), Needs.ROT_STAGED),
+    "staged data left over": (("rmdir",), Needs.CORRUPT_STAGED),
     "staged file": (("create", "write", "sync"), Needs.SNAPSHOT),
-    "rotten staged file": (("truncate",), Needs.ROT_STAGED),
-    "staged file left over": (("unlink",), Needs.ROT_STAGED),
+    "rotten staged file": (("truncate",), Needs.CORRUPT_STAGED),
+    "staged file left over": (("unlink",), Needs.CORRUPT_STAGED),
 }
 
 _BEFORE: Final = {

@@ -32,10 +32,10 @@ from raftkv.raft.progress import PROBE
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Entry, Incarnation, Index, NodeId, SnapshotMeta, Stored, Term
 from raftkv.replica.replica import Replica
-from raftkv.sim.checkers.quorum import decides
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
+from raftkv.sim.quorum import is_quorum
 from raftkv.storage.wal.wal import RecoveredLog, Wal
 
 _INSTALLING: Final = ("state switch", "installed generation", "staged data")
@@ -279,7 +279,7 @@ def _count_halves(raft: ProbedRaft, leader: Leader, message: AppendResponse, hit
         holders = {name for name, peer in leader.peers.items() if peer.match >= message.match} | {message.sender}
         holders |= {raft.node} if message.match <= raft.persisted_index else set()
         union = {*configuration.voters, *configuration.outgoing}
-        hits[38] += 2 * len(holders & union) > len(union) and not decides(holders, configuration)
+        hits[38] += 2 * len(holders & union) > len(union) and not is_quorum(holders, configuration)
 
 
 def _append_rejected(raft: ProbedRaft, message: AppendRejected, hits: Counter[int]) -> None:

@@ -60,7 +60,7 @@ class NetworkFaults(Struct, frozen=True, kw_only=True):
     """How much of a stream a connection carries; 0 for any amount."""
 
 
-CALM = NetworkFaults()
+NO_FAULTS = NetworkFaults()
 
 
 class _Connection:
@@ -102,7 +102,7 @@ class SimNetwork:
     """Carries bytes between the nodes `names`."""
 
     def __init__(
-        self, schedule: Schedule, rng: random.Random, names: tuple[NodeId, ...], faults: NetworkFaults = CALM
+        self, schedule: Schedule, rng: random.Random, names: tuple[NodeId, ...], faults: NetworkFaults = NO_FAULTS
     ) -> None:
         self.faults = faults
         self.fired: Counter[str] = Counter()
@@ -178,7 +178,7 @@ class SimNetwork:
         if self._cut.get((sender, receiver)) == number:
             self.break_connection(one, other)
 
-    def mend(self, sender: NodeId, receiver: NodeId) -> None:
+    def heal_link(self, sender: NodeId, receiver: NodeId) -> None:
         """The link works again; what waited at the cut arrives."""
         if self._cut.pop((sender, receiver), None) is None:
             return
@@ -199,7 +199,7 @@ class SimNetwork:
     def heal(self) -> None:
         """Every link works again."""
         for sender, receiver in list(self._cut):
-            self.mend(sender, receiver)
+            self.heal_link(sender, receiver)
 
     def is_cut(self, sender: NodeId, receiver: NodeId) -> bool:
         """Whether nothing gets from `sender` to `receiver`."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 
-class Dice(random.Random):
+class FastRandom(random.Random):
     """A source of random numbers that is asked for whole numbers most of the time."""
 
     def randint(self, a: int, b: int) -> int:

@@ -24,7 +24,7 @@ Later = Callable[[int, Callable[[], None]], None]
 _Order = LogWrite | Callable[[], None]
 
 
-class SimLog:
+class SimWalWriter:
     """The replica's `DurableLog` in a simulation.
 
     Args:

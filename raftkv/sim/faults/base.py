@@ -16,7 +16,7 @@ from raftkv.sim.coverage.probes import Probes
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.disk import Survival
 from raftkv.sim.env.network import SimNetwork
-from raftkv.sim.faults.budget import Members
+from raftkv.sim.faults.budget import FaultBudget
 from raftkv.sim.faults.plan import stream
 from raftkv.sim.node import SimNode
 from raftkv.sim.swarm import Swarm
@@ -26,7 +26,7 @@ RESTARTS_MS = ((1, 50), (100, 1_500), (500, 4_000))
 """How long a dead node stays down: one of these ranges."""
 
 
-class Storm:
+class FaultContext:
     """The surroundings of the faults of one cluster. Each fault brings the random stream `rng` of its firing."""
 
     def __init__(
@@ -45,8 +45,8 @@ class Storm:
         self.machines = machines
         self.trace = trace
         self.probes = probes
-        self.calm = False
-        self.aims: deque[random.Random] = deque()
+        self.ended = False
+        self.pending_point_crashes: deque[random.Random] = deque()
         """For each node that is to be crashed at the point that the seed aims at: what decides about its crash."""
         self._seed = seed
         self._cut_off: set[str] = set()
@@ -55,7 +55,7 @@ class Storm:
         self._before = POINTS[swarm.target].before if swarm.target else ""
         self._primed: dict[str, int] = {}
         """Nodes that have died before the point, and in which life, so that the next one comes to it."""
-        self.members = Members(machines, machines[0].world.watch) if swarm.spares else None
+        self.budget = FaultBudget(machines, machines[0].world.checker) if swarm.spares else None
         for machine in machines:
             machine.died = self._died
             machine.ask_crash = self._crashes
@@ -68,19 +68,19 @@ class Storm:
     @property
     def has_formed(self) -> bool:
         """Whether the cluster has."""
-        return self.machines[0].world.watch.formed
+        return self.machines[0].world.checker.formed
 
     @property
     def member_names(self) -> set[str]:
         """The members, as far as a configuration says so that is committed; nobody before the cluster has formed."""
-        return {member.id for member in self.machines[0].world.watch.members}
+        return {member.id for member in self.machines[0].world.checker.members}
 
     def fired(self, who: SimNode | str, kind: str, *facts: object) -> None:
         """A fault of this kind happens now."""
         self.trace.faults[kind] += 1
         self.trace.note(who if isinstance(who, str) else who.name, f"FAULT {kind}", *facts)
 
-    def rot(self, node: SimNode, kind: str, path: str, offset: int, rng: random.Random, mask: int = 0x10) -> bool:
+    def corrupt(self, node: SimNode, kind: str, path: str, offset: int, rng: random.Random, mask: int = 0x10) -> bool:
         """The byte at `offset` changes where it lies, in the bits of `mask`; or its block cannot be read any more, and True is returned."""
         unreadable = rng.random() < self.swarm.unreadable
         if unreadable:
@@ -95,12 +95,12 @@ class Storm:
         """Let `action` end a fault later, unless the end of the storm has done that."""
 
         def act() -> None:
-            if not self.calm:
+            if not self.ended:
                 action()
 
         self.schedule.after(rng.randint(*delay_ms) * 1_000, act)
 
-    def victim(self, rng: random.Random) -> SimNode:
+    def pick_victim(self, rng: random.Random) -> SimNode:
         """A node: often the one that leads."""
         if rng.random() < 0.4:
             leading = [node for node in self.nodes if node.serves and node.replica.role == "leader"]
@@ -108,16 +108,16 @@ class Storm:
                 return rng.choice(leading)
         return rng.choice(self.nodes)
 
-    def expendable(self, rng: random.Random) -> SimNode | None:
+    def pick_impairable(self, rng: random.Random) -> SimNode | None:
         """A node that runs and may lose something; often one that has lost something already."""
         impaired = [node for node in self.nodes if node.alive and node.impaired]
-        node = rng.choice(impaired) if impaired and rng.random() < 0.7 else self.victim(rng)
+        node = rng.choice(impaired) if impaired and rng.random() < 0.7 else self.pick_victim(rng)
         return node if node.alive and self.may_impair(node) else None
 
     def may_impair(self, victim: SimNode) -> bool:
-        """Whether a majority is still whole when `victim` has lost something."""
-        if self.members is not None and self.has_formed:
-            return self.members.may_lose(victim.name)
+        """Whether a majority is still whole when `pick_victim` has lost something."""
+        if self.budget is not None and self.has_formed:
+            return self.budget.may_lose(victim.name)
         impaired = {node.name for node in self.nodes if node.impaired}
         return len(impaired | {victim.name}) <= (len(self.nodes) - 1) // 2
 
@@ -131,7 +131,7 @@ class Storm:
 
     def _crashes(self, node: SimNode, kind: str, path: str, offset: int) -> Survival | None:
         """Whether `node` dies in this operation of its disk."""
-        if self.calm:
+        if self.ended:
             return None
         rng: random.Random | None = None
         if node.crash_in is not None:
@@ -141,13 +141,13 @@ class Storm:
                 rng = None
             else:
                 self.fired(node, "crash_in_operation", kind, path)
-        if rng is None and self.aims:
+        if rng is None and self.pending_point_crashes:
             point = point_of(kind, path, offset)
             if point == self.swarm.target:
-                rng = self.aims.popleft()
+                rng = self.pending_point_crashes.popleft()
                 self.fired(node, "crash_at_point", kind, path)
-            elif point == self._before and self._primed.get(node.name) != node.lives - 1:
-                self._primed[node.name] = node.lives
+            elif point == self._before and self._primed.get(node.name) != node.start_count - 1:
+                self._primed[node.name] = node.start_count
                 return Survival.CLEAN
         if rng is None:
             return None
@@ -155,7 +155,7 @@ class Storm:
 
     def _died(self, node: SimNode) -> None:
         """A node's life has ended, whatever the reason: there will be another."""
-        rng = stream(self._seed, "restart", node.name, node.lives)
+        rng = stream(self._seed, "restart", node.name, node.start_count)
         hurry = self.swarm.target and rng.random() < 0.85
         delay_ms = rng.randint(*(RESTARTS_MS[0] if hurry else rng.choice(RESTARTS_MS)))
         self.schedule.after(delay_ms * 1_000, lambda: None if node.name in self.left_out else node.start())

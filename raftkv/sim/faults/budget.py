@@ -13,24 +13,24 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from raftkv.raft.types import Configuration, Member, NodeId
-from raftkv.sim.checkers.invariants import Watch
-from raftkv.sim.checkers.quorum import decides
+from raftkv.sim.checkers.invariants import ClusterChecker
 from raftkv.sim.node import SimNode
+from raftkv.sim.quorum import is_quorum
 
 
-class Members:
+class FaultBudget:
     """The members of one cluster, on `machines` that may be spare."""
 
-    def __init__(self, machines: Sequence[SimNode], watch: Watch) -> None:
+    def __init__(self, machines: Sequence[SimNode], checker: ClusterChecker) -> None:
         self._machines = {machine.name: machine for machine in machines}
-        self._watch = watch
+        self._checker = checker
 
     def configurations(self) -> Iterator[Configuration]:
         """Every configuration that may decide something from now on."""
-        newest, configuration = self._watch.decided
+        newest, configuration = self._checker.decided
         yield configuration
         for machine in self._machines.values():
-            if machine.lives and not machine.spare:
+            if machine.start_count and not machine.spare:
                 yield from (later for index, later in machine.history if index > newest)
 
     def is_sound(self, configuration: Configuration, without: NodeId = "") -> bool:
@@ -61,7 +61,7 @@ class Members:
     def _can_do_with(self, nodes: set[NodeId], configuration: Configuration) -> bool:
         whole = {member.id for member in configuration.members if member.id in nodes and self._is_whole(member)}
         late = set(configuration.learners) - set(configuration.standbys) - whole
-        return decides(whole, configuration) and decides(
+        return is_quorum(whole, configuration) and is_quorum(
             whole, replace(configuration, voters=(*configuration.voters, *sorted(late)))
         )
 

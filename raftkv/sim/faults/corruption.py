@@ -9,7 +9,7 @@ from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH
 from raftkv.storage.wal.segment import ScannedBatch, SegmentScan, read_header, segment_path
 
 
-def groups_of_log(disk: SimDisk) -> list[tuple[str, ScannedBatch, bool]]:
+def wal_batches(disk: SimDisk) -> list[tuple[str, ScannedBatch, bool]]:
     """The sound groups of the log on `disk`: the file, the group, and whether something behind it tells that it was durable."""
     found: list[tuple[str, ScannedBatch, bool]] = []
     for listed in load_manifest(disk, MANIFEST_PATH).segments if disk.exists(MANIFEST_PATH) else ():
@@ -25,11 +25,11 @@ def groups_of_log(disk: SimDisk) -> list[tuple[str, ScannedBatch, bool]]:
     return found
 
 
-def stretches_of_records(disk: SimDisk) -> list[tuple[str, int, int]]:
+def repairable_ranges(disk: SimDisk) -> list[tuple[str, int, int]]:
     """Where a log may rot so that it can be repaired, or does not need to be: (file, begin, end) of groups that hold a row of entries
     and were durable."""
     stretches: list[tuple[str, int, int]] = []
-    for path, group, durable in groups_of_log(disk):
+    for path, group, durable in wal_batches(disk):
         records = [located.record for located in group.records]
         row = all(
             record.type == RecordType.ENTRY and record.index == records[0].index + n for n, record in enumerate(records)

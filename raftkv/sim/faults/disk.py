@@ -10,8 +10,8 @@ from __future__ import annotations
 import random
 
 from raftkv.errors import StorageError
-from raftkv.sim.faults.base import Storm
-from raftkv.sim.faults.corruption import stretches_of_records
+from raftkv.sim.faults.base import FaultContext
+from raftkv.sim.faults.corruption import repairable_ranges
 from raftkv.sim.node import SimNode
 from raftkv.storage.identity import IDENTITY_PATHS
 from raftkv.storage.wal.hard_state import HARD_STATE_PATH, SLOT_BYTES
@@ -21,153 +21,163 @@ _SLOT_READ_BYTES = 24
 """Of a slot of the hard state, so much is surely read."""
 
 
-def slow_disk(storm: Storm, rng: random.Random) -> None:
+def slow_disk(context: FaultContext, rng: random.Random) -> None:
     """Each write takes long."""
-    _pace(storm, rng, "slow_disk", (100, 3_000))
+    _slow_down(context, rng, "slow_disk", (100, 3_000))
 
 
-def hung_disk(storm: Storm, rng: random.Random) -> None:
+def hung_disk(context: FaultContext, rng: random.Random) -> None:
     """Each write takes longer than an election."""
-    _pace(storm, rng, "hung_disk", (100, 2_000))
+    _slow_down(context, rng, "hung_disk", (100, 2_000))
 
 
-def _pace(storm: Storm, rng: random.Random, kind: str, lasts_ms: tuple[int, int]) -> None:
-    node = storm.victim(rng)
-    if node.disk_pace:
+def _slow_down(context: FaultContext, rng: random.Random, kind: str, lasts_ms: tuple[int, int]) -> None:
+    node = context.pick_victim(rng)
+    if node.disk_slowdown:
         return
-    storm.fired(node, kind)
-    node.disk_pace = kind
-    storm.undo(rng, lasts_ms, lambda: setattr(node, "disk_pace", ""))
+    context.fired(node, kind)
+    node.disk_slowdown = kind
+    context.undo(rng, lasts_ms, lambda: setattr(node, "disk_slowdown", ""))
 
 
-def disk_error(storm: Storm, rng: random.Random) -> None:
+def disk_error(context: FaultContext, rng: random.Random) -> None:
     """One of the next operations that change something fails."""
-    node = storm.victim(rng)
+    node = context.pick_victim(rng)
     if node.alive:
-        storm.fired(node, "disk_error")
+        context.fired(node, "disk_error")
         node.faulty_disk = True
         node.disk.fail_at(node.disk.operations + rng.randint(1, 20), StorageError("Input/output error"))
 
 
-def read_error(storm: Storm, rng: random.Random) -> None:
+def read_error(context: FaultContext, rng: random.Random) -> None:
     """The next thing that is read cannot be; perhaps at the next start."""
-    node = storm.victim(rng)
+    node = context.pick_victim(rng)
     if node.alive:
-        storm.fired(node, "read_error")
+        context.fired(node, "read_error")
         if rng.random() < 0.5:
             node.kill()
         node.faulty_disk = True
         node.disk.fail_next_read(StorageError("Input/output error"))
 
 
-def full_disk(storm: Storm, rng: random.Random) -> None:
+def full_disk(context: FaultContext, rng: random.Random) -> None:
     """There is no space for a while, or little."""
-    node = storm.victim(rng)
+    node = context.pick_victim(rng)
     if node.disk.capacity_bytes is None:
-        storm.fired(node, "full_disk")
+        context.fired(node, "full_disk")
         used = sum(map(len, node.disk.files().values()))
         node.disk.capacity_bytes = used + rng.choice((0, 5_000, 40_000))
-        storm.undo(rng, (200, 3_000), lambda: setattr(node.disk, "capacity_bytes", None))
+        context.undo(rng, (200, 3_000), lambda: setattr(node.disk, "capacity_bytes", None))
 
 
-def lose_state(storm: Storm, rng: random.Random) -> None:
+def lose_state(context: FaultContext, rng: random.Random) -> None:
     """The state store of a node is gone."""
-    node = storm.expendable(rng)
+    node = context.pick_impairable(rng)
     if node is not None and node.disk.exists("state"):
-        storm.fired(node, "lose_state")
+        context.fired(node, "lose_state")
         node.kill()
         node.disk.remove_tree("state")
         node.disk.sync_directory("")
-        node.doubtful = True
+        node.lost_data = True
 
 
-def wipe(storm: Storm, rng: random.Random) -> None:
+def wipe(context: FaultContext, rng: random.Random) -> None:
     """A node comes back with an empty directory, and perhaps dies once more while it fills it."""
-    node = storm.expendable(rng)
+    node = context.pick_impairable(rng)
     if node is not None:
-        storm.fired(node, "wipe")
+        context.fired(node, "wipe")
         node.kill()
         node.replace_disk()
         if rng.random() < 0.5:
             node.crash_in = rng.randint(1, 45), rng
 
 
-def restore(storm: Storm, rng: random.Random) -> None:
+def restore(context: FaultContext, rng: random.Random) -> None:
     """A running node's disk is copied, and the copy is put back later: file by file, which the node has to notice, or as an image of the
     machine, which the operator declares."""
-    node = storm.victim(rng)
-    if not (node.serves and storm.has_formed) or node.impaired or node.faulty_disk:
+    node = context.pick_victim(rng)
+    if not (node.serves and context.has_formed) or node.impaired or node.faulty_disk:
         return
     disk, image = node.disk, node.disk.image()
 
     def put_back() -> None:
-        if node.alive and node.disk is disk and storm.may_impair(node):
+        if node.alive and node.disk is disk and context.may_impair(node):
             by_file = rng.random() < 0.5
-            storm.fired(node, "restore", "by file" if by_file else "as an image")
+            context.fired(node, "restore", "by file" if by_file else "as an image")
             node.kill()
             disk.restore(image, by_file=by_file)
             node.declared_restored = not by_file
-            node.doubtful = node.torn = True
-            node.world.watch.restored(node)
+            node.lost_data = node.torn = True
+            node.world.checker.restored(node)
 
-    storm.undo(rng, rng.choice(((5, 200), (200, 2_000))), put_back)
+    context.undo(rng, rng.choice(((5, 200), (200, 2_000))), put_back)
 
 
-def rot_log(storm: Storm, rng: random.Random) -> None:
+def corrupt_log(context: FaultContext, rng: random.Random) -> None:
     """Up to three bytes of a log rot while its node is down. The other nodes have what was there, if it still counts; before the cluster
     has formed, which takes every node, there may be no other copy, and a node in repair then waits for its operator. A block that cannot be
     read may have held several groups, or the header of a segment: then the node refuses to start."""
-    node = storm.expendable(rng)
-    if node is None or not node.world.watch.formed:
+    node = context.pick_impairable(rng)
+    if node is None or not node.world.checker.formed:
         return
     node.kill()
-    stretches = stretches_of_records(node.disk)
+    stretches = repairable_ranges(node.disk)
     for path, begin, end in rng.sample(stretches, min(len(stretches), rng.randint(1, 3))):
-        node.rotten |= storm.rot(node, "rot_log", path, rng.randrange(begin, end), rng, 1 << rng.randrange(8))
-        node.doubtful = node.torn = True
+        node.unrecoverable |= context.corrupt(
+            node, "rot_log", path, rng.randrange(begin, end), rng, 1 << rng.randrange(8)
+        )
+        node.lost_data = node.torn = True
 
 
-def rot_hard_state(storm: Storm, rng: random.Random) -> None:
+def corrupt_hard_state(context: FaultContext, rng: random.Random) -> None:
     """One slot of the hard state rots while the node is down. The other one holds the same."""
-    node = storm.victim(rng)
+    node = context.pick_victim(rng)
     if node.alive:
         slot = rng.randrange(2)
-        _rot(storm, node, rng, "rot_hard_state", HARD_STATE_PATH, slot * SLOT_BYTES + rng.randrange(_SLOT_READ_BYTES))
+        _kill_and_corrupt(
+            context, node, rng, "rot_hard_state", HARD_STATE_PATH, slot * SLOT_BYTES + rng.randrange(_SLOT_READ_BYTES)
+        )
 
 
-def rot_identity(storm: Storm, rng: random.Random) -> None:
+def corrupt_identity(context: FaultContext, rng: random.Random) -> None:
     """One copy of the identity rots while the node is down."""
-    node = storm.victim(rng)
+    node = context.pick_victim(rng)
     if node.alive:
         path = rng.choice(IDENTITY_PATHS)
-        _rot(storm, node, rng, "rot_identity", path, rng.randrange(len(node.disk.content(path))))
+        _kill_and_corrupt(context, node, rng, "rot_identity", path, rng.randrange(len(node.disk.content(path))))
 
 
-def rot_manifest(storm: Storm, rng: random.Random) -> None:
+def corrupt_manifest(context: FaultContext, rng: random.Random) -> None:
     """The manifest of the log rots while the node is down: it refuses to start, and its directory is moved away."""
-    node = storm.expendable(rng)
+    node = context.pick_impairable(rng)
     if node is not None:
-        _rot(storm, node, rng, "rot_manifest", MANIFEST_PATH, rng.randrange(len(node.disk.content(MANIFEST_PATH))))
-        node.rotten = node.doubtful = True
+        _kill_and_corrupt(
+            context, node, rng, "rot_manifest", MANIFEST_PATH, rng.randrange(len(node.disk.content(MANIFEST_PATH)))
+        )
+        node.unrecoverable = node.lost_data = True
 
 
-def rot_state(storm: Storm, rng: random.Random) -> None:
+def corrupt_state(context: FaultContext, rng: random.Random) -> None:
     """The state store rots while the node is down: it is set aside, and had again from the log or from another node."""
-    node = storm.expendable(rng)
+    node = context.pick_impairable(rng)
     if node is None:
         return
     stores = [path for path in node.disk.files() if path.startswith("state/gen-") and path.endswith("/ROWS")]
     if stores:
-        _rot(storm, node, rng, "rot_state", stores[-1], rng.randrange(len(node.disk.content(stores[-1]))))
-        node.doubtful = True
+        _kill_and_corrupt(
+            context, node, rng, "rot_state", stores[-1], rng.randrange(len(node.disk.content(stores[-1])))
+        )
+        node.lost_data = True
 
 
-def _rot(storm: Storm, node: SimNode, rng: random.Random, kind: str, path: str, offset: int) -> None:
+def _kill_and_corrupt(
+    context: FaultContext, node: SimNode, rng: random.Random, kind: str, path: str, offset: int
+) -> None:
     node.kill()
-    storm.rot(node, kind, path, offset, rng)
+    context.corrupt(node, kind, path, offset, rng)
 
 
-def rot_snapshot(storm: Storm, rng: random.Random) -> None:
+def corrupt_snapshot(context: FaultContext, rng: random.Random) -> None:
     """The next snapshot that this node sends or receives rots meanwhile."""
-    node = rng.choice(storm.nodes)
-    node.rots_snapshot = lambda path, offset: storm.rot(node, "rot_snapshot", path, offset, rng)
+    node = rng.choice(context.nodes)
+    node.corrupt_next_snapshot = lambda path, offset: context.corrupt(node, "rot_snapshot", path, offset, rng)

@@ -16,7 +16,7 @@ from raftkv.raft import Raft
 from raftkv.raft.changes import Change, begin
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Member
-from raftkv.sim.faults.base import Storm
+from raftkv.sim.faults.base import FaultContext
 from raftkv.sim.faults.disk import wipe
 from raftkv.sim.node import SimNode
 
@@ -33,19 +33,19 @@ PATIENCE = 20
 """The same for one who waits for a node to come back."""
 
 
-def join(storm: Storm, rng: random.Random) -> None:
+def join(context: FaultContext, rng: random.Random) -> None:
     """A new node joins the cluster, by way of one of its members."""
-    spare = [machine for machine in storm.machines if machine.spare]
-    if spare and storm.has_formed:
+    spare = [machine for machine in context.machines if machine.spare]
+    if spare and context.has_formed:
         node = rng.choice(spare)
         node.as_standby = rng.random() < STANDBYS
-        storm.fired(node, "join", *(["as a standby"] if node.as_standby else []))
+        context.fired(node, "join", *(["as a standby"] if node.as_standby else []))
         node.replace_disk()
-        node.spare = node.doubtful = node.torn = False
+        node.spare = node.lost_data = node.torn = False
         node.start()
 
 
-def remove(storm: Storm, rng: random.Random) -> None:
+def remove(context: FaultContext, rng: random.Random) -> None:
     """One or two members are removed, dead or alive, often the leader."""
 
     def change(raft: Raft) -> Change:
@@ -53,29 +53,29 @@ def remove(storm: Storm, rng: random.Random) -> None:
         names = {raft.node if rng.random() < 0.3 else rng.choice(nodes) for _ in range(rng.choice((1, 1, 2)))}
         return Change(removed=tuple(sorted(names)))
 
-    _ask(storm, rng, "remove", change)
+    _ask(context, rng, "remove", change)
 
 
-def replace(storm: Storm, rng: random.Random) -> None:
+def replace(context: FaultContext, rng: random.Random) -> None:
     """A node that has come back without its data takes the place of the one that it was; if there is none, one loses its data first."""
-    if storm.has_formed:
-        members = storm.member_names
-        if not any(node.wiped and node.name in members for node in storm.nodes):
-            wipe(storm, rng)
-        _ask(storm, rng, "replace", _successors, PATIENCE)
+    if context.has_formed:
+        members = context.member_names
+        if not any(node.wiped and node.name in members for node in context.nodes):
+            wipe(context, rng)
+        _ask(context, rng, "replace", _successors, PATIENCE)
 
 
-def promote(storm: Storm, rng: random.Random) -> None:
+def promote(context: FaultContext, rng: random.Random) -> None:
     """A standby is to vote."""
-    _ask(storm, rng, "promote", lambda raft: Change(voters=_some(rng, raft.configuration.standbys)))
+    _ask(context, rng, "promote", lambda raft: Change(voters=_some(rng, raft.configuration.standbys)))
 
 
-def demote(storm: Storm, rng: random.Random) -> None:
+def demote(context: FaultContext, rng: random.Random) -> None:
     """A voter becomes a standby."""
-    _ask(storm, rng, "demote", lambda raft: Change(standbys=_some(rng, raft.configuration.voters)))
+    _ask(context, rng, "demote", lambda raft: Change(standbys=_some(rng, raft.configuration.voters)))
 
 
-def reshape(storm: Storm, rng: random.Random) -> None:
+def reshape(context: FaultContext, rng: random.Random) -> None:
     """Several members change what they are, all at once."""
 
     def change(raft: Raft) -> Change:
@@ -93,16 +93,16 @@ def reshape(storm: Storm, rng: random.Random) -> None:
             removed=tuple(member.id for member in roles["removed"]),
         )
 
-    _ask(storm, rng, "reshape", change)  # which replaces, too
+    _ask(context, rng, "reshape", change)  # which replaces, too
 
 
-def allow_leases(storm: Storm) -> None:
+def allow_leases(context: FaultContext) -> None:
     """Have leaders read by leases: again and again, until all nodes know of it."""
-    for node in _leading(storm):
+    for node in _leading(context):
         if not node.replica.raft.configuration.lease_reads:
             node.run(lambda node=node: _allow_leases(node))  # type: ignore[misc]
-    if not storm.calm:
-        storm.schedule.after(100_000, lambda: allow_leases(storm))
+    if not context.ended:
+        context.schedule.after(100_000, lambda: allow_leases(context))
 
 
 def _allow_leases(node: SimNode) -> None:
@@ -110,15 +110,17 @@ def _allow_leases(node: SimNode) -> None:
         node.replica.propose_change(Change(lease_reads=True))
 
 
-def tend(storm: Storm) -> None:
+def handle_orphans(context: FaultContext) -> None:
     """Nodes that know no member that answers cannot find out what has become of them. One that has never had a log is started again, to
     join by way of another member; one that was removed is thrown away."""
-    members = storm.member_names
-    silent = {node.name for node in storm.nodes if node.name in storm.left_out and node.disk_pace != "slow_disk"}
-    for node in storm.nodes if storm.members is not None and members else ():
-        if not node.alive or node.name in members | storm.left_out or node.acquaintances & (members - silent):
+    members = context.member_names
+    silent = {
+        node.name for node in context.nodes if node.name in context.left_out and node.disk_slowdown != "slow_disk"
+    }
+    for node in context.nodes if context.budget is not None and members else ():
+        if not node.alive or node.name in members | context.left_out or node.known_peers & (members - silent):
             continue
-        storm.trace.note(node.name, "knows nobody")
+        context.trace.note(node.name, "knows nobody")
         node.spare = node.repair is not None or node.replica.raft.last_index > 0
         node.kill()
         node.start()
@@ -147,34 +149,36 @@ def _successors(raft: Raft) -> Change:
     )
 
 
-def _leading(storm: Storm) -> list[SimNode]:
-    return [node for node in storm.nodes if node.serves and node.replica.role is Role.LEADER]
+def _leading(context: FaultContext) -> list[SimNode]:
+    return [node for node in context.nodes if node.serves and node.replica.role is Role.LEADER]
 
 
-def _ask(storm: Storm, rng: random.Random, kind: str, change: Callable[[Raft], Change], tries: int = TRIES) -> None:
+def _ask(
+    context: FaultContext, rng: random.Random, kind: str, change: Callable[[Raft], Change], tries: int = TRIES
+) -> None:
     """Have a leader begin the change that `change` makes of what it knows. When there is none, or it cannot, ask again soon."""
     least = rng.choice(LEAST_VOTERS)
 
     def again(left: int) -> None:
         if left:
-            storm.undo(rng, (20, 300), lambda: ask(left))
+            context.undo(rng, (20, 300), lambda: ask(left))
 
     def ask(left: int) -> None:
-        leading = _leading(storm)
+        leading = _leading(context)
         if leading:
             node = rng.choice(leading)
-            node.run(lambda: None if _propose(storm, node, kind, change, least) else again(left - 1))
+            node.run(lambda: None if _propose(context, node, kind, change, least) else again(left - 1))
         else:
             again(left - 1)
 
     ask(tries)
 
 
-def _propose(storm: Storm, node: SimNode, kind: str, change: Callable[[Raft], Change], least: int) -> bool:
+def _propose(context: FaultContext, node: SimNode, kind: str, change: Callable[[Raft], Change], least: int) -> bool:
     """Propose it at `node`, unless a careful operator would not, or wants to keep at least so many voters. Whether it has begun. A node
     that was paused may only come to it when the storm is over, and who must do without the others has been chosen."""
-    raft, members = node.replica.raft, storm.members
-    if members is None or storm.calm or raft.role is not Role.LEADER:
+    raft, members = node.replica.raft, context.budget
+    if members is None or context.ended or raft.role is not Role.LEADER:
         return False
     wanted = change(raft)
     try:
@@ -184,14 +188,14 @@ def _propose(storm: Storm, node: SimNode, kind: str, change: Callable[[Raft], Ch
             return False
         node.replica.propose_change(wanted)
     except (Busy, InvalidRequest, Refused) as error:
-        storm.trace.note(node.name, f"refuses to {kind}", error)
-        storm.probes.refuses_change(raft)
+        context.trace.note(node.name, f"refuses to {kind}", error)
+        context.probes.refuses_change(raft)
         return False
-    storm.fired(node, kind, wanted.described())
+    context.fired(node, kind, wanted.described())
     if kind == "reshape" and any(member.incarnation for member in (*wanted.joining, *wanted.standbys)):
-        storm.trace.faults["replace"] += 1
+        context.trace.faults["replace"] += 1
     if wanted.removed:
-        names = [one.name for one in storm.nodes]
-        cut = any(storm.network.is_cut(one, other) for one in names for other in names)
-        storm.probes.removes(cut and not all(one.alive for one in storm.nodes))
+        names = [one.name for one in context.nodes]
+        cut = any(context.network.is_cut(one, other) for one in names for other in names)
+        context.probes.removes(cut and not all(one.alive for one in context.nodes))
     return True

@@ -15,7 +15,7 @@ from msgspec import Struct
 from raftkv.sim.swarm import Rates
 
 
-class Firing(Struct, frozen=True):
+class PlannedFault(Struct, frozen=True):
     """One fault. `at_ms` counts from the beginning of the storm."""
 
     number: int
@@ -28,37 +28,40 @@ def stream(seed: int, *names: object) -> random.Random:
     return random.Random("/".join(map(str, (seed, *names))))
 
 
-def choices(seed: int, firing: Firing) -> random.Random:
+def choices(seed: int, planned: PlannedFault) -> random.Random:
     """The stream from which a firing draws its choices."""
-    return stream(seed, "firing", firing.number, "choices")
+    return stream(seed, "firing", planned.number, "choices")
 
 
-def draw_plan(seed: int, rates: Rates, storm_ms: int) -> tuple[Firing, ...]:
-    """The firings of a storm that is `storm_ms` long, in the order of their time. Each kind comes as often as a process without memory
+def draw_plan(seed: int, rates: Rates, fault_phase_ms: int) -> tuple[PlannedFault, ...]:
+    """The firings of a storm that is `fault_phase_ms` long, in the order of their time. Each kind comes as often as a process without memory
     that has the rate of that kind."""
-    firings: list[Firing] = []
+    planned_faults: list[PlannedFault] = []
     for kind in rates.__struct_fields__:
         mean_ms: int = getattr(rates, kind)
         counting = stream(seed, "kind", kind)
-        reached = counting.expovariate(1.0) * mean_ms if mean_ms else storm_ms
-        while reached < storm_ms:
-            number = len(firings) + 1
-            firings.append(Firing(number, kind, int(stream(seed, "firing", number).random() * storm_ms)))
+        reached = counting.expovariate(1.0) * mean_ms if mean_ms else fault_phase_ms
+        while reached < fault_phase_ms:
+            number = len(planned_faults) + 1
+            planned_faults.append(
+                PlannedFault(number, kind, int(stream(seed, "firing", number).random() * fault_phase_ms))
+            )
             reached += counting.expovariate(1.0) * mean_ms
-    return tuple(sorted(firings, key=lambda firing: (firing.at_ms, firing.number)))
+    return tuple(sorted(planned_faults, key=lambda planned: (planned.at_ms, planned.number)))
 
 
-class Cut(Struct, frozen=True):
-    """A part of a plan: only the firings `keep` (None: all), and nothing after `storm_ms` (None: the whole storm)."""
+class PlanSubset(Struct, frozen=True):
+    """A part of a plan: only the firings `keep` (None: all), and nothing after `fault_phase_ms` (None: the whole storm)."""
 
     keep: tuple[int, ...] | None = None
-    storm_ms: int | None = None
+    fault_phase_ms: int | None = None
 
-    def of(self, firings: Collection[Firing]) -> tuple[Firing, ...]:
-        """What is left of `firings`."""
+    def of(self, planned_faults: Collection[PlannedFault]) -> tuple[PlannedFault, ...]:
+        """What is left of `planned_faults`."""
         kept = None if self.keep is None else set(self.keep)
         return tuple(
-            firing
-            for firing in firings
-            if (kept is None or firing.number in kept) and (self.storm_ms is None or firing.at_ms < self.storm_ms)
+            planned
+            for planned in planned_faults
+            if (kept is None or planned.number in kept)
+            and (self.fault_phase_ms is None or planned.at_ms < self.fault_phase_ms)
         )

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from raftkv.kv.sessions import LIMITS
 from raftkv.sim.env.disk import Survival
-from raftkv.sim.faults.base import Storm
+from raftkv.sim.faults.base import FaultContext
 from raftkv.sim.node import SimNode
 
 DOWN_JUMP = 0.15
@@ -15,123 +15,129 @@ DOWN_JUMP = 0.15
 YEAR_MS = 365 * 86_400_000
 
 
-def kill(storm: Storm, rng: random.Random) -> None:
+def kill(context: FaultContext, rng: random.Random) -> None:
     """A process dies at once."""
-    node = storm.victim(rng)
+    node = context.pick_victim(rng)
     if node.alive:
-        storm.fired(node, "kill")
+        context.fired(node, "kill")
         node.kill()
 
 
-def power(storm: Storm, rng: random.Random) -> None:
+def power(context: FaultContext, rng: random.Random) -> None:
     """The power of a machine fails."""
-    node = storm.victim(rng)
+    node = context.pick_victim(rng)
     if node.alive:
-        survival = storm.survival(node, rng)
-        storm.fired(node, "power", survival.name)
+        survival = context.survival(node, rng)
+        context.fired(node, "power", survival.name)
         node.kill(power=survival)
 
 
-def blackout(storm: Storm, rng: random.Random) -> None:
+def blackout(context: FaultContext, rng: random.Random) -> None:
     """The power of all machines fails at once."""
-    storm.fired("all", "blackout")
-    for node in storm.nodes:
+    context.fired("all", "blackout")
+    for node in context.nodes:
         survival = rng.choice((Survival.LOST, Survival.REORDERED))
         if node.alive:
             node.kill(power=survival)
 
 
-def crash_in_operation(storm: Storm, rng: random.Random) -> None:
+def crash_in_operation(context: FaultContext, rng: random.Random) -> None:
     """A node dies in the middle of one of its next operations on the disk, or of those of its next start."""
-    node = storm.victim(rng)
+    node = context.pick_victim(rng)
     if node.alive and node.crash_in is None:
         node.crash_in = rng.randint(1, 40), rng
         if rng.random() < 0.4:
             node.kill()
 
 
-def crash_at_point(storm: Storm, rng: random.Random) -> None:
+def crash_at_point(context: FaultContext, rng: random.Random) -> None:
     """The next node that reaches the failure point that the seed aims at dies there."""
-    storm.aims.append(rng)
+    context.pending_point_crashes.append(rng)
 
 
-def pause(storm: Storm, rng: random.Random) -> None:
+def pause(context: FaultContext, rng: random.Random) -> None:
     """A process stands still for a while."""
-    node = storm.victim(rng)
+    node = context.pick_victim(rng)
     if node.alive and not node.paused:
-        storm.fired(node, "pause")
+        context.fired(node, "pause")
         node.pause()
-        storm.undo(rng, rng.choice(((5, 100), (200, 3_000))), node.resume)
+        context.undo(rng, rng.choice(((5, 100), (200, 3_000))), node.resume)
 
 
-def transfer(storm: Storm, rng: random.Random) -> None:
+def transfer(context: FaultContext, rng: random.Random) -> None:
     """An operator has the leadership handed over."""
-    for node in storm.nodes:
+    for node in context.nodes:
         if node.serves and node.replica.role == "leader":
-            storm.fired(node, "transfer")
+            context.fired(node, "transfer")
             node.run(lambda node=node: node.transfer(None))  # type: ignore[misc]
             return
 
 
-def compact(storm: Storm, rng: random.Random) -> None:
+def compact(context: FaultContext, rng: random.Random) -> None:
     """A node cuts its log now, whatever its size."""
-    node = storm.victim(rng)
+    node = context.pick_victim(rng)
     if node.serves:
-        storm.fired(node, "compact")
+        context.fired(node, "compact")
         node.run(lambda: node.replica.compact())
 
 
-def diverge(storm: Storm, rng: random.Random) -> None:
+def diverge(context: FaultContext, rng: random.Random) -> None:
     """A machine computes something else than the others at the next entry that it applies, as with a bug that does not always show, or
     with a bit that flips in memory. Once: what follows from that is wrong, too, until the state is replaced. The nodes that are right stay
     a majority, so it does not happen to one that is about to be a member."""
-    node = storm.expendable(rng)
-    if node is not None and storm.members is not None and node.name not in storm.member_names:
+    node = context.pick_impairable(rng)
+    if node is not None and context.budget is not None and node.name not in context.member_names:
         return
-    if node is not None and node.serves and node.slip is None and node.replica.ready_to_serve and not node.astray:
-        node.slip = lambda index: storm.fired(node, "diverge", "at", index)
+    if (
+        node is not None
+        and node.serves
+        and node.inject_divergence is None
+        and node.replica.ready_to_serve
+        and not node.diverged
+    ):
+        node.inject_divergence = lambda index: context.fired(node, "diverge", "at", index)
 
 
-def clock_jump(storm: Storm, rng: random.Random) -> None:
+def clock_jump(context: FaultContext, rng: random.Random) -> None:
     """Wall clocks step forward or back: one, a majority, all, or those of the nodes that do not vote. Some steps are corrected later."""
     if rng.random() < DOWN_JUMP:
-        _restart_with_wrong_clocks(storm, rng)
+        _restart_with_wrong_clocks(context, rng)
         return
-    voters = storm.machines[0].world.watch.decided[1].voters
-    others = [node for node in storm.machines if voters and node.name not in voters]
-    one, majority = [storm.victim(rng)], rng.sample(storm.nodes, len(storm.nodes) // 2 + 1)
-    _step(storm, rng, rng.choice((one, one, majority, storm.machines, others or one)), _draw_step_ms(rng))
+    voters = context.machines[0].world.checker.decided[1].voters
+    others = [node for node in context.machines if voters and node.name not in voters]
+    one, majority = [context.pick_victim(rng)], rng.sample(context.nodes, len(context.nodes) // 2 + 1)
+    _step(context, rng, rng.choice((one, one, majority, context.machines, others or one)), _draw_step_ms(rng))
 
 
-def _restart_with_wrong_clocks(storm: Storm, rng: random.Random) -> None:
+def _restart_with_wrong_clocks(context: FaultContext, rng: random.Random) -> None:
     """All processes die, and start again with one slow wall clock, or with all of them stepped. A forward step counts as downtime."""
-    for node in storm.nodes:
+    for node in context.nodes:
         if node.alive:
             node.kill()
     if rng.random() < 0.5:
-        _step(storm, rng, [rng.choice(storm.nodes)], -abs(_draw_step_ms(rng)))
+        _step(context, rng, [rng.choice(context.nodes)], -abs(_draw_step_ms(rng)))
     else:
-        _step(storm, rng, storm.machines, _draw_step_ms(rng))
+        _step(context, rng, context.machines, _draw_step_ms(rng))
 
 
 def _draw_step_ms(rng: random.Random) -> int:
     return rng.choice((-1, 1)) * rng.randint(1, rng.choice((1_000, 2 * LIMITS.age_ms, YEAR_MS)))
 
 
-def _step(storm: Storm, rng: random.Random, nodes: Sequence[SimNode], step_ms: int) -> None:
+def _step(context: FaultContext, rng: random.Random, nodes: Sequence[SimNode], step_ms: int) -> None:
     def move(by_ms: int) -> None:
         for node in nodes:
             node.wall_offset_ms += by_ms
 
-    storm.fired(nodes[0], "clock_jump", f"{step_ms} ms at", *(node.name for node in nodes))
+    context.fired(nodes[0], "clock_jump", f"{step_ms} ms at", *(node.name for node in nodes))
     move(step_ms)
     if rng.random() < 0.5:
-        storm.undo(rng, (50, 2_000), lambda: move(-step_ms))
+        context.undo(rng, (50, 2_000), lambda: move(-step_ms))
 
 
-def clock_rate(storm: Storm, rng: random.Random) -> None:
+def clock_rate(context: FaultContext, rng: random.Random) -> None:
     """A monotonic clock runs faster or slower from now on."""
-    node = storm.victim(rng)
+    node = context.pick_victim(rng)
     rate = rng.choice((1.0, rng.uniform(0.95, 1.05), rng.uniform(0.8, 1.25)))
-    storm.fired(node, "clock_rate", f"{rate:.3f}")
+    context.fired(node, "clock_rate", f"{rate:.3f}")
     node.set_rate(rate)

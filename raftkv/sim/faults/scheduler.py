@@ -14,13 +14,13 @@ from typing import Final
 
 from raftkv.raft import Raft
 from raftkv.raft.types import SnapshotMeta
-from raftkv.sim.env.network import CALM
+from raftkv.sim.env.network import NO_FAULTS
 from raftkv.sim.faults import disk, membership, network, process, upgrades
-from raftkv.sim.faults.base import Storm
-from raftkv.sim.faults.plan import Firing, choices, stream
+from raftkv.sim.faults.base import FaultContext
+from raftkv.sim.faults.plan import PlannedFault, choices, stream
 from raftkv.sim.node import SimNode
 
-KINDS: Final[dict[str, Callable[[Storm, Random], None]]] = {
+KINDS: Final[dict[str, Callable[[FaultContext, Random], None]]] = {
     "kill": process.kill,
     "power": process.power,
     "blackout": process.blackout,
@@ -42,12 +42,12 @@ KINDS: Final[dict[str, Callable[[Storm, Random], None]]] = {
     "full_disk": disk.full_disk,
     "lose_state": disk.lose_state,
     "wipe": disk.wipe,
-    "rot_log": disk.rot_log,
-    "rot_hard_state": disk.rot_hard_state,
-    "rot_identity": disk.rot_identity,
-    "rot_manifest": disk.rot_manifest,
-    "rot_state": disk.rot_state,
-    "rot_snapshot": disk.rot_snapshot,
+    "rot_log": disk.corrupt_log,
+    "rot_hard_state": disk.corrupt_hard_state,
+    "rot_identity": disk.corrupt_identity,
+    "rot_manifest": disk.corrupt_manifest,
+    "rot_state": disk.corrupt_state,
+    "rot_snapshot": disk.corrupt_snapshot,
     "diverge": process.diverge,
     "join": membership.join,
     "remove": membership.remove,
@@ -65,27 +65,27 @@ MESSAGE_FAULTS: Final = ("loss", "duplication", "reordering", "refusal", "held")
 """What the network does to single messages, and counts."""
 
 
-class Faults(Storm):
+class FaultScheduler(FaultContext):
     """Makes the faults of one cluster, and ends them."""
 
-    def begin(self, firings: Sequence[Firing]) -> None:
+    def begin(self, planned_faults: Sequence[PlannedFault]) -> None:
         """Let the storm begin."""
         self.network.faults = self.swarm.network
-        for firing in firings:
-            self.schedule.after(firing.at_ms * 1_000, lambda firing=firing: self._happen(firing))  # type: ignore[misc]
+        for planned in planned_faults:
+            self.schedule.after(planned.at_ms * 1_000, lambda planned=planned: self._happen(planned))  # type: ignore[misc]
         if self.swarm.leases:
             membership.allow_leases(self)
 
-    def _happen(self, firing: Firing) -> None:
-        if not self.calm:
-            KINDS[firing.kind](self, choices(self._seed, firing))
+    def _happen(self, planned: PlannedFault) -> None:
+        if not self.ended:
+            KINDS[planned.kind](self, choices(self._seed, planned))
 
     def end(self, formed: bool) -> list[SimNode]:
         """The storm is over. Choose the core and heal it, and tell what it is: all nodes if the cluster has not `formed`, because
         that takes all of them."""
-        self.calm = True
-        self.aims.clear()
-        self.network.faults = CALM
+        self.ended = True
+        self.pending_point_crashes.clear()
+        self.network.faults = NO_FAULTS
         rng = stream(self._seed, "core")
         core = self._core(rng) if formed else self.nodes
         for node in self.nodes:
@@ -97,14 +97,14 @@ class Faults(Storm):
         for one in self.nodes:
             for other in self.nodes:
                 if one is not other and not {one.name, other.name} & outside:
-                    self.network.mend(one.name, other.name)
+                    self.network.heal_link(one.name, other.name)
         return core
 
     def _core(self, rng: Random) -> list[SimNode]:
         """A majority that can do without the others: of nodes that have lost nothing, or, where there is one, of a kind that is the
         hardest: some have no state, and their logs hold all that the others need."""
-        if self.members is not None:
-            return self.members.core(rng)
+        if self.budget is not None:
+            return self.budget.core(rng)
         majority = len(self.nodes) // 2 + 1
         hard = [chosen for chosen in combinations(self.nodes, majority) if _lacks_only_states(chosen)]
         if hard and majority < len(self.nodes):
@@ -116,11 +116,11 @@ class Faults(Storm):
         """`node` is of no use to the core: dead, cut off, paused, or slow. Who is no member is not slow, for it would soon be one, and
         needed."""
         how = rng.choice(("dead", "cut off", "paused", "slow"))
-        if self.members is not None and node.name not in self.member_names:
+        if self.budget is not None and node.name not in self.member_names:
             how = "dead"
         self.trace.note(node.name, "left out", how)
         self.left_out.add(node.name)
-        node.crash_in, node.rots_snapshot, node.slip = None, None, None
+        node.crash_in, node.corrupt_next_snapshot, node.inject_divergence = None, None, None
         match how:
             case "dead":
                 node.kill()
@@ -133,7 +133,7 @@ class Faults(Storm):
             case "paused":
                 node.pause()
             case _:
-                node.disk_pace = "slow_disk"
+                node.disk_slowdown = "slow_disk"
 
     def heal(self) -> None:
         """Undo everything, and start every node that is down."""
@@ -143,8 +143,8 @@ class Faults(Storm):
             self._heal(node)
 
     def _heal(self, node: SimNode) -> None:
-        node.disk_pace = ""
-        node.crash_in, node.rots_snapshot, node.slip = None, None, None
+        node.disk_slowdown = ""
+        node.crash_in, node.corrupt_next_snapshot, node.inject_divergence = None, None, None
         node.disk.capacity_bytes = None
         node.disk.disarm()
         node.resume()
@@ -153,7 +153,7 @@ class Faults(Storm):
 
 def _lacks_only_states(nodes: Sequence[SimNode]) -> bool:
     """Whether some of these nodes have lost their states, not all, and their logs go back far enough to bring every other up to date."""
-    if not all(node.serves and not node.wiped and not node.astray and node.replica.raft.counts for node in nodes):
+    if not all(node.serves and not node.wiped and not node.diverged and node.replica.raft.counts for node in nodes):
         return False
     rafts = [node.replica.raft for node in nodes]
     fenced = [raft for raft in rafts if raft.fenced is not None]

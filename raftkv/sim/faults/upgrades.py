@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 
 from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
-from raftkv.sim.faults.base import Storm
+from raftkv.sim.faults.base import FaultContext
 from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Violation
 
@@ -20,51 +20,51 @@ RAISE_MS = 10_000
 """Simulated time within which an idle, fully upgraded cluster must have raised its version."""
 
 
-def upgrade(storm: Storm, rng: random.Random) -> None:
+def upgrade(context: FaultContext, rng: random.Random) -> None:
     """One node is restarted with the new release, or without its version limit."""
-    pending = [node for node in storm.nodes if node.max_version < MACHINE_VERSION]
+    pending = [node for node in context.nodes if node.max_version < MACHINE_VERSION]
     if pending:
         node = rng.choice(pending)
         holds = node.supported_version < MACHINE_VERSION and rng.random() < HOLDING
-        storm.fired(node, "upgrade", *(["holding the version"] if holds else []))
+        context.fired(node, "upgrade", *(["holding the version"] if holds else []))
         _install(node, MACHINE_VERSION, FIRST_VERSION if holds else MACHINE_VERSION)
 
 
-def roll_back(storm: Storm, rng: random.Random) -> None:
+def roll_back(context: FaultContext, rng: random.Random) -> None:
     """A member that holds the version back is restarted with the old release."""
-    checker = storm.machines[0].world.watch.versions
+    checker = context.machines[0].world.checker.versions
     members = {(member.id, member.incarnation) for member in checker.members}
     holding = [
         node
-        for node in storm.nodes
+        for node in context.nodes
         if node.max_version < node.supported_version and (node.name, node.incarnation) in members
     ]
     if holding and checker.version == FIRST_VERSION:
         node = rng.choice(holding)
-        storm.fired(node, "roll_back")
+        context.fired(node, "roll_back")
         _install(node, FIRST_VERSION, FIRST_VERSION)
 
 
-def upgrade_refused(storm: Storm) -> None:
+def upgrade_refused(context: FaultContext) -> None:
     """Upgrade the nodes that the cluster has left behind, as its refusal tells operators to."""
-    for node in storm.nodes:
-        if node.supported_version < node.world.watch.versions.version:
+    for node in context.nodes:
+        if node.supported_version < node.world.checker.versions.version:
             _install(node, MACHINE_VERSION, MACHINE_VERSION)
 
 
-def finish_upgrade(storm: Storm) -> None:
+def finish_upgrade(context: FaultContext) -> None:
     """Upgrade every remaining node of a healthy, idle cluster, and wait for the version to rise.
 
     Raises:
         Violation: it does not rise, although every member runs with its own data.
     """
-    for node in storm.nodes:
+    for node in context.nodes:
         if node.max_version < MACHINE_VERSION:
             _install(node, MACHINE_VERSION, MACHINE_VERSION)
             node.start()
-    checker, schedule = storm.machines[0].world.watch.versions, storm.schedule
+    checker, schedule = context.machines[0].world.checker.versions, context.schedule
     if {(member.id, member.incarnation) for member in checker.members} - {
-        (node.name, node.incarnation) for node in storm.nodes
+        (node.name, node.incarnation) for node in context.nodes
     }:
         return
     deadline_us = schedule.now_us + RAISE_MS * 1_000

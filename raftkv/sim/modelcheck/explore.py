@@ -31,9 +31,9 @@ from msgspec import Struct
 
 from raftkv.errors import InvalidRequest, InvalidSettings
 from raftkv.raft.ready import Role
-from raftkv.sim.modelcheck.invariants import History, check_together
+from raftkv.sim.modelcheck.invariants import History, check_logs
 from raftkv.sim.modelcheck.node import Event
-from raftkv.sim.modelcheck.tables import NODES, Tables, shown_facts, shown_message
+from raftkv.sim.modelcheck.tables import NODES, Tables, format_facts, format_message
 from raftkv.sim.trace import Violation
 
 _COUNT = len(NODES)
@@ -57,7 +57,7 @@ class Bounds(Struct, frozen=True, kw_only=True):
     """Changes of the membership that a leader is told to make."""
 
 
-class Found(Struct, frozen=True, kw_only=True):
+class Counterexample(Struct, frozen=True, kw_only=True):
     """A rule that does not hold, and the shortest way there, one event a line."""
 
     rule: str
@@ -88,7 +88,7 @@ class Exploration(Struct, frozen=True, kw_only=True):
     committed: int
     """States in whose past an entry was committed."""
     seconds: float
-    violation: Found | None
+    violation: Counterexample | None
 
     @property
     def states_per_second(self) -> float:
@@ -231,7 +231,7 @@ class Explorer:
             left -= _SLOW
         if len(tables.facts[after].log) > self.bounds.entries:
             return None
-        history = tables.learnt(state[3], at, outcome.news) if outcome.news else state[3]
+        history = tables.updated_history(state[3], at, outcome.news) if outcome.news else state[3]
         nodes = [*state[:_COUNT]]
         nodes[at] = after
         sent = self._with_answers(nodes, sent)
@@ -266,7 +266,7 @@ class Explorer:
         key = tuple([views[node] for node in nodes])
         if key not in self._checked:
             self._checked.add(key)
-            check_together(NODES, [self.tables.facts[node] for node in nodes])
+            check_logs(NODES, [self.tables.facts[node] for node in nodes])
 
     def _events(self, state: _State) -> Iterator[tuple[int, int, bool]]:
         """What may happen in `state`: a node's place, an event as `Tables.outcome` takes it, and whether it is slow to be durable."""
@@ -316,7 +316,7 @@ class Explorer:
             at += 1
         return self._report(at, depth, time.perf_counter() - begin, violation)
 
-    def _expand(self, at: int) -> Found | None:
+    def _expand(self, at: int) -> Counterexample | None:
         """Take every edge from state number `at`."""
         state, found = self._found[at], self._found
         for place, event, slow in list(self._events(state)):
@@ -326,7 +326,7 @@ class Explorer:
                 after = self._follow(state, place, event, slow)
             except Violation as violation:
                 path = [*self._path(at), self._described(state, place, event, slow)]
-                return Found(rule=violation.rule, what=str(violation), path=path)
+                return Counterexample(rule=violation.rule, what=str(violation), path=path)
             if after is None:
                 continue
             self._edges += 1
@@ -336,9 +336,9 @@ class Explorer:
                 self._actions.append(_action(place, event, slow))
         return None
 
-    def _report(self, expanded: int, depth: int, seconds: float, violation: Found | None) -> Exploration:
+    def _report(self, expanded: int, depth: int, seconds: float, violation: Counterexample | None) -> Exploration:
         tables = self.tables
-        elected = [bool(history.reigns) for history in tables.histories]
+        elected = [bool(history.leaderships) for history in tables.histories]
         committed = [bool(history.committed) for history in tables.histories]
         return Exploration(
             bounds=self.bounds,
@@ -372,12 +372,12 @@ class Explorer:
 
     def _described(self, state: _State, at: int, event: int, slow: bool, after: _State | None = None) -> str:
         tables = self.tables
-        line = f"{NODES[at]} {Event(event).name.lower()}" if event >= 0 else shown_message(tables.messages[-1 - event])
+        line = f"{NODES[at]} {Event(event).name.lower()}" if event >= 0 else format_message(tables.messages[-1 - event])
         if slow and event != Event.PERSIST:
             line += " (and is slow to write)"
         if after is None or after[at] == state[at]:
             return line
-        return f"{line} -> {NODES[at]} {shown_facts(tables.facts[after[at]])}"
+        return f"{line} -> {NODES[at]} {format_facts(tables.facts[after[at]])}"
 
 
 @lru_cache(maxsize=4096)

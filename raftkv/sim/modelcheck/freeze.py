@@ -1,6 +1,6 @@
 """A Raft core as a value: taken apart into a tuple that can be compared and hashed, and put together again.
 
-Freezing walks the objects of a core by their attributes, so it knows no protocol. What is in `_FORGOTTEN` is not part of the value; it is
+Freezing walks the objects of a core by their attributes, so it knows no protocol. What is in `_EXCLUDED` is not part of the value; it is
 set to a constant when a core is thawed. So whatever two equal values are used for, they behave in the same way: what the value leaves
 out is not in the core either. Left out are clocks and the timeouts measured by them (whoever explores cores makes time pass as an event
 of its own), counters for operators, and what only lease reads use.
@@ -54,7 +54,7 @@ EARLIEST = Earliest()
 
 Frozen = tuple[Hashable, ...]
 
-_FORGOTTEN: dict[type, dict[str, Callable[[], object]]] = {
+_EXCLUDED: dict[type, dict[str, Callable[[], object]]] = {
     Raft: {
         "config": lambda: CONFIG,
         "rng": lambda: EARLIEST,
@@ -92,8 +92,8 @@ def _view(configuration: Configuration) -> View:
 @lru_cache(maxsize=64)
 def _names(kind: type, attributes: tuple[str, ...]) -> tuple[tuple[str, ...], Callable[[object], tuple[object, ...]]]:
     """The names of the attributes that belong to the value, and a function that gets them all."""
-    forgotten = _FORGOTTEN.get(kind, {})
-    names = tuple(name for name in attributes if name not in forgotten)
+    excluded = _EXCLUDED.get(kind, {})
+    names = tuple(name for name in attributes if name not in excluded)
     return names, attrgetter(*names)
 
 
@@ -161,5 +161,5 @@ def _fill(thawed: object, frozen: Frozen, raft: Raft) -> None:
             name,
             part if type(part) is not tuple and part != _CORE else raft if part == _CORE else _thaw(part, raft),
         )
-    for name, make in _FORGOTTEN.get(type(thawed), {}).items():
+    for name, make in _EXCLUDED.get(type(thawed), {}).items():
         setattr(thawed, name, make())

@@ -15,7 +15,7 @@ from raftkv.sim.modelcheck.node import Elected, Facts, News
 from raftkv.sim.trace import Violation
 
 
-class Reign(Struct, frozen=True):
+class Leadership(Struct, frozen=True):
     """Who was elected in `term`, and the log that it was elected with."""
 
     term: Term
@@ -23,7 +23,7 @@ class Reign(Struct, frozen=True):
     log: tuple[Entry, ...]
 
 
-class Fixed(Struct, frozen=True):
+class CommittedEntry(Struct, frozen=True):
     """A committed entry, and the term in which that was first known."""
 
     entry: Entry
@@ -33,48 +33,50 @@ class Fixed(Struct, frozen=True):
 class History(Struct, frozen=True):
     """What has happened."""
 
-    reigns: tuple[Reign, ...] = ()
-    committed: tuple[Fixed, ...] = ()
+    leaderships: tuple[Leadership, ...] = ()
+    committed: tuple[CommittedEntry, ...] = ()
 
 
-def learnt(history: History, node: NodeId, news: News) -> History:
+def updated_history(history: History, node: NodeId, news: News) -> History:
     """The history after `node` has told of `news`.
 
     Raises:
         Violation: the two contradict each other.
     """
     if isinstance(news, Elected):
-        reign = Reign(news.term, node, news.log)
-        for other in history.reigns:
-            if other.term == reign.term and other.node != node:
-                raise Violation("election safety", f"{other.node} and {node} were both elected in term {reign.term}")
-        for fixed in history.committed:
-            _check_complete(reign, fixed)
-        reigns = {other.term: other for other in (*history.reigns, reign)}
-        return History(tuple(reigns[term] for term in sorted(reigns)), history.committed)
+        leadership = Leadership(news.term, node, news.log)
+        for other in history.leaderships:
+            if other.term == leadership.term and other.node != node:
+                raise Violation(
+                    "election safety", f"{other.node} and {node} were both elected in term {leadership.term}"
+                )
+        for commit in history.committed:
+            _check_complete(leadership, commit)
+        leaderships = {other.term: other for other in (*history.leaderships, leadership)}
+        return History(tuple(leaderships[term] for term in sorted(leaderships)), history.committed)
     committed = list(history.committed)
     for entry in news.entries:
         known = committed[entry.index - 1].entry if entry.index <= len(committed) else None
         if known is None:
-            fixed = Fixed(entry, news.term)
-            for reign in history.reigns:
-                _check_complete(reign, fixed)
-            committed.append(fixed)
+            commit = CommittedEntry(entry, news.term)
+            for leadership in history.leaderships:
+                _check_complete(leadership, commit)
+            committed.append(commit)
         elif known != entry:
             raise Violation("state machine safety", f"{node} commits {entry.id}, and {known.id} was committed there")
-    return History(history.reigns, tuple(committed))
+    return History(history.leaderships, tuple(committed))
 
 
-def _check_complete(reign: Reign, fixed: Fixed) -> None:
-    entry = fixed.entry
-    if fixed.seen < reign.term and reign.log[entry.index - 1 : entry.index] != (entry,):
+def _check_complete(leadership: Leadership, commit: CommittedEntry) -> None:
+    entry = commit.entry
+    if commit.seen < leadership.term and leadership.log[entry.index - 1 : entry.index] != (entry,):
         raise Violation(
             "leader completeness",
-            f"{reign.node} was elected in term {reign.term} without {entry.id}, committed in term {fixed.seen}",
+            f"{leadership.node} was elected in term {leadership.term} without {entry.id}, committed in term {commit.seen}",
         )
 
 
-def check_together(nodes: Sequence[NodeId], facts: Sequence[Facts]) -> None:
+def check_logs(nodes: Sequence[NodeId], facts: Sequence[Facts]) -> None:
     """Compare the logs of all nodes.
 
     Raises:

@@ -13,7 +13,7 @@ from msgspec.structs import asdict
 from raftkv.raft.messages import Append, Message
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Entry, Member, NodeId
-from raftkv.sim.modelcheck.invariants import History, learnt
+from raftkv.sim.modelcheck.invariants import History, updated_history
 from raftkv.sim.modelcheck.node import Event, Facts, News, NodeState, covers, first_state, step
 
 NODES: tuple[NodeId, ...] = ("n1", "n2", "n3")
@@ -54,7 +54,7 @@ class Tables:
         self._history_numbers: dict[History, int] = {}
         self._prompt: dict[tuple[int, int], Outcome] = {}
         self._slow: dict[tuple[int, int], Outcome] = {}
-        self._learnt: dict[tuple[int, int, News], int] = {}
+        self._updated_histories: dict[tuple[int, int, News], int] = {}
 
     def first(self, at: int) -> int:
         """The number of the value of a new node, by its place in `NODES`."""
@@ -113,16 +113,18 @@ class Tables:
                     self.inert[node] |= 1 << (-1 - event)
         return known
 
-    def learnt(self, history: int, at: int, news: tuple[News, ...]) -> int:
+    def updated_history(self, history: int, at: int, news: tuple[News, ...]) -> int:
         """The history after the node `at` has told of `news`.
 
         Raises:
             Violation: a rule of the past.
         """
         for one in news:
-            known = self._learnt.get((history, at, one))
+            known = self._updated_histories.get((history, at, one))
             if known is None:
-                known = self._learnt[history, at, one] = self.history(learnt(self.histories[history], NODES[at], one))
+                known = self._updated_histories[history, at, one] = self.history(
+                    updated_history(self.histories[history], NODES[at], one)
+                )
             history = known
         return history
 
@@ -142,24 +144,24 @@ def _enabled(state: NodeState, facts: Facts) -> tuple[Event, ...]:
 # In words.
 
 
-def shown_entries(entries: tuple[Entry, ...]) -> str:
+def format_entries(entries: tuple[Entry, ...]) -> str:
     """Entries by index and term."""
     return " ".join(f"{entry.index}@{entry.term}" for entry in entries) or "none"
 
 
-def shown_message(message: Message) -> str:
+def format_message(message: Message) -> str:
     """A message in a line."""
     facts = {name: value for name, value in asdict(message).items() if name not in ("sender", "to", "incarnation")}
     if isinstance(message, Append):
-        facts["entries"] = f"[{shown_entries(message.entries)}]"
+        facts["entries"] = f"[{format_entries(message.entries)}]"
     return f"{message.sender}>{message.to} {type(message).__name__} " + " ".join(
         f"{name}={value}" for name, value in facts.items()
     )
 
 
-def shown_facts(facts: Facts) -> str:
+def format_facts(facts: Facts) -> str:
     """Where a node stands, in a line."""
     return (
-        f"{facts.role} of term {facts.term}, log {shown_entries(facts.log)}, durable {shown_entries(facts.durable)}, "
+        f"{facts.role} of term {facts.term}, log {format_entries(facts.log)}, durable {format_entries(facts.durable)}, "
         f"commit {facts.committed}"
     )

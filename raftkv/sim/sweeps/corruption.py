@@ -25,13 +25,13 @@ from raftkv.raft.membership import encode_configuration
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Entry, EntryKind, HardState, Index, Member, NodeId
 from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.sim.checkers.invariants import Watch
-from raftkv.sim.cluster import recorded
+from raftkv.sim.checkers.invariants import ClusterChecker
+from raftkv.sim.cluster import capture_logs
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.sim.env.network import SimNetwork
 from raftkv.sim.environment import Tuning, World
-from raftkv.sim.faults.corruption import groups_of_log
+from raftkv.sim.faults.corruption import wal_batches
 from raftkv.sim.node import CLUSTER_NAME, SimNode
 from raftkv.sim.trace import Trace, Violation
 from raftkv.storage.identity import Identity, cluster_id, create_identity
@@ -115,7 +115,7 @@ class Grid:
         for number, (member, length) in enumerate(zip(self.members, lengths, strict=True)):
             disk = self._written(member.id, number, self.entries[:length], sealed)
             self._contents.append(disk.files())
-            for path, group, _ in groups_of_log(disk):
+            for path, group, _ in wal_batches(disk):
                 offset = group.records[0].offset + (8 if header else RECORD_HEADER_BYTES)
                 self._rot.append((number, group.head.last.index, path, offset))
 
@@ -190,7 +190,7 @@ class Trial:
             schedule=self._schedule,
             network=network,
             trace=self._trace,
-            watch=Watch(self._trace, self._schedule),
+            checker=ClusterChecker(self._trace, self._schedule),
             tuning=TUNING,
             members=grid.members,
         )
@@ -198,9 +198,9 @@ class Trial:
         for number, (name, disk) in enumerate(zip(names, disks, strict=True)):
             node = node_class(name, self._world, _NoClients(), random.Random(number))
             node.disk = disk
-            node.doubtful = node.torn = True
+            node.lost_data = node.torn = True
             self.nodes.append(node)
-        self._world.watch.versions.machines = {node.name: node for node in self.nodes}
+        self._world.checker.versions.machines = {node.name: node for node in self.nodes}
 
     @property
     def now_ms(self) -> int:
@@ -210,7 +210,7 @@ class Trial:
     def run(self, until: Callable[[], bool] | None = None) -> tuple[str, str]:
         """Start all nodes. The verdict ("recovered", "refused", "stuck" or "lost"), and why."""
         done = until or self.has_recovered
-        with recorded(self._trace, self._world):
+        with capture_logs(self._trace, self._world):
             try:
                 for node in self.nodes:
                     node.start()

@@ -2,7 +2,7 @@
 
 A workload is run once without faults, which counts the operations of the swept node's disk. Then it is run for each of them and for each
 `Survival`: the machine stops in the operation, what was not synced survives or not, the node starts again, and the workload goes on to
-its end. In the end everything that was acknowledged is there, all nodes have the same state, and the judge (`watch`) has seen nothing
+its end. In the end everything that was acknowledged is there, all nodes have the same state, and the judge (`checker`) has seen nothing
 that must not be. The same with an error of the disk instead of a crash. After an error, and after a crash that only the process did not
 survive, the power fails once more when all is well again: what the running system showed to the next process and the disk does not hold
 must not be needed. For the smallest workload each operation of each recovery is crashed as well.
@@ -16,10 +16,10 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 
 from raftkv.raft.types import NodeId
-from raftkv.sim.cluster import recorded
+from raftkv.sim.cluster import capture_logs
 from raftkv.sim.env.disk import Survival
 from raftkv.sim.sweeps.crash_workloads import WORKLOADS, Workload
-from raftkv.sim.sweeps.harness import Bench, Fault, SweptNode
+from raftkv.sim.sweeps.harness import Fault, Harness, SweptNode
 from raftkv.sim.trace import Violation
 
 SURVIVALS = tuple(Survival)
@@ -114,10 +114,10 @@ class Sweeper:
 
     def _sweep(self, workload: Workload, double: bool) -> None:
         begin = time.perf_counter()
-        bench = self._run(workload, None)
-        history = bench.swept.disk.history
+        harness = self._run(workload, None)
+        history = harness.swept.disk.history
         operations = [
-            number for number in range(bench.first + 1, len(history) + 1) if self._only in history[number - 1]
+            number for number in range(harness.first + 1, len(history) + 1) if self._only in history[number - 1]
         ]
         report = WorkloadReport(workload=workload.name, swept=workload.swept, operations=len(operations))
         self._reports.append(report)
@@ -149,7 +149,7 @@ class Sweeper:
         else:
             report.crash_runs += 1
         try:
-            bench = self._run(workload, fault)
+            harness = self._run(workload, fault)
         except Violation as violation:
             self._failed.append(
                 Failed(
@@ -164,30 +164,30 @@ class Sweeper:
             return None
         row.recovered += 1
         report.recovered += 1
-        return bench.recovery[1] - bench.recovery[0]
+        return harness.recovery[1] - harness.recovery[0]
 
-    def _run(self, workload: Workload, fault: Fault | None) -> Bench:
+    def _run(self, workload: Workload, fault: Fault | None) -> Harness:
         """The workload from its beginning to a settled cluster.
 
         Raises:
             Violation: something happened that must not, or the fault did not happen.
         """
-        bench = Bench(workload.swept, fault, workload.tuning, self._node_class)
-        with recorded(bench.trace, bench.world):
+        harness = Harness(workload.swept, fault, workload.tuning, self._node_class)
+        with capture_logs(harness.trace, harness.world):
             try:
-                workload.script(bench)
-                bench.settle()
+                workload.script(harness)
+                harness.settle()
                 if fault is not None and fault.survival in (None, Survival.CLEAN):
-                    bench.swept.kill(power=Survival.LOST)
-                    bench.settle()
+                    harness.swept.kill(power=Survival.LOST)
+                    harness.settle()
             except Violation as violation:
                 raise Violation(
                     violation.rule,
-                    f"{str(violation).removeprefix(violation.rule + ': ')}\nafter these events:\n{bench.trace.text()}",
+                    f"{str(violation).removeprefix(violation.rule + ': ')}\nafter these events:\n{harness.trace.text()}",
                 ) from violation
-        if fault is not None and fault.survival is not None and not bench.crashes:
+        if fault is not None and fault.survival is not None and not harness.crashes:
             raise Violation("the sweep", f"operation {fault.operation} did not happen again")
-        return bench
+        return harness
 
     def _row(self, operation: str) -> Row:
         kind, _, path = operation.partition(" ")

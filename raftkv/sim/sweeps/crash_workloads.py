@@ -1,4 +1,4 @@
-"""The workloads of the crash sweep: what a node's disk is used for, one thing at a time, in scripts for a `Bench`.
+"""The workloads of the crash sweep: what a node's disk is used for, one thing at a time, in scripts for a `Harness`.
 
 Each says which node is swept, and `begin`s when that for which it is there begins. Everything that a node ever does to its disk is in one
 of them.
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from raftkv.raft.types import Index, NodeId
 from raftkv.sim.environment import Tuning
-from raftkv.sim.sweeps.harness import TUNING, Bench, Script
+from raftkv.sim.sweeps.harness import TUNING, Harness, Script
 
 
 class Workload(Struct, frozen=True, kw_only=True):
@@ -26,96 +26,96 @@ class Workload(Struct, frozen=True, kw_only=True):
 COMPACTING = replace(TUNING, replica=replace(TUNING.replica, compact_entries=8))
 
 
-def _first_start(bench: Bench) -> None:
-    bench.begin()
-    bench.start_all()
-    bench.write(1)
+def _first_start(harness: Harness) -> None:
+    harness.begin()
+    harness.start_all()
+    harness.write(1)
 
 
-def _plain_writes(bench: Bench) -> None:
-    bench.form()
-    bench.begin()
+def _plain_writes(harness: Harness) -> None:
+    harness.form()
+    harness.begin()
     for _ in range(6):
-        bench.write(1, 1_900)
-    bench.write(4)
+        harness.write(1, 1_900)
+    harness.write(4)
 
 
-def _elections(bench: Bench) -> None:
-    bench.form()
-    bench.begin()
+def _elections(harness: Harness) -> None:
+    harness.form()
+    harness.begin()
     for name in ("n2", "n1", "n3", "n1"):
-        bench.lead(name)
-    bench.write(1)
+        harness.lead(name)
+    harness.write(1)
 
 
-def _compaction(bench: Bench) -> None:
-    bench.form()
-    bench.begin()
+def _compaction(harness: Harness) -> None:
+    harness.form()
+    harness.begin()
     for _ in range(12):
-        bench.write(1, 900)
-    bench.wait(300)
+        harness.write(1, 900)
+    harness.wait(300)
 
 
-def _compacted(bench: Bench, name: NodeId, index: Index) -> None:
+def _compacted(harness: Harness, name: NodeId, index: Index) -> None:
     """Write until the log of a node begins after `index`."""
 
     def begins_later() -> bool:
-        bench.write(1, 300)
-        return bench[name].wal.begin.index > index
+        harness.write(1, 300)
+        return harness[name].wal.begin.index > index
 
-    bench.until(f"the log of {name} begins after {index}", begins_later)
+    harness.until(f"the log of {name} begins after {index}", begins_later)
 
 
-def _fall_behind(bench: Bench) -> None:
+def _fall_behind(harness: Harness) -> None:
     """n3 is stopped and loses its state, and the others go on without it until its log is of no use either."""
-    bench.form()
-    _compacted(bench, "n3", 0)
-    bench.stop("n3")
-    node = bench["n3"]
+    harness.form()
+    _compacted(harness, "n3", 0)
+    harness.stop("n3")
+    node = harness["n3"]
     node.disk.remove_tree("state")
     node.disk.sync_directory("")
-    node.doubtful = True
-    _compacted(bench, "n1", node.wal.last_index)
+    node.lost_data = True
+    _compacted(harness, "n1", node.wal.last_index)
 
 
-def _snapshot_sent(bench: Bench) -> None:
-    _fall_behind(bench)
-    bench.begin()
-    bench.go("n3")
-    bench.settle()
-    bench.write(1)
+def _snapshot_sent(harness: Harness) -> None:
+    _fall_behind(harness)
+    harness.begin()
+    harness.go("n3")
+    harness.settle()
+    harness.write(1)
 
 
-def _full_disk(bench: Bench) -> None:
-    bench.form()
-    bench.write(2)
-    bench.begin()
-    disk = bench.swept.disk
+def _full_disk(harness: Harness) -> None:
+    harness.form()
+    harness.write(2)
+    harness.begin()
+    disk = harness.swept.disk
     disk.capacity_bytes = sum(map(len, disk.files().values())) + 6_000
     for _ in range(4):
-        bench.write(1, 2_500, patience_ms=400)
+        harness.write(1, 2_500, timeout_ms=400)
     disk.capacity_bytes = None
-    bench.write(2, 2_500)
+    harness.write(2, 2_500)
 
 
-def _suspicion(bench: Bench) -> None:
-    bench.form()
-    bench.write(2)
-    node = bench["n3"]
+def _suspicion(harness: Harness) -> None:
+    harness.form()
+    harness.write(2)
+    node = harness["n3"]
 
     def last_group_is_unsealed() -> bool:
-        bench.write(1)
+        harness.write(1)
         return not node.wal.is_sealed
 
-    bench.until("the end of the log of n3 is not sealed", last_group_is_unsealed)
-    bench.stop("n3")
+    harness.until("the end of the log of n3 is not sealed", last_group_is_unsealed)
+    harness.stop("n3")
     path = max(path for path in node.disk.files() if path.endswith(".log"))
     node.disk.flip(path, len(node.disk.content(path).rstrip(b"\0")) - 8)
     node.torn = True
-    bench.begin()
-    bench.go("n3")
-    bench.settle()
-    bench.write(1)
+    harness.begin()
+    harness.go("n3")
+    harness.settle()
+    harness.write(1)
 
 
 WORKLOADS: tuple[Workload, ...] = (

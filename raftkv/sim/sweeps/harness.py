@@ -21,12 +21,12 @@ from raftkv.raft.ready import Role
 from raftkv.raft.types import Member, NodeId
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.router.interfaces import RouterSettings
-from raftkv.sim.checkers.invariants import Watch
-from raftkv.sim.checkers.liveness import compare_states, unsettled
+from raftkv.sim.checkers.invariants import ClusterChecker
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.disk import Survival
 from raftkv.sim.env.network import NetworkFaults, SimNetwork
 from raftkv.sim.environment import Tuning, World
+from raftkv.sim.liveness import compare_states, convergence_problems
 from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Trace, Violation
 from raftkv.storage.wal.wal import WalSettings
@@ -41,7 +41,7 @@ TUNING = Tuning(
     turn_us=(0, 50),
 )
 RESTART_US = 30_000
-PATIENCE_MS = 30_000
+TIMEOUT_MS = 30_000
 """Simulated time within which a script must get what it waits for."""
 
 
@@ -64,11 +64,11 @@ class SweptNode(SimNode):
 
     survival = Survival.CLEAN
 
-    def fate(self) -> Survival:
+    def default_survival(self) -> Survival:
         return self.survival
 
 
-class Bench:
+class Harness:
     """The nodes n1, n2 and n3, a client, and the judge. Implements `sim.environment.Replies`.
 
     Args:
@@ -84,7 +84,7 @@ class Bench:
         rng = random.Random(1)
         self.schedule = Schedule()
         self.trace = Trace(self.schedule)
-        self.watch = Watch(self.trace, self.schedule)
+        self.checker = ClusterChecker(self.trace, self.schedule)
         names = ("n1", "n2", "n3")
         self.world = World(
             schedule=self.schedule,
@@ -92,7 +92,7 @@ class Bench:
                 self.schedule, random.Random(rng.getrandbits(64)), names, NetworkFaults(delay_us=(50, 300))
             ),
             trace=self.trace,
-            watch=self.watch,
+            checker=self.checker,
             tuning=tuning,
             members=tuple(Member(name, 0, f"{name}:7000") for name in names),
         )
@@ -170,14 +170,14 @@ class Bench:
         """Start all nodes, and wait until the cluster has formed."""
         for node in self.nodes:
             self.schedule.after(100, node.start)
-        self.until("the cluster has formed", lambda: self.watch.formed and not unsettled(self.nodes))
+        self.until("the cluster has formed", lambda: self.checker.formed and not convergence_problems(self.nodes))
 
     def lead(self, name: NodeId) -> None:
         """Have the node `name` lead."""
 
         def leads() -> bool:
             leader = self.leader
-            if leader is not None and leader.name == name and not unsettled(self.nodes):
+            if leader is not None and leader.name == name and not convergence_problems(self.nodes):
                 return True
             if leader is not None and leader.name != name and self.schedule.now_us % 100_000 == 0:
                 leader.run(lambda: leader.transfer(name))
@@ -195,7 +195,7 @@ class Bench:
         self._down.discard(name)
         self[name].start()
 
-    def write(self, count: int, size_bytes: int = 20, patience_ms: int = PATIENCE_MS) -> bool:
+    def write(self, count: int, size_bytes: int = 20, timeout_ms: int = TIMEOUT_MS) -> bool:
         """Have `count` new keys acknowledged, asking again with others where that is refused or uncertain.
 
         Returns:
@@ -208,7 +208,7 @@ class Bench:
                 self._ask(wanted - len(self.acknowledged), size_bytes)
             return len(self.acknowledged) >= wanted
 
-        return self.until(f"{count} writes are acknowledged", done, patience_ms, must=patience_ms == PATIENCE_MS)
+        return self.until(f"{count} writes are acknowledged", done, timeout_ms, must=timeout_ms == TIMEOUT_MS)
 
     def _ask(self, count: int, size_bytes: int) -> None:
         node = self.leader
@@ -227,11 +227,9 @@ class Bench:
         """Let time pass."""
         self.schedule.run_until(self.schedule.now_us + duration_ms * 1_000)
 
-    def until(
-        self, what: str, condition: Callable[[], bool], patience_ms: int = PATIENCE_MS, must: bool = True
-    ) -> bool:
-        """Let time pass until `condition` holds; it must within `patience_ms`, unless `must` is not set."""
-        end_us = self.schedule.now_us + patience_ms * 1_000
+    def until(self, what: str, condition: Callable[[], bool], timeout_ms: int = TIMEOUT_MS, must: bool = True) -> bool:
+        """Let time pass until `condition` holds; it must within `timeout_ms`, unless `must` is not set."""
+        end_us = self.schedule.now_us + timeout_ms * 1_000
         while self.schedule.now_us < end_us:
             if condition():
                 return True
@@ -239,7 +237,7 @@ class Bench:
         if must:
             raise Violation(
                 "liveness",
-                f"after {patience_ms} ms: {what} is not so; {'; '.join(unsettled(self.nodes)) or 'all is well'}",
+                f"after {timeout_ms} ms: {what} is not so; {'; '.join(convergence_problems(self.nodes)) or 'all is well'}",
             )
         return False
 
@@ -251,8 +249,8 @@ class Bench:
         Raises:
             Violation: it has not, or something is.
         """
-        self.until("the cluster has recovered", lambda: not unsettled(self.nodes))
-        compare_states(self.nodes, self.watch.model)
+        self.until("the cluster has recovered", lambda: not convergence_problems(self.nodes))
+        compare_states(self.nodes, self.checker.model)
         for key, value in self.acknowledged.items():
             for node in self.nodes:
                 found = node.replica.machine.read(Get(key))
@@ -284,4 +282,4 @@ class Bench:
         self._asked.clear()
 
 
-Script = Callable[[Bench], None]
+Script = Callable[[Harness], None]

@@ -70,7 +70,7 @@ def addresses(names: tuple[str, ...]) -> tuple[Address, ...]:
     return tuple(Address(name, PORT) for name in names)
 
 
-class Library:
+class LibraryClient:
     """One program, its lane and its connection.
 
     Args:
@@ -90,7 +90,7 @@ class Library:
         rng: random.Random,
         model: Model,
         nodes: Callable[[], Nodes],
-        connect: Callable[[Library], int],
+        connect: Callable[[LibraryClient], int],
     ) -> None:
         self.key = b"library:%d" % number
         self.stopped = False
@@ -358,7 +358,7 @@ class Library:
             )
 
 
-def check_shared(libraries: Sequence[Library], model: Model) -> None:
+def check_shared(libraries: Sequence[LibraryClient], model: Model) -> None:
     """The number that all of them count in transactions, and the queue, in the end."""
     value = int(model.string(SHARED) or 0)
     counted, possible = sum(library.counted for library in libraries), sum(library.possible for library in libraries)

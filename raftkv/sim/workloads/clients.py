@@ -25,16 +25,17 @@ from collections.abc import Collection
 from msgspec import Struct
 
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Reply, Simple
-from raftkv.sim.checkers.invariants import Watch
+from raftkv.sim.checkers.invariants import ClusterChecker
 from raftkv.sim.checkers.model import TAG
-from raftkv.sim.checkers.model_values import value_told
+from raftkv.sim.checkers.model_collections import READS, elements_of, normal
+from raftkv.sim.checkers.model_values import value_of_reply
 from raftkv.sim.env.clock import Schedule
-from raftkv.sim.env.rng import Dice
+from raftkv.sim.env.rng import FastRandom
 from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Trace, Violation
 from raftkv.sim.workloads.bank import ACCOUNTS, Transfer, look, together
-from raftkv.sim.workloads.client_library import Library, Nodes, check_shared, new_core
-from raftkv.sim.workloads.hashes_and_sets import READS, draw, elements_of, normal
+from raftkv.sim.workloads.client_library import LibraryClient, Nodes, check_shared, new_core
+from raftkv.sim.workloads.hashes_and_sets import draw
 
 _SLOWEST_CLOCK = 1.3
 """How much longer than it thinks a time may be that a node measures."""
@@ -122,7 +123,9 @@ class Client:
 class Workload:
     """All clients. Implements `sim.environment.Replies`."""
 
-    def __init__(self, load: Load, schedule: Schedule, trace: Trace, watch: Watch, rng: random.Random) -> None:
+    def __init__(
+        self, load: Load, schedule: Schedule, trace: Trace, checker: ClusterChecker, rng: random.Random
+    ) -> None:
         self.load = load
         self.outcomes: Counter[str] = Counter()
         self.floor = 0
@@ -132,13 +135,13 @@ class Workload:
         self.nodes: Nodes
         self._schedule = schedule
         self._trace = trace
-        self._watch = watch
-        self._model = watch.model
+        self._checker = checker
+        self._model = checker.model
         self._rng = rng
-        self._clients = [Client(number, Dice(rng.getrandbits(64))) for number in range(load.clients)]
+        self._clients = [Client(number, FastRandom(rng.getrandbits(64))) for number in range(load.clients)]
         self._by_connection: dict[int, Client] = {}
-        self.libraries: list[Library] = []
-        self._libraries_by_connection: dict[int, Library] = {}
+        self.libraries: list[LibraryClient] = []
+        self._libraries_by_connection: dict[int, LibraryClient] = {}
         self._connections = 0
         self._tags = 0
         self._counted: dict[bytes, list[int]] = {}
@@ -153,7 +156,7 @@ class Workload:
             rng = random.Random(self._rng.getrandbits(64))
             core = new_core(names, self._schedule, rng)
             for number in range(self.load.libraries):
-                library = Library(
+                library = LibraryClient(
                     number,
                     core,
                     self._schedule,
@@ -166,7 +169,7 @@ class Workload:
                 self.libraries.append(library)
                 library.begin()
 
-    def _connect_library(self, library: Library) -> int:
+    def _connect_library(self, library: LibraryClient) -> int:
         self._connections += 1
         self._libraries_by_connection[self._connections] = library
         return self._connections
@@ -345,10 +348,10 @@ class Workload:
             # A WATCH that failed would stop it.
             return [Request("ok", [b"UNWATCH"], b"", b"", floor), *self._multi("look", look())]
         transfer = client.transfer = Transfer(rng, self.load.keys)
-        unwatch, watch, *reads = transfer.preparations()
+        unwatch, watch_keys, *reads = transfer.preparations()
         return [
             Request("ok", unwatch, b"", b"", floor),
-            Request("ok", watch, b"", b"", floor, transfer),
+            Request("ok", watch_keys, b"", b"", floor, transfer),
             *(Request("get", read, read[1], b"", floor, transfer) for read in reads),
         ]
 
@@ -402,7 +405,7 @@ class Workload:
             return
         client = self._by_connection.get(connection)
         if client is None:
-            self._watch.probes.reply_for_nobody()
+            self._checker.probes.reply_for_nobody()
             return  # the client has left, and does not read them
         if len(replies) > len(client.waiting):
             raise Violation(
@@ -465,7 +468,7 @@ class Workload:
         high = self._model.index
         answer = READS.get(request.kind)
         if answer is None:
-            index = self._model.first_index_with(request.key, value_told(reply), low, high)
+            index = self._model.first_index_with(request.key, value_of_reply(reply), low, high)
         else:
             elements = answer
             index = self._model.first_index_with(
@@ -483,7 +486,7 @@ class Workload:
 
     def _popped(self, client: Client, request: Request, reply: Reply, about: str) -> None:
         """An element is taken away once. That there was none is told only as often as it happened, at an index that is not known."""
-        value = value_told(reply)
+        value = value_of_reply(reply)
         indices = self._model.popped.get((request.key, value), []) if value is None or isinstance(value, bytes) else []
         index = next((index for index in indices if index > request.floor), None)
         if index is None:

@@ -17,8 +17,7 @@ from raftkv.kv.replies import Pushes, Reply
 from raftkv.raft.types import NodeId
 from raftkv.router.commands.pubsub_broadcast import MARKER_INTERVAL_MS
 from raftkv.sim.env.clock import Schedule
-from raftkv.sim.environment import Replies
-from raftkv.sim.node import SimNode
+from raftkv.sim.node import Replies, SimNode
 from raftkv.sim.trace import Violation
 
 _FIRST_CONNECTION: Final = 1 << 40
@@ -33,7 +32,7 @@ _Process = tuple[NodeId, int]
 
 class _Subscriber:
     def __init__(self, node: SimNode, connection: int) -> None:
-        self.process: _Process = node.name, node.lives
+        self.process: _Process = node.name, node.start_count
         self.connection = connection
         self.expected: dict[_Process, int] | None = None
         """By publishing process, the last number that it need not receive or has received; None until it is subscribed."""
@@ -75,10 +74,10 @@ class Subscribers:
         return self._connections
 
     def _publish(self, node: SimNode) -> None:
-        process = node.name, node.lives
+        process = node.name, node.start_count
         number = self._published[process] = self._published.get(process, 0) + 1
         connection = self._connect(node)
-        node.submit(connection, [[b"PUBLISH", b"news", f"{node.name} {node.lives} {number}".encode()]])
+        node.submit(connection, [[b"PUBLISH", b"news", f"{node.name} {node.start_count} {number}".encode()]])
         node.close_client(connection)
 
     def replied(self, node: SimNode, connection: int, replies: list[Reply], close: bool) -> None:
@@ -122,7 +121,7 @@ class Subscribers:
         if not self._published:
             return
         self._schedule.run_until(self._schedule.now_us + _SETTLE_MS * 1_000)
-        alive = {(node.name, node.lives) for node in self._nodes if node.serves}
+        alive = {(node.name, node.start_count) for node in self._nodes if node.serves}
         for name, subscriber in self._subscribers.items():
             for process, published in self._published.items():
                 if (

@@ -42,7 +42,7 @@ def test_json_says_the_same_and_does_not_depend_on_the_number_of_processes() -> 
 
 def test_a_broken_promise_is_explained_and_can_be_run_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """The exit code is 1, and the output has the rule, the seed, what was drawn, the schedule, and a command that breaks the same rule."""
-    monkeypatch.setattr("raftkv.sim.checkers.liveness.CALM_MS", 1)
+    monkeypatch.setattr("raftkv.sim.liveness.RECOVERY_TIMEOUT_MS", 1)
     monkeypatch.setattr("raftkv.sim.shrink.MAX_RUNS", 4)
     result = run("--first", "46", "--seeds", "3", *SHORT)
     assert result.exit_code == 1

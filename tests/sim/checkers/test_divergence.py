@@ -8,18 +8,18 @@ from msgspec.structs import replace
 from raftkv.codec.peer_messages import SnapshotOffer
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import SnapshotMeta
-from raftkv.sim.checkers.divergence import STRAY_ROW, Astray
-from raftkv.sim.checkers.liveness import compare_states
+from raftkv.sim.checkers.divergence import STRAY_ROW, DivergenceChecker
 from raftkv.sim.cluster import Cluster, Run, simulate
 from raftkv.sim.coverage.probes import Probes
 from raftkv.sim.env.clock import Schedule
+from raftkv.sim.liveness import compare_states
 from raftkv.sim.node import SimNode
 from raftkv.sim.swarm import Rates, Swarm
 from raftkv.sim.trace import Violation
-from tests.sim.scenarios import storm
+from tests.sim.scenarios import swarm_with
 
-OFTEN = storm(Rates(diverge=150))
-SHORT = storm(Rates(), storm_ms=300)
+OFTEN = swarm_with(Rates(diverge=150))
+SHORT = swarm_with(Rates(), fault_phase_ms=300)
 
 
 def _cluster(seed: int, swarm: Swarm) -> Cluster:
@@ -46,7 +46,7 @@ def test_a_node_that_miscalculates_is_found_and_rebuilt(seed: int) -> None:
     assert set(_who(cluster, " fenced  ")) == set(strayed)
     for what in ("replicas_differ", "fenced", "snapshot_installed"):
         assert cluster.trace.counts[what] >= len(strayed)
-    assert cluster.watch.probes.hits[50] == cluster.trace.counts["replicas_differ"]
+    assert cluster.checker.probes.hits[50] == cluster.trace.counts["replicas_differ"]
 
 
 @pytest.mark.long
@@ -61,7 +61,7 @@ def test_a_wrong_state_goes_nowhere() -> None:
     cluster = _cluster(1, SHORT)
     wrong, right, other = cluster.nodes
     wrong.replica.machine._position = replace(wrong.replica.machine.position, digest=b"wrong")
-    cluster.watch.astray.computed(wrong.name, b"right", b"wrong", True)
+    cluster.checker.divergence.computed(wrong.name, b"right", b"wrong", True)
     for node, sent in ((wrong, False), (right, True)):
         message = InstallSnapshot(node.name, other.name, 1, 1, SnapshotMeta())
         assert node.send(other.name, SnapshotOffer("snapshot", message, ())) is sent
@@ -73,24 +73,24 @@ def test_a_wrong_state_goes_nowhere() -> None:
 def test_a_row_that_is_left_over_is_noticed() -> None:
     """Equal digests do not hide rows that differ."""
     cluster = _cluster(1, SHORT)
-    compare_states(cluster.nodes, cluster.watch.model)
+    compare_states(cluster.nodes, cluster.checker.model)
     cluster.nodes[1].replica.machine._store.write({STRAY_ROW: b"wrong"})
     with pytest.raises(Violation, match="the rows are not"):
-        compare_states(cluster.nodes, cluster.watch.model)
+        compare_states(cluster.nodes, cluster.checker.model)
 
 
-def _astray() -> Astray:
-    return Astray(Probes(Schedule(), {}))
+def _checker() -> DivergenceChecker:
+    return DivergenceChecker(Probes(Schedule(), {}))
 
 
 def test_what_is_computed_from_a_wrong_state_is_wrong() -> None:
     """An entry on top of a state that is astray ends in another one; the same entry elsewhere does not."""
-    astray = _astray()
-    astray.computed("n1", b"0", b"1", False)
-    astray.computed("n2", b"0", b"wrong 1", True)
-    astray.computed("n2", b"wrong 1", b"wrong 2", False)
-    astray.computed("n1", b"1", b"2", False)
-    assert [astray.holds(digest) for digest in (b"0", b"1", b"2", b"wrong 1", b"wrong 2")] == [
+    diverged = _checker()
+    diverged.computed("n1", b"0", b"1", False)
+    diverged.computed("n2", b"0", b"wrong 1", True)
+    diverged.computed("n2", b"wrong 1", b"wrong 2", False)
+    diverged.computed("n1", b"1", b"2", False)
+    assert [diverged.holds(digest) for digest in (b"0", b"1", b"2", b"wrong 1", b"wrong 2")] == [
         False,
         False,
         False,
@@ -101,26 +101,26 @@ def test_what_is_computed_from_a_wrong_state_is_wrong() -> None:
 
 def test_only_who_has_miscalculated_may_be_fenced_or_be_wrong() -> None:
     """Without a miscalculation no replicas may be said to differ; with one it is that node's, and no other may be told or be found so."""
-    astray = _astray()
+    diverged = _checker()
     with pytest.raises(Violation, match="no machine has miscalculated"):
-        astray.replicas_differ("n1")
-    astray.computed("n2", b"0", b"wrong", True)
-    astray.replicas_differ("n1")
-    astray.fenced("n2")
-    astray.check_own("n2")
+        diverged.replicas_differ("n1")
+    diverged.computed("n2", b"0", b"wrong", True)
+    diverged.replicas_differ("n1")
+    diverged.fenced("n2")
+    diverged.check_own("n2")
     with pytest.raises(Violation, match="fencing"):
-        astray.fenced("n3")
+        diverged.fenced("n3")
     with pytest.raises(Violation, match="taken over"):
-        astray.check_own("n3")
+        diverged.check_own("n3")
 
 
 def test_a_node_dies_with_what_it_was_to_get_wrong() -> None:
     """A miscalculation that has not happened when a node dies does not happen in its next life."""
     cluster = _cluster(1, SHORT)
     node: SimNode = cluster.nodes[0]
-    node.slip = lambda index: None
+    node.inject_divergence = lambda index: None
     assert node.impaired
     node.kill()
     node.start()
-    assert node.slip is None
+    assert node.inject_divergence is None
     assert not node.impaired

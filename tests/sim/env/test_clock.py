@@ -7,7 +7,7 @@ import random
 import pytest
 
 from raftkv.sim.env.clock import Schedule
-from raftkv.sim.env.rng import Dice
+from raftkv.sim.env.rng import FastRandom
 
 
 def test_events_happen_in_the_order_of_their_time_and_then_of_their_scheduling() -> None:
@@ -49,7 +49,7 @@ def test_a_cancelled_event_does_not_happen() -> None:
 
 def test_dice_fall_as_random_numbers_do() -> None:
     """Whole numbers are those of Python's own generator, so that a seed stays the same run."""
-    dice, known = Dice(7), random.Random(7)
+    dice, known = FastRandom(7), random.Random(7)
     bounds = [(low, low + width) for width in (0, 1, 2, 7, 8, 1_000, 1 << 40) for low in (-3, 0, 20_000)] * 20
     assert [dice.randint(*each) for each in bounds] == [known.randint(*each) for each in bounds]
     with pytest.raises(ValueError, match="nothing between 2 and 1"):

@@ -115,7 +115,7 @@ def test_what_waits_at_a_cut_arrives_when_it_is_mended_in_order(seed: int) -> No
     pair.pass_time(100_000)
     assert pair.boxes["b"].take() == []
     pair.send("3")
-    pair.network.mend("a", "b")
+    pair.network.heal_link("a", "b")
     pair.send("4")
     pair.pass_time()
     assert pair.boxes["b"].take() == ["a:1", "a:2", "a:3", "a:4"]

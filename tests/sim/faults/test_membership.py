@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from raftkv.raft.changes import Change, begin, end
 from raftkv.raft.types import Configuration, Member
-from raftkv.sim.checkers.quorum import decides
 from raftkv.sim.cluster import Cluster, Outcome, Run, simulate
 from raftkv.sim.node import SimNode
+from raftkv.sim.quorum import is_quorum
 from tests.mutants.scenarios import CHANGES
 
 KINDS = {"join", "remove", "replace", "promote", "demote", "reshape"}
@@ -22,12 +22,12 @@ def test_both_halves_decide_and_nobody_stands_for_who_was_replaced() -> None:
     members = tuple(Member(f"n{number}", number, f"n{number}:1") for number in range(1, 6))
     old = Configuration(members, ("n1", "n2", "n3"), learners=("n4", "n5"))
     joint = begin(old, Change(voters=(Member("n4"), Member("n5")), removed=("n1", "n2")))
-    assert not decides({"n3", "n4", "n5"}, joint)
-    assert decides({"n2", "n3", "n4"}, joint)
-    assert decides({"n4", "n5"}, end(joint))
+    assert not is_quorum({"n3", "n4", "n5"}, joint)
+    assert is_quorum({"n2", "n3", "n4"}, joint)
+    assert is_quorum({"n4", "n5"}, end(joint))
     replaced = begin(old, Change(joining=(Member("n3", 33),)))
-    assert not decides({"n1", "n3"}, replaced)
-    assert decides({"n1", "n2"}, replaced)
+    assert not is_quorum({"n1", "n3"}, replaced)
+    assert is_quorum({"n1", "n2"}, replaced)
 
 
 @pytest.mark.long
@@ -38,7 +38,7 @@ def test_the_members_change_and_the_cluster_recovers() -> None:
         cluster = Cluster(seed, Run(swarm=CHANGES))
         outcome = simulate(cluster)
         assert isinstance(outcome, Outcome), outcome
-        assert {node.name for node in cluster.nodes} == {member.id for member in cluster.watch.members}
+        assert {node.name for node in cluster.nodes} == {member.id for member in cluster.checker.members}
         faults.update(outcome.faults)
         faults["retired"] += outcome.counts.get("retired", 0)
     assert set(faults) >= KINDS | {"retired"}
@@ -47,18 +47,18 @@ def test_the_members_change_and_the_cluster_recovers() -> None:
 def test_a_storm_may_not_take_what_a_configuration_needs() -> None:
     """Of three voters one may lose its data, and then no other; one that joins without data of its own takes nothing away."""
     cluster = Cluster(
-        1, Run(swarm=replace(CHANGES, storm_ms=1, rates=replace(CHANGES.rates, **dict.fromkeys(KINDS, 0))))
+        1, Run(swarm=replace(CHANGES, fault_phase_ms=1, rates=replace(CHANGES.rates, **dict.fromkeys(KINDS, 0))))
     )
     assert isinstance(simulate(cluster), Outcome)
-    members = cluster.faults.members
+    members = cluster.faults.budget
     assert members is not None
     assert all(members.may_lose(name) for name in ("n1", "n2", "n3"))
     cluster.nodes[0].kill()
     cluster.nodes[0].replace_disk()
     assert members.may_lose("n1")
     assert not members.may_lose("n2")
-    assert not members.is_sound(begin(cluster.watch.decided[1], Change(removed=("n2",))))
-    assert members.is_sound(begin(cluster.watch.decided[1], Change(removed=("n1",))))
+    assert not members.is_sound(begin(cluster.checker.decided[1], Change(removed=("n2",))))
+    assert members.is_sound(begin(cluster.checker.decided[1], Change(removed=("n1",))))
 
 
 @pytest.mark.long

@@ -8,12 +8,14 @@ from msgspec.structs import replace
 from raftkv.sim.checkers.versions import VersionChecker
 from raftkv.sim.cluster import Cluster, Outcome, Run, simulate
 from raftkv.sim.swarm import Rates
-from tests.sim.scenarios import storm
+from tests.sim.scenarios import swarm_with
 
-UPGRADES = replace(storm(Rates(upgrade=200, roll_back=200, kill=600, transfer=150), storm_ms=1_500), outdated=(0, 1, 2))
+UPGRADES = replace(
+    swarm_with(Rates(upgrade=200, roll_back=200, kill=600, transfer=150), fault_phase_ms=1_500), outdated=(0, 1, 2)
+)
 """A rolling upgrade of all nodes, with frequent changes of the leader."""
 
-_JOINS = storm(Rates(join=150, upgrade=900, transfer=300), storm_ms=700)
+_JOINS = swarm_with(Rates(join=150, upgrade=900, transfer=300), fault_phase_ms=700)
 OLD_JOINERS = replace(_JOINS, spares=2, outdated=(3, 4), clock_rates=(1.0,) * 5, wall_offsets_ms=(0,) * 5)
 """Nodes of the old release try to join a cluster at version 2."""
 
@@ -43,5 +45,5 @@ def test_a_new_cluster_writes_version_2_from_its_first_batch(nodes, monkeypatch)
     """Clients are asking before there is a leader."""
     versions = set()
     monkeypatch.setattr(VersionChecker, "check_batch", lambda checker, index, version: versions.add(version))
-    run(1, storm(Rates(), nodes=nodes, storm_ms=100))
+    run(1, swarm_with(Rates(), nodes=nodes, fault_phase_ms=100))
     assert versions == {2}

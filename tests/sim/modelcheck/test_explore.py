@@ -17,7 +17,7 @@ from raftkv.sim.modelcheck.tables import CONFIGURATION, NODES
 from raftkv.sim.trace import Violation
 from tests.raft.mutants import named
 
-CALM = Bounds(crashes=0, heartbeats=0, slow_writes=0)
+NO_FAULTS = Bounds(crashes=0, heartbeats=0, slow_writes=0)
 """Two elections and a proposal; nothing else goes wrong but the network."""
 
 SMALL = Bounds()
@@ -78,20 +78,20 @@ FAULTS: dict[str, tuple[str, Bounds, str]] = {
     "vote_never_written": ("start", SMALL, "one vote a term"),
     "answers_leave_before_they_are_durable": ("start", SMALL, "one vote a term"),
     "stepping_down_forgets_the_vote": ("start", SMALL, "one vote a term"),
-    "votes_of_older_terms_count": ("late vote", CALM, "election safety"),
+    "votes_of_older_terms_count": ("late vote", NO_FAULTS, "election safety"),
     "any_answer_is_a_vote": ("start", SMALL, "election safety"),
     "entries_of_a_leader_carry_an_older_term": ("leader", SMALL, "log matching"),
-    "entries_of_earlier_terms_are_counted": ("figure 8", CALM, "leader completeness"),
-    "an_append_cuts_what_follows_it": ("leader", CALM, "leader completeness"),
+    "entries_of_earlier_terms_are_counted": ("figure 8", NO_FAULTS, "leader completeness"),
+    "an_append_cuts_what_follows_it": ("leader", NO_FAULTS, "leader completeness"),
     "a_rejection_moves_the_commit_index": (
         "old leader",
         Bounds(timeouts=1, heartbeats=0, slow_writes=0),
         "state machine safety",
     ),
-    "the_commit_index_goes_back": ("start", CALM, "no error"),
+    "the_commit_index_goes_back": ("start", NO_FAULTS, "no error"),
     "an_old_write_completes_a_new_entry": ("old leader", SMALL, "no error"),
     "an_old_rejection_counts": ("leader", SMALL, "no error"),
-    "the_previous_entry_is_made_up": ("figure 8", CALM, "log matching"),
+    "the_previous_entry_is_made_up": ("figure 8", NO_FAULTS, "log matching"),
     "a_leader_counts_itself_before_its_disk": ("leader", SMALL, "commit has a quorum"),
     "voters_change_without_a_joint_phase": ("leader", CHANGING, "leader completeness"),
 }

@@ -3,9 +3,9 @@
 import pytest
 
 from raftkv.codec.wal_record import RECORD_HEADER_BYTES
-from raftkv.sim.checkers.liveness import unsettled
-from raftkv.sim.cluster import recorded
-from raftkv.sim.faults.corruption import groups_of_log
+from raftkv.sim.cluster import capture_logs
+from raftkv.sim.faults.corruption import wal_batches
+from raftkv.sim.liveness import convergence_problems
 from raftkv.sim.sweeps.corruption import Grid, Trial
 from raftkv.sim.trace import Violation
 
@@ -28,9 +28,9 @@ class Scenario(Trial):
                 self._schedule.run_until(self._schedule.now_us + 100_000)
             except Violation as violation:
                 raise AssertionError(str(violation)) from violation
-            if not unsettled(nodes):
+            if not convergence_problems(nodes):
                 return
-        raise AssertionError(f"a healthy majority does not serve: {unsettled(nodes)}")
+        raise AssertionError(f"a healthy majority does not serve: {convergence_problems(nodes)}")
 
     def compact(self, node):
         node.run(node.replica.compact)
@@ -43,10 +43,10 @@ class Scenario(Trial):
             node.disk.remove_tree("state")
             node.disk.sync_directory("")
         path, group = next(
-            (path, group) for path, group, _ in groups_of_log(node.disk) if group.head.last.index == CORRUPT_INDEX
+            (path, group) for path, group, _ in wal_batches(node.disk) if group.head.last.index == CORRUPT_INDEX
         )
         node.disk.flip(path, group.records[0].offset + RECORD_HEADER_BYTES, 1)
-        node.doubtful = True
+        node.lost_data = True
 
 
 def recover_without_n3(scenario):
@@ -54,7 +54,7 @@ def recover_without_n3(scenario):
     n3.kill()
     n2.kill()
     scenario.corrupt(n2)
-    committed = scenario._world.watch.newest[0]
+    committed = scenario._world.checker.newest[0]
     scenario.settle(n1, n2)
     assert n1.replica.applied_index > committed, "nothing new was committed"
     scenario.settle(n1, n2, n3)
@@ -65,7 +65,7 @@ def test_the_corrupt_node_was_down_while_the_other_compacted(n2_length):
     """Its log either ends before the other's state, or contradicts it."""
     scenario = Scenario((3, n2_length, 3))
     n1, _, n3 = scenario.nodes
-    with recorded(scenario._trace, scenario._world):
+    with capture_logs(scenario._trace, scenario._world):
         scenario.settle(n1, n3)
         scenario.compact(n1)
         recover_without_n3(scenario)
@@ -75,7 +75,7 @@ def test_entries_that_only_the_corrupt_node_has_survive():
     """n2 and n3 commit while n1 is down, so n2 has to keep the entries after the corrupt one, and lead first."""
     scenario = Scenario((3, 3, 3))
     n1, n2, n3 = scenario.nodes
-    with recorded(scenario._trace, scenario._world):
+    with capture_logs(scenario._trace, scenario._world):
         scenario.settle(n1, n2, n3)
         scenario.compact(n1)
         for node in scenario.nodes:

@@ -19,7 +19,7 @@ from raftkv.sim.swarm import Rates
 from raftkv.sim.sweeps.corruption import TUNING, Grid, GridNode, GridReport, Trial, run_grid
 from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv.storage.wal.wal import Wal
-from tests.sim.scenarios import COMPACTING, storm
+from tests.sim.scenarios import COMPACTING, swarm_with
 from tests.sim.scenarios import TUNING as STORM
 
 
@@ -84,7 +84,9 @@ def test_logs_that_rot_in_a_storm_are_repaired(compacting: bool) -> None:
     tuning = COMPACTING if compacting else STORM
     counts: Counter[str] = Counter()
     for seed in (7, 11, 14):
-        outcome = run_seed(seed, Run(swarm=storm(Rates(rot_log=120, power=800), tuning=tuning, storm_ms=6_000)))
+        outcome = run_seed(
+            seed, Run(swarm=swarm_with(Rates(rot_log=120, power=800), tuning=tuning, fault_phase_ms=6_000))
+        )
         counts += Counter(outcome.counts) + Counter(outcome.faults)
     assert counts["rot_log"] > 10
     assert counts["log_mended"] > 0
@@ -109,7 +111,9 @@ def test_blocks_that_cannot_be_read_are_survived() -> None:
     """Wherever they are, in clusters where a minority of the nodes loses something: the other copy is used, or what was there fetched."""
     faults: Counter[str] = Counter()
     for seed in range(1, 5):
-        faults += Counter(run_seed(seed, Run(swarm=replace(storm(ALL_ROT, tuning=COMPACTING), unreadable=1.0))).faults)
+        faults += Counter(
+            run_seed(seed, Run(swarm=replace(swarm_with(ALL_ROT, tuning=COMPACTING), unreadable=1.0))).faults
+        )
     assert all(faults[kind] for kind in ALL_ROT.__struct_fields__ if getattr(ALL_ROT, kind)), faults
 
 

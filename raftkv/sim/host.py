@@ -30,7 +30,7 @@ class Host:
         self.world = world
         self._rng = rng
         self.disk = self._new_disk()
-        self.disk_pace = ""
+        self.disk_slowdown = ""
         """"slow_disk" or "hung_disk" while it is one."""
         self.faulty_disk = False
         """Its disk fails, or has failed in this life: errors of storage are to be expected."""
@@ -40,9 +40,9 @@ class Host:
         """It has lost its directory, and the others do not know the node that came after."""
         self.spare = False
         """No node runs here, nor is one to be started."""
-        self.rotten = False
+        self.unrecoverable = False
         """Something has rotted that keeps the node from starting: the directory is to be moved away."""
-        self.rots_snapshot: Callable[[str, int], object] | None = None
+        self.corrupt_next_snapshot: Callable[[str, int], object] | None = None
         """Lets the next snapshot here rot: told which file, and where in it."""
         self.supported_version = MACHINE_VERSION
         """The newest machine version that the installed release can apply."""
@@ -81,9 +81,9 @@ class Host:
         self.disk = self._new_disk()
         self.incarnation = 0
         self.wiped = True
-        self.rotten = False
+        self.unrecoverable = False
 
-    def fate(self) -> Survival:
+    def default_survival(self) -> Survival:
         """What becomes of what is pending when the machine stops in the middle of an operation, where nothing else says so."""
         return Survival.REORDERED if self._rng.random() < 0.5 else Survival.LOST
 
@@ -96,21 +96,21 @@ class Host:
         """The disk is about to do something: does the node die in that, and what survives?"""
         raise NotImplementedError
 
-    def _rot_snapshot(self, prefix: str) -> None:
+    def _corrupt_snapshot(self, prefix: str) -> None:
         """A byte of a file of a snapshot rots."""
         files = self.disk.files()
         paths = [path for path in files if path.startswith(prefix) and files[path]]
-        if paths and self.rots_snapshot is not None:
+        if paths and self.corrupt_next_snapshot is not None:
             path = self._rng.choice(paths)
-            rot, self.rots_snapshot = self.rots_snapshot, None
+            rot, self.corrupt_next_snapshot = self.corrupt_next_snapshot, None
             rot(path, self._rng.randrange(len(files[path])))
 
     def _fsync_us(self) -> int:
         """How long the next write to the log takes."""
         tuning = self.world.tuning
-        if self.disk_pace == "hung_disk":
+        if self.disk_slowdown == "hung_disk":
             election_us = 2_000 * tuning.config.election_ticks * tuning.replica.tick_ms
             return self._rng.randint(election_us, 4 * election_us)
-        if self.disk_pace or (tuning.stalls and self._rng.random() < tuning.stalls):
+        if self.disk_slowdown or (tuning.stalls and self._rng.random() < tuning.stalls):
             return self._rng.randint(*tuning.stall_us)
         return self._rng.randint(*tuning.fsync_us)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 from raftkv.kv.command import Command
 from raftkv.kv.replies import Reply
@@ -11,23 +11,27 @@ from raftkv.kv.state_machine import KvMachine, MachineView, Position, Turns
 from raftkv.kv.store import Ranges, Store, Writes
 from raftkv.raft.types import EntryKind, Index
 from raftkv.sim.checkers.divergence import STRAY_ROW
+from raftkv.sim.checkers.invariants import CheckedNode
+from raftkv.sim.environment import World
 from raftkv.sim.trace import Violation
-
-if TYPE_CHECKING:
-    from raftkv.sim.node import SimNode
-
 
 _STEPS_PER_TURN: Final = 100
 """So few that entries take several turns, and anything may happen between them."""
 
 
-class WatchedMachine(KvMachine):
+class MachineOwner(CheckedNode, Protocol):
+    world: World
+    supported_version: int
+    inject_divergence: Callable[[Index], None] | None
+
+
+class ObservedMachine(KvMachine):
     """The machine, which tells the judge what it is about to apply, serves nothing while it is fenced, and miscalculates when its node is
     to."""
 
-    def __init__(self, store: Store, node: SimNode) -> None:
+    def __init__(self, store: Store, node: MachineOwner) -> None:
         self._node = node
-        self._slip: Callable[[Index], None] | None = None
+        self._on_diverged: Callable[[Index], None] | None = None
         """It has miscalculated the entry that it is about to write; told which."""
         entry_load = node.world.tuning.entry_load
         super().__init__(
@@ -35,11 +39,11 @@ class WatchedMachine(KvMachine):
         )
 
     def apply_in_turns(self, index: int, term: int, payload: bytes) -> Turns:
-        self._node.world.watch.applies(self._node, index, term, EntryKind.BATCH, payload)
+        self._node.world.checker.applies(self._node, index, term, EntryKind.BATCH, payload)
         return super().apply_in_turns(index, term, payload)
 
     def apply_empty(self, index: int, term: int, configuration: bytes | None = None) -> None:
-        self._node.world.watch.applies(self._node, index, term, EntryKind.NOOP, configuration)
+        self._node.world.checker.applies(self._node, index, term, EntryKind.NOOP, configuration)
         super().apply_empty(index, term, configuration)
 
     def read(self, command: Command, now_ms: int = 0) -> Reply:
@@ -58,17 +62,19 @@ class WatchedMachine(KvMachine):
     def _position_after(
         self, index: int, term: int, clock_ms: int, sessions_ms: int, version: int, writes: Writes, cleared: Ranges
     ) -> Position:
-        self._slip = self._node.slip
-        if self._slip is not None:
+        self._on_diverged = self._node.inject_divergence
+        if self._on_diverged is not None:
             writes[STRAY_ROW] = index.to_bytes(8, "big") + self._node.name.encode()
         position = super()._position_after(index, term, clock_ms, sessions_ms, version, writes, cleared)
         # Told before it is written: it may be there when the node starts again that dies in this.
-        self._node.world.watch.astray.computed(self._node.name, self.digest, position.digest, self._slip is not None)
+        self._node.world.checker.divergence.computed(
+            self._node.name, self.digest, position.digest, self._on_diverged is not None
+        )
         return position
 
     def _commit(self, position: Position, write: Callable[[], None]) -> None:
         super()._commit(position, write)
-        slip, self._slip = self._slip, None
-        if slip is not None:
-            self._node.slip = None
-            slip(position.index)
+        inject_divergence, self._on_diverged = self._on_diverged, None
+        if inject_divergence is not None:
+            self._node.inject_divergence = None
+            inject_divergence(position.index)

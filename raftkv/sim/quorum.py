@@ -7,7 +7,7 @@ from collections.abc import Collection
 from raftkv.raft.types import Configuration, NodeId
 
 
-def decides(nodes: Collection[NodeId], configuration: Configuration) -> bool:
+def is_quorum(nodes: Collection[NodeId], configuration: Configuration) -> bool:
     """Whether `nodes` include a majority of the voters and, while the configuration is joint, of the outgoing ones. There nobody stands
     for who has been replaced."""
     counted = set(nodes)

@@ -17,25 +17,25 @@ from raftkv.kv.commands.table import parse_request
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.types.zset import ByRank
 from raftkv.sim.checkers.model import Model
-from raftkv.sim.checkers.model_values import SortedSet, Value, value_told
+from raftkv.sim.checkers.model_collections import READS, elements_of, normal
+from raftkv.sim.checkers.model_values import SortedSet, Value, value_of_reply
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Violation
 from raftkv.sim.workloads.clients import Workload
-from raftkv.sim.workloads.hashes_and_sets import READS, elements_of, normal
 
-CALM_MS = 60_000
+RECOVERY_TIMEOUT_MS = 60_000
 """Simulated time within which a cluster must have recovered."""
 
 WINDING_DOWN_MS = 100
 """How long clients go on with what they do."""
 
 
-class Calm:
-    """The calm of one cluster. `tend` is what operators do all the while."""
+class LivenessChecker:
+    """The calm of one cluster. `handle_orphans` is what operators do all the while."""
 
-    def __init__(self, schedule: Schedule, workload: Workload, tend: Callable[[], None]) -> None:
-        self._tend = tend
+    def __init__(self, schedule: Schedule, workload: Workload, handle_orphans: Callable[[], None]) -> None:
+        self._tend = handle_orphans
         self._schedule = schedule
         self._workload = workload
 
@@ -47,7 +47,7 @@ class Calm:
         """
         begin_us = self._schedule.now_us
         asked = False
-        while self._schedule.now_us - begin_us < CALM_MS * 1_000:
+        while self._schedule.now_us - begin_us < RECOVERY_TIMEOUT_MS * 1_000:
             self._schedule.run_until(self._schedule.now_us + 50_000)
             self._tend()
             if self._schedule.now_us - begin_us > WINDING_DOWN_MS * 1_000:
@@ -60,16 +60,18 @@ class Calm:
                     if not node.spare:
                         self._workload.probe(node)
         names = " ".join(node.name for node in nodes if not node.spare)
-        raise Violation("liveness", f"after {CALM_MS} ms of calm for {names}: {'; '.join(self._troubles(nodes))}")
+        raise Violation(
+            "liveness", f"after {RECOVERY_TIMEOUT_MS} ms of calm for {names}: {'; '.join(self._troubles(nodes))}"
+        )
 
     def _troubles(self, nodes: Sequence[SimNode]) -> list[str]:
         nodes = [node for node in nodes if not node.spare]  # who has been removed, and told so, has ended
-        troubles = unsettled(nodes)
+        troubles = convergence_problems(nodes)
         waiting = self._workload.waiting(nodes)
         return [*troubles, f"{waiting} requests wait"] if waiting else troubles
 
 
-def unsettled(nodes: Sequence[SimNode]) -> list[str]:
+def convergence_problems(nodes: Sequence[SimNode]) -> list[str]:
     """What is not as it must be in the end: one leads, all have applied the whole log to the same state, nobody has anything left to doubt
     or to do, and the membership is what it was to become."""
     troubles = [f"{node.name} is {'in repair' if node.alive else 'down'}" for node in nodes if not node.serves]
@@ -148,4 +150,4 @@ def _told(machine: KvMachine, key: bytes, value: Value) -> tuple[object, object]
             read = GetRange(key, ByRank(0, -1), with_scores=True)
         case _:
             read = Get(key)
-    return value_told(machine.read(read)), value
+    return value_of_reply(machine.read(read)), value
