@@ -166,7 +166,7 @@ class Turns:
         if self._clock.has_news:
             self._clock.has_news = False
             replica.exchange_health()
-        awaited = self._router.awaits_copies
+        awaited = self._router.awaited_match_index
         if awaited or self._copy_news.wanted:
             self._copy_news.exchange(awaited)
         if not self._news and raft.role is Role.LEADER:
@@ -193,7 +193,7 @@ class Turns:
         self.pass_time(now_ms)
         if isinstance(value, MessageBase):
             self._replica.receive(sender, value)  # which asks for a turn if it has something to do
-            if not (self._copy_news.wanted or self._router.awaits_copies):
+            if not (self._copy_news.wanted or self._router.awaited_match_index):
                 return
         elif isinstance(value, _FOR_ROUTER):
             self._router.received(sender, value, now_ms)

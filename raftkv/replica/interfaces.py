@@ -82,7 +82,7 @@ class Listener(Protocol):
         """The entry at `index` has been applied and answered `groups`; what somebody waits for may have happened to the keys
         `pushed`, or to any (None)."""
 
-    def read_point(self, context: int, index: Index) -> None:
+    def read_index_confirmed(self, context: int, index: Index) -> None:
         """The read `context` is linearizable once `index` is applied."""
 
     @property

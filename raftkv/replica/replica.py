@@ -207,7 +207,7 @@ class Replica:
         return self.raft.log.persisted < self.raft.log.last
 
     @property
-    def copies(self) -> Sequence[Index]:
+    def peer_match_indexes(self) -> Sequence[Index]:
         """For each other node of which it is known: the newest entry that it has on disk, together with all before it."""
         return list(self.match_indexes.all().values())
 
@@ -263,10 +263,10 @@ class Replica:
             self._space.forget(node)
 
     def read_index(self, context: int, *, lease: bool = True) -> None:
-        """Ask for a linearizable read point, in a turn that has a `process_ready` yet to come; the answer is `Listener.read_point`. See the core."""
+        """Ask for a linearizable read point, in a turn that has a `process_ready` yet to come; the answer is `Listener.read_index_confirmed`. See the core."""
         self.raft.read_index(context, lease=lease)
 
-    def tell_commit(self, node: NodeId, index: Index) -> None:
+    def notify_commit(self, node: NodeId, index: Index) -> None:
         """Somebody at `node` waits for the entry `index`: it hears at once when that is committed."""
         self.raft.tell_commit(node, index)
 
@@ -295,7 +295,7 @@ class Replica:
         self._runtime.wake()
         return to
 
-    def run_slow(self, command: Command, done: Callable[[Reply], None]) -> None:
+    def read_in_background(self, command: Command, done: Callable[[Reply], None]) -> None:
         """Execute a long read on a consistent view, off the event loop. Of a state that is fenced or replaced by then nothing is told."""
         self.background_reads.run(self.machine, command, done)
 
@@ -465,7 +465,7 @@ class Replica:
             else:
                 self._apply(now_ms)
         for read in ready.reads:
-            self._tell.read_point(read.context, read.index)
+            self._tell.read_index_confirmed(read.context, read.index)
 
     def _send(self, messages: Sequence[Message]) -> None:
         for message in messages:

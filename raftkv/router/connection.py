@@ -108,7 +108,6 @@ class Connection:
         "doubtful_after",
         "ended",
         "freshness",
-        "full",
         "gave_up",
         "held_back",
         "id",
@@ -121,6 +120,7 @@ class Connection:
         "lost_term",
         "muted",
         "name",
+        "output_full",
         "plain",
         "protocol",
         "pushes",
@@ -163,7 +163,7 @@ class Connection:
         self.closing = False
         self.closed = False
         self.held_back = False
-        self.full = False
+        self.output_full = False
         self.rewritten_bytes = 0
         self.gave_up = False
         self.subscribed = False
@@ -242,7 +242,7 @@ class Connection:
             self._sizes
             or self.pushes
             or self.lone is not None
-            or self.full
+            or self.output_full
             or self.closing
             or self.closed
             or self.subscribed

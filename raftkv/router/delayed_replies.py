@@ -4,7 +4,7 @@ Such a request stays where it is, at the head of what its connection has asked f
 met again when it may be answered. What is answered then is not decided here.
 
 How exact WAIT is: a write that was answered has been committed, so a majority of the nodes has it on disk, this one among them; no count is
-below that. A leader knows more from every acknowledgement, any other node from what it is told (see `copies`).
+below that. A leader knows more from every acknowledgement, any other node from what it is told (see `peer_match_indexes`).
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class DelayedReplies:
 
     def nodes_with(self, index: Index) -> int:
         """How many nodes besides this one are known to have the entry `index` on disk."""
-        known = sum(copy >= index for copy in self._replica.copies)
+        known = sum(copy >= index for copy in self._replica.peer_match_indexes)
         committed = 0 < index <= self._replica.applied_index  # a write that only the leader has acknowledged may not be
         return max(known, self._replica.majority - 1) if committed else known
 
@@ -128,10 +128,10 @@ class DelayedReplies:
         counted = self.keys.look(now_ms)
         if not self.held:
             return
-        copies = self._replica.copies
-        if now_ms < self._soonest_ms and copies == self._looked_at and not self._released and not counted:
+        peer_match_indexes = self._replica.peer_match_indexes
+        if now_ms < self._soonest_ms and peer_match_indexes == self._looked_at and not self._released and not counted:
             return
-        self._looked_at = copies
+        self._looked_at = peer_match_indexes
         self._soonest_ms = _FOR_EVER
         for held in self.held.values():
             ready = (counted and held.for_count) or self.nodes_with(held.index) >= held.nodes

@@ -118,7 +118,7 @@ class ReplicaInterface(Protocol):
         """The newest entry that the state machine holds."""
 
     @property
-    def copies(self) -> Sequence[Index]:
+    def peer_match_indexes(self) -> Sequence[Index]:
         """For each other node of which it is known: the newest entry that it has on disk, together with all before it."""
 
     def lacking(self, index: Index) -> Sequence[NodeId]:
@@ -140,12 +140,12 @@ class ReplicaInterface(Protocol):
         """Append a batch to the log, in a turn. Raises NotLeader, Busy or Unavailable, and then the entry does not exist."""
 
     def read_index(self, context: int, *, lease: bool = True) -> None:
-        """Ask for a read point, in a turn; answered by `Router.read_point`; see the core. Raises NotLeader."""
+        """Ask for a read point, in a turn; answered by `Router.read_index_confirmed`; see the core. Raises NotLeader."""
 
-    def tell_commit(self, node: NodeId, index: Index) -> None:
+    def notify_commit(self, node: NodeId, index: Index) -> None:
         """Somebody at `node` waits for the entry `index`: it is to hear at once when that is committed."""
 
-    def run_slow(self, command: Command, done: Callable[[Reply], None]) -> None:
+    def read_in_background(self, command: Command, done: Callable[[Reply], None]) -> None:
         """Execute a long read on a consistent view of the present state, away from the caller; `done` is called later."""
 
 

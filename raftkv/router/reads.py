@@ -82,7 +82,7 @@ class ReadRun(Struct, eq=False):
                 return False
             self.before = None
         connection = self.connection
-        return not (self.away or connection.closed or connection.full) and bool(self.commands)
+        return not (self.away or connection.closed or connection.output_full) and bool(self.commands)
 
     def answer(self, replies: list[Reply]) -> None:
         """Hand over the replies to the first of the reads, in order."""
@@ -301,7 +301,7 @@ class ReadScheduler:
         self._next_id += 1
         return self._next_id
 
-    def read_point(self, number: int, index: Index, clock_ms: int | None = None) -> None:
+    def read_index_confirmed(self, number: int, index: Index, clock_ms: int | None = None) -> None:
         """The answer to question `number`; another node also says what its clock showed."""
         round_ = self._asked
         if round_ is None or round_.number != number:
@@ -380,7 +380,9 @@ class ReadScheduler:
 
     def _unpark(self) -> None:
         """The reads of clients who have read, or are gone, come behind those that have waited in line."""
-        for connection in [connection for connection in self._parked if connection.closed or not connection.full]:
+        for connection in [
+            connection for connection in self._parked if connection.closed or not connection.output_full
+        ]:
             parked = self._parked.pop(connection)
             self._line[self._waited : self._waited] = parked
             self._waited += len(parked)
@@ -393,7 +395,7 @@ class ReadScheduler:
             for node, want in round_.others.items():
                 point = max(round_.point, round_.expiry_point)
                 self._send(node, ReadIndexResponse(want.id, point, round_.clock_ms))
-                self._replica.tell_commit(node, point)
+                self._replica.notify_commit(node, point)
             round_.others = {}
             if round_.point <= applied:
                 if not round_.lease:
@@ -422,7 +424,9 @@ class ReadScheduler:
         self._line = []
         for reads in line[served:] + new[:begun] + line[:served]:
             if reads.commands and not reads.connection.closed:
-                (self._parked.setdefault(reads.connection, []) if reads.connection.full else self._line).append(reads)
+                (self._parked.setdefault(reads.connection, []) if reads.connection.output_full else self._line).append(
+                    reads
+                )
         self._waited = len(self._line)
         if any(reads.may_go_on for reads in self._line):
             self._wake()
@@ -433,7 +437,7 @@ class ReadScheduler:
             if self._left_bytes <= least_bytes:
                 return served
             connection = reads.connection
-            if connection.lone is None or connection.full or reads.away or not reads.commands:
+            if connection.lone is None or connection.output_full or reads.away or not reads.commands:
                 self._execute(reads)
             else:
                 self._execute_lone(reads, connection, connection.lone)
@@ -480,7 +484,7 @@ class ReadScheduler:
             self._wake()
 
         reads.away = True
-        self._replica.run_slow(reads.commands[0], done)
+        self._replica.read_in_background(reads.commands[0], done)
 
     def _read(self, commands: Sequence[Command], clock_ms: int, most_bytes: int) -> list[Reply]:
         """The replies to commands until the machine has read more than `most_bytes`, at least to one; none when the first takes so long
@@ -542,7 +546,7 @@ class ReadScheduler:
         """Answer with `failure` what is not read because its client does not take the replies before it; and without a `leader`, what waits
         for the state that one would name."""
         for reads in self._lined_up():
-            if reads.connection.full:
+            if reads.connection.output_full:
                 reads.fail(failure)
         if leader is None:
             for reads in self._waiting():

@@ -221,18 +221,18 @@ class Router:
             if self._postponed.holds(connection_id):
                 self._order.end_waiting(connection)
 
-    def full(self, connection_id: int) -> None:
-        """So much waits to be written to a client that he is asked to read first: nothing more is read for him until `drained`."""
+    def output_full(self, connection_id: int) -> None:
+        """So much waits to be written to a client that he is asked to read first: nothing more is read for him until `output_drained`."""
         connection = self._connections.get(connection_id)
         if connection is not None:
-            connection.full = True
+            connection.output_full = True
             connection.plain = False
 
-    def drained(self, connection_id: int) -> None:
+    def output_drained(self, connection_id: int) -> None:
         """A client who was `full` has read what waited for him."""
         connection = self._connections.get(connection_id)
         if connection is not None:
-            connection.full = False
+            connection.output_full = False
             connection.touch()
             self._wake()
 
@@ -269,7 +269,7 @@ class Router:
         self._line.forget(connection)
         connection.close()
 
-    def refuses(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
+    def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
         """A client has begun to send the command `name`, of about `size` bytes: whether it is a write that would be refused for overload.
         Then it need not be parsed: `SKIPPED` may be submitted in its place, and is answered so."""
         spec = SIMPLE_COMMANDS.get(name)
@@ -316,7 +316,7 @@ class Router:
             return
         self._room.take(count, total)
         connection.hold(held)
-        if connection.chunks or connection.full:
+        if connection.chunks or connection.output_full:
             connection.chunks.append(PendingRequests(requests, sizes, deadline_ms, 0, refusal))
             return
         position = self._order.take(connection, requests, sizes, 0, deadline_ms, now_ms, self._refusal or refusal)
@@ -334,7 +334,7 @@ class Router:
 
     def _advance(self, connection: Connection, now_ms: int) -> None:
         """Take up whatever may be taken up now of the requests that waited."""
-        while connection.chunks and not connection.closing and (self._stopping or not connection.full):
+        while connection.chunks and not connection.closing and (self._stopping or not connection.output_full):
             chunk = connection.chunks[0]
             if not connection.gave_up:  # what was before it has been answered just now: its time begins
                 chunk.deadline_ms = now_ms + self._settings.timeout_ms
@@ -461,7 +461,7 @@ class Router:
             case ReadIndexRequest():
                 self._take_question(node, value)
             case ReadIndexResponse(id=number, index=index, clock_ms=clock_ms):
-                self._reads.read_point(number, index, clock_ms)
+                self._reads.read_index_confirmed(number, index, clock_ms)
             case ReadsRefused(id=number):
                 self._reads.refused(number, now_ms)
             case Publish():
@@ -562,9 +562,9 @@ class Router:
         self._writes.state_jumped(self._replica.machine, now_ms)
         self._line.skipped()
 
-    def read_point(self, context: int, index: Index) -> None:
+    def read_index_confirmed(self, context: int, index: Index) -> None:
         """The round `context` is confirmed: its reads may be executed once `index` is applied."""
-        self._reads.read_point(context, index)
+        self._reads.read_index_confirmed(context, index)
 
     @property
     def awaits_log(self) -> bool:
@@ -572,7 +572,7 @@ class Router:
         return self._leading and (self._proposals.waiting_bytes > 0 or self._writes.awaits_log)
 
     @property
-    def awaits_copies(self) -> Index:
+    def awaited_match_index(self) -> Index:
         """The newest entry that other nodes are to have before a client is answered; 0 if nobody waits for that."""
         return (
             max(self._postponed.awaited, self._everywhere.awaited)
@@ -628,7 +628,7 @@ class Router:
             if self._leader is None:
                 self._writes.fail_queued(STOPPING)
         self._reads.fail_hopeless(STOPPING, self._leader)
-        for connection in filter(lambda connection: connection.full, self._connections.values()):
+        for connection in filter(lambda connection: connection.output_full, self._connections.values()):
             connection.touch()
         return self._room.commands == 0 and not self._writes.awaited
 

@@ -244,7 +244,7 @@ class ClientConnection(asyncio.Protocol):
         self._regulate()
 
     def _is_refused(self, name: bytes, size: int) -> bool:
-        refused = self._server.sink.refuses(self.id, name, size, self._server.now_ms())
+        refused = self._server.sink.sheds(self.id, name, size, self._server.now_ms())
         self._passes_over |= refused
         return refused
 
@@ -339,9 +339,9 @@ class ClientConnection(asyncio.Protocol):
         if full != self._full:
             self._full = full
             if full:
-                self._server.sink.full(self.id)
+                self._server.sink.output_full(self.id)
             else:
-                self._server.sink.drained(self.id)
+                self._server.sink.output_drained(self.id)
 
     def _encode(self) -> None:
         """Encode the next piece of the replies that wait for it. Short ones go together, for in each turn there may be more of them."""

@@ -68,7 +68,7 @@ class RequestSink(Protocol):
     def open(self, connection_id: int, address: str) -> None:
         """A client has connected."""
 
-    def refuses(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
+    def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
         """Whether the long request that a client has begun would be refused; then `SKIPPED` is submitted in its place."""
 
     def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:
@@ -80,10 +80,10 @@ class RequestSink(Protocol):
     def ended(self, connection_id: int) -> None:
         """A client sends nothing more. He may still be answered."""
 
-    def full(self, connection_id: int) -> None:
+    def output_full(self, connection_id: int) -> None:
         """So many replies wait for a client that nothing more is to be made for him."""
 
-    def drained(self, connection_id: int) -> None:
+    def output_drained(self, connection_id: int) -> None:
         """They no longer do."""
 
     def must_deliver(self, connection_id: int) -> bool:

@@ -184,7 +184,7 @@ class Lone:
     ) -> None:
         self.applied_indexes.append(index)
 
-    def read_point(self, context: int, index: Index) -> None:
+    def read_index_confirmed(self, context: int, index: Index) -> None:
         """Nothing depends on it here."""
 
     def appended(self, now_ms: int) -> None:

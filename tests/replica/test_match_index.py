@@ -18,12 +18,12 @@ def health(applied: int) -> Health:
 def test_a_follower_counts_what_others_have_applied() -> None:
     """A node that does not lead knows of others what they tell at heartbeats; the ends of their logs, which may be undone, do not count."""
     lone = Lone(noops(3))
-    assert list(lone.replica.copies) == []
+    assert list(lone.replica.peer_match_indexes) == []
     lone.replica.receive("n3", health(2))
     lone.replica.receive("n2", health(3))
-    assert list(lone.replica.copies) == [3, 2]
+    assert list(lone.replica.peer_match_indexes) == [3, 2]
     lone.replica.receive("n3", health(0))  # it begins anew
-    assert list(lone.replica.copies) == [3, 0]
+    assert list(lone.replica.peer_match_indexes) == [3, 0]
 
 
 def test_a_leader_counts_acknowledgements() -> None:
@@ -34,12 +34,12 @@ def test_a_leader_counts_acknowledgements() -> None:
     lone.lead()
     term, last = lone.replica.raft.term, lone.replica.raft.last_index
     lone.replica.receive("n2", AppendResponse("n2", "n1", term, 2, last))
-    assert lone.replica.copies[0] == last
-    assert lone.replica.copies[1] < last
+    assert lone.replica.peer_match_indexes[0] == last
+    assert lone.replica.peer_match_indexes[1] < last
     lone.replica.receive("n3", AppendResponse("n3", "n1", term, 3, last, counts=False))
-    assert lone.replica.copies[1] < last
+    assert lone.replica.peer_match_indexes[1] < last
     lone.replica.receive("n3", AppendResponse("n3", "n1", term, 3, last))
-    assert list(lone.replica.copies) == [last, last]
+    assert list(lone.replica.peer_match_indexes) == [last, last]
 
 
 def test_a_new_node_does_not_have_what_the_one_before_it_had() -> None:
@@ -52,12 +52,12 @@ def test_a_new_node_does_not_have_what_the_one_before_it_had() -> None:
     for number in (2, 3):
         lone.replica.receive(f"n{number}", AppendResponse(f"n{number}", "n1", raft.term, number, raft.last_index))
     lone.tick(1)
-    assert lone.replica.copies == [4, 4]
+    assert lone.replica.peer_match_indexes == [4, 4]
     lone.replica.propose_change(Change(joining=(Member("n3", 33, "host:33"),)))
     lone.replica.members_changed()
-    assert lone.replica.copies == [4]
+    assert lone.replica.peer_match_indexes == [4]
     lone.replica.receive("n3", AppendResponse("n3", "n1", raft.term, 33, 2))
-    assert lone.replica.copies == [4, 2]
+    assert lone.replica.peer_match_indexes == [4, 2]
 
 
 HEARTBEAT = 5
@@ -98,9 +98,9 @@ def test_what_a_heartbeat_tells_is_older_than_what_the_leader_told() -> None:
     lone.replica.receive("n3", health(1))
     news(lone).received("n2", MatchIndexResponse((("n3", 3),)))
     lone.replica.receive("n3", health(2))
-    assert lone.replica.copies == [3]
+    assert lone.replica.peer_match_indexes == [3]
     lone.replica.receive("n3", Health((), 0, 2, None, "", last=2))
-    assert lone.replica.copies == [2]
+    assert lone.replica.peer_match_indexes == [2]
 
 
 def test_a_leader_tells_of_each_copy_as_it_comes() -> None:

@@ -86,7 +86,7 @@ def test_a_long_read_is_not_answered_from_a_wrong_state(rebuilt: bool) -> None:
     """What another thread has read when the state turns out to be wrong is told to nobody, also when there is a right one by then."""
     node = Node(SimDisk(random.Random(1)))
     told: list[Reply] = []
-    node.replica.run_slow(Get(b"key"), told.append)
+    node.replica.read_in_background(Get(b"key"), told.append)
     long_read = node.work.popleft()
     node.is_fenced()
     if rebuilt:

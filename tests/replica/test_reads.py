@@ -24,7 +24,7 @@ def test_a_read_that_breaks_is_logged(monkeypatch: pytest.MonkeyPatch) -> None:
     with capture_logs() as logs:
         node = Node(SimDisk(random.Random(1)))
         told: list[Reply] = [node.replica.machine.read(Get(b"key"))]
-        node.replica.run_slow(Get(b"key"), told.append)
+        node.replica.read_in_background(Get(b"key"), told.append)
         node.settle()
         node.replica.tick(1)
     assert [type(reply) for reply in told] == [Failure, Failure]

@@ -152,7 +152,7 @@ class Node:
         return self.machine.applied_index
 
     @property
-    def copies(self) -> list[int]:
+    def peer_match_indexes(self) -> list[int]:
         """What the other nodes have: nobody asks."""
         return []
 
@@ -177,10 +177,10 @@ class Node:
             raise NotLeader(self.leader)
         self.contexts.append((context, self.cluster.committed))
 
-    def tell_commit(self, node: str, index: int) -> None:
+    def notify_commit(self, node: str, index: int) -> None:
         """Everybody hears of it at once."""
 
-    def run_slow(self, command: Command, done: Callable[[Reply], None]) -> None:
+    def read_in_background(self, command: Command, done: Callable[[Reply], None]) -> None:
         """Slow reads are not asked here."""
         raise NotImplementedError
 
@@ -343,7 +343,7 @@ class Cluster:
         own = next(index for index, (term, _) in enumerate(self.log, 1) if term == self.term)
         contexts, node.contexts = node.contexts, []
         for context, committed in contexts:
-            node.router.read_point(context, max(committed, own))
+            node.router.read_index_confirmed(context, max(committed, own))
 
     def do_tick(self, number: int) -> None:
         """Time passes for everybody."""

@@ -33,7 +33,7 @@ class FakeReplica:
         self.leader: str | None = None
         self.term = 0
         self.majority = 2
-        self.copies: list[int] = []
+        self.peer_match_indexes: list[int] = []
         self.ready_to_serve = True
         self.appending = False
         self.slow_disk = False
@@ -76,10 +76,10 @@ class FakeReplica:
         self.leases.append(lease)
         self.contexts.append(context)
 
-    def tell_commit(self, node: str, index: int) -> None:
+    def notify_commit(self, node: str, index: int) -> None:
         """Nobody has to hear of it."""
 
-    def run_slow(self, command: Command, done: Callable[[Reply], None]) -> None:
+    def read_in_background(self, command: Command, done: Callable[[Reply], None]) -> None:
         """Keep a slow read until the test finishes it; the count for INFO only if the test says so."""
         if isinstance(command, DescribeKeys) and self.counts_at_once:
             done(self.machine.read(command))
@@ -211,7 +211,7 @@ class Stand:
         """All read rounds are confirmed, at `index` or at what is applied."""
         contexts, self.replica.contexts = self.replica.contexts, []
         for context in contexts:
-            self.router.read_point(context, self.replica.applied_index if index is None else index)
+            self.router.read_index_confirmed(context, self.replica.applied_index if index is None else index)
         self.flush()
 
     def pass_time(self, ms: int) -> None:

@@ -104,10 +104,10 @@ def test_a_write_waits_for_all() -> None:
     stand.do("RAFTKV.ACK all", "SET k v", "INCR n")
     stand.commit()
     assert stand.answers() == [OK]
-    stand.replica.elsewhere, stand.replica.copies = {"n2": 9, "n3": 0}, [9, 0]
+    stand.replica.elsewhere, stand.replica.peer_match_indexes = {"n2": 9, "n3": 0}, [9, 0]
     stand.flush()
     assert stand.answers() == [OK]
-    stand.replica.elsewhere, stand.replica.copies = {"n2": 9, "n3": 9}, [9, 9]
+    stand.replica.elsewhere, stand.replica.peer_match_indexes = {"n2": 9, "n3": 9}, [9, 9]
     stand.flush()
     assert stand.answers() == [OK, OK, 1]
 
@@ -195,7 +195,7 @@ def test_the_leaders_disk_is_enough_for_what_is_answered_ok_anyhow() -> None:
     stand.appended()
     assert stand.answers() == [OK, OK]
     assert stand.do("RAFTKV.INDEX", "WAIT 1 0") == [1]
-    stand.replica.copies = [1]
+    stand.replica.peer_match_indexes = [1]
     stand.flush()
     assert stand.answers() == [OK, OK, 1, 1]
     stand.do("INCR n")
@@ -300,7 +300,7 @@ def test_wait_tells_once_that_a_lost_leader_alone_had_a_write() -> None:
     counted as ever."""
     stand = with_an_early_answer()
     stand.replica.log.clear()
-    stand.replica.copies = [7, 7]
+    stand.replica.peer_match_indexes = [7, 7]
     stand.follow("n2", term=2)
     [doubt, nodes] = stand.do("WAIT 1 0", "WAIT 1 0")
     assert isinstance(doubt, Failure)
@@ -325,7 +325,7 @@ def test_wait_tells_of_writes_of_the_next_leadership() -> None:
     stand.appended()
     stand.appended()
     assert [type(reply) for reply in stand.do("WAIT 1 0", "WAIT 1 0")] == [Failure]
-    stand.replica.copies = [len(stand.replica.log)]
+    stand.replica.peer_match_indexes = [len(stand.replica.log)]
     stand.flush()
     assert stand.answers()[-1] == 1
 
@@ -364,7 +364,7 @@ def test_who_waits_behind_a_write_that_too_few_have_has_all_his_time(asked: str,
     """It begins when it is his turn, not when he asked."""
     stand = Stand()
     stand.lead()
-    stand.replica.elsewhere, stand.replica.copies = {"n2": 9, "n3": 0}, [9, 0]
+    stand.replica.elsewhere, stand.replica.peer_match_indexes = {"n2": 9, "n3": 0}, [9, 0]
     stand.do("RAFTKV.ACK all 1000", "SET k v", "PING", asked)
     stand.commit()
     stand.pass_time(1_000)

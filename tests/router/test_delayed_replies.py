@@ -22,7 +22,7 @@ def after_a_write(*, cluster: int = 5) -> Stand:
     stand = Stand()
     stand.router.open(2, "127.0.0.1:50002")
     stand.replica.majority = cluster // 2 + 1
-    stand.replica.copies = [0] * (cluster - 1)
+    stand.replica.peer_match_indexes = [0] * (cluster - 1)
     stand.lead()
     stand.ask("SET k v")
     stand.flush()
@@ -40,10 +40,10 @@ def test_more_nodes_are_waited_for() -> None:
     """WAIT for more than that is answered when so many are known to hold the write, and not before; what is asked after it waits."""
     stand = after_a_write()
     assert stand.do("WAIT 3 0", "PING") == []
-    stand.replica.copies = [1, 1, 0, 0]
+    stand.replica.peer_match_indexes = [1, 1, 0, 0]
     stand.flush()
     assert stand.answers()[1:] == []
-    stand.replica.copies = [1, 1, 0, 1]
+    stand.replica.peer_match_indexes = [1, 1, 0, 1]
     stand.flush()
     assert stand.answers()[1:] == [3, PONG]
     assert stand.router.idle
@@ -54,7 +54,7 @@ def test_a_wait_ends_with_its_time() -> None:
     stand = after_a_write()
     stand.do("WAIT 4 500")
     stand.do("WAIT 4 0", connection=2)
-    stand.replica.copies = [1, 1, 1, 0]
+    stand.replica.peer_match_indexes = [1, 1, 1, 0]
     stand.pass_time(499)
     assert stand.answers()[1:] == []
     stand.pass_time(1)
@@ -66,13 +66,13 @@ def test_a_wait_ends_with_its_time() -> None:
 def test_a_wait_is_for_the_writes_of_its_connection() -> None:
     """Who has written nothing waits for nobody; a later write of another connection does not count."""
     stand = after_a_write()
-    stand.replica.copies = [1, 1, 1, 1]
+    stand.replica.peer_match_indexes = [1, 1, 1, 1]
     stand.ask("SET other v", connection=2)
     stand.flush()
     stand.commit()
     assert stand.do("WAIT 4 0") == [4]
     assert stand.do("WAIT 4 0", connection=2) == []
-    stand.replica.copies = [2, 2, 2, 2]
+    stand.replica.peer_match_indexes = [2, 2, 2, 2]
     stand.flush()
     assert stand.answers(2)[1:] == [4]
 
@@ -80,7 +80,7 @@ def test_a_wait_is_for_the_writes_of_its_connection() -> None:
 def test_a_wait_in_a_pipeline_is_for_what_came_before_it() -> None:
     """WAIT behind a write waits until that is answered, and for it; the time begins then."""
     stand = after_a_write()
-    stand.replica.copies = [1, 1, 1, 1]
+    stand.replica.peer_match_indexes = [1, 1, 1, 1]
     stand.ask("SET k w", "WAIT 4 300", "SET k x")
     stand.flush()
     stand.pass_time(200)
@@ -109,7 +109,7 @@ def test_what_is_behind_a_wait_has_all_its_time() -> None:
 def test_wait_tells_once_that_the_outcome_of_a_write_is_not_known() -> None:
     """Who has the write before it says nothing of that one. After another write that is answered, WAIT is about that."""
     stand = after_a_write()
-    stand.replica.copies = [1, 1, 1, 1]
+    stand.replica.peer_match_indexes = [1, 1, 1, 1]
     for _ in range(2):
         stand.do("SET k w")
         stand.pass_time(5_000)
@@ -120,7 +120,7 @@ def test_wait_tells_once_that_the_outcome_of_a_write_is_not_known() -> None:
     stand.pass_time(5_000)
     stand.do("SET k x")
     stand.commit()
-    stand.replica.copies = [9, 9, 9, 9]
+    stand.replica.peer_match_indexes = [9, 9, 9, 9]
     assert stand.do("WAIT 4 0") == [4]
 
 
@@ -131,7 +131,7 @@ def test_a_write_that_the_leader_alone_has_ends_the_doubt_of_another_before_it()
     stand.pass_time(5_000)
     stand.do("RAFTKV.ACK leader", "SET k x")
     stand.appended()
-    stand.replica.copies = [9, 9, 9, 9]
+    stand.replica.peer_match_indexes = [9, 9, 9, 9]
     assert stand.do("WAIT 4 0") == [4]
 
 
@@ -219,7 +219,7 @@ def test_no_time_is_no_sleep() -> None:
 
 def count_whoever_is_known(patch: pytest.MonkeyPatch) -> None:
     """Every node that is known is taken for one that holds the write."""
-    patch.setattr(DelayedReplies, "nodes_with", lambda postponed, index: len(postponed._replica.copies))
+    patch.setattr(DelayedReplies, "nodes_with", lambda postponed, index: len(postponed._replica.peer_match_indexes))
 
 
 def forget_what_was_written(patch: pytest.MonkeyPatch) -> None:

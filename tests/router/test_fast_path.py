@@ -158,8 +158,8 @@ class Run:
         steps: tuple[Callable[[], object], ...] = (
             *(stand.flush, stand.commit, stand.confirm) * 3,
             *(stand.appended, lambda: stand.commit(1), lambda: stand.pass_time(rng.choice((1, 100, 900)))),
-            lambda: stand.router.full(rng.choice(self.clients)),
-            *(lambda: stand.router.drained(rng.choice(self.clients)),) * 2,
+            lambda: stand.router.output_full(rng.choice(self.clients)),
+            *(lambda: stand.router.output_drained(rng.choice(self.clients)),) * 2,
         )
         seen: list[object] = []
         for _ in range(rng.randrange(20, 150)):

@@ -165,7 +165,7 @@ def read_without_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
         ask(self, 0, clock_ms, now_ms)
         if self._asked is not None:
             self._asked.others, self._others = {}, self._asked.others
-            self.read_point(self._asked.number, 0)
+            self.read_index_confirmed(self._asked.number, 0)
             self.serve(now_ms)
 
     monkeypatch.setattr(ReadScheduler, "ask_core", faulty)
@@ -182,9 +182,11 @@ def give_a_read_point_without_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def read_before_the_point_is_applied(monkeypatch: pytest.MonkeyPatch) -> None:
     """A read is executed when its point is known, whatever has been applied."""
-    read_point = ReadScheduler.read_point
+    read_index_confirmed = ReadScheduler.read_index_confirmed
     monkeypatch.setattr(
-        ReadScheduler, "read_point", lambda self, number, index, clock_ms=None: read_point(self, number, 0, clock_ms)
+        ReadScheduler,
+        "read_index_confirmed",
+        lambda self, number, index, clock_ms=None: read_index_confirmed(self, number, 0, clock_ms),
     )
 
 

@@ -91,7 +91,7 @@ def test_a_number_of_a_round_is_never_used_again() -> None:
     stand.change(Role.FOLLOWER, None, 2)
     stand.lead(3)
     assert old not in stand.replica.contexts[1:]
-    stand.router.read_point(old, 1)
+    stand.router.read_index_confirmed(old, 1)
     stand.flush()
     assert stand.answers() == []
 

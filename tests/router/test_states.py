@@ -65,15 +65,15 @@ def test_an_element_that_was_taken_is_a_write(node: Node) -> None:
     node.replica.majority = 1
     node.run("BLPOP q 0")
     node.run("CLIENT UNBLOCK 1", connection=2)
-    node.replica.copies = [0]
+    node.replica.peer_match_indexes = [0]
     assert node.run("WAIT 1 0") == [1]
     node.run("BLPOP q 0")
     node.run("RPUSH q x", connection=2)
     taken = node.replica.applied_index
     assert node.run("WAIT 1 0") == []
-    node.replica.copies = [taken - 1]
+    node.replica.peer_match_indexes = [taken - 1]
     assert node.run() == []
-    node.replica.copies = [taken]
+    node.replica.peer_match_indexes = [taken]
     node.settle()
     assert node.answers() == [NO_ARRAY, 1, [b"q", b"x"], 1]
 

@@ -33,7 +33,7 @@ class Sink:
         self.journal.add(("open", connection_id))
         assert address.startswith(("127.0.0.1:", "unknown"))
 
-    def refuses(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
+    def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
         return name == b"UNWANTED"
 
     def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:
@@ -50,10 +50,10 @@ class Sink:
     def ended(self, connection_id: int) -> None:
         self.journal.add(("ended", connection_id))
 
-    def full(self, connection_id: int) -> None:
+    def output_full(self, connection_id: int) -> None:
         self.full_ones.add(connection_id)
 
-    def drained(self, connection_id: int) -> None:
+    def output_drained(self, connection_id: int) -> None:
         self.full_ones.remove(connection_id)
 
     def must_deliver(self, connection_id: int) -> bool:

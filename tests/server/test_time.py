@@ -42,7 +42,7 @@ class Stage(Server):
         self.replica.raft.has_news = self.untold.__contains__
         self.replica.raft.config.election_ticks = 50
         self._replica = self.replica
-        self._router: Any = Mock(awaits_copies=0)
+        self._router: Any = Mock(awaited_match_index=0)
         self._reporter: Any = Mock()
         self._old_copy: Any = Mock()
         others: Any = Mock()

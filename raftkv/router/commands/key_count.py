@@ -47,7 +47,7 @@ class KeyCount:
         if due and not self.under_way and self._replica.ready_to_serve:
             self.under_way = True
             self._began_ms = now_ms
-            self._replica.run_slow(DescribeKeys(), self._done)
+            self._replica.read_in_background(DescribeKeys(), self._done)
         return self.under_way and not self.over and self._took_ms <= PATIENCE_MS
 
     def _done(self, reply: Reply) -> None:

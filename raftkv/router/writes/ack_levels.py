@@ -146,10 +146,10 @@ class ReplicationWaits:
 
     def look(self, now_ms: int) -> None:
         """Answer whoever need not wait any longer."""
-        copies = self._replica.copies
-        if now_ms < self._soonest_ms and copies == self._looked_at:
+        peer_match_indexes = self._replica.peer_match_indexes
+        if now_ms < self._soonest_ms and peer_match_indexes == self._looked_at:
             return
-        self._looked_at = copies
+        self._looked_at = peer_match_indexes
         lacking: dict[Index, Sequence[str]] = {}
         later: list[_Kept] = []
         for kept in self.kept:  # in the order of the log: who lacks one entry lacks all behind it

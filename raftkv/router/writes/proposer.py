@@ -204,7 +204,7 @@ class Proposer:
             for sealed in own:
                 self._own.transmitted(sealed, now_ms)
             for source, _ in foreign:
-                self._replica.tell_commit(source.node, self._last_index)
+                self._replica.notify_commit(source.node, self._last_index)
         else:
             for sealed in reversed(own):
                 self._own.put_back(sealed)

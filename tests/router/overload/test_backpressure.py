@@ -39,13 +39,13 @@ def test_nothing_is_read_for_a_client_who_does_not_read(monkeypatch: pytest.Monk
     stand.do("GET a", "GET a", "SET a 1", "GET a")
     stand.confirm()
     assert len(stand.answers()) == 1
-    stand.router.full(1)
+    stand.router.output_full(1)
     settle(stand)
     assert len(stand.answers()) == 1
     stand.do("GET a", connection=2)
     settle(stand)
     assert len(stand.answers(2)) == 1
-    stand.router.drained(1)
+    stand.router.output_drained(1)
     settle(stand)
     assert stand.answers() == [b"x" * 1000, b"x" * 1000, OK, b"1"]
 
@@ -57,11 +57,11 @@ def test_the_time_of_a_read_ends_when_the_state_is_there(monkeypatch: pytest.Mon
     stand.do("GET a", "GET a")
     stand.ask("GET a")
     stand.confirm()
-    stand.router.full(1)
+    stand.router.output_full(1)
     stand.confirm()
     for _ in range(5):
         stand.pass_time(900)
-    stand.router.drained(1)
+    stand.router.output_drained(1)
     settle(stand)
     assert stand.answers() == [b"x" * 1000] * 3
 
@@ -119,7 +119,7 @@ def test_reads_that_come_alone_count_for_the_turn(monkeypatch: pytest.MonkeyPatc
 def test_a_node_that_stops_does_not_wait_for_who_does_not_read() -> None:
     """What waits for him to read is refused, so that he may ask another node for it."""
     stand = with_value()
-    stand.router.full(1)
+    stand.router.output_full(1)
     stand.ask("GET a")
     stand.ask("SET a 1")
     settle(stand)
@@ -151,16 +151,16 @@ def test_whoever_reads_in_the_end_is_answered(actions: list[tuple[int, str, int]
                 stand.ask(*lines, connection=client)
                 expected[client] += [OK, *[b"%d" % number] * number, Simple("PONG"), b"xxx", b"xxx"]
             elif action == "full":
-                stand.router.full(client)
+                stand.router.output_full(client)
             elif action == "drained":
-                stand.router.drained(client)
+                stand.router.output_drained(client)
             elif action == "events":
                 settle(stand)
             else:
                 stand.pass_time(1000)
                 settle(stand)
         for client in (1, 2):
-            stand.router.drained(client)
+            stand.router.output_drained(client)
         settle(stand)
     for client, replies in expected.items():
         assert stand.answers(client) == replies
@@ -172,14 +172,14 @@ def test_the_reads_of_a_client_who_does_not_read_cost_no_turn_anything(monkeypat
     stand = with_value()
     for _ in range(100):
         stand.ask("GET a", "GET a")
-    stand.router.full(1)
+    stand.router.output_full(1)
     stand.flush()
     settle(stand)
     with monkeypatch.context() as patch:
-        patch.setattr(reads.OwnReads, "may_go_on", property(lambda _: pytest.fail("a read that waits was looked at")))
+        patch.setattr(reads.ReadRun, "may_go_on", property(lambda _: pytest.fail("a read that waits was looked at")))
         stand.flush()
     assert stand.router.counts().reads == 200
-    stand.router.drained(1)
+    stand.router.output_drained(1)
     settle(stand)
     assert len(stand.answers()) == 200
 

@@ -124,7 +124,7 @@ def test_a_write_that_would_be_refused_need_not_be_parsed(settings: dict[str, in
         (b"PUBLISH", len(LONG)),
         (b"X", len(LONG)),
     ]
-    assert [stand.router.refuses(1, name, size, stand.now_ms) for name, size in asked] == [
+    assert [stand.router.sheds(1, name, size, stand.now_ms) for name, size in asked] == [
         True,
         True,
         False,
@@ -133,7 +133,7 @@ def test_a_write_that_would_be_refused_need_not_be_parsed(settings: dict[str, in
         False,
     ]
     crowd.go_on(1_000, 0)
-    assert not stand.router.refuses(1, b"SET", len(LONG), stand.now_ms)
+    assert not stand.router.sheds(1, b"SET", len(LONG), stand.now_ms)
 
 
 def test_what_was_skipped_is_refused_in_its_place() -> None:

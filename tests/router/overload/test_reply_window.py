@@ -37,12 +37,12 @@ def test_pops_stop_while_the_client_does_not_read(kind):
     stand = queue_of(100, reply_window_bytes=10_500)
     stand.do(*[line for number in range(100) for line in PIPELINES[kind](number)])
     settle(stand)
-    stand.router.full(1)
+    stand.router.output_full(1)
     for _ in range(30):
         settle(stand)
     assert 0 < repr(stand.answers()).count(JOB) <= INITIAL_WRITES + 10
     assert stand.router.must_deliver(1)
-    stand.router.drained(1)
+    stand.router.output_drained(1)
     for _ in range(30):
         settle(stand)
     assert repr(stand.answers()).count(JOB) == 100

@@ -433,7 +433,7 @@ def test_a_read_does_not_wait_for_an_expiry_of_a_lost_leadership() -> None:
     stand.now_ms += 101
     stand.do("GET a")
     context = stand.replica.contexts[-1]
-    stand.router.read_point(context, 1)
+    stand.router.read_index_confirmed(context, 1)
     del stand.replica.log[1:]
     stand.change(Role.FOLLOWER, "n2", 2)
     assert stand.answers() == [OK, b"1"]
