@@ -71,10 +71,13 @@ def quick() -> list[Scenario]:
 
 def full() -> list[Scenario]:
     """Return the full suite. Scenarios with targets come first, because a slow machine skips the last ones."""
+    return [*_scenarios_with_targets(), *_other_scenarios()]
+
+
+def _scenarios_with_targets() -> list[Scenario]:
     by_clients = partial(throughput.by_clients, clients=CLIENTS, seconds=1.2)
     pipelined = partial(throughput.pipelined, clients=64, pipeline=32, seconds=1.2)
     replication_cost = partial(throughput.replication_cost, pipeline=32, seconds=1.2)
-    by_size = partial(throughput.by_size, sizes=SIZES, clients=8, seconds=1.0)
     return [
         Scenario("SET and GET", on(by_clients, Raftkv, Etcd, Redis, ZooKeeper, Baseline), rounds=3),
         Scenario("Pipelined", on(pipelined, Raftkv, Redis, Baseline), rounds=3),
@@ -120,6 +123,12 @@ def full() -> list[Scenario]:
                 **on(partial(growth.by_keys, sizes=(10_000, MILLION), seconds=2.0, long_s=2.0), Etcd),
             },
         ),
+    ]
+
+
+def _other_scenarios() -> list[Scenario]:
+    by_size = partial(throughput.by_size, sizes=SIZES, clients=8, seconds=1.0)
+    return [
         Scenario(
             "Latency at a fixed rate",
             {
