@@ -1,7 +1,8 @@
-"""Where the program begins: `python -m raftkv_cli` is `raftkv`.
+"""The entry point of the `raftkv` program and of `python -m raftkv_cli`.
 
-Loading the commands takes a while, in which a node must not be ended by the signal that asks it to stop. It is kept short, because a
-node that is restarted is missed: `raftkv.server.process.main` lets the collector of garbage go on when there may be any.
+For `raftkv node`, stop signals are blocked while the modules load, so that an early SIGTERM still leads to a graceful
+shutdown. Startup is also kept short, because the cluster is one node down until it completes: the garbage collector
+stays off until `raftkv.server.process` enables it.
 """
 
 from __future__ import annotations
@@ -14,25 +15,29 @@ from raftkv.server.process.signals import block_stop_signals
 
 
 def main() -> None:
-    """The command `raftkv`."""
+    """Run the `raftkv` command."""
     _open_what_is_closed()
     if sys.argv[1:2] == ["node"]:
         block_stop_signals()
         gc.disable()
-        # structlog loads rich where it is installed, and shows errors with it: slowly, in colours, with the values of all variables.
-        sys.modules["rich"] = None  # type: ignore[assignment]  # this is how Python is told that there is no such module
+        # If rich is installed, structlog imports it and uses it for tracebacks, which is slow and prints the values of
+        # all variables. Hide rich while structlog loads.
+        sys.modules["rich"] = None  # type: ignore[assignment]  # makes `import rich` fail
         import structlog  # noqa: F401
 
-        del sys.modules["rich"]  # others may need it: a settings file is compared with what all commands take
+        del sys.modules["rich"]  # validating a settings file loads every command, and some need rich
     from raftkv_cli.main import main as commands
 
     commands()
 
 
 def _open_what_is_closed() -> None:
-    """Whoever starts a node that is to outlive his session may have closed standard input, output and error. What the node opens next would
-    get their numbers, its log for example, and what some library prints would be written there. A command that could not print would fail
-    after it was done. What is written goes nowhere from now on, and nothing can be read."""
+    """Open /dev/null on any of the standard input, output and error descriptors that is closed.
+
+    A node that is detached from its session may start with these closed. The next files that it opens, such as its WAL,
+    would get their numbers, and anything a library prints would be written into them. Other commands would fail on
+    printing after they had taken effect. The replacement is write-only, so reading standard input still fails.
+    """
     while (opened := os.open(os.devnull, os.O_WRONLY)) <= 2:
         pass
     os.close(opened)

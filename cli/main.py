@@ -1,6 +1,6 @@
-"""The command `raftkv`: finds the commands, and turns errors into messages and exit codes.
+"""The root `raftkv` command: it loads the subcommands and turns errors into messages and exit codes.
 
-A command's module is loaded when the command is used: a simulator and a server are no part of what `raftkv get` waits for.
+Subcommands are imported on first use, so that `raftkv get` does not wait for the server or the simulator to load.
 """
 
 from __future__ import annotations
@@ -38,20 +38,20 @@ COMMANDS: Final = {
     "chaos": ("raftkv_cli.chaos.command", "chaos"),
     "bench": ("raftkv_bench.command", "bench"),
 }
-"""Each command, the module that has it, and its name there; in the order in which the help lists them."""
+"""The module and attribute of each command, in the order in which the help lists them."""
 
 
 class OutcomeUnknown(click.ClickException):
-    """Nobody can say whether it happened."""
+    """The request may or may not have taken effect."""
 
     exit_code = 3
 
 
 class Loaded(MutableMapping[str, click.Command]):
-    """Commands by their names, each loaded when it is asked for.
+    """A mapping of command names to commands that imports each command on first access.
 
     Args:
-        places: for each, the module that has it, and its name there.
+        places: The module and attribute name of each command.
     """
 
     def __init__(self, places: Mapping[str, tuple[str, str]]) -> None:
@@ -79,14 +79,14 @@ class Loaded(MutableMapping[str, click.Command]):
 
 
 class Commands(click.Group):
-    """A group whose commands may raise raftkv's errors."""
+    """A command group that reports raftkv's errors as messages with the documented exit codes."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """The names of the commands, in the order in which they were given."""
+        """Return the command names in their declared order."""
         return list(self.commands)
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command, with every expected error as one line."""
+        """Run the subcommand, and report any expected error in one line instead of a traceback."""
         from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
 
         try:
@@ -95,7 +95,7 @@ class Commands(click.Group):
             takes_more = error.ctx is not None and any(
                 isinstance(one, click.Argument) for one in error.ctx.command.params
             )
-            if takes_more and not error.option_name.startswith("--"):  # a negative number, for example
+            if takes_more and not error.option_name.startswith("--"):  # probably an argument such as a negative number
                 text = f"{error.format_message().rstrip('.')}. If it is an argument, write -- before it."
                 raise click.UsageError(text, error.ctx) from error
             raise
@@ -106,7 +106,7 @@ class Commands(click.Group):
         except (RaftkvError, ErrorReply, Unreachable) as error:
             raise click.ClickException(str(error)) from error
         except OSError as error:
-            if error.errno == errno.EPIPE:  # nobody reads the output any more: click knows what to do about that
+            if error.errno == errno.EPIPE:  # the reader closed the pipe; click handles that
                 raise
             raise click.ClickException(str(error)) from error
 
@@ -118,13 +118,13 @@ class Commands(click.Group):
 )
 @click.version_option(raftkv.__version__, prog_name="raftkv")
 def main() -> None:
-    """A replicated, durable key-value store: any Redis client in, no acknowledged write lost.
+    r"""A replicated, durable key-value store that works with any Redis client.
 
     \b
     Exit codes:
-      0  done
-      1  failed; what was asked for did not happen
-      2  used wrongly; nothing was asked for
-      3  the outcome is unknown: it may have happened, or may yet
-      4  the answer is no: there is no such key (get), or a condition did not hold (set --nx, --xx)
+      0  success
+      1  failure; the request had no effect
+      2  usage error; no request was made
+      3  outcome unknown; the request may have taken effect, or may still do so
+      4  the key does not exist (get), or the condition was not met (set --nx, --xx)
     """

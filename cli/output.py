@@ -1,4 +1,4 @@
-"""How results are printed: a table for people, JSON for programs. Both say the same."""
+"""Output helpers: tables for people and JSON for programs, both with the same content."""
 
 from __future__ import annotations
 
@@ -11,25 +11,29 @@ import msgspec
 
 
 class Untold(click.ClickException):
-    """Something was done, and the answer to it could not be written. The exit code is that of an outcome that is not known: whoever asks
-    again would do it twice."""
+    """The request took effect, but its result could not be written.
+
+    Uses the exit code for an unknown outcome, so that a script does not retry and apply the request twice.
+    """
 
     exit_code = 3
 
 
 def tell(output: bytes, *, to_the_end: bool = True) -> None:
-    """Write what came of something that has been done. Without `to_the_end`, whoever reads it may go away, and that ends the program.
+    """Write the result of a request that has taken effect.
+
+    Args:
+        output: The bytes to write to standard output.
+        report_broken_pipe: If false, exit without a message when the reader has closed the pipe.
 
     Raises:
-        Untold: it cannot be written.
+        OutputFailed: The result cannot be written.
     """
     try:
         sys.stdout.buffer.write(output)
         sys.stdout.flush()
     except OSError as error:
-        with open(
-            os.devnull, "wb"
-        ) as nowhere:  # what is left to write would fail again at the end, and change the exit code
+        with open(os.devnull, "wb") as nowhere:  # otherwise the flush at exit would fail again and change the exit code
             os.dup2(nowhere.fileno(), sys.stdout.fileno())
         if isinstance(error, BrokenPipeError) and not to_the_end:
             sys.exit(Untold.exit_code)
@@ -40,12 +44,12 @@ json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON."
 
 
 def print_json(value: object) -> None:
-    """Print `value`, which msgspec can encode, as indented JSON."""
+    """Print `value` as indented JSON. It must be a type that msgspec can encode."""
     click.echo(msgspec.json.format(msgspec.json.encode(value), indent=2).decode())
 
 
 def print_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> None:
-    """Print `rows` under `columns`, never cut to the width of a terminal; None is shown as a dash."""
+    """Print `rows` under the headings `columns`, without truncating to the terminal width. None is shown as a dash."""
     lines = [
         [column.upper() for column in columns],
         *(["-" if cell is None else str(cell) for cell in row] for row in rows),

@@ -1,4 +1,4 @@
-"""Waiting for something to become true in another process: the only place where the command line polls."""
+"""Polling for a condition in another process."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ POLL_SECONDS = 0.02
 
 
 class WaitedInVain(Exception):
-    """What was waited for did not happen in time. The message says what and how long."""
+    """A wait timed out. The message names the condition and the timeout."""
 
 
 def wait_until(what: str, probe: Callable[[], Found | None], timeout_s: float) -> Found:
-    """The first answer of `probe` that is true.
+    """Call `probe` repeatedly and return its first truthy result.
 
     Args:
-        what: what is waited for, for the error.
-        probe: asked again and again; its errors are not caught.
-        timeout_s: how long to ask.
+        what: The awaited condition, for the error message.
+        probe: Checks the condition. Its exceptions propagate.
+        timeout_s: How long to keep polling.
 
     Raises:
-        WaitedInVain: it did not happen.
+        WaitTimeout: The condition was not met in time.
     """
     deadline = time.monotonic() + timeout_s
     while True:

@@ -1,6 +1,7 @@
-"""What is asked of a tortured cluster: from the evidence of one run to the list of what is wrong with it.
+"""Checks the evidence from one chaos run and lists everything that is wrong with it.
 
-Nothing here acts. A run without a finding has passed; a run that saw too little to judge has a finding that says so.
+A run without findings has passed. A run that completed too few operations to be meaningful gets a finding for that.
+This module only reads.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ FAILED_FSYNC = "Input/output error"
 
 
 class Evidence(Struct, frozen=True, kw_only=True):
-    """What one run saw. `answered` operations of the recording clients in `seconds` of torture."""
+    """The observations of one run. The recording clients had `answered` operations answered during `seconds` of faults."""
 
     answered: int
     seconds: float
@@ -30,22 +31,22 @@ class Evidence(Struct, frozen=True, kw_only=True):
     history: list[Call]
     surprises: list[str]
     acknowledged: dict[str, str]
-    """Each unique key that a write was acknowledged for, with its value."""
+    """The unique keys whose writes were acknowledged, with their values."""
     found: dict[str, list[bytes | None]]
-    """What was read of them in the end, through one node after the other; a key that could not be read is missing."""
+    """The final reads of those keys, one per node. A key that could not be read is absent."""
     nodes: list[str]
-    """What nodes did that they should not, and what they did not do in time."""
+    """Findings about the nodes, such as unexpected exits, logged errors and timeouts."""
 
 
 class Judgement(Struct, frozen=True, kw_only=True):
-    """The findings, none of a run that passed, and the operations that no order explains."""
+    """The findings of a run (none if it passed), and the operations that could not be linearized."""
 
     findings: list[str]
     stuck: list[str]
 
 
 def judged(evidence: Evidence) -> Judgement:
-    """Everything that is wrong with a run."""
+    """Run all checks on `evidence`."""
     history, stuck = judged_history(evidence.history)
     return Judgement(
         findings=[*_too_little(evidence), *history, *evidence.surprises, *_lost(evidence), *evidence.nodes],
@@ -54,7 +55,7 @@ def judged(evidence: Evidence) -> Judgement:
 
 
 def judged_history(history: Iterable[Call]) -> tuple[list[str], list[str]]:
-    """What is wrong with a history, and the operations that it gets stuck at."""
+    """Check `history` for linearizability. Return the findings and the operations that could not be linearized."""
     findings, stuck = [], []
     for key, finding in judge(history).items():
         if finding.verdict is not Verdict.LINEARIZABLE:
@@ -86,7 +87,7 @@ def _lost(evidence: Evidence) -> list[str]:
 
 
 class LogEvent(Struct, frozen=True):
-    """What is asked of a line of a node's log."""
+    """The fields of a node's log event that the checks use."""
 
     event: str
     level: str = ""
@@ -97,15 +98,17 @@ class LogEvent(Struct, frozen=True):
 
 
 class Rotted(Struct, frozen=True):
-    """A byte of the log of a node that was down, when its processes had written `said_bytes` of what they say."""
+    """A byte that was corrupted in a stopped node's WAL. `log_offset` is the size of the node's event log at that time."""
 
     flip: Flip
     said_bytes: int
 
 
 def read_log(log: Path, begin: int = 0, end: int | None = None) -> list[tuple[bytes, LogEvent | None]]:
-    """The lines of a node's log (JSON lines) from byte `begin` to `end`, each with its event; None for what is no event. Nothing of a
-    node that never ran."""
+    """Return the JSON lines of a node's event log from byte `begin` to `end`, each with its parsed event or None.
+
+    The result is empty if the node never ran.
+    """
     return [(line, _event(line)) for line in log.read_bytes()[begin:end].splitlines()] if log.exists() else []
 
 
@@ -117,7 +120,7 @@ def _event(line: bytes) -> LogEvent | None:
 
 
 def errors_in_log(name: str, log: Path, expected: Callable[[LogEvent], bool]) -> list[str]:
-    """The lines of a node's log that should not be there: errors, but those that are `expected`, and what is no event."""
+    """Return a finding for each line of a node's event log that is not JSON, or is an error that is not `expected`."""
     findings = []
     for line, event in read_log(log):
         if event is None:
@@ -128,7 +131,7 @@ def errors_in_log(name: str, log: Path, expected: Callable[[LogEvent], bool]) ->
 
 
 def recoveries(log: Path) -> Counter[str]:
-    """What a node did about a disk that failed it, as far as its log tells, and how often."""
+    """Count a node's recoveries from disk faults, by kind, from its event log."""
     found: Counter[str] = Counter()
     for _, event in read_log(log):
         match event:
@@ -142,10 +145,11 @@ def recoveries(log: Path) -> Counter[str]:
 
 
 def misjudged_rot(name: str, log: Path, rotted: Sequence[Rotted]) -> list[str]:
-    """What a node left unsaid of the bytes that `rotted`, in that order, and what it said of rot that was not there.
+    """Return findings for injected corruption that a node did not report, and for corruption that it reported falsely.
 
-    A node finds a rotten byte when it starts, and names the record, again at every start until its log is whole; only after that another
-    byte rots. So whatever it says of rot between one byte and the next names the first of them, and it does say it.
+    A node detects a corrupt byte at startup and names the record, again at every start until the log is repaired. The
+    next byte is corrupted only after that. So between two injections the node must report the first one at least once,
+    and nothing else.
     """
     findings = []
     begins = [0, *(each.said_bytes for each in rotted)]

@@ -1,4 +1,4 @@
-"""`raftkv chaos`: torture clusters on this machine, and judge what their clients saw."""
+"""The `raftkv chaos` and `raftkv chaos check` commands."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from raftkv_cli.output import json_option, print_json
 
 
 class CheckedHistory(Struct, frozen=True):
-    """The outcome of `raftkv chaos check`."""
+    """The result of `raftkv chaos check`."""
 
     ok: bool
     operations: int
@@ -67,19 +67,20 @@ def chaos(
     parent: Path | None,
     as_json: bool,
 ) -> None:
-    """Torture clusters of real processes, and check that nothing acknowledged was lost and no answer was wrong.
+    """Inject faults into a real local cluster and check its consistency.
 
-    Nodes are killed, paused, stopped, cut off, delayed, robbed of their state and of their disk space, a byte of their log rots, and
-    their fsyncs fail, while clients record every answer. The seed decides what is done; when exactly it happens is up to this machine, so
-    the same seed does not give the same run twice. A run that fails keeps its directory.
+    While clients record every reply, nodes are killed, paused, stopped, partitioned and delayed, state stores are
+    deleted, disks fill up, log bytes are corrupted and fsync fails. The run passes if no acknowledged write is lost and
+    the history is linearizable. Otherwise the exit code is 1 and the run's directory is kept.
 
-    What this machine does not allow is left out, and each run says so: filling a disk takes root on Linux, failing an fsync takes strace.
+    The seed determines the faults but not their exact timing, so a run cannot be reproduced exactly. Faults that this
+    machine cannot inject are skipped and reported: filling a disk needs root on Linux, and failing fsync needs strace.
     """
     if context.invoked_subcommand is not None:
         return
     if sys.platform == "win32":
         raise InvalidSettings("Windows has no SIGSTOP: raftkv chaos runs on Linux and macOS only")
-    interrupt_on_termination()  # a node that is paused, or a mounted disk, would outlive this process
+    interrupt_on_termination()  # clean up on SIGTERM too, or a paused node or a mount would outlive this process
     first = random.SystemRandom().randrange(1_000_000) if seed is None else seed
     reports = []
     for number in range(runs):
@@ -91,7 +92,7 @@ def chaos(
         except (KeyboardInterrupt, SystemExit):
             if run.nodes_findings:
                 click.echo(f"interrupted; {directory} shows what was found: {'; '.join(run.nodes_findings)}", err=True)
-            else:  # nobody would look for what the nodes have left
+            else:  # nothing was found, so the data is of no use
                 shutil.rmtree(directory, ignore_errors=True)
             raise
         if report.ok:
@@ -108,7 +109,10 @@ def chaos(
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 @json_option
 def check(file: Path, as_json: bool) -> None:
-    """Judge the recorded history in FILE: whether one copy of the data explains every answer in it."""
+    """Check that a recorded history is linearizable.
+
+    FILE is the history.jsonl that a failed run leaves in its directory. Exits with 1 if the check fails.
+    """
     history = read_history(file)
     if not history:
         raise InvalidSettings(f"{file} holds no operation: there is nothing to judge")

@@ -1,9 +1,10 @@
-"""One rotten byte in the log of a node that is down, where other nodes can help.
+"""Corrupts one byte in the log of a stopped node, in a place that the other nodes can repair.
 
-What rots is a record of an entry that counts, in a segment that is no longer written to. The newest segment is spared: a last group that
-rots before it was sealed cannot be told from one that was torn. So is a group in which something has rotted before that no longer counts:
-a node names the first place in a group that is not sound, which must be this one. Nothing else of the directory is touched. The log is
-read with the classes that the node reads it with, and without its lock, so the node must not run while a byte is changed.
+The byte belongs to a live entry in a closed segment. The newest segment is spared, because a corrupt last batch that
+was never sealed looks the same as a torn write. A batch that already contains corruption, in a record that is no longer
+live, is spared too: a node reports the first bad record of a batch, and that must be the new one.
+
+The log is read with the node's own classes but without its lock, so the node must be stopped while a byte is changed.
 """
 
 from __future__ import annotations
@@ -25,20 +26,20 @@ from raftkv.storage.wal.segment import SegmentScan, read_header
 
 
 def may_rot(directory: Path) -> bool:
-    """Whether the log in the data directory `directory` has an entry that may rot. The node may run meanwhile.
+    """Return whether the log in the data directory `directory` has an entry to corrupt. The node may be running.
 
     Raises:
-        StorageError: the disk failed, or the log changed while it was looked at.
+        StorageError: The disk failed, or the log changed while it was being read.
     """
     disk = OsDisk(directory)
-    if len(load_manifest(disk, MANIFEST_PATH).segments) == 1:  # the rest is to read all of it
+    if len(load_manifest(disk, MANIFEST_PATH).segments) == 1:  # avoids reading the whole log
         return False
     with _surveyed(disk) as survey:
         return bool(_places(survey))
 
 
 class Flip(Struct, frozen=True):
-    """Where a byte was flipped: in the record of entry `index`, which begins at `offset` in `file` of the data directory."""
+    """The location of a corrupted byte: the record of entry `index`, which starts at `offset` in `file`."""
 
     file: str
     offset: int
@@ -46,10 +47,10 @@ class Flip(Struct, frozen=True):
 
 
 def rot(directory: Path, rng: random.Random) -> Flip | None:
-    """Flip one byte in the middle of a record. Where that was, or None if the log has none that may rot.
+    """Flip one bit in the middle of a record. Return its location, or None if no record is suitable.
 
     Raises:
-        StorageError: the disk failed, or the log is damaged already.
+        StorageError: The disk failed, or the log is already damaged.
     """
     with _surveyed(OsDisk(directory)) as survey:
         places = _places(survey)
@@ -68,16 +69,16 @@ def rot(directory: Path, rng: random.Random) -> Flip | None:
 
 
 def is_suspect(directory: Path) -> bool:
-    """Whether the node of `directory` may have promised what it no longer has.
+    """Return whether the node's log tail is uncertain, so that it may lack entries that it acknowledged.
 
     Raises:
-        StorageError: the manifest cannot be read.
+        StorageError: The manifest is unreadable.
     """
     return load_manifest(OsDisk(directory), MANIFEST_PATH).uncertain_through is not None
 
 
 class _Place(Struct, frozen=True):
-    """Where the record of an entry begins."""
+    """The start of an entry's record."""
 
     segment: int
     offset: int
@@ -95,7 +96,7 @@ def _surveyed(disk: OsDisk) -> Iterator[Survey]:
 
 
 def _is_in_sound_group(survey: Survey, place: _Place) -> bool:
-    """Whether nothing has rotted in the group of a record yet."""
+    """Return whether the WAL batch that contains `place` is still intact."""
     file = survey.files[place.segment]
     listed = next(segment for segment in survey.manifest.segments if segment.id == place.segment)
     header = read_header(file)
@@ -106,7 +107,7 @@ def _is_in_sound_group(survey: Survey, place: _Place) -> bool:
 
 
 def _places(survey: Survey) -> list[_Place]:
-    """The entries that may rot: those that count, before the newest segment. None of a log that waits for its repair."""
+    """Return the live entries outside the newest segment, or nothing if the log is awaiting repair."""
     first, last = survey.index.first, survey.index.last.index
     if survey.corrupt or first > last:
         return []

@@ -1,6 +1,6 @@
-"""A small disk of its own for one node, which can be filled: a tmpfs, where this machine lets us mount one (root on Linux).
+"""A small tmpfs for one node, which can be filled to inject a full disk. Mounting it needs root on Linux.
 
-What always holds: the mount is gone when the context is left; what is written here to fill it is a single file beside the node's.
+The disk is filled with a single extra file next to the node's files, and is unmounted when the context exits.
 """
 
 from __future__ import annotations
@@ -13,16 +13,16 @@ from pathlib import Path
 from types import TracebackType
 
 SIZE_BYTES = 256 << 20
-"""Room for a few log segments and what a node keeps free."""
+"""Enough for a few WAL segments plus the node's reserve."""
 _FILL = "filled-by-chaos"
 _BLOCK = 4096
 
 
 class SmallDisk:
-    """A context manager; `problem` says why there is no such disk, and is None when there is one.
+    """A context manager that mounts the disk. `problem` says why mounting failed, and is None on success.
 
     Args:
-        directory: where to mount it; made if it does not exist.
+        directory: The mount point, created if it does not exist.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -55,7 +55,7 @@ class SmallDisk:
         return None
 
     def fill(self, leave_bytes: int) -> None:
-        """Take all space but about `leave_bytes`."""
+        """Fill the disk, leaving about `leave_bytes` free."""
         left = os.statvfs(self.directory)
         take = left.f_bavail * left.f_frsize - leave_bytes
         if take >= _BLOCK:
@@ -63,10 +63,10 @@ class SmallDisk:
                 os.posix_fallocate(file.fileno(), 0, take // _BLOCK * _BLOCK)
 
     def release(self) -> None:
-        """Give it back."""
+        """Free the space that `fill` took."""
         (self.directory / _FILL).unlink(missing_ok=True)
 
     def keep(self, to: Path) -> None:
-        """Copy what the node wrote to `to`, which outlives the disk. Without a disk there is nothing to do: the directory stays."""
+        """Copy the node's files to `to` so that they survive the unmount. Does nothing if no disk is mounted."""
         if self._mounted:
             shutil.copytree(self.directory, to, ignore=shutil.ignore_patterns(_FILL))

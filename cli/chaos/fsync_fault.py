@@ -1,8 +1,8 @@
-"""A disk that fails every fsync of one process, which runs as it is: strace stops it at each of them and answers EIO in its place.
+"""Makes every fsync of an unmodified process fail with EIO, using strace's fault injection.
 
-What always holds: the process is told of an error for every fsync from some moment after `FailingFsync` was made until `end` returns,
-and nothing else of it is changed. Whether it has been told of any is in `failed`. strace ends with the process, or at `end`; the process
-goes on. On a machine without strace, or that does not let one process stop another, `why_not` says so.
+The failures begin shortly after `FailingFsync` is created and last until `end` returns; nothing else about the process
+changes. `failed` says whether any fsync has failed yet. strace exits with the process or at `end`, which leaves the
+process running. `unsupported_reason` reports when strace is missing or ptrace is not permitted.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ with tempfile.TemporaryFile() as file:
 
 
 class FailingFsync:
-    """The fsyncs of one process fail.
+    """Injects fsync failures into one process.
 
     Args:
-        pid: the process.
-        record: where strace writes each fsync down, with the file that it was for.
+        pid: The process id.
+        record: The file in which strace logs each fsync and its path.
     """
 
     def __init__(self, pid: int, record: Path) -> None:
@@ -51,22 +51,22 @@ class FailingFsync:
 
     @property
     def failed(self) -> bool:
-        """Whether the process has been told of an error."""
+        """Whether at least one fsync has failed."""
         return self.record.exists() and _INJECTED in self.record.read_bytes()
 
     @property
     def ended(self) -> bool:
-        """Whether strace has let go of the process."""
+        """Whether strace has exited."""
         return self._strace.poll() is not None
 
     def end(self) -> None:
-        """Let the process go, if it is still there."""
+        """Detach from the process, if it is still running."""
         self._strace.terminate()
         self._strace.wait(END_SECONDS)
 
 
 def why_not() -> str | None:
-    """Why fsyncs cannot be made to fail on this machine; None if they can. It is tried out."""
+    """Try the injection on a test process. Return why it does not work on this machine, or None if it does."""
     if sys.platform != "linux":
         return "only on Linux can strace fail the fsyncs of a process"
     if shutil.which("strace") is None:
@@ -87,7 +87,7 @@ def why_not() -> str | None:
 
 
 def _is_told(process: subprocess.Popen[bytes], fault: FailingFsync) -> bool:
-    """Whether a process that does nothing but fsync is told of an error."""
+    """Return whether the test process, which only calls fsync, gets an injected error."""
 
     def told() -> bool:
         if process.stdin is not None and process.poll() is None:

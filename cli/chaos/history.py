@@ -1,15 +1,16 @@
-"""Clients that record what they asked of a cluster, when, and what they were told: the history that `raftkv.sim.checkers.linearizability` judges.
+"""Clients that record their operations, replies and timings as a history for the linearizability checker.
 
-Each client is a thread with one connection at a time, to any of the nodes. All times are readings of one monotonic clock. What always
-holds of a history:
+Each client is a thread with one connection at a time, to any node. All times come from one monotonic clock. A history
+follows these rules:
 
-- An operation begins before anything of it is sent, and ends after its answer has come; the operations of a pipeline share both times.
-- What was answered UNCERTAIN, or not at all, has an outcome that is not known, and no end. Of a read that is nothing worth keeping.
-- What was refused with CLUSTERDOWN or OVERLOADED surely did not happen, and is in no history. If it did, the history shows that.
-- Any other error is a surprise: nothing that the clients ask for can be answered so.
+- An operation begins before it is sent and ends after its reply arrives. Pipelined operations share both times.
+- An operation that got UNCERTAIN or no reply has an unknown outcome and no end. Such a read is left out.
+- An operation rejected with CLUSTERDOWN or OVERLOADED must have had no effect and is left out. If it did have one, the
+  history will not be linearizable.
+- Any other error reply is a finding, because none of the operations can cause one.
 
-The keys change as time goes by (`Keys`), which keeps the history of each short enough to be judged. Nothing is retried, and nothing is
-judged here but by `judge`. A history can be written to a file of JSON lines and read back (`write_history`, `read_history`).
+The keys rotate (`Keys`), which keeps each key's history short enough to check. Operations are never retried.
+`write_history` and `read_history` store a history as JSON lines.
 """
 
 from __future__ import annotations
@@ -35,24 +36,25 @@ Operation = tuple[str, ...]
 
 SURELY_NOT = ("CLUSTERDOWN", "OVERLOADED")
 TIMEOUT_SECONDS = 1.5
-"""How long a client waits before it turns to another node: a node that hangs must not take the clients with it."""
+"""How long a client waits for a reply before it moves to another node, so that a hung node does not stall the clients.
+"""
 PAUSE_SECONDS = 0.01
-"""What a client waits after it could not connect."""
+"""The pause after a failed connection attempt."""
 END_SECONDS = 30.0
 PIPELINE = 4
 MAX_VISITED = 1_000_000
-"""States visited for one key: a key that is not judged by then holds too much that is not known."""
+"""The checker's limit on states per key. A key that exceeds it has too many unknown outcomes to be checked."""
 LEAVES = 0.03
-"""How often a client goes to another node though nothing is wrong."""
+"""The probability that a client switches to another node before a request, without any error."""
 
 
 def judge(history: Iterable[Call]) -> dict[Hashable, Finding]:
-    """The finding of each key."""
+    """Check the history of each key for linearizability."""
     return check_by_key(history, StringKey(), lambda operation: operation[1], MAX_VISITED)
 
 
 class _Line(Struct, frozen=True, forbid_unknown_fields=True):
-    """A line of a history's file. `answer` is true for OK, a text for a value, and says nothing where there is no `end`."""
+    """One line of a history file. `answer` is true for OK and a string for a value; it is meaningless without `end`."""
 
     begin: float
     end: float | None
@@ -66,7 +68,7 @@ _ARGUMENTS = {"GET": 1, "SET": 2, "DEL": 1, "INCR": 1}
 
 
 def write_history(path: Path, history: Iterable[Call]) -> None:
-    """Write `history` to `path`, one operation a line, in the order in which they began."""
+    """Write `history` to `path`, one operation per line, ordered by start time."""
     with path.open("wb") as file:
         for call in sorted(history, key=lambda call: call.begin):
             answer = None if call.result is UNKNOWN else call.result
@@ -75,10 +77,10 @@ def write_history(path: Path, history: Iterable[Call]) -> None:
 
 
 def read_history(path: Path) -> list[Call]:
-    """The history in `path`.
+    """Read the history in `path`.
 
     Raises:
-        InvalidSettings: it cannot be read as one; the message names the line.
+        InvalidSettings: The file is unreadable or malformed; the message names the line.
     """
     calls = []
     decoder = msgspec.json.Decoder(_Line)
@@ -107,7 +109,7 @@ def _call(line: _Line) -> Call:
 
 
 class Keys:
-    """The keys in use: `count` at a time, and others after every `operations` operations."""
+    """The keys in use: `count` at a time, replaced by new ones after every `operations` operations."""
 
     def __init__(self, count: int = 5, operations: int = 500) -> None:
         self._count = count
@@ -115,19 +117,19 @@ class Keys:
         self._drawn = itertools.count()
 
     def draw(self, rng: random.Random) -> str:
-        """A key for the next operation. May be called from any thread."""
+        """Return a key for the next operation. Thread-safe."""
         return f"key:{next(self._drawn) // self._operations}:{rng.randrange(self._count)}"
 
 
 class RecordingClient:
-    """One client.
+    """One recording client.
 
     Args:
-        name: for the history.
-        addresses: client addresses of the nodes.
-        keys: where it gets its keys from.
-        number: which of the clients it is: its choices, and the values that it writes, differ from every other's.
-        clock: the clock that all clients share.
+        name: The client's name in the history.
+        addresses: The client addresses of the nodes.
+        keys: The source of keys.
+        number: A number unique to this client, which seeds its choices and makes its written values unique.
+        clock: The clock that all clients share.
     """
 
     def __init__(
@@ -141,23 +143,24 @@ class RecordingClient:
         self.name = name
         self.calls: list[Call] = []
         self.counts: Counter[str] = Counter()
-        """How many operations succeeded, by their name, and how many were "refused" or "unknown"."""
+        """The number of successful operations by command name, and of "refused" and "unknown" ones."""
         self.surprises: list[str] = []
         self._addresses = addresses
         self._next_address = number
         self._keys = keys
         self._rng = random.Random(number)
-        self._values = itertools.count(number * 1_000_000_000, 1_000)  # far enough apart for increments between
+        # spaced so that increments do not reach the next value
+        self._values = itertools.count(number * 1_000_000_000, 1_000)
         self._clock = clock
         self._connection: Connection | None = None
 
     @property
     def succeeded(self) -> int:
-        """How many operations were answered."""
+        """The number of successful operations."""
         return self.counts.total() - self.counts["refused"] - self.counts["unknown"]
 
     def work(self) -> bool:
-        """Ask for one thing or for a few at once. False when no node could be asked."""
+        """Send one random operation or a short pipeline. Return False if no connection could be made."""
         if self._rng.random() < LEAVES:
             self.close()
         return self.perform([self._choose() for _ in range(self._rng.choice((1, 1, self._rng.randint(2, PIPELINE))))])
@@ -168,7 +171,7 @@ class RecordingClient:
         return (name, key, str(next(self._values))) if name == "SET" else (name, key)
 
     def perform(self, operations: Sequence[Operation], timeout_s: float = TIMEOUT_SECONDS) -> bool:
-        """Ask for `operations` at once and record what comes of them. False when no node could be asked: then nothing was."""
+        """Pipeline `operations` and record their outcomes. Return False, having sent nothing, if connecting fails."""
         try:
             connection = self._connected(timeout_s)
         except Unreachable:
@@ -210,19 +213,19 @@ class RecordingClient:
         return self._connection
 
     def close(self) -> None:
-        """Give the connection up; the next one is to another node."""
+        """Close the connection. The next one goes to another node."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
 
 
 class RecordingClients:
-    """Several clients at once; a context manager that ends their threads. What they recorded is to be asked for after that.
+    """Several recording client threads, as a context manager. Read their history after the context has exited.
 
     Args:
-        addresses: client addresses of the nodes; the clients are spread over them, and move.
-        count: how many.
-        keys: the keys that they use.
+        addresses: The client addresses of the nodes, between which the clients move.
+        count: The number of clients.
+        keys: The source of keys.
     """
 
     def __init__(self, addresses: Sequence[str], count: int, keys: Keys) -> None:
@@ -250,19 +253,19 @@ class RecordingClients:
 
     @property
     def succeeded(self) -> int:
-        """How many operations were answered so far."""
+        """The number of successful operations so far."""
         return sum(client.succeeded for client in self.clients)
 
     @property
     def counts(self) -> Counter[str]:
-        """What became of all operations."""
+        """The operation counts of all clients."""
         return sum((client.counts for client in self.clients), Counter())
 
     @property
     def surprises(self) -> list[str]:
-        """Answers that nothing explains."""
+        """The unexpected error replies of all clients."""
         return [surprise for client in self.clients for surprise in client.surprises]
 
     def history(self) -> list[Call]:
-        """What all clients saw."""
+        """Return the combined history of all clients."""
         return [call for client in self.clients for call in client.calls]

@@ -1,16 +1,18 @@
-"""What goes wrong in a tortured cluster, and when.
+"""The nemesis, which chooses, injects and undoes the faults of a chaos run.
 
-The seed decides the actions: what kind, for how long, how soon the next one follows, and the numbers by which its victims are chosen.
-Who leads, and which nodes are up, is the cluster's doing at that moment, so two runs of one seed do the same kinds of things to
-nodes that are in different states. Actions overlap now and then. What always holds:
+The seed determines each action's kind, its duration, the pause before the next one, and the random numbers that pick
+its target. Which node leads and which nodes are up depends on the cluster at that moment, so two runs of one seed apply
+the same kinds of fault to nodes in different states. Actions can overlap.
 
-- Each action ends: what it did is undone after its time, or at the latest by `Nemesis.heal`.
-- No more nodes than a minority lack something that they had, their state or an entry of their log: before another one loses something, one
-  of those before must be whole again. No two logs are rotten at a time.
-- A node that something was done to is not a victim of another action that ends or pauses processes, but for the death of all.
-- Every action that was done is counted, also the ones that found no victim; where more is known than that, `skipped` says why.
+Invariants:
+- Every action is undone after its duration, or at the latest by `Nemesis.heal`.
+- At most a minority of the nodes lack their state store or a log entry. At that limit, one of them must recover before
+  another node is damaged. At most one log is corrupt at a time.
+- A node with an active process fault is not the target of another one, except when all nodes are killed.
+- Every action is counted, including those that found no target; `skipped` gives the reason where one is known.
 
-A kind of action is a method of `Nemesis` that does it and returns how to undo it; the table `_acts` is all there is to know of them.
+Each kind of action is a method of `Nemesis` that injects the fault and returns a function to undo it. `_acts` maps the
+kinds to these methods.
 """
 
 from __future__ import annotations
@@ -34,15 +36,15 @@ from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
 
 POLL_SECONDS = 0.05
 HEAL_SECONDS = 60.0
-"""The longest that `Nemesis.heal` may take."""
+"""The time limit for `Nemesis.heal`."""
 VICTIM_SECONDS = 5.0
-"""How long an action waits for a victim, such as a leader when there is none, before it is given up."""
+"""How long an action waits for a target, such as a leader during an election, before it is skipped."""
 STORM_RESETS = 10
 MAX_LEFT_BYTES = 4 << 20
 
 
 class Kind(enum.StrEnum):
-    """What can be done."""
+    """The kinds of fault."""
 
     KILL_LEADER = "kill leader"
     KILL_FOLLOWER = "kill follower"
@@ -67,7 +69,8 @@ class Kind(enum.StrEnum):
 
 
 class Action(Struct, frozen=True):
-    """One thing to do. `choice` chooses among its victims; it is undone after `hold_s`, and the next one follows after `pause_s`."""
+    """One fault to inject. `choice` seeds the choice of target. It is undone after `hold_s`; the next follows after
+    `pause_s`."""
 
     kind: Kind
     choice: int
@@ -80,7 +83,7 @@ PAUSE_SECONDS = (0.3, 2.5)
 
 
 def draw(seed: int, kinds: Iterable[Kind] = Kind) -> Iterator[Action]:
-    """Actions without end. Of each kind there is one before there is a second one of any."""
+    """Yield actions endlessly, in shuffled rounds that contain each kind once."""
     rng, kinds = random.Random(seed), list(kinds)
     while True:
         for kind in rng.sample(kinds, len(kinds)):
@@ -88,37 +91,37 @@ def draw(seed: int, kinds: Iterable[Kind] = Kind) -> Iterator[Action]:
 
 
 Undo = Callable[[], bool]
-"""Undoes an action; asked again, soon, until it says True."""
+"""Undoes an action. It is polled until it returns True."""
 
 
 class Nemesis:
-    """Does things to one cluster.
+    """Injects faults into one cluster.
 
     Args:
-        members: its nodes.
-        links: the links between them.
-        disk: the small disk of `on_disk`, if there is one.
-        on_disk: the node that lives on it.
+        members: The nodes.
+        links: The proxies between the nodes.
+        disk: The small disk that can be filled, if it could be mounted.
+        on_disk: The node whose data is on that disk.
     """
 
     def __init__(self, members: Members, links: Links, disk: SmallDisk, on_disk: str) -> None:
         self.counts: Counter[Kind] = Counter()
         self.in_vain: Counter[Kind] = Counter()
-        """Actions for which no victim came."""
+        """The actions that found no target."""
         self.skipped: Counter[str] = Counter()
-        """Why no victim came, where that says something of the run."""
+        """The reasons why actions found no target, where known."""
         self.rotted: dict[str, list[Rotted]] = {}
-        """How the log of each node has rotted, in order."""
+        """The corruptions injected into each node's log, in order."""
         self._members = members
         self._links = links
         self._disk = disk
         self._on_disk = on_disk
         self._full = False
         self._damaged: set[str] = set()
-        """The nodes that have lost something and may not have it again."""
+        """The nodes that lost data and may not have recovered it yet."""
         self._rotten: str | None = None
         self._why_not: str | None = None
-        """Why the action that was tried last found no victim."""
+        """Why the latest action found no target."""
         self._undo: list[tuple[float, Undo]] = []
         leading, following = True, False
         self._acts: dict[Kind, Callable[[random.Random], Undo | None]] = {
@@ -149,7 +152,8 @@ class Nemesis:
     # Running.
 
     def run(self, actions: Iterable[Action], seconds: float) -> None:
-        """Do `actions` until they or the time are over. What was done may still have to be undone: see `heal`."""
+        """Perform `actions` until they run out or `seconds` have passed. Call `heal` afterwards to undo the active
+        ones."""
         end = time.monotonic() + seconds
         for action in actions:
             patience = min(time.monotonic() + VICTIM_SECONDS, end)
@@ -166,7 +170,7 @@ class Nemesis:
             self._wait(time.monotonic() + POLL_SECONDS)
 
     def act(self, action: Action) -> bool:
-        """Do one thing, which `run` or `heal` undoes. False if there is no victim for it now."""
+        """Inject one fault, which `run` or `heal` undoes later. Return False if it has no target right now."""
         self._why_not = None
         undo = self._acts[action.kind](random.Random(action.choice))
         if undo is not None:
@@ -175,7 +179,7 @@ class Nemesis:
         return undo is not None
 
     def heal(self) -> None:
-        """Undo everything now."""
+        """Undo all active faults and start all nodes."""
         deadline = time.monotonic() + HEAL_SECONDS
         self._undo = [(0.0, undo) for _, undo in self._undo]
         while self._undo and time.monotonic() < deadline:
@@ -184,7 +188,7 @@ class Nemesis:
             self._members.start(name)
 
     def _wait(self, until: float) -> None:
-        """Undo what is due, and see who died, until then."""
+        """Until the time `until`, undo the faults that are due and watch for unexpected exits."""
         while True:
             now = time.monotonic()
             due = [each for each in self._undo if each[0] <= now]
@@ -195,7 +199,7 @@ class Nemesis:
                 return
             time.sleep(min(POLL_SECONDS, until - now))
 
-    # Whom it hits.
+    # Choosing targets.
 
     def _victim(self, rng: random.Random, leading: bool) -> str | None:
         leader = self._members.leader()
@@ -205,7 +209,7 @@ class Nemesis:
         return rng.choice(candidates) if candidates else None
 
     def _spared(self, name: str) -> bool:
-        """A node cannot start on a full disk, so it is not ended there."""
+        """Return whether `name` must stay running because its disk is full, on which it could not restart."""
         return self._full and name == self._on_disk
 
     def _some_pairs(self, rng: random.Random) -> list[Pair]:
@@ -268,7 +272,7 @@ class Nemesis:
         except (
             ErrorReply,
             Unreachable,
-        ):  # no longer the leader, or nobody is there to take over: the cluster may refuse
+        ):  # the node is no longer the leader, or no other node can take over
             return None
         return lambda: True
 
@@ -319,7 +323,7 @@ class Nemesis:
     # Disks.
 
     def _may_lose(self) -> list[str]:
-        """The nodes of which each may lose something now."""
+        """Return the nodes that can lose data now without exceeding a minority of damaged nodes."""
         members = self._members
         self._damaged = {name for name in self._damaged if not members.is_whole(name)}
         if self._rotten not in self._damaged:

@@ -1,8 +1,8 @@
-"""The nodes under torture: which of them run, what was done to them, and whether one ended by itself.
+"""The node processes of a chaos run: which are running, which faults are active, and whether any exited unexpectedly.
 
-What always holds: a node is down only after it was ended here on purpose; one whose process ends otherwise is in `deaths`, and counts as
-down from then on. A node that was asked to stop has to end with exit code 0 within the time that nodes have for it, and so has one whose
-fsync failed, with exit code 1: what it wrote may not be durable, and it must not go on as if it were.
+A node should be down only because it was stopped here. Any other exit is recorded in `deaths`, and the node then counts
+as down. A node that is asked to stop must exit with code 0 within `STOP_SECONDS`. A node whose fsync failed must exit
+with code 1 within the same time, because its writes may not be durable and it must not continue as if they were.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
 from raftkv_cli.devcluster.processes import STOP_SECONDS, NodeProcess, Nodes
 
 STATUS_SECONDS = 0.5
-"""How long a node may take to tell its status before another one is asked."""
+"""How long to wait for a node's status before asking another node."""
 
 
 class Members:
-    """The nodes of one cluster."""
+    """Controls and observes the nodes of one cluster."""
 
     def __init__(self, nodes: Nodes) -> None:
         if sys.platform == "win32":
@@ -37,17 +37,17 @@ class Members:
         self.names = [spec.name for spec in nodes.specs]
         self.down: set[str] = set()
         self.deaths: list[str] = []
-        """Processes that ended and should not have, or not like that."""
+        """Findings about processes that exited unexpectedly, too late, or with the wrong code."""
         self._paused: dict[str, NodeProcess] = {}
         self._stopping: dict[str, float] = {}
         self._failing: dict[str, FailingFsync] = {}
         self._must_end: dict[str, float] = {}
-        """When a node whose fsync was seen to fail has to have ended."""
+        """The deadline by which each node with a failed fsync must have exited."""
         self.unharmed: set[str] = set()
-        """The nodes that did no fsync while theirs were to fail the last time."""
+        """The nodes that made no fsync call during their latest fsync fault."""
 
     def look(self) -> None:
-        """Note the processes that have ended by themselves."""
+        """Record any processes that have exited unexpectedly."""
         for name, process in self.nodes.running.items():
             if process.exit_code is not None and not (
                 name in self.down or name in self._stopping or name in self._failing
@@ -57,19 +57,19 @@ class Members:
 
     @property
     def up(self) -> list[str]:
-        """The nodes that run, that nothing was done to."""
+        """The running nodes that have no active process fault."""
         self.look()
         hit = self.down | self._paused.keys() | self._stopping.keys() | self._failing.keys()
         return [name for name in self.names if name not in hit]
 
     def start(self, name: str) -> None:
-        """Start a node; does nothing if it runs."""
+        """Start a node, unless it is running."""
         if name in self.down or name not in self.nodes.running:
             self.nodes.start(name)
             self.down.discard(name)
 
     def kill(self, *names: str) -> None:
-        """SIGKILL to all of them, and gone when this returns."""
+        """Send SIGKILL to all the nodes `names`, then wait until they are gone."""
         self.look()
         alive = [name for name in names if name not in self.down]
         for name in alive:
@@ -83,7 +83,7 @@ class Members:
 
     @contextmanager
     def killed_if_interrupted(self) -> Iterator[None]:
-        """All nodes are killed when the program is to end: clients that wait for one that hangs would hold it up."""
+        """Kill all nodes on an interrupt or exit, because clients waiting on a hung node would delay the exit."""
         try:
             yield
         except (KeyboardInterrupt, SystemExit):
@@ -91,25 +91,25 @@ class Members:
             raise
 
     def pause(self, name: str) -> None:
-        """SIGSTOP."""
+        """Pause a node with SIGSTOP."""
         self._paused[name] = self.nodes.running[name]
         self._paused[name].signal(signal.SIGSTOP)
 
     def resume(self, name: str) -> None:
-        """SIGCONT, if the process that was paused is still there."""
+        """Resume a node with SIGCONT, if it is still paused."""
         process = self._paused.pop(name, None)
         if process is not None:
             process.signal(signal.SIGCONT)
 
     def ask_to_stop(self, name: str) -> None:
-        """SIGTERM; `has_stopped` says when it is gone."""
+        """Send SIGTERM to a node. Poll `has_stopped` for the result."""
         self._stopping[name] = time.monotonic() + STOP_SECONDS
         self.nodes.running[name].ask_to_stop()
 
     def has_stopped(self, name: str) -> bool:
-        """Whether a node that was asked to stop is gone. One that takes too long is killed, which is a finding."""
+        """Return whether a node that was asked to stop is gone. One that is overdue is killed and recorded in `deaths`."""
         deadline = self._stopping.get(name)
-        if deadline is None:  # it was killed meanwhile
+        if deadline is None:  # it was killed in the meantime
             return True
         process = self.nodes.running[name]
         code = process.exit_code
@@ -125,7 +125,7 @@ class Members:
         return True
 
     def lose_state(self, name: str) -> None:
-        """Delete the state store of a node that is down; its log stays."""
+        """Delete the state store of a stopped node, keeping its log."""
         if name not in self.down:
             raise ValueError(f"{name} is not down")
         shutil.rmtree(Path(self.nodes.spec(name).data_dir) / "state", ignore_errors=True)
@@ -133,15 +133,18 @@ class Members:
     # Disks.
 
     def fail_fsync(self, name: str) -> None:
-        """From now on every fsync of the node fails; `has_failed` ends that."""
+        """Make every fsync of the node fail, until `has_failed` ends the fault."""
         process = self.nodes.running[name]
         self.unharmed.discard(name)
         self._failing[name] = FailingFsync(process.pid, self.nodes.log_path(name).with_suffix(f".strace-{process.pid}"))
 
     def has_failed(self, name: str) -> bool:
-        """Whether it is over with a node whose fsyncs fail: it did none, or it has ended. One that goes on for long is a finding."""
+        """Try to end an fsync fault. Return True once the node has exited, or if it made no fsync call.
+
+        A node that keeps running after a failed fsync is killed and recorded in `deaths`.
+        """
         fault = self._failing.get(name)
-        if fault is None:  # it was killed meanwhile
+        if fault is None:  # it was killed in the meantime
             return True
         process = self.nodes.running[name]
         if process.exit_code is not None or not fault.failed:
@@ -174,30 +177,30 @@ class Members:
         self._must_end.pop(name, None)
 
     def may_rot(self, name: str) -> bool:
-        """Whether the log of a node has an entry that may rot."""
+        """Return whether the node's log has an entry that can be corrupted."""
         try:
             return may_rot(Path(self.nodes.spec(name).data_dir))
-        except StorageError:  # the log changed while it was looked at: asked again, it will say
+        except StorageError:  # the log changed while it was being read; the caller retries
             return False
 
     def rot(self, name: str, rng: random.Random) -> Flip | None:
-        """Let a byte of the log of a node that is down rot. Where, or None if there was no entry that may.
+        """Corrupt one byte in the log of a stopped node. Return its location, or None if no entry is suitable.
 
         Raises:
-            StorageError: its log cannot be read.
+            StorageError: The log is unreadable.
         """
         if name not in self.down:
             raise ValueError(f"{name} is not down")
         return rot(Path(self.nodes.spec(name).data_dir), rng)
 
-    # What they say.
+    # Observation.
 
     def said_bytes(self, name: str) -> int:
-        """How long the log is that the processes of a node have written, which ended since or not."""
+        """Return the size in bytes of the node's event log, over all of its restarts."""
         return self.nodes.log_path(name).stat().st_size
 
     def status(self, name: str, timeout_s: float = STATUS_SECONDS) -> ClusterStatus | None:
-        """What the process of `name` that runs now knows of the cluster; None when it does not answer."""
+        """Return the status from the current process of `name`, or None if it does not answer."""
         try:
             status = cluster_status(self.nodes.spec(name).client, timeout_s=timeout_s)
         except (Unreachable, ErrorReply):
@@ -205,17 +208,17 @@ class Members:
         return status if status.node(name).pid == self.nodes.running[name].pid else None
 
     def leader(self) -> str | None:
-        """Who leads in the newest term that a node that is up knows of."""
+        """Return the leader of the newest term known to any node that is up."""
         known = [status for status in map(self.status, self.up) if status is not None and status.leader is not None]
         return max(known, key=lambda status: status.term).leader if known else None
 
     def serves(self, name: str) -> bool:
-        """Whether a node says itself that it takes part, with a state that is not being rebuilt."""
+        """Return whether a node reports itself as leader or follower, and so is not rebuilding its state."""
         status = self.status(name)
         return status is not None and status.node(name).role in ("leader", "follower")
 
     def is_whole(self, name: str) -> bool:
-        """Whether a node serves and lacks nothing that it may have promised."""
+        """Return whether a node is serving and has every entry that it may have acknowledged."""
         try:
             return self.serves(name) and not is_suspect(Path(self.nodes.spec(name).data_dir))
         except StorageError:  # the manifest was being replaced

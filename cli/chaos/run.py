@@ -1,8 +1,8 @@
-"""One run: a cluster starts, clients work and record, the nemesis does its worst, everything is healed, and what was seen is judged.
+"""One chaos run: start a cluster, inject faults while clients record a history, heal, and check the results.
 
-What always holds: whatever happens, no process, mount or link outlives the run; a run that does not come to its end has failed; the
-directory of a run that failed holds the nodes' logs and data and the recorded history. The seed decides the actions and what clients ask
-for, not the timing, which is the machine's: a second run of one seed is another run.
+No process, mount or proxy outlives the run. A run that does not finish has failed. A failed run keeps the nodes' logs
+and data and the history in its directory. The seed determines the faults but not their timing, so repeating a seed
+gives a different run.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ from raftkv_cli.polling import WaitedInVain, wait_until
 
 START_SECONDS = 60.0
 SETTLE_SECONDS = 45.0
-"""How long a healed cluster may take until every node answers and all hold the same."""
+"""How long a healed cluster may take until all nodes answer and have the same state."""
 WRITERS = 2
 READ_BATCH = 200
 NODE_OPTIONS = ("--compact-entries", "3000", "--log-format", "json")
-"""The log is cut often, so that nodes that were away or lost their state need snapshots."""
+"""Compact often, so that nodes that were down or lost their state need snapshots."""
 HISTORY_FILE = "history.jsonl"
 
 
 class Settings(Struct, frozen=True, kw_only=True):
-    """What a run is told."""
+    """The parameters of a run."""
 
     seed: int
     seconds: float = 20.0
@@ -52,8 +52,17 @@ class Settings(Struct, frozen=True, kw_only=True):
 
 
 class Report(Struct, frozen=True, kw_only=True):
-    """What came of a run. `operations` counts those of the recording clients by what became of them, `recoveries` what nodes did about
-    disks that failed them; `findings` say why it failed."""
+    """The result of a run.
+
+    Attributes:
+        faults: The number of injected faults, by kind.
+        no_target: The number of faults that found no target, by kind.
+        actions, in_vain: `faults` and `no_target` under the field and kind names of release 0.1.0.
+        recoveries: How often nodes recovered from disk faults, by method.
+        operations: The operations of the recording clients, by outcome.
+        findings: The reasons why the run failed.
+        stuck: The operations that could not be linearized.
+    """
 
     seed: int
     ok: bool
@@ -73,12 +82,12 @@ class Report(Struct, frozen=True, kw_only=True):
 
 
 class Run:
-    """One run below `directory`, which exists and is empty.
+    """One chaos run.
 
     Args:
-        settings: how long, how many, how much.
-        directory: for the nodes, and the history of a run that failed.
-        actions: what to do; drawn from the seed if not given.
+        settings: The parameters of the run.
+        directory: An existing, empty directory for the nodes and, if the run fails, its history.
+        actions: The faults to inject. By default they are drawn from the seed.
     """
 
     def __init__(self, settings: Settings, directory: Path, actions: Iterable[Action] | None = None) -> None:
@@ -102,7 +111,7 @@ class Run:
         self._recoveries: Counter[str] = Counter()
 
     def run(self) -> Report:
-        """Run and judge."""
+        """Perform the run and check its results."""
         with self._disk:
             with self._links:
                 self._run_cluster()
@@ -125,15 +134,15 @@ class Run:
                 self._stop(members)
             except (WaitedInVain, Unreachable, ErrorReply) as error:
                 self.nodes_findings.append(f"the run did not come to its end: {error}")
-            finally:  # also when it is interrupted
+            finally:  # also on an interrupt
                 members.look()
                 self.nodes_findings += members.deaths
             self._read_logs(nodes)
 
-    # The steps.
+    # The phases.
 
     def _torture(self, members: Members) -> None:
-        """Start everything, let the nemesis work among the clients, heal."""
+        """Start the nodes and clients, inject faults, and heal."""
         settings = self.settings
         for name in members.names:
             members.start(name)
@@ -166,7 +175,7 @@ class Run:
             )
 
     def _settle(self, members: Members) -> None:
-        """Every node answers, all hold the same, and everything that was recorded is read once more through every node."""
+        """Wait until all nodes answer and have the same state, then read every recorded key through every node."""
         began = time.monotonic()
         for name in members.names:
             wait_until(f"{name} to answer a write and a read", partial(_answers, members, name), SETTLE_SECONDS)
@@ -200,7 +209,7 @@ class Run:
             self.nodes_findings += misjudged_rot(spec.name, log, rotted.get(spec.name, []))
             self._recoveries += recoveries(log)
 
-    # The end.
+    # The report.
 
     def _report(self) -> Report:
         clients, writers, nemesis = self._clients, self._writers, self._nemesis
@@ -243,7 +252,7 @@ class Run:
         )
 
     def _longest_gap_ms(self) -> float:
-        """The longest time between two acknowledged writes of anybody."""
+        """Return the longest gap between two acknowledged writes of any clients."""
         times = [call.end for call in self.history if call.end is not None and call.operation[0] != "GET"]
         if self._writers is not None:
             times += [moment for writer in self._writers.writers for moment in writer.times]
@@ -251,7 +260,7 @@ class Run:
 
 
 def is_provoked(event: LogEvent, done: Counter[Kind]) -> bool:
-    """Whether an error is what a node has to say about what was done to it."""
+    """Return whether a logged error is the expected reaction to one of the faults in `done`."""
     match event.event:
         case "store_disk_full":
             return done[Kind.FILL_DISK] > 0
@@ -276,7 +285,7 @@ def _answers(members: Members, name: str) -> bool:
 
 
 def _equal(members: Members) -> bool:
-    """Whether the processes that run now have all applied the same entries with the same effects. Nobody may write meanwhile."""
+    """Return whether all nodes report the same applied index and digest. No client may be writing."""
     held = set()
     for name in members.names:
         status = members.status(name, timeout_s=5.0)
@@ -289,7 +298,7 @@ def _equal(members: Members) -> bool:
 
 
 def _read_all(name: str, address: str, keys: list[str]) -> list[Call]:
-    """A read of each key through one node: whatever was lost is missed now."""
+    """Read each key through one node, so that any lost write shows up in the history."""
     reader = RecordingClient(f"reader of {name}", [address], Keys())
     with contextlib.closing(reader):
         for start in range(0, len(keys), READ_BATCH):

@@ -1,4 +1,4 @@
-"""`raftkv autopilot`: what the leader does by itself, and whether it may."""
+"""`raftkv autopilot`: show, pause and resume the leader's automatic actions."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from raftkv_cli.output import json_option, print_json, print_table
 
 
 class Report(Struct, frozen=True):
-    """What is shown. `last` is the newest that any node that answers did by itself, and `last_by` which one that is."""
+    """The output of `raftkv autopilot status`. `last` is the latest action of any reachable node, `last_by` that node."""
 
     leader: str
     paused: bool
@@ -28,9 +28,10 @@ class Report(Struct, frozen=True):
 
 @click.group()
 def autopilot() -> None:
-    """Show what the leader does by itself, and let it pause.
+    """Show, pause or resume the autopilot.
 
-    It removes members that have been silent for long, and hands the leadership to a node that is better for it.
+    The autopilot runs on the leader. It removes members that have been unreachable for a long time, and transfers
+    leadership to a better-suited node.
     """
 
 
@@ -38,10 +39,10 @@ def autopilot() -> None:
 @server_option
 @json_option
 def status(server: str, as_json: bool) -> None:
-    """Show what the leader is going to do and why, and what was done last.
+    """Show the autopilot's planned actions and its last action.
 
-    IN is the time until then if nothing changes; a dash says that something stands against it. While the autopilot is paused nothing of it
-    is done.
+    DUE IN is the time until the action is taken if nothing changes. A dash means that the action is blocked, and REASON
+    says why. No action is taken while the autopilot is paused.
     """
     report = _report(leaders_view(server))
     if as_json:
@@ -63,19 +64,19 @@ def status(server: str, as_json: bool) -> None:
 @autopilot.command()
 @server_option
 def pause(server: str) -> None:
-    """Let no leader do anything by itself, until it is resumed."""
+    """Pause the autopilot on all nodes until it is resumed."""
     _switch(server, "off")
 
 
 @autopilot.command()
 @server_option
 def resume(server: str) -> None:
-    """Let leaders act by themselves again."""
+    """Resume the autopilot."""
     _switch(server, "on")
 
 
 def _report(seen: ClusterStatus) -> Report:
-    """What the leader, whose view is `seen`, and the other nodes tell."""
+    """Build the report from `seen`, the leader's status, and from the last actions of all reachable nodes."""
     if seen.autopilot is None or seen.leader is None:
         raise Unavailable("the leader is of a version that does nothing by itself")
     done = []
@@ -96,5 +97,5 @@ def _switch(server: str, to: str) -> None:
 
 
 def _time(ms: int | None) -> str | None:
-    """A duration as people read it, to the second."""
+    """Format a duration as H:MM:SS."""
     return None if ms is None else str(timedelta(seconds=max(0, ms) // 1000))

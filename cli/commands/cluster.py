@@ -1,4 +1,4 @@
-"""`raftkv cluster`: a cluster for development, on one machine and in the foreground, and the list of its nodes."""
+"""`raftkv cluster`: run a development cluster in the foreground on one machine, and list or restart its nodes."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from raftkv_cli.output import json_option, print_json, print_table
 
 
 class NodeRow(Struct, frozen=True):
-    """A row of `raftkv cluster ps`. `alive`: it answers PING at its client port; `pid` is then the process that does."""
+    """A row of `raftkv cluster ps`. If `alive`, the node answers PING and `pid` is the process that answered."""
 
     name: str
     pid: int
@@ -52,8 +52,8 @@ class NodeRow(Struct, frozen=True):
 
 
 DEVELOPMENT = "development"
-"""The table of a settings file for what is not a node's. Apart from the nodes' settings, so that a data directory that is meant for one
-node is never taken for the place of a whole cluster."""
+"""The settings-file table for the options of this command. They are separate from the node settings, so that a node's
+data directory is never mistaken for the directory of a whole cluster."""
 
 data_dir_option = click.option(
     "--data-dir",
@@ -69,7 +69,7 @@ data_dir_option = click.option(
 
 @click.group()
 def cluster() -> None:
-    """Run a cluster on this machine, for development."""
+    """Run a development cluster on this machine."""
 
 
 @cluster.command(cls=SettingsCommand)
@@ -98,17 +98,17 @@ def cluster() -> None:
 @node_options(per_node=False)
 @click.pass_context
 def start(ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, **given: object) -> None:
-    """Start a cluster and show its log until Ctrl-C, which stops it in order.
+    """Start a cluster and print its logs until Ctrl-C stops it.
 
-    Started again with the same --data-dir, --nodes and --base-port, it goes on with its data. The other settings are given to each node,
-    and are those of `raftkv node`, from the environment and from --config too; what is of this command alone stands in the table
-    [development] of that file.
+    Run it again with the same --data-dir, --nodes and --base-port to continue with the existing data. In a settings
+    file, these three options go in the [development] table. All other options are those of `raftkv node`; they can also
+    come from the environment or from --config, and are passed to every node.
     """
     found_in(ctx).raise_problems()
     ports = Ports.from_base(base_port, nodes)
     specs = plan(
         data_dir.absolute(), ports, tuple(_for_each_node(ctx))
-    )  # the command that starts one again works anywhere
+    )  # absolute, so that the printed restart command works from any directory
     check_goes_on(data_dir, specs)
     check_free(data_dir, specs)
     if taken := ports.taken():
@@ -126,7 +126,7 @@ def start(ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, **g
 
 
 def _for_each_node(ctx: click.Context) -> Iterator[str]:
-    """The options with which each node gets what this command was told of nodes, from wherever it was told."""
+    """Yield the command-line options that pass this command's node settings, whatever their source, to a node."""
     for setting in settings_of(ctx.command).values():
         said = ctx.get_parameter_source(str(setting.name)) is not ParameterSource.DEFAULT
         if said and not setting.key.startswith(f"{DEVELOPMENT}."):
@@ -139,7 +139,7 @@ def _for_each_node(ctx: click.Context) -> Iterator[str]:
 @data_dir_option
 @json_option
 def ps(data_dir: Path, as_json: bool) -> None:
-    """List the nodes that `raftkv cluster start` started, and whether they answer."""
+    """List the nodes of a development cluster and whether they are alive."""
     rows = [_row(node) for node in read_state(data_dir)]
     if as_json:
         print_json(rows)
@@ -152,10 +152,11 @@ def ps(data_dir: Path, as_json: bool) -> None:
 @data_dir_option
 @click.option("--rolling", is_flag=True, help="One node after the other, while the others serve.")
 def restart(data_dir: Path, rolling: bool) -> None:
-    """Restart the nodes that `raftkv cluster start` runs in another terminal.
+    """Restart the nodes of a running development cluster.
 
-    With --rolling the followers come first, and the leader hands over before its turn. Each node has caught up again before the next one
-    stops. Without, all are stopped at the same time.
+    Run this while `raftkv cluster start` is running in another terminal. By default all nodes stop at once. With
+    --rolling, the followers restart first and the leader transfers leadership before it restarts; each node catches up
+    before the next one stops.
     """
     nodes = Restart(data_dir, click.echo)
     try:
@@ -170,12 +171,12 @@ def restart(data_dir: Path, rolling: bool) -> None:
 
 
 Event = tuple[str, bytes | None]
-"""A line of a node's log, or None when it has ended; the name "" asks to stop."""
+"""A node name and a line of its log, or None once the node has exited. An empty name is a request to stop."""
 
 
 @contextmanager
 def stop_requested() -> Iterator[queue.SimpleQueue[Event]]:
-    """A queue of events that gets the request to stop when SIGINT or SIGTERM arrives, instead of the process being interrupted."""
+    """Yield an event queue. While it is open, SIGINT and SIGTERM queue a stop request instead of ending the process."""
     events: queue.SimpleQueue[Event] = queue.SimpleQueue()
 
     def request(number: int, frame: FrameType | None) -> None:
@@ -190,25 +191,27 @@ def stop_requested() -> Iterator[queue.SimpleQueue[Event]]:
 
 
 def _start(nodes: Nodes, name: str, events: queue.SimpleQueue[Event]) -> None:
-    """Start the node `name`, and have its log on `events`."""
+    """Start the node `name` and forward its log to `events`."""
     threading.Thread(target=_relay, args=(nodes.start_piped(name), events), daemon=True).start()
 
 
 def _relay(process: NodeProcess, events: queue.SimpleQueue[Event]) -> None:
-    """Put each line that `process` writes on `events`, and its end."""
+    """Put each output line of `process` on `events`, followed by None when it exits."""
     for line in process.lines:
         events.put((process.spec.name, line))
     events.put((process.spec.name, None))
 
 
 def _supervise(nodes: Nodes, events: queue.SimpleQueue[Event], data_dir: Path) -> int:
-    """Print the logs, start nodes again that were asked to restart, and report others that end, until asked to stop or until none is left;
-    then stop the rest. The exit code."""
+    """Print the logs, restart nodes on request and report nodes that exit. Return the exit code.
+
+    Runs until a stop is requested, which stops the remaining nodes, or until no node is left.
+    """
     ended = 0
     while ended < len(nodes.specs):
         try:
             name, line = events.get(timeout=0.5)
-        except queue.Empty:  # Windows hears Ctrl-C only between two waits
+        except queue.Empty:  # on Windows, Ctrl-C is delivered only between waits
             continue
         if line is not None:
             _print_line(name, line)
@@ -217,7 +220,7 @@ def _supervise(nodes: Nodes, events: queue.SimpleQueue[Event], data_dir: Path) -
             _start(nodes, name, events)
             try:
                 write_state(data_dir, nodes)
-            except OSError as error:  # the disk is full, for example, which is no reason to end the nodes
+            except OSError as error:  # a full disk, for example, is no reason to stop the nodes
                 _say(f"{data_dir} does not tell that {name} was started again: {error}", err=True)
         elif name:
             ended += 1
@@ -230,7 +233,7 @@ def _supervise(nodes: Nodes, events: queue.SimpleQueue[Event], data_dir: Path) -
 
 
 def _stop(nodes: Nodes, events: queue.SimpleQueue[Event]) -> int:
-    """Stop the nodes while their last lines are printed. 0 if each ended by itself."""
+    """Stop the nodes while printing their remaining output. Return 0 if all exited cleanly, otherwise 1."""
     threading.Thread(target=_print_rest, args=(events,), daemon=True).start()
     codes = nodes.stop()
     for name, code in codes.items():
@@ -251,7 +254,7 @@ def _print_line(name: str, line: bytes) -> None:
 
 
 def _say(text: str, *, err: bool = False) -> None:
-    """Print `text`, if that is possible: nodes go on when the disk with their log is full, and stop in order when nobody reads it."""
+    """Print `text` and ignore write errors: a full disk or a closed pipe must not disturb the nodes or their shutdown."""
     encoding = (sys.stderr if err else sys.stdout).encoding or "utf-8"
     with suppress(OSError):
         click.echo(text.encode(encoding, "replace").decode(encoding), err=err)
@@ -274,7 +277,7 @@ def _report_end(nodes: Nodes, name: str) -> None:
 
 
 def _leader_without(nodes: Nodes, name: str) -> str | None:
-    """The peer address of the leader, if there is one for whom the node `name` is no member."""
+    """Return the leader's peer address if there is a leader and it does not list `name` as a member."""
     others = [spec.client for spec in nodes.specs if spec.name != name]
     if not others:
         return None
@@ -286,7 +289,7 @@ def _leader_without(nodes: Nodes, name: str) -> str | None:
 
 
 def _row(node: RunningNode) -> NodeRow:
-    """`node` as it is now: somebody may have started it again by hand."""
+    """Return the current state of `node`. Its pid may have changed if it was restarted by hand."""
     alive, pid = _answers(node.client), node.pid
     if alive:
         with suppress(Unreachable, ErrorReply):

@@ -1,4 +1,4 @@
-"""`raftkv completion`: what makes a shell complete the words of this command line."""
+"""`raftkv completion`: print a shell completion script."""
 
 from __future__ import annotations
 
@@ -9,14 +9,16 @@ from click.shell_completion import get_completion_class
 
 PROGRAM: Final = "raftkv"
 VARIABLE: Final = "_RAFTKV_COMPLETE"
-"""Set by the script when it asks the program what a word may become; click looks for this name."""
+"""The environment variable through which the script asks click for completions."""
 
 
 @click.command(short_help="Print what makes a shell complete words.")
 @click.argument("name", metavar="SHELL", type=click.Choice(["bash", "zsh", "fish"]))
 @click.pass_context
 def completion(ctx: click.Context, name: str) -> None:
-    """Print a script that makes SHELL complete commands and options of raftkv.
+    r"""Print a script that enables tab completion of raftkv in SHELL.
+
+    SHELL is bash, zsh or fish. To install the script:
 
     \b
     bash  in ~/.bashrc:  eval "$(raftkv completion bash)"

@@ -1,6 +1,6 @@
-"""`raftkv config`: whether a node could run with its settings, and where each of them comes from. Nothing is opened or changed.
+"""`raftkv config`: validate a node's settings and show where each one comes from, without changing anything.
 
-Whether a port is free is not looked at: the node that is to be restarted holds it, and to know one has to take it.
+Ports are not checked: the only test is to bind them, and a node that is about to be restarted still holds them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from raftkv_cli.output import json_option, print_json, print_table
 
 
 class SettingRow(Struct, frozen=True):
-    """One setting, by its key in a file: its value, None if it has none, and where that came from."""
+    """One setting: its key in a settings file, its value (None if unset), and the source of the value."""
 
     setting: str
     value: str | int | bool | dict[str, str] | None
@@ -30,9 +30,9 @@ class SettingRow(Struct, frozen=True):
 
 @click.group()
 def config() -> None:
-    """Look at the settings of a node without running it.
+    """Check or show a node's settings without running it.
 
-    Both commands take the options of `raftkv node`, and read the same environment and file.
+    Both commands take the options of `raftkv node`, and read the same environment variables and settings file.
     """
 
 
@@ -41,10 +41,11 @@ def config() -> None:
 @node_options(per_node=True)
 @click.pass_context
 def check(ctx: click.Context, /, **given: object) -> None:
-    """Say whether a node could run with these settings.
+    """Check that a node could start with these settings.
 
-    Checks all of the settings file, what each setting may be and whether they fit each other, that the secret can be read, and that the
-    data directory can be one. Touches nothing, so whether the ports are free is not known. The exit code is 1 if there is a problem.
+    Validates the whole settings file, each value and their combination, and checks that the secret is readable and the
+    data directory usable. Changes nothing, and does not check whether the ports are free. Exits with 1 if there is a
+    problem.
     """
     for variable, meant in unknown_variables(ctx):
         click.echo(
@@ -61,16 +62,16 @@ def check(ctx: click.Context, /, **given: object) -> None:
 
 
 def _printable(text: str) -> str:
-    """`text`, in which a path may have bytes that are no text."""
+    """Return `text` with any undecodable bytes, which a path may contain, replaced."""
     return text.encode("utf-8", "replace").decode()
 
 
 def _check_data_dir(settings: NodeSettings, data_dir: Path) -> None:
-    """Refuse a data directory that could not be made because something else is in its way, one of somebody else, and an empty one without
-    initial members.
+    """Check that a node could start in `data_dir`.
 
     Raises:
-        InvalidSettings: the message says what is in the way, or what is missing.
+        InvalidSettings: The directory cannot be created, holds another program's files, or is empty while neither
+            --cluster nor --join is set.
     """
     try:
         there = next(path for path in [data_dir, *data_dir.absolute().parents] if path.exists())
@@ -88,7 +89,7 @@ def _check_data_dir(settings: NodeSettings, data_dir: Path) -> None:
 
 
 def _summary(settings: NodeSettings) -> str:
-    """What a node with `settings` is, in a line."""
+    """Return a one-line description of a node with `settings`."""
     others = "" if settings.cluster is None else f", one of {len(settings.cluster)} initial members"
     if settings.join is not None:
         return f"no problem found: {settings.name} joins the cluster of {settings.join}, clients at {settings.client_address}"
@@ -101,9 +102,10 @@ def _summary(settings: NodeSettings) -> str:
 @json_option
 @click.pass_context
 def show(ctx: click.Context, /, as_json: bool, **given: object) -> None:
-    """Show each setting of a node, its value, and where that comes from.
+    """Show each node setting with its value and source.
 
-    A setting that is missing is shown as not set; whether settings fit each other is not looked at. Of a secret only its file is shown.
+    A missing setting is shown as "not set". The combination of settings is not validated; use `raftkv config check` for
+    that. For a secret, only the path of its file is shown.
     """
     found_in(ctx).raise_problems(also_missing=False)
     rows = [_row(ctx, one) for one in ctx.command.params if isinstance(one, Setting)]

@@ -1,6 +1,6 @@
-"""`raftkv demo`: three nodes on this machine lose a leader and a state store under load, and nothing that was acknowledged.
+"""`raftkv demo`: three local nodes lose their leader and a state store under load, but no acknowledged write.
 
-Everything shown is measured in this run; the exit code is 0 only if all of it holds.
+Every figure shown is measured in the run. The exit code is 0 only if all checks pass.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ from raftkv_cli.polling import WaitedInVain, wait_until
 WRITERS = 6
 LOAD_SECONDS = 2.0
 STEP_SECONDS = 20.0
-"""The longest that any one step may take before the demonstration fails."""
+"""The demo fails if a single step takes longer than this."""
 COMPACT_ENTRIES = 400
-"""Small, so that the log is cut during a short run and a node without state needs a snapshot."""
+"""Small enough that the log is compacted during the run, so that a node without state needs a snapshot."""
 NODE_OPTIONS = ("--compact-entries", str(COMPACT_ENTRIES), "--log-format", "json")
 VERIFY_BATCH = 500
 
 
 @dataclass(frozen=True)
 class Finding:
-    """One row of the table."""
+    """One row of the results table."""
 
     what: str
     result: str
@@ -45,7 +45,7 @@ class Finding:
 
 @dataclass
 class Story:
-    """The running demonstration: the nodes, who writes to them, and what was found."""
+    """The state of a running demo: its nodes and the results so far."""
 
     nodes: Nodes
     quiet: bool
@@ -53,17 +53,17 @@ class Story:
 
     @property
     def servers(self) -> str:
-        """Client addresses of the nodes that run."""
+        """The client addresses of the running nodes."""
         running = [name for name, process in self.nodes.running.items() if process.exit_code is None]
         return ",".join(self.nodes.spec(name).client for name in running)
 
     def tell(self, text: str) -> None:
-        """Say what happens now."""
+        """Print a progress message, unless quiet."""
         if not self.quiet:
             click.echo(text)
 
     def found(self, what: str, result: str, ok: bool) -> None:
-        """Note a result."""
+        """Record and print a result."""
         self.findings.append(Finding(what, result, ok))
         self.tell(f"  {what}: {result}")
 
@@ -71,7 +71,11 @@ class Story:
 @click.command()
 @json_option
 def demo(as_json: bool) -> None:
-    """Show a cluster survive: kill its leader, lose a state store, check every acknowledged write. Takes less than a minute."""
+    """Show a local cluster surviving failures under load.
+
+    Starts three nodes in a temporary directory, kills the leader, deletes a follower's state store, and then verifies
+    every acknowledged write. Takes less than a minute. Exits with 1 if a check fails.
+    """
     directory = Path(tempfile.mkdtemp(prefix="raftkv-demo-"))
     nodes = Nodes(plan(directory, Ports.free(3), NODE_OPTIONS))
     story = Story(nodes, quiet=as_json)
@@ -97,7 +101,7 @@ def demo(as_json: bool) -> None:
 
 
 def run_story(story: Story) -> None:
-    """All steps, in order. Stops the nodes in order at the end."""
+    """Run all steps, then stop the nodes gracefully."""
     story.tell("three nodes start in a temporary directory")
     for spec in story.nodes.specs:
         story.nodes.start(spec.name)
@@ -119,7 +123,7 @@ def run_story(story: Story) -> None:
 
 
 def _status(story: Story) -> ClusterStatus | None:
-    """What a running node knows, or None when none answers right now."""
+    """Return the cluster status, or None if no node answers."""
     try:
         return cluster_status(story.servers, timeout_s=5.0)
     except (Unreachable, ErrorReply):
@@ -135,7 +139,7 @@ def _wait_for_leader(story: Story, but_not: str | None) -> str:
 
 
 def _let_them_write(story: Story, writers: Writers) -> None:
-    """Let the writers work for a while; returns early when one has failed."""
+    """Let the writers run for `LOAD_SECONDS`, or until one of them fails."""
     began, before = time.monotonic(), writers.count()
     while time.monotonic() < began + LOAD_SECONDS and not writers.failures():
         time.sleep(0.05)
@@ -195,21 +199,21 @@ def _lose_a_state_store(story: Story, writers: Writers) -> None:
 
 
 def _wait_until_near(story: Story, name: str) -> None:
-    """Wait until the node `name` is at most a moment behind the others, which go on meanwhile."""
+    """Wait until the node `name` has nearly caught up, while the writes continue."""
 
     def near() -> bool:
         status = _status(story)
         if status is None:
             return False
         node = status.node(name)
-        current = node.pid == story.nodes.running[name].pid  # not what is remembered of the process before it
+        current = node.pid == story.nodes.running[name].pid  # not stale data about its previous process
         return current and node.role in ("leader", "follower") and node.lag is not None and node.lag <= 2 * WRITERS
 
     wait_until(f"{name} to catch up", near, STEP_SECONDS)
 
 
 def _wait_for_equal_digests(story: Story) -> tuple[int, str]:
-    """Wait until all nodes have applied the same entries with the same effects; the index and the digest."""
+    """Wait until all nodes report the same applied index and digest, and return both."""
 
     def equal() -> tuple[int, str] | None:
         status = _status(story)
@@ -222,7 +226,7 @@ def _wait_for_equal_digests(story: Story) -> tuple[int, str]:
 
 
 def _snapshot_installed(log: Path, begin: int) -> int | None:
-    """The index of the snapshot that a node's log, from byte `begin` on, says was installed."""
+    """Return the index of the first snapshot installation in the node's log after byte `begin`, or None."""
     with log.open("rb") as file:
         file.seek(begin)
         for line in file:
@@ -237,7 +241,7 @@ def _snapshot_installed(log: Path, begin: int) -> int | None:
 
 
 def _check_every_write(story: Story, writers: Writers) -> None:
-    """Read every acknowledged write back, a part of them from each node."""
+    """Read back every acknowledged write, spreading the reads over the nodes."""
     expected = list(writers.acknowledged().items())
     missing = wrong = 0
     for start in range(0, len(expected), VERIFY_BATCH):

@@ -1,8 +1,8 @@
-"""Clients that write while nodes die, and remember exactly what was acknowledged to them.
+"""Background writers that record exactly which writes were acknowledged, for `raftkv demo` and `raftkv chaos`.
 
-Each writer is a thread with one connection. It writes a key of its own at a time, and tries the same one again, at the next node,
-until it is acknowledged; only then does the key count. Writing the same value twice is harmless, so trying again is right whatever
-became of the first try.
+Each writer is a thread with one connection. It writes one unique key at a time, and retries on the next node until the
+write is acknowledged. Writing the same value twice is harmless, so a retry is safe whatever happened to the earlier
+attempt.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
 from raftkv_cli.polling import wait_until
 
 PATIENCE_SECONDS = 20.0
-"""How long a writer tries one key before it gives up, which fails the demonstration."""
+"""How long a writer retries one key before it gives up, which fails the run."""
 
 
 class Writer:
-    """One client. What `acknowledged` holds must be found in the cluster for ever after."""
+    """One writing client. Every key in `acknowledged` must remain in the cluster."""
 
     def __init__(self, number: int, addresses: list[str]) -> None:
         self.number = number
@@ -32,13 +32,13 @@ class Writer:
         self.failure: str | None = None
         self.at_rest = False
         self.ended = False
-        """Whether nobody waits for its next write any more."""
+        """Set to make the writer abandon its current write."""
         self._addresses = addresses
         self._next_address = number
         self._connection: Connection | None = None
 
     def write_one(self) -> None:
-        """Write the next key until it is acknowledged, or set `failure`, or until the writer has `ended`."""
+        """Write the next key, retrying until it is acknowledged or `ended` is set. Set `failure` on timeout."""
         sequence, reason = len(self.acknowledged), "none"
         key, value = f"demo:{self.number}:{sequence}", f"value {sequence} of writer {self.number}"
         deadline = time.monotonic() + PATIENCE_SECONDS
@@ -69,18 +69,18 @@ class Writer:
         return self._connection
 
     def close(self) -> None:
-        """Give the connection up."""
+        """Close the connection."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
 
 
 class Writers:
-    """Several writers at once; a context manager that ends their threads.
+    """Several writer threads. As a context manager, it starts them on entry and stops them on exit.
 
     Args:
-        addresses: client addresses of the nodes; the writers are spread over them.
-        count: how many.
+        addresses: The client addresses of the nodes, over which the writers are spread.
+        count: The number of writers.
     """
 
     def __init__(self, addresses: list[str], count: int) -> None:
@@ -116,26 +116,27 @@ class Writers:
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """No write is in flight inside."""
+        """Pause the writers. No write is in flight inside the block."""
         self._may_write.clear()
         wait_until("the writers to pause", lambda: all(writer.at_rest for writer in self.writers), PATIENCE_SECONDS * 2)
         yield
         self._may_write.set()
 
     def acknowledged(self) -> dict[str, str]:
-        """Every key that was acknowledged, with its value."""
+        """Return every acknowledged key with its value."""
         return {key: value for writer in self.writers for key, value in writer.acknowledged.copy().items()}
 
     def count(self) -> int:
-        """How many writes have been acknowledged."""
+        """Return the number of acknowledged writes."""
         return sum(len(writer.times) for writer in self.writers)
 
     def failures(self) -> list[str]:
-        """Why writers gave up; empty when none did."""
+        """Return the reasons why writers gave up."""
         return [f"writer {writer.number}: {writer.failure}" for writer in self.writers if writer.failure is not None]
 
     def longest_gap_ms(self, since: float) -> float:
-        """The longest time without any acknowledged write, in ms, from the last one before `since` (time.monotonic) on."""
+        """Return the longest gap between acknowledged writes, starting from the last one before the monotonic time
+        `since`."""
         times = sorted(moment for writer in self.writers for moment in writer.times.copy())
         before = [moment for moment in times if moment <= since][-1:]
         after = [moment for moment in times if moment > since]

@@ -1,4 +1,4 @@
-"""`raftkv import`: takes over what a program has kept elsewhere."""
+"""`raftkv import`: migrate state from other systems."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 @click.group(name="import")
 def import_() -> None:
-    """Take over what a program has kept elsewhere."""
+    """Import state from another system."""
 
 
 @import_.command()
@@ -31,10 +31,11 @@ def import_() -> None:
 @click.option("--dump", type=FILE, help="Its fullDumpFile.")
 @click.option("--timeout", type=click.FloatRange(0, min_open=True), default=60.0, show_default=True, metavar="SECONDS")
 def pysyncobj(factory: str, journal: Path | None, dump: Path | None, timeout: float) -> None:
-    """Have a new cluster of SyncObj begin with what PySyncObj has left in its files.
+    """Import PySyncObj's journal and dump files into a new SyncObj cluster.
 
-    The object is a node of the cluster while this runs, in the place of the program; start the programs of all other nodes. The files are
-    read as pickles, so they can run code: give only your own.
+    While this command runs, the object from --factory acts as one node of the cluster in place of your program. Start
+    your program on all other nodes. The files are unpickled, which can execute code, so import only files that you
+    trust.
     """
     if journal is None and dump is None:
         raise InvalidSettings("say where the state is: --journal FILE, --dump FILE, or both")
@@ -55,10 +56,10 @@ def pysyncobj(factory: str, journal: Path | None, dump: Path | None, timeout: fl
 
 
 def _factory(place: str) -> Any:
-    """What `place` names, in a module that is found from the current directory too.
+    """Return the object named by ``module:name``. The current directory is searched too.
 
     Raises:
-        InvalidSettings: there is no such thing.
+        InvalidSettings: It cannot be imported.
     """
     module, _, name = place.partition(":")
     sys.path.insert(0, os.getcwd())

@@ -1,7 +1,7 @@
-"""`raftkv get`, `set`, `del`, `incr` and `scan`: single operations on keys, for people and for scripts.
+"""`raftkv get`, `set`, `del`, `incr` and `scan`: single operations on keys, for interactive use and for scripts.
 
-Keys and values are bytes: those of the command line, or of standard input where ``-`` stands for it. The client asks again what it may,
-so that a leader that dies is no error; see docs/client.md.
+Keys and values are bytes, taken from the command line or, for ``-``, from standard input. The client retries whatever
+is safe to retry, so a leader failure is not an error.
 """
 
 from __future__ import annotations
@@ -20,28 +20,28 @@ from raftkv_cli.shell.quoting import BadQuotes, is_plain, key_of, line_of, quote
 
 STANDARD_INPUT: Final = b"-"
 KEYS_TOGETHER: Final = 500
-"""Keys from standard input that one DEL names."""
+"""The number of keys from standard input that are deleted with one DEL."""
 MAX_VALUE_BYTES: Final = 9 << 20
-"""No write has more, so no more is read."""
+"""No write can be larger than this, so no more is read from standard input."""
 _INTEGER: Final = click.IntRange(-(1 << 63), (1 << 63) - 1)
 
 
 class BadLine(click.ClickException):
-    """A line of standard input cannot be used. Those before it have been, so this is a failure, and no wrong use that asked for nothing."""
+    """A line of standard input is invalid. Earlier lines have taken effect, so this is a failure and not a usage error."""
 
 
 class No(click.ClickException):
-    """The answer is no: what was asked for is not there, or a condition did not hold."""
+    """The key does not exist, or a condition was not met."""
 
     exit_code = 4
 
     def show(self, file: object = None) -> None:
-        """Say it, as no error."""
+        """Print the message without the "Error:" prefix."""
         click.echo(self.format_message(), err=True)
 
 
 class _Bytes(click.ParamType[bytes]):
-    """An argument as the bytes that the shell was told."""
+    """An argument as the raw bytes that the shell passed."""
 
     name = "bytes"
 
@@ -59,8 +59,8 @@ BYTES: Final = _Bytes()
 def get(key: bytes, server: str, timeout: float | None) -> None:
     """Print the value of KEY.
 
-    The bytes of the value and nothing else are written, unless it goes to a terminal: there a newline follows, and what is not text is
-    shown quoted. The exit code is 4 if there is no such key.
+    The value is written byte for byte. On a terminal, a newline is added and binary data is quoted. Exits with 4 if the
+    key does not exist.
     """
     with client_of(server, timeout) as client:
         value = client.get(key)
@@ -94,10 +94,10 @@ def set_value(
     server: str,
     timeout: float | None,
 ) -> None:
-    """Store VALUE in KEY.
+    """Set KEY to VALUE.
 
-    - as VALUE reads standard input to its end, and stores every byte of it. Before a value that begins with a dash write --, as in
-    raftkv set -- KEY -5. The exit code is 4 if nothing was stored because of --nx or --xx.
+    If VALUE is -, the value is read byte for byte from standard input. Put -- before a value that starts with a dash:
+    `raftkv set -- KEY -5`. Exits with 4 if --nx or --xx prevented the write.
     """
     if nx and xx:
         raise click.UsageError("--nx and --xx exclude each other")
@@ -121,9 +121,10 @@ def set_value(
 @server_option
 @timeout_option
 def delete(keys: tuple[bytes, ...], server: str, timeout: float | None) -> None:
-    """Delete keys, and print how many of them there were.
+    """Delete keys and print how many existed.
 
-    - as KEY reads keys from standard input, one a line, as raftkv scan writes them. They are deleted some hundred at a time.
+    If a KEY is -, keys are read from standard input, one per line in the format of `raftkv scan`, and deleted in
+    batches of 500.
     """
     deleted = 0
     with client_of(server, timeout) as client:
@@ -143,7 +144,10 @@ def delete(keys: tuple[bytes, ...], server: str, timeout: float | None) -> None:
 @server_option
 @timeout_option
 def incr(key: bytes, by: int, server: str, timeout: float | None) -> None:
-    """Add to the number in KEY, which counts from 0, and print it."""
+    """Increment the integer in KEY and print the result.
+
+    A key that does not exist counts as 0.
+    """
     with client_of(server, timeout) as client:
         tell(b"%d\n" % client.incr_by(key, by))
 
@@ -165,10 +169,11 @@ def incr(key: bytes, by: int, server: str, timeout: float | None) -> None:
 @server_option
 @timeout_option
 def scan(match: bytes | None, kind: str | None, count: int | None, server: str, timeout: float | None) -> None:
-    """Print all keys, one a line.
+    """List keys, one per line.
 
-    A key that is not plain text, or begins with a double quote, is written quoted; raftkv del - and raftkv shell read that. Keys that
-    come or go meanwhile may be among them or not, and --timeout is for each page.
+    A key that is not plain text or starts with a double quote is printed quoted; `raftkv del -` and `raftkv shell`
+    accept that form. Keys that are created or deleted during the scan may or may not be listed. --timeout applies to
+    each page.
     """
     output = sys.stdout.buffer
     with client_of(server, timeout) as client:
@@ -178,7 +183,7 @@ def scan(match: bytes | None, kind: str | None, count: int | None, server: str, 
 
 
 def is_terminal() -> bool:
-    """Whether somebody reads what is printed."""
+    """Return whether standard output is a terminal."""
     return sys.stdout.isatty()
 
 
@@ -187,7 +192,7 @@ def _shown(key: bytes) -> str:
 
 
 def _together(keys: tuple[bytes, ...]) -> Iterator[list[bytes]]:
-    """What to delete at a time: the keys of the command line at once, those of standard input as they come."""
+    """Yield batches of keys to delete: first all command-line keys, then those from standard input as they arrive."""
     named = [key for key in keys if key != STANDARD_INPUT]
     if named:
         yield named
@@ -208,7 +213,7 @@ def _together(keys: tuple[bytes, ...]) -> Iterator[list[bytes]]:
 
 
 def _keys_in_input() -> Iterator[bytes]:
-    """The keys on standard input."""
+    """Yield the keys on standard input."""
     for number, line in enumerate(sys.stdin.buffer, 1):
         text = line.removesuffix(b"\n").removesuffix(b"\r")
         try:

@@ -1,4 +1,4 @@
-"""`raftkv leader`: who leads is decided by an election; this asks for a planned one."""
+"""`raftkv leader`: request a leadership transfer."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftkv_cli.output import json_option, print_json
 
 @click.group()
 def leader() -> None:
-    """Hand the leadership over."""
+    """Transfer leadership."""
 
 
 @leader.command()
@@ -19,9 +19,10 @@ def leader() -> None:
 @server_option
 @json_option
 def transfer(to: str | None, server: str, as_json: bool) -> None:
-    """Let another node lead, for example before the leader's machine is worked on.
+    """Transfer leadership to another node.
 
-    Returns when the leader has been asked. `raftkv status` shows who leads then; if nothing has changed, the log of the leader says why.
+    Use this before maintenance on the leader's machine. The command returns once the leader has accepted the request.
+    `raftkv status` shows the new leader; if it has not changed, the leader's log says why.
     """
     answer = ask(server, "RAFTKV.TRANSFER", *([to] if to else []))
     text = answer.decode() if isinstance(answer, bytes) else str(answer)

@@ -1,4 +1,4 @@
-"""`raftkv member`: who belongs to a cluster, and changes of that while it runs."""
+"""`raftkv member`: list and change the members of a running cluster."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
 from raftkv_cli.output import json_option, print_json, print_table
 
 PATIENCE_S: Final = 30.0
-"""How long a change may take from the leader's consent until it is done."""
+"""How long to wait for a change to complete after the leader has accepted it."""
 PAUSE_S: Final = 0.05
 
 Steps = list[tuple[str, str]]
@@ -27,7 +27,7 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class MemberRow(Struct, frozen=True):
-    """A member. `role` is voter, learner (it votes as soon as it has caught up), standby (it does not), or leaving."""
+    """A row of `raftkv member list`. `role` is voter, learner, standby or leaving."""
 
     name: str
     role: str
@@ -38,14 +38,18 @@ class MemberRow(Struct, frozen=True):
 
 @click.group()
 def member() -> None:
-    """Show and change who belongs to the cluster, while it runs."""
+    """List and change the members of a running cluster."""
 
 
 @member.command(name="list")
 @server_option
 @json_option
 def list_members(server: str, as_json: bool) -> None:
-    """List the members. LAG is how many committed entries a node has not applied; it is not known of one that cannot be reached."""
+    """List the members.
+
+    ROLE is voter, learner (becomes a voter once it has caught up), standby (never promoted automatically) or leaving.
+    LAG is the number of committed entries that the node has not applied; it is unknown for an unreachable node.
+    """
     rows = [
         MemberRow(node.name, node.membership, node.client, node.peer, node.lag) for node in cluster_status(server).nodes
     ]
@@ -59,7 +63,7 @@ yes_option = click.option("--yes", is_flag=True, help="Do it without asking. Wit
 
 
 def changes(function: _Function) -> _Function:
-    """Gives a command the options of those that change the membership."""
+    """Add the options shared by the commands that change the membership."""
     return server_option(yes_option(function))
 
 
@@ -67,9 +71,9 @@ def changes(function: _Function) -> _Function:
 @click.argument("nodes", metavar="NAME=HOST:PORT…", nargs=-1, required=True)
 @changes
 def add(nodes: tuple[str, ...], server: str, yes: bool) -> None:
-    """Add nodes, given with their peer addresses. They vote as soon as they have caught up.
+    """Add nodes, each given as its name and peer address.
 
-    A node that is started with --join does this by itself.
+    A new node becomes a voter once it has caught up. A node started with --join adds itself.
     """
     _change(server, [("add", _new_member(node)) for node in nodes], yes)
 
@@ -78,7 +82,10 @@ def add(nodes: tuple[str, ...], server: str, yes: bool) -> None:
 @click.argument("names", metavar="NAME…", nargs=-1, required=True)
 @changes
 def remove(names: tuple[str, ...], server: str, yes: bool) -> None:
-    """Remove nodes. They stop by themselves when they hear of it."""
+    """Remove nodes from the cluster.
+
+    A removed node shuts down when it learns of its removal.
+    """
     _change(server, [("remove", name) for name in names], yes)
 
 
@@ -87,10 +94,11 @@ def remove(names: tuple[str, ...], server: str, yes: bool) -> None:
 @click.argument("by", required=False)
 @changes
 def replace(name: str, by: str | None, server: str, yes: bool) -> None:
-    """Replace a node whose data are lost.
+    """Replace the node NAME, whose data is lost.
 
-    Without BY, by the node that has come back under the same NAME with an empty data directory: until then it receives the data, and its
-    vote does not count. With BY, a standby that has caught up, which votes in the place of NAME from then on.
+    Without BY, the replacement is the node that has restarted as NAME with an empty data directory. Until you run this
+    command, that node receives the data but its vote does not count. With BY, the caught-up standby BY becomes a voter
+    and NAME is removed.
     """
     _change(server, [("replace", name)] if by is None else [("promote", by), ("remove", name)], yes)
 
@@ -99,7 +107,7 @@ def replace(name: str, by: str | None, server: str, yes: bool) -> None:
 @click.argument("names", metavar="NAME…", nargs=-1, required=True)
 @changes
 def promote(names: tuple[str, ...], server: str, yes: bool) -> None:
-    """Let standbys vote that have caught up."""
+    """Promote caught-up standbys to voters."""
     _change(server, [("promote", name) for name in names], yes)
 
 
@@ -107,7 +115,10 @@ def promote(names: tuple[str, ...], server: str, yes: bool) -> None:
 @click.argument("names", metavar="NAME…", nargs=-1, required=True)
 @changes
 def demote(names: tuple[str, ...], server: str, yes: bool) -> None:
-    """Make nodes standbys: they keep the data up to date, and have no vote."""
+    """Demote nodes to standbys.
+
+    A standby keeps its data up to date but does not vote.
+    """
     _change(server, [("demote", name) for name in names], yes)
 
 
@@ -115,10 +126,10 @@ def demote(names: tuple[str, ...], server: str, yes: bool) -> None:
 @click.argument("switch", type=click.Choice(("on", "off")))
 @changes
 def leases(switch: str, server: str, yes: bool) -> None:
-    """Let leaders read by a lease, or not.
+    """Turn leader leases on or off.
 
-    With leases, reads that ask for one cost no round between the nodes, and a leader whose process dies is replaced an election timeout
-    later instead of at once.
+    With leases on, a read that asks for lease consistency needs no round trip between the nodes. In exchange, a crashed
+    leader is replaced only after an election timeout instead of immediately.
     """
     _change(server, [("leases", switch)], yes)
 
@@ -136,10 +147,11 @@ def leases(switch: str, server: str, yes: bool) -> None:
 @changes
 @json_option
 def plan(server: str, yes: bool, as_json: bool, **steps: tuple[str, ...]) -> None:
-    """Show what a change of several members comes to, and make it, all at once.
+    """Preview several membership changes and apply them as one.
 
-    Shown are the voters and how many of them may fail, before, during and after the change, and what could go wrong. Then you are asked
-    whether to do it. Without a terminal, and with --json, it is only shown, unless you say --yes.
+    Shows the voters and the number of failures that the cluster survives before, during and after the change, with any
+    warnings, then asks for confirmation. Without a terminal, or with --json, the plan is only shown unless --yes is
+    given.
     """
     wanted = [(verb, _new_member(name) if verb == "add" else name) for verb, names in steps.items() for name in names]
     if not wanted:
@@ -155,7 +167,7 @@ def plan(server: str, yes: bool, as_json: bool, **steps: tuple[str, ...]) -> Non
 
 
 def _new_member(text: str) -> str:
-    """`text`, if it is NAME=HOST:PORT."""
+    """Validate that `text` is NAME=HOST:PORT, and return it."""
     name, equals, address = text.partition("=")
     if not equals:
         raise InvalidSettings(f"a new member is {text!r}; write it as NAME=HOST:PORT, with its peer address")
@@ -206,11 +218,11 @@ def leaders_view(server: str) -> ClusterStatus:
 
 
 def carry_out(before: ClusterStatus, steps: Steps, *, quiet: bool = False) -> None:
-    """Have the leader make the change, and wait until it is done.
+    """Ask the leader to make the change, and wait until it is complete.
 
     Raises:
-        ErrorReply: it refused; nothing happened.
-        Uncertain: nobody can say whether the change has begun, or it was not done in time.
+        ReplyError: The leader rejected the change, which had no effect.
+        Uncertain: It is unknown whether the change started, or it did not complete in time.
     """
     leader = before.node(before.leader or "").client or ""
     words = [word for step in steps for word in step]
@@ -230,11 +242,11 @@ def carry_out(before: ClusterStatus, steps: Steps, *, quiet: bool = False) -> No
 
 
 def _await(before: ClusterStatus, begun: int, steps: Steps) -> ClusterStatus:
-    """Wait until the change that began with entry `begun` is done; the cluster then.
+    """Wait for the change that began at log index `begun` to complete, and return the resulting status.
 
     Raises:
-        Unavailable: the leader was replaced before others had that entry, and another one has its place.
-        Uncertain: it was not done in time, or somebody else has changed the same.
+        Unavailable: A new leader overwrote that entry, so the change had no effect.
+        Uncertain: The change did not complete in time, or a concurrent change affected the same members.
     """
     addresses = ",".join(node.client for node in before.nodes if node.client is not None)
     deadline = time.monotonic() + PATIENCE_S
@@ -242,7 +254,7 @@ def _await(before: ClusterStatus, begun: int, steps: Steps) -> ClusterStatus:
         try:
             status = leaders_view(addresses)
         except (Unavailable, Unreachable, ErrorReply):
-            pass  # there may be a new leader soon
+            pass  # a new leader may be elected soon
         else:
             committed = status.node(status.leader or "").committed or 0
             if not status.changing and max(status.configuration, committed) >= begun:
@@ -260,7 +272,7 @@ def _await(before: ClusterStatus, begun: int, steps: Steps) -> ClusterStatus:
 
 
 def _is_so(status: ClusterStatus, verb: str, what: str) -> bool:
-    """Whether the members are as a step has them, as far as `status` tells."""
+    """Return whether `status` reflects the step. Steps that the status does not show count as reflected."""
     roles = {node.name: node.membership for node in status.nodes}
     match verb:
         case "add":
@@ -274,7 +286,7 @@ def _is_so(status: ClusterStatus, verb: str, what: str) -> bool:
 
 
 def _sentence(status: ClusterStatus) -> str:
-    """Who votes, and who does not."""
+    """Return a one-line summary of the voters, learners and standbys."""
     names: dict[str, Sequence[str]] = {
         role: [node.name for node in status.nodes if node.membership == role]
         for role in ("voter", "learner", "standby")

@@ -1,6 +1,7 @@
-"""What a change of the membership comes to: who votes before, during and after it, and how many of them may fail.
+"""Previews a membership change: the voters and the fault tolerance before, during and after it.
 
-The configurations are made by the functions with which the leader makes them (`raftkv.raft.changes`); nothing here asks anybody.
+The configurations are computed by the same functions that the leader uses (`raftkv.raft.changes`). This module does no
+I/O.
 """
 
 from __future__ import annotations
@@ -17,15 +18,20 @@ from raftkv.raft.types import Configuration, Member
 from raftkv_cli.commands.status import ClusterStatus
 
 _SEEN, _SUCCESSOR = 1, 2
-"""Incarnations that stand for the nodes that are members, and for those that come in their places: which they are does not matter here."""
+"""Placeholder incarnations for current members and for their replacements. The real values do not matter here."""
 
 LONGEST_LAG: Final = 1_000
-"""A node that is further behind, in entries, may need a while until it counts."""
+"""A node that lags by more entries than this is not considered caught up."""
 
 
 class Phase(Struct, frozen=True):
-    """The membership for a time: who votes, who receives the log without a vote, how many voters may fail at the same time, whoever they
-    are, and how many more of those that are up now."""
+    """The membership during one phase of a change.
+
+    Attributes:
+        others: The nodes that receive the log without voting.
+        may_fail: How many voter failures the cluster survives if all voters are up.
+        may_still_fail: How many more it survives, given the voters that are down now. Negative if there is no quorum.
+    """
 
     phase: str
     voters: list[str]
@@ -35,7 +41,7 @@ class Phase(Struct, frozen=True):
 
 
 class Plan(Struct, frozen=True):
-    """A change of the membership: its phases in their order, and what could go wrong."""
+    """A previewed membership change: its steps, its phases in order, and any warnings."""
 
     steps: list[str]
     phases: list[Phase]
@@ -43,7 +49,7 @@ class Plan(Struct, frozen=True):
 
 
 def configuration_of(status: ClusterStatus) -> Configuration:
-    """The membership that `status` tells of."""
+    """Return the configuration that `status` describes."""
 
     def those(*roles: str) -> tuple[str, ...]:
         return tuple(node.name for node in status.nodes if node.membership in roles)
@@ -53,7 +59,7 @@ def configuration_of(status: ClusterStatus) -> Configuration:
 
 
 def change_of(steps: Sequence[tuple[str, str]], standbys: Collection[str]) -> Change:
-    """What `steps`, pairs of a verb and a member as RAFTKV.CHANGE has them, ask for. Who replaces one of the `standbys` is one."""
+    """Convert `steps`, the (verb, member) pairs of RAFTKV.CHANGE, to a `Change`. A replaced standby stays a standby."""
     roles: dict[str, list[Member]] = {"add": [], "replace": [], "promote": [], "demote": []}
     for verb, argument in steps:
         name, _, address = argument.partition("=")
@@ -69,10 +75,10 @@ def change_of(steps: Sequence[tuple[str, str]], standbys: Collection[str]) -> Ch
 
 
 def make_plan(status: ClusterStatus, steps: Sequence[tuple[str, str]]) -> Plan:
-    """What comes of `steps`.
+    """Return the plan for applying `steps` to the cluster in `status`.
 
     Raises:
-        Busy, InvalidRequest: the cluster would refuse them; the message says why.
+        Busy, InvalidRequest: The cluster would reject the change; the message says why.
     """
     now = configuration_of(status)
     for verb, argument in steps:
@@ -115,7 +121,7 @@ def _phase(name: str, configuration: Configuration, alive: set[str]) -> Phase:
 def _warnings(
     status: ClusterStatus, now: Configuration, phases: Sequence[Phase], steps: Sequence[tuple[str, str]]
 ) -> list[str]:
-    """What could go wrong, and what is not worth its price."""
+    """Return warnings about the risks and needless costs of the change."""
     warnings = []
     last = phases[-1]
     nodes = {node.name: node for node in status.nodes}

@@ -1,7 +1,8 @@
-"""`raftkv node`: options, environment and a settings file become settings, and the server runs with them.
+"""`raftkv node`: build the settings from options, environment variables and a settings file, and run the server.
 
-The options are made from the fields of `NodeSettings`, `Limits` and `Tuning` that users may set. A secret is given as a file that holds
-it, never as a value: a value would be seen by whoever lists processes or their environment, and be copied with a settings file.
+The options are generated from the user-settable fields of `NodeSettings`, `Limits` and `Tuning`. A secret is always
+given as the path of a file: a literal value would be visible in process listings and environments, and would be copied
+along with a settings file.
 """
 
 from __future__ import annotations
@@ -34,14 +35,14 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 def read_secret(path: Path | None, *, what: str = "--secret-file") -> bytes | None:
-    """The secret in `path`, without the newline that an editor leaves at its end.
+    """Return the secret in `path` without surrounding whitespace, or None if `path` is None.
 
     Args:
-        path: where it is, if anywhere.
-        what: the name of the setting, for the error.
+        path: The file that holds the secret.
+        what: The name of the setting, for error messages.
 
     Raises:
-        InvalidSettings: the file cannot be read or is no secret.
+        InvalidSettings: The file is unreadable or too large.
     """
     if path is None:
         return None
@@ -56,12 +57,12 @@ def read_secret(path: Path | None, *, what: str = "--secret-file") -> bytes | No
 
 
 def _given_as(field: UserField) -> str:
-    """The name under which users give a field: a secret is given as the file that holds it."""
+    """Return the user-facing name of a field. A secret gets the suffix ``_file``."""
     return f"{field.name}_file" if field.type is bytes else field.name
 
 
 def _type_of(field: UserField) -> click.ParamType[Any]:
-    """How the values of a field are read."""
+    """Return the click type that parses a field's values."""
     if get_origin(field.type) is Literal:
         return click.Choice(get_args(field.type))
     if field.type is int:
@@ -78,10 +79,10 @@ def _type_of(field: UserField) -> click.ParamType[Any]:
 
 
 def node_options(*, per_node: bool) -> Callable[[_Function], _Function]:
-    """Gives a command the options for what users may set of a node.
+    """Return a decorator that adds an option for each user-settable node setting.
 
     Args:
-        placing: also for where the node is and who is beside it.
+        placing: Whether to include the settings that differ per node, such as its name, addresses and peers.
     """
 
     def decorate(function: _Function) -> _Function:
@@ -105,11 +106,11 @@ def node_options(*, per_node: bool) -> Callable[[_Function], _Function]:
 
 
 def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> NodeSettings:
-    """The settings that a command with all `node_options` was given.
+    """Build the node settings for a command that has all `node_options`.
 
     Raises:
-        InvalidSettings: with all that is wrong, as far as it can be told: whether settings fit each other is known when each of them
-            can be used.
+        InvalidSettings: Lists every problem found. The combination of settings is checked only once each value is
+            valid.
     """
     found_in(ctx).raise_problems()
     options = {one.name: one for one in ctx.command.params}
@@ -134,28 +135,27 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
 @click.command(cls=SettingsCommand)
 @config_option
 @node_options(per_node=True)
-@click.option(
-    "--stop-at-end-of-input", is_flag=True, hidden=True
-)  # for a process that starts nodes: see raftkv.server.process.stdin_watch
+@click.option("--stop-at-end-of-input", is_flag=True, hidden=True)  # for a parent process that supervises nodes
 @click.pass_context
 def node(ctx: click.Context, /, stop_at_end_of_input: bool, **given: object) -> None:
     """Run one node until SIGTERM or Ctrl-C.
 
-    On a polite stop a leader hands over first. Each setting can be given as an option, as an environment variable or in the file of
-    --config, by names that correspond: --log-level, RAFTKV_LOG_LEVEL, log_level. The option counts most and the file least. `raftkv
-    config check` takes the same options and says whether a node could run with them; `raftkv config show` says where each value comes
-    from.
+    On shutdown, a leader first transfers leadership.
+
+    Each setting can be given as an option (--log-level), as an environment variable (RAFTKV_LOG_LEVEL) or in the
+    --config file (log_level), in that order of precedence. `raftkv config check` validates the settings, and `raftkv
+    config show` shows where each value comes from.
     """
     settings = settings_from(ctx, stop_at_end_of_input=stop_at_end_of_input)
     _warn_of_unknown_variables(ctx, settings)
-    # Here, so that the other commands start without loading a database.
+    # Imported here so that the other commands start without loading RocksDB.
     from raftkv.server.process.main import run
 
     sys.exit(run(settings))
 
 
 def _warn_of_unknown_variables(ctx: click.Context, settings: NodeSettings) -> None:
-    """Log the variables that look like settings and are none: no reason not to run, but perhaps somebody believes that they count."""
+    """Log a warning for each RAFTKV_* environment variable that is not a setting, since it is probably a typo."""
     if unknown := unknown_variables(ctx):
         import structlog
 

@@ -1,4 +1,4 @@
-"""`raftkv recover`: the last resort when most of a cluster is lost for ever."""
+"""`raftkv recover`: force a new cluster from one node after a majority of the voters is permanently lost."""
 
 from __future__ import annotations
 
@@ -50,9 +50,10 @@ As long as a majority of {voters} can be started, do that instead: then nothing 
 @click.option("--cluster-name", help="The cluster's name, instead of being asked for it.")
 @json_option
 def recover(data_dir: Path, show: bool, cluster_name: str | None, as_json: bool) -> None:
-    """Begin a cluster anew from one node, when a majority of its voters is lost for ever.
+    """Force a new cluster from one node after losing a majority.
 
-    The node must not run. It says what may be lost, and asks for the name of the cluster, typed out, before it changes anything.
+    Use this only when a majority of the voters is permanently lost: acknowledged writes may be lost too. The node must
+    be stopped. The command shows what may be lost and asks you to type the cluster's name before it changes anything.
     """
     with _opened(data_dir) as (disk, wal, identity, stored):
         found = survivor(identity, stored)
@@ -93,13 +94,13 @@ def _described(found: Survivor) -> str:
 
 @contextmanager
 def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
-    """The data directory of a node that does not run, recovered as at a start.
+    """Open the data directory of a stopped node, with the same recovery as at startup.
 
     Raises:
-        InvalidRequest: it is no node's, or another user's.
-        StorageError: it cannot be used, or the node runs.
+        InvalidRequest: It is not a node's data directory, or belongs to another user.
+        StorageError: It is unusable, or the node is running.
     """
-    # Here, so that the other commands start without loading a database.
+    # Imported here so that the other commands start without loading RocksDB.
     from raftkv.kv.state_machine import KvMachine
     from raftkv.recovery.startup import open_corrupt_log, open_log, open_state, snapshot_meta_of, stored_state
     from raftkv.server.server import WAL_SETTINGS
@@ -107,7 +108,7 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
     from raftkv.storage.state.rocksdb import RocksEngine
 
     _check_user(data_dir)
-    events = structlog.wrap_logger(structlog.PrintLogger(sys.stderr))  # standard output is for the answer
+    events = structlog.wrap_logger(structlog.PrintLogger(sys.stderr))  # standard output is reserved for the result
     disk = OsDisk(data_dir)
     identity = load_identity(disk)
     if identity is None:
@@ -121,7 +122,8 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
         rotten = open_corrupt_log(disk, WAL_SETTINGS, lambda log: state_of(only_copy=True), events)
         rotten.close()
         if rotten.needed:
-            raise Corrupt(_described_rot(rotten.needed[0])) from None  # it would say that the others have everything
+            # the original message assumes that the other nodes are intact
+            raise Corrupt(_described_rot(rotten.needed[0])) from None
         wal = open_log(disk, WAL_SETTINGS, events)
     try:
         state, machine = state_of(only_copy=wal.recovered.snapshot.index > 0)  # the other nodes may be lost
@@ -135,7 +137,7 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
 
 
 def _described_rot(rotten: CorruptEntry) -> str:
-    """What to do about an entry that neither the log nor the state has."""
+    """Return the error message for a corrupt entry that the state store does not cover."""
     return (
         f"{rotten.file} at offset {rotten.offset}: entry {rotten.index} has rotted, and the state here does not hold it. Recover from "
         "another node that is left; or start this one and any other that has the entry, and this one gets it from there. Keep this "
@@ -144,20 +146,20 @@ def _described_rot(rotten: CorruptEntry) -> str:
 
 
 def _check_user(data_dir: Path) -> None:
-    """Refuse to write what the node could not open, because it runs as another user.
+    """Refuse to run as a user other than the node's, because the node could not open the files that this would write.
 
     Raises:
-        InvalidRequest: the message names that user.
+        InvalidRequest: The message names the node's user.
     """
     if sys.platform != "win32":
         import pwd
 
         try:
             owner = (data_dir / LOCK_PATH).stat().st_uid
-        except OSError:  # whoever opens the directory says what is wrong with it
+        except OSError:  # opening the directory will report the problem
             return
         if owner != os.geteuid():
-            user = f"#{owner}"  # which sudo takes, too
+            user = f"#{owner}"  # sudo accepts this form too
             with suppress(KeyError):
                 user = pwd.getpwuid(owner).pw_name
             raise InvalidRequest(

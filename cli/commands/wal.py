@@ -1,6 +1,6 @@
-"""`raftkv wal`: what stands in a node's log, read and judged without changing a byte.
+"""`raftkv wal`: read and verify a node's write-ahead log without modifying it.
 
-The node may run meanwhile; the last group may then be seen half written.
+The node may be running, in which case the last WAL batch may appear partly written.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from raftkv_cli.output import json_option, print_json, print_table
 
 
 class Problem(Struct, frozen=True):
-    """The first place that is not sound: file, offset, and what is wrong."""
+    """The location and description of the first damage in the log."""
 
     file: str
     offset: int
@@ -32,7 +32,11 @@ class Problem(Struct, frozen=True):
 
 
 class SegmentReport(Struct, frozen=True):
-    """One segment. `first` and `last` are the indices of its entries, None without any; `end` is where its sound groups end."""
+    """One segment file.
+
+    `groups` is its number of WAL batches. `first` and `last` are the indexes of its entries, or None if it has none.
+    `end` is the offset at which its valid batches end.
+    """
 
     file: str
     groups: int
@@ -46,7 +50,11 @@ class SegmentReport(Struct, frozen=True):
 
 
 class LogReport(Struct, frozen=True):
-    """A whole log. `begin` is the position after which it begins, `last` its newest sound entry."""
+    """A whole log.
+
+    `group` is the id of the Raft group. The log starts after `begin`, and `last` is its newest valid entry. `suspect`
+    is set if the log tail is uncertain: the largest index that may have been acknowledged and lost.
+    """
 
     directory: str
     group: int
@@ -60,17 +68,17 @@ class LogReport(Struct, frozen=True):
 
 @click.group()
 def wal() -> None:
-    """Look into a node's write-ahead log."""
+    """Inspect a node's write-ahead log."""
 
 
 @wal.command()
 @click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
 @json_option
 def inspect(directory: Path, as_json: bool) -> None:
-    """Read all of the log in DIRECTORY, a node's data directory, and show its segments and the first problem.
+    """Verify the log and show its segments and the first problem.
 
-    Changes nothing. The exit code is 1 if there is a problem; on a node that runs, or that was killed, a last group that is only
-    half written is one.
+    DIRECTORY is the node's data directory; nothing in it is changed. Exits with 1 if there is a problem. On a running
+    or killed node, a partly written last batch counts as a problem.
     """
     report = inspect_log(directory)
     if as_json:
@@ -81,11 +89,11 @@ def inspect(directory: Path, as_json: bool) -> None:
 
 
 def inspect_log(directory: Path) -> LogReport:
-    """Read the log in the data directory `directory`.
+    """Read and verify the log in the data directory `directory`.
 
     Raises:
-        InvalidSettings: there is no log.
-        StorageError: it cannot be read, or its manifest is damaged.
+        InvalidSettings: The directory contains no log.
+        StorageError: The log is unreadable, or its manifest is damaged.
     """
     disk = OsDisk(directory)
     if not disk.exists(MANIFEST_PATH):
@@ -122,7 +130,7 @@ def _id(meta: SnapshotMeta) -> EntryId:
 def _inspect_segment(
     disk: OsDisk, manifest: Manifest, entry: SegmentEntry, before: SegmentScan | None
 ) -> tuple[SegmentScan | None, SegmentReport | None, Problem | None]:
-    """Read one segment. `before` is the scan of the one before it, None for the first."""
+    """Read one segment. `before` is the scan of the previous segment, or None for the first."""
     path = segment_path(LOG_DIRECTORY, entry.id)
     if not disk.exists(path):
         return before, None, Problem(path, 0, "the file is missing")
@@ -152,7 +160,7 @@ def _expected(manifest: Manifest, entry: SegmentEntry, before: SegmentScan | Non
 
 
 def _report(path: str, entry: SegmentEntry, scan: SegmentScan) -> SegmentReport:
-    """Read all groups of `scan`, and count."""
+    """Read all batches of `scan` and count their records and entries."""
     groups = records = 0
     indices: list[int] = []
     entries = 0

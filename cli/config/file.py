@@ -1,9 +1,9 @@
-"""Settings files: TOML, read whole and checked whole before any of it is used.
+"""TOML settings files, which are validated completely before any value is used.
 
-A file serves all commands: each takes from it the settings that it has. So a key that no command has is a mistake, and is refused, as is
-a value of the wrong type or out of its bounds, also where an option or a variable would outweigh it. All problems of a file are said at
-once; only a file that is no TOML ends at its first. A path in a file is relative to the directory that the file is in, so that it means
-the same wherever the command is started. Nothing is written.
+One file serves all commands, and each command takes the settings that it has. A key that no command has is rejected. So
+is a value of the wrong type or out of range, even if an option or variable overrides it. All problems are reported at
+once, except that a TOML syntax error ends the parsing. Relative paths are resolved against the file's directory, so
+they do not depend on the working directory.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class _OneFile(click.Path):
-    """A path; in the environment it is one, whatever characters it has."""
+    """A path that is never split at separators when it comes from an environment variable."""
 
     def split_envvar_value(self, rv: str) -> list[str]:
         return [rv]
 
 
 def config_option(function: _Function) -> _Function:
-    """Gives a command the option --config, whose file is where the command's settings come from unless they are said elsewhere."""
+    """Add the --config option, whose file supplies the defaults for the command's settings."""
     return click.option(
         "--config",
         type=_OneFile(path_type=Path),
@@ -59,7 +59,7 @@ def config_option(function: _Function) -> _Function:
 
 
 def _use(ctx: click.Context, option: click.Parameter, files: tuple[Path, ...]) -> None:
-    """Let the file, if one is named, be where the settings of the command come from."""
+    """Load the settings file, if one is given, as the command's `default_map`."""
     found = found_in(ctx)
     if not files:
         return
@@ -78,26 +78,26 @@ def _use(ctx: click.Context, option: click.Parameter, files: tuple[Path, ...]) -
 
 
 def read_toml(path: Path) -> dict[str, object]:
-    """What the file at `path` says.
+    """Read and parse the file at `path`.
 
     Raises:
-        InvalidSettings: it cannot be read, or is no TOML; the message says where, and what to do.
+        InvalidSettings: The file is unreadable or not valid TOML.
     """
     try:
         with path.open("rb") as file:
             data = file.read(MAX_FILE_BYTES + 1)
     except OSError as error:
         raise InvalidSettings(f"the settings file {path} cannot be read: {error.strerror}") from error
-    except ValueError as error:  # a zero byte in the path
+    except ValueError as error:  # a NUL byte in the path
         raise InvalidSettings(f"the settings file {str(path)!r} cannot be read: {error}") from error
     return parse_toml(data, path)
 
 
 def parse_toml(data: bytes, path: Path) -> dict[str, object]:
-    """What `data`, the content of the file at `path`, says.
+    """Parse `data`, the contents of the file at `path`.
 
     Raises:
-        InvalidSettings: it is too large or no TOML.
+        InvalidSettings: The data is too large or not valid TOML.
     """
     if len(data) > MAX_FILE_BYTES:
         raise InvalidSettings(f"{path} has more than {MAX_FILE_BYTES} bytes: it is no settings file")
@@ -118,9 +118,9 @@ def parse_toml(data: bytes, path: Path) -> dict[str, object]:
 
 
 def checked(document: Mapping[str, object], known: Mapping[str, Setting], ctx: click.Context) -> dict[str, object]:
-    """The values in `document` that can be used, by the keys of their settings. What cannot be is told to the `Found` of `ctx`."""
+    """Return the valid values in `document` by setting key, and report the others to the `SettingsProblems` of `ctx`."""
     found = found_in(ctx)
-    reading = click.Context(ctx.command, parent=ctx)  # in which every value comes from the file
+    reading = click.Context(ctx.command, parent=ctx)  # a context in which every value's source is the file
     addresses = {key: one for key, one in known.items() if isinstance(one.type, AddressType)}
     values: dict[str, object] = {}
     problems: list[str] = []
@@ -130,7 +130,7 @@ def checked(document: Mapping[str, object], known: Mapping[str, Setting], ctx: c
             values[key] = _value(known[key], value, found, reading)
             problems += _swallowed(
                 key, value, addresses, found
-            )  # which pass for members, that the cluster would wait for
+            )  # an address setting would pass as a member, and the cluster would wait for it
         except (click.BadParameter, InvalidSettings) as error:
             found.unusable.add(key)
             problems += [described(error, known[key], reading), *_swallowed(key, value, known, found)]
@@ -144,7 +144,7 @@ def checked(document: Mapping[str, object], known: Mapping[str, Setting], ctx: c
 def _flat(
     document: Mapping[str, object], known: Mapping[str, Setting], found: Found, problems: list[str]
 ) -> list[tuple[str, object]]:
-    """The keys of `document` that are settings, those in tables as ``table.key``, with their values. The others are `problems`."""
+    """Return the known settings in `document` as (``table.key``, value) pairs. Add unknown keys to `problems`."""
     tables = {key.partition(".")[0] for key in known if "." in key}
     flat: list[tuple[str, object]] = []
     for key, value in document.items():
@@ -170,7 +170,8 @@ def _flat(
 
 
 def _unknown(name: str, table: str, known: Mapping[str, Setting], found: Found, before: int) -> str:
-    """The problem with a key that no setting has; after so many problems that it will not be read, without looking what was meant."""
+    """Return the message for an unknown key. Skip the search for a suggestion if `before` problems already fill the
+    report."""
     place = f"[{table}] of {found.file}" if table else str(found.file)
     problem = f"{shortened(name)} in {place} is not a setting"
     if before >= MAX_PROBLEMS:
@@ -184,15 +185,15 @@ def _unknown(name: str, table: str, known: Mapping[str, Setting], found: Found, 
 
 
 def _value(setting: Setting, value: object, found: Found, reading: click.Context) -> object:
-    """`value` as the setting's type makes it.
+    """Convert `value` to the setting's type.
 
     Raises:
-        click.BadParameter, InvalidSettings: it cannot be used.
+        click.BadParameter, InvalidSettings: The value is invalid.
     """
     wanted, words = wanted_type(setting)
     if type(value) is not wanted:
         raise InvalidSettings(f"{setting.key} in {found.file} is {kind_of(value)}; it has to be {words}")
-    if type(value) is int and abs(value) >= 1 << 64:  # which may be too long to be shown
+    if type(value) is int and abs(value) >= 1 << 64:  # may be too long to print
         raise InvalidSettings(
             f"{setting.key} in {found.file} is a number of {value.bit_length()} bits; no setting is so large"
         )
@@ -204,7 +205,7 @@ def _value(setting: Setting, value: object, found: Found, reading: click.Context
 
 
 def _swallowed(key: str, value: object, known: Mapping[str, Setting], found: Found) -> list[str]:
-    """Settings that stand below the table of a setting, and so were taken for a part of it."""
+    """Report top-level settings that were written below the table `key`, and so were parsed as part of it."""
     inside = [name for name in value if name in known] if isinstance(value, Mapping) else []
     return (
         [f"{', '.join(inside)} in {found.file}: in [{key}] this is a member; write settings above the first table"]
@@ -214,7 +215,7 @@ def _swallowed(key: str, value: object, known: Mapping[str, Setting], found: Fou
 
 
 def wanted_type(setting: Setting) -> tuple[type, str]:
-    """The type that TOML has for a setting's values, and words for it."""
+    """Return the Python type of a setting's TOML values, and a description of it."""
     if isinstance(setting.type, click.types.IntParamType):
         return int, "a whole number, without quotes"
     if isinstance(setting.type, click.types.BoolParamType):
@@ -225,7 +226,7 @@ def wanted_type(setting: Setting) -> tuple[type, str]:
 
 
 def kind_of(value: object) -> str:
-    """What a value of TOML is, in words."""
+    """Describe the type of a TOML value."""
     words = {
         str: "a string",
         int: "a whole number",

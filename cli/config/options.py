@@ -1,12 +1,13 @@
-"""Options that can also be given by an environment variable and in a settings file, and what is found while they are read.
+"""Options that can also be set by an environment variable or in a settings file, and the collection of their errors.
 
-The three names of a setting follow one rule: the option ``--compact-entries``, the variable ``RAFTKV_COMPACT_ENTRIES``, the key
-``compact_entries``. A setting of a table, ``[development]`` say, has the table's name before its own in its variable.
+The three names of a setting follow one pattern: the option ``--compact-entries``, the variable
+``RAFTKV_COMPACT_ENTRIES`` and the key ``compact_entries``. The variable of a setting in a table, such as
+``[development]``, includes the table's name.
 
-Which of them counts is click's to decide, and in this order: the option, the variable, the file (click's `default_map`), the default.
-A variable that is empty counts as not set. A command of the class `SettingsCommand` collects all problems before anything is done; any
-other ends with the first. A problem calls a setting by where its value came from, and never shows what belongs to no known setting: it
-may be a secret in the wrong place.
+click applies the precedence: option, variable, file (click's `default_map`), default. An empty variable counts as
+unset. A `SettingsCommand` collects all problems before it does anything; other commands stop at the first. An error
+message names a setting by the source of its value. It never shows the value of an unknown setting, which could be a
+misplaced secret.
 """
 
 from __future__ import annotations
@@ -32,15 +33,18 @@ _COMPARED_LETTERS = 64
 _OF_A_SERVICE = re.compile(
     r"(.+_)?(SERVICE_(HOST|PORT(_.+)?)|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)|(.+_)?ENV_.+"
 )
-"""What container systems tell about a service that is called raftkv, or raftkv-something."""
+"""Matches the variables that Kubernetes and Docker set for a service named raftkv or raftkv-something."""
 
 
 @dataclass
 class Found:
-    """What was found while the settings of a command were read.
+    """The problems found while reading a command's settings.
 
-    `file` is the settings file, if there is one. `unusable` are the keys whose value in it cannot be used, which are not `missing` as
-    well; with a file that cannot be read, nothing is known to be missing.
+    Attributes:
+        collects: Whether to collect problems instead of raising the first.
+        file: The settings file, if any.
+        file_is_read: False if the file is unreadable, in which case no setting is reported as missing.
+        unusable: The keys whose value in the file is invalid. They are not also reported as missing.
     """
 
     collects: bool = False
@@ -51,27 +55,27 @@ class Found:
     unusable: set[str] = field(default_factory=set)
 
     def report(self, problem: str) -> None:
-        """Note `problem`, or raise it where problems are not collected.
+        """Record `problem`.
 
         Raises:
-            InvalidSettings: with `problem`.
+            InvalidSettings: Problems are not being collected.
         """
         if not self.collects:
             raise InvalidSettings(problem)
         self.problems.append(problem)
 
     def raise_problems(self, *, also_missing: bool = True) -> None:
-        """End the command if there was any problem.
+        """Fail if any problem was recorded.
 
         Raises:
-            InvalidSettings: with a line for each.
+            InvalidSettings: With one line per problem.
         """
         if problems := self.problems + (self.missing if also_missing else []):
             raise InvalidSettings("\n".join(problems))
 
 
 def found_in(ctx: click.Context) -> Found:
-    """What was found while the settings of the command of `ctx` were read."""
+    """Return the problems recorded for the command of `ctx`."""
     found = ctx.meta.setdefault(_FOUND, Found())
     if not isinstance(found, Found):
         raise TypeError(f"{_FOUND} is {found!r}")
@@ -79,19 +83,19 @@ def found_in(ctx: click.Context) -> Found:
 
 
 class SettingsCommand(click.Command):
-    """A command that is told all problems of its settings at once. What it does must begin with `Found.raise_problems`."""
+    """A command that reports all problems with its settings at once. It must call `raise_problems` before it acts."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Read the options, and collect what cannot be used."""
+        """Parse the options, collecting problems instead of raising them."""
         ctx.meta[_FOUND] = Found(collects=True)
         return super().parse_args(ctx, args)
 
 
 class Setting(click.Option):
-    """An option that has a variable and a key in a settings file.
+    """An option that also has an environment variable and a key in the settings file.
 
     Args:
-        table: the table of the file that the key is in; without it the top.
+        table: The TOML table that holds the key; empty for the top level.
     """
 
     def __init__(self, declarations: list[str], *, table: str = "", **attributes: Any) -> None:
@@ -103,7 +107,7 @@ class Setting(click.Option):
     def handle_parse_result(
         self, ctx: click.Context, opts: Mapping[str, Any], args: list[str]
     ) -> tuple[Any, list[str]]:
-        """The value from wherever it comes; a problem with it goes to `Found`."""
+        """Resolve the value from its source, and record any problem in `SettingsProblems`."""
         found = found_in(ctx)
         try:
             return super().handle_parse_result(ctx, opts, args)
@@ -116,32 +120,32 @@ class Setting(click.Option):
                 found.raise_problems()
         except (click.BadParameter, InvalidSettings) as error:
             found.report(described(error, self, ctx))
-        ctx.params.setdefault(str(self.name), None)  # the command is called all the same, and then says what was found
+        ctx.params.setdefault(str(self.name), None)  # the command is still invoked, and reports the problems
         return None, args
 
     def as_options(self, value: object) -> list[str]:
-        """The part of a command line that gives this setting `value`."""
+        """Return the command-line arguments that set this setting to `value`."""
         if isinstance(value, bool):
             return [self.opts[0] if value else self.secondary_opts[0]]
         return [self.opts[0], as_text(value)]
 
 
 def described(error: click.BadParameter | InvalidSettings, setting: click.Parameter, ctx: click.Context) -> str:
-    """The problem with a value of `setting`, in words that say where the value came from."""
-    if isinstance(error, InvalidSettings):  # its words do
+    """Return the message for an invalid value of `setting`, naming the source of the value."""
+    if isinstance(error, InvalidSettings):  # its message already names the source
         return str(error)
     return f"{called(ctx, setting)}: {error.message.rstrip('.')}"
 
 
 def as_text(value: object) -> str:
-    """A value as it is written on a command line."""
+    """Format `value` as it is written on a command line."""
     if isinstance(value, Mapping):
         return ",".join(f"{name}={address}" for name, address in value.items())
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def called(ctx: click.Context | None, setting: click.Parameter | None) -> str:
-    """What a problem calls `setting`: where its value came from."""
+    """Return the name for `setting` in an error message: the option, variable or file key that supplied its value."""
     if ctx is None or setting is None or setting.name is None:
         return "the value"
     if isinstance(setting, Setting):
@@ -154,7 +158,7 @@ def called(ctx: click.Context | None, setting: click.Parameter | None) -> str:
 
 
 def origin(ctx: click.Context, setting: Setting, value: object) -> str:
-    """Where the value of `setting` came from, for people who ask."""
+    """Describe the source of the value of `setting`, for `raftkv config show`."""
     match ctx.get_parameter_source(str(setting.name)):
         case ParameterSource.COMMANDLINE:
             return f"flag {setting.opts[0]}"
@@ -167,7 +171,7 @@ def origin(ctx: click.Context, setting: Setting, value: object) -> str:
 
 
 def settings_of(command: click.Command) -> dict[str, Setting]:
-    """The settings of `command` and of all commands in it, by their keys."""
+    """Return the settings of `command` and its subcommands, by key."""
     found = {option.key: option for option in command.params if isinstance(option, Setting)}
     for one in command.commands.values() if isinstance(command, click.Group) else ():
         found.update(settings_of(one))
@@ -175,7 +179,7 @@ def settings_of(command: click.Command) -> dict[str, Setting]:
 
 
 def nearest(name: str, known: Iterable[str]) -> str | None:
-    """Which of `known` was meant by `name`: one that begins with it, or else one that is written alike, if there is any."""
+    """Suggest the name in `known` that `name` is a prefix of, or else the most similar one, or None."""
     normal = name[:_COMPARED_LETTERS].lower().replace("-", "_")
     names = sorted(known)
     beginning = [one for one in names if len(normal) > 2 and one.startswith(normal)]
@@ -183,21 +187,22 @@ def nearest(name: str, known: Iterable[str]) -> str | None:
 
 
 def _variables_of(command: click.Command) -> Iterator[str]:
-    """The variables of all options of `command` and the commands in it."""
+    """Yield the environment variables of all options of `command` and its subcommands."""
     yield from (option.envvar for option in command.params if isinstance(option.envvar, str))
     for one in command.commands.values() if isinstance(command, click.Group) else ():
         yield from _variables_of(one)
 
 
 def unknown_variables(ctx: click.Context) -> list[tuple[str, str | None]]:
-    """The variables that begin as settings do and are none, each with the one that was perhaps meant."""
+    """Return the RAFTKV_* variables that are not settings, each with a suggested correction or None."""
     own = set(_variables_of(ctx.command))
     others = sorted(name for name in os.environ if name.startswith(PREFIX) and name not in own)
     unsure = [name for name in others if not _OF_A_SERVICE.fullmatch(name.removeprefix(PREFIX))]
     if not unsure:
         return []
-    known = set(_variables_of(ctx.find_root().command))  # which loads every command
-    lower = {name.removeprefix(PREFIX).lower(): name for name in known}  # what all have in common makes none alike
+    known = set(_variables_of(ctx.find_root().command))  # imports every command
+    # the shared prefix would make all names look similar
+    lower = {name.removeprefix(PREFIX).lower(): name for name in known}
     unknown = []
     for name in unsure:
         if name not in known:
@@ -207,7 +212,7 @@ def unknown_variables(ctx: click.Context) -> list[tuple[str, str | None]]:
 
 
 class AddressType(click.ParamType[Address]):
-    """HOST:PORT."""
+    """A HOST:PORT address."""
 
     name = "host:port"
 
@@ -226,7 +231,7 @@ class NameType(click.ParamType[str]):
 
 
 class MembersType(click.ParamType[dict[str, Address]]):
-    """The initial members: NAME=HOST:PORT,… in a text, a table of ``NAME = "HOST:PORT"`` in a file."""
+    """The initial members: NAME=HOST:PORT,… as text, or a table of ``NAME = "HOST:PORT"`` in a file."""
 
     name = "name=host:port,…"
 
@@ -245,7 +250,7 @@ class MembersType(click.ParamType[dict[str, Address]]):
 
 
 def shortened(text: object) -> str:
-    """`text`, which somebody wrote, fit for one line of a message."""
+    """Return user-supplied `text` shortened and, if necessary, quoted to fit in a one-line message."""
     shown = str(text)
     if not re.fullmatch(r"[A-Za-z0-9_.-]{1,64}", shown):
         shown = repr(shown if len(shown) <= 64 else shown[:60] + "…")

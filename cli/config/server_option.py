@@ -1,4 +1,4 @@
-"""Where to ask: the option ``--server``, which means the same for every command that has it, and how long a call may take."""
+"""The ``--server`` and ``--timeout`` options, shared by all commands that contact a cluster, and the client they open."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ DEFAULT_SERVER = "127.0.0.1:7001"
 WHERE_TO_ASK = "is a node running there? --server and RAFTKV_SERVER say where to ask"
 WHO_IS_MISSING = "`raftkv status` shows which nodes are missing"
 PATIENCE_S = DEFAULT_TIMEOUT_S + 1
-"""How long a call may take if nobody says: longer than a node tries, so that what it says of itself is heard."""
+"""The default timeout of a call. It is longer than a node's own timeout, so that the node's error arrives first."""
 LOOKUP_S = 30.0
-"""How long a command waits for slow name lookups. It runs once, so it has no last known addresses to use meanwhile."""
+"""How long a command waits for slow name lookups. It runs once, so it has no cached addresses to fall back on."""
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class ServersType(click.ParamType[str]):
-    """HOST:PORT,… or a URL."""
+    """A list of HOST:PORT addresses, or a raftkv:// URL."""
 
     name = "host:port,…"
 
@@ -44,7 +44,7 @@ class ServersType(click.ParamType[str]):
 
 
 def server_option(function: _Function) -> _Function:
-    """Gives a command the options that say which nodes it asks."""
+    """Add the --server and --config options to a command."""
     decorator = click.option(
         "--server",
         cls=Setting,
@@ -67,8 +67,10 @@ timeout_option = click.option(
 
 
 def url_of(servers: str) -> str:
-    """The URL that `servers` (``host:port,…``, or a URL) stands for. Those nodes are asked and no others, if it does not say so: a command
-    is over sooner than its client could learn of more."""
+    """Return the URL for `servers`, which is ``host:port,…`` or a URL.
+
+    Discovery is off unless the URL enables it, because a command ends before its client could use other nodes.
+    """
     url = servers if "://" in servers else "raftkv://" + ",".join(place.strip() for place in servers.split(","))
     for option, value in (("discover", "no"), ("timeout", f"{PATIENCE_S:g}")):
         if f"{option}=" not in url:
@@ -77,16 +79,16 @@ def url_of(servers: str) -> str:
 
 
 def client_settings(servers: str, timeout_s: float | None = None) -> Settings:
-    """Where `servers` (``host:port,…``, or a URL) are, and how to talk to them.
+    """Return the client settings for `servers`, which is ``host:port,…`` or a URL.
 
     Raises:
-        InvalidSettings: it cannot be read as that.
+        InvalidSettings: `servers` is malformed.
     """
     return parse_url(url_of(servers), timeout_s=timeout_s)
 
 
 def as_resolved(addresses: Sequence[Address]) -> Iterator[Address]:
-    """`addresses` in their order, except that those whose names are slow to resolve come when their lookups end."""
+    """Yield `addresses` in order, but postpone those whose names are slow to resolve until their lookups finish."""
     lookups = {address.host: RESOLVER.look_up(address.host) for address in addresses if not is_numeric(address.host)}
     waiting, started_s = list(addresses), time.monotonic()
     while waiting and (elapsed_s := time.monotonic() - started_s) < LOOKUP_S:
@@ -102,7 +104,7 @@ def as_resolved(addresses: Sequence[Address]) -> Iterator[Address]:
 
 @contextmanager
 def with_advice(servers: str) -> Iterator[None]:
-    """Lets an error that says that nothing happened also say where to look: whether a node is there at all, or which are missing."""
+    """Add a hint to an `Unavailable` error, depending on whether any node is listening at `servers`."""
     try:
         yield
     except Unavailable as error:
@@ -118,13 +120,13 @@ def _anybody_listens(servers: str) -> bool:
 
 @contextmanager
 def client_of(servers: str, timeout_s: float | None) -> Iterator[Client[bytes]]:
-    """A client of `servers` for one command. An interrupt leaves open what was asked for.
+    """Open a client of `servers` for the duration of one command.
 
     Raises:
-        InvalidSettings: `servers` cannot be read.
-        Uncertain: it was interrupted.
+        InvalidSettings: `servers` is malformed.
+        Uncertain: The user interrupted the command, so its outcome is unknown.
     """
-    if timeout_s is None and "timeout=" not in servers:  # the default timeout starts when one name has been resolved
+    if timeout_s is None and "timeout=" not in servers:  # the default timeout starts once one name has been resolved
         next(as_resolved(client_settings(servers).addresses))
     with with_advice(servers), connect(url_of(servers), timeout=timeout_s) as client:
         try:

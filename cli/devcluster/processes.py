@@ -1,8 +1,8 @@
-"""Nodes as processes of this machine: what they are told, how they are started, and that each is ended.
+"""Runs nodes as child processes on this machine, and makes sure that they all end.
 
-A node is the child `python -m raftkv_cli node …` of the process that uses this; it is signalled through its own process object and
-never by name. Its output goes to a file or to a pipe. Its input is a pipe that nobody writes to: when this process is gone, however it
-ended, the node reads the end of it and stops in order. Nothing here knows the protocol.
+Each node is a `python -m raftkv_cli node …` child, signalled through its process object and never by name. Its output
+goes to a file or a pipe. Its standard input is a pipe that is never written to: when the parent ends for any reason,
+the node reads end-of-file and shuts down gracefully. This module does not speak to the nodes.
 """
 
 from __future__ import annotations
@@ -30,14 +30,19 @@ else:
     _CREATION_FLAGS, _NEW_SESSION = 0, True
 
 STOP_WITH_PARENT = "--stop-at-end-of-input"
-"""Makes a node stop when its input ends. No part of a command line that a person is told to type."""
+"""Makes a node stop at the end of its standard input. Left out of the command lines that are shown to users."""
 STOP_SECONDS = 15.0
-"""How long nodes may take to stop by themselves before they are killed."""
+"""How long a node may take to shut down before it is killed."""
 
 
 class NodeSpec(Struct, frozen=True, kw_only=True):
-    """One node of a cluster on this machine. `advertised_peer` is where the others dial it, if that is not `peer`. `extra` are more
-    options of `raftkv node`. `joins` is the peer address of a node whose cluster it is to join, instead of beginning one."""
+    """The command-line settings of one local node.
+
+    Attributes:
+        extra: Further options of `raftkv node`.
+        advertised_peer: The address at which the other nodes reach it, if different from `peer`.
+        joins: The peer address of an existing cluster to join, instead of forming a new one.
+    """
 
     name: str
     data_dir: str
@@ -49,7 +54,7 @@ class NodeSpec(Struct, frozen=True, kw_only=True):
     joins: str | None = None
 
     def command(self, cluster: Iterable[NodeSpec]) -> list[str]:
-        """The command line that runs this node as one of `cluster`."""
+        """Return the command line that runs this node as a member of `cluster`."""
         members = ",".join(f"{spec.name}={spec.advertised_peer or spec.peer}" for spec in cluster)
         options = {
             "--name": self.name,
@@ -66,7 +71,7 @@ class NodeSpec(Struct, frozen=True, kw_only=True):
 
 
 def plan(directory: Path, ports: Ports, extra: tuple[str, ...] = ()) -> list[NodeSpec]:
-    """The nodes n1, n2, … with their data below `directory`."""
+    """Return the specs of nodes n1, n2, … with their data under `directory`."""
     return [
         NodeSpec(
             name=f"n{number}",
@@ -81,73 +86,75 @@ def plan(directory: Path, ports: Ports, extra: tuple[str, ...] = ()) -> list[Nod
 
 
 class NodeProcess:
-    """A running node.
+    """A running node process.
 
     Args:
-        spec: what it is told.
-        cluster: all nodes of its cluster.
-        output: where its log goes; ``subprocess.PIPE`` to read it from `lines`.
+        spec: The node's settings.
+        cluster: All nodes of its cluster.
+        output: Where its log goes; pass ``subprocess.PIPE`` to read it from `lines`.
     """
 
     def __init__(self, spec: NodeSpec, cluster: list[NodeSpec], output: IO[bytes] | int) -> None:
         self.spec = spec
-        with stop_signals_blocked():  # a node that is asked to stop before it can understand that does so when it can
+        # the child inherits blocked stop signals, and handles an early one once it is ready
+        with stop_signals_blocked():
             self._process = subprocess.Popen(
                 [*spec.command(cluster), STOP_WITH_PARENT],
-                # What it is told is on its command line: settings in the environment of this process are for this process.
+                # The node's settings are all on its command line; it must not inherit this process's RAFTKV_*
+                # variables.
                 env={name: value for name, value in os.environ.items() if not name.startswith(PREFIX)},
                 stdin=subprocess.PIPE,
                 stdout=output,
                 stderr=subprocess.STDOUT,
-                # Its own session: Ctrl-C at a terminal reaches the parent, which then stops the nodes in order.
+                # In its own session the node does not get the terminal's Ctrl-C, so the parent can stop it gracefully.
                 start_new_session=_NEW_SESSION,
                 creationflags=_CREATION_FLAGS,
             )
 
     @property
     def pid(self) -> int:
-        """Its process id."""
+        """The process id."""
         return self._process.pid
 
     @property
     def lines(self) -> IO[bytes]:
-        """Its output, when it goes to a pipe."""
+        """The node's output, if it goes to a pipe."""
         if self._process.stdout is None:
             raise ValueError("the output of this node does not go to a pipe")
         return self._process.stdout
 
     @property
     def exit_code(self) -> int | None:
-        """The exit code, minus the signal's number if a signal ended it, or None while it runs."""
+        """The exit code, the negated signal number if a signal ended the process, or None while it is running."""
         return self._process.poll()
 
     def wait(self, timeout_s: float) -> int:
-        """The exit code, once it has ended.
+        """Wait for the process to end and return its exit code.
 
         Raises:
-            subprocess.TimeoutExpired: it did not end in time.
+            subprocess.TimeoutExpired: It did not end in time.
         """
         return self._process.wait(timeout_s)
 
     def ask_to_stop(self) -> None:
-        """SIGTERM, or the end of its input on Windows, which has no such signal: the node ends in order."""
+        """Request a graceful shutdown with SIGTERM or, on Windows, by closing the node's standard input."""
         if sys.platform != "win32":
             self._process.terminate()
         elif self._process.stdin is not None:
             self._process.stdin.close()
 
     def signal(self, number: int) -> None:
-        """Any other signal."""
+        """Send the signal `number`."""
         self._process.send_signal(number)
 
     def kill(self) -> None:
-        """End it at once, as a crash would, and wait until it is gone. Does nothing to a node that has ended."""
+        """Kill the process and wait until it is gone. Does nothing if it has already ended."""
         self._process.kill()
         self._process.wait(STOP_SECONDS)
 
 
 class Nodes:
-    """The nodes of one cluster, running or not; a context manager that leaves none behind."""
+    """The nodes of one local cluster. As a context manager, it kills all remaining processes on exit."""
 
     def __init__(self, specs: list[NodeSpec]) -> None:
         self.specs = specs
@@ -163,22 +170,22 @@ class Nodes:
             process.kill()
 
     def spec(self, name: str) -> NodeSpec:
-        """The node called `name`."""
+        """Return the spec of the node `name`."""
         return next(spec for spec in self.specs if spec.name == name)
 
     def log_path(self, name: str) -> Path:
-        """The file that `start` writes the node's output to."""
+        """Return the file to which `start` writes the node's output."""
         return Path(self.spec(name).data_dir).with_suffix(".log")
 
     def start(self, name: str) -> NodeProcess:
-        """Start the node called `name`; its output is appended to `log_path`."""
+        """Start the node `name`, appending its output to `log_path`."""
         path = self.log_path(name)
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("ab") as output:
             return self._started(NodeProcess(self.spec(name), self.specs, output))
 
     def start_piped(self, name: str) -> NodeProcess:
-        """Start the node called `name`; its output is read from its `lines`."""
+        """Start the node `name`, with its output readable from `lines`."""
         return self._started(NodeProcess(self.spec(name), self.specs, subprocess.PIPE))
 
     def _started(self, process: NodeProcess) -> NodeProcess:
@@ -186,7 +193,7 @@ class Nodes:
         return process
 
     def stop(self) -> dict[str, int]:
-        """Ask all running nodes to stop, wait, and kill those that do not; the exit codes by name."""
+        """Stop all running nodes gracefully, kill those that take too long, and return the exit codes by name."""
         alive = [process for process in self.running.values() if process.exit_code is None]
         for process in alive:
             process.ask_to_stop()

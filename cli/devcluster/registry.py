@@ -1,8 +1,8 @@
-"""The nodes that `raftkv cluster start` runs: a file tells other commands of them, and another asks for one to be started again.
+"""The files through which other commands find and restart the nodes of `raftkv cluster start`.
 
-Whoever wants a node started again writes the id of its process beside its data, then asks that process to stop. `cluster start` looks
-there when a process ends, so it needs no signal, port or connection of its own, and a request that came to nothing means nothing for a
-later process.
+``cluster.json`` lists the running nodes. To restart a node, a command writes the node's process id to ``NAME.restart``
+and sends that process SIGTERM. `cluster start` checks the file whenever a node exits, so it needs no signal, port or
+connection of its own. A stale request does not match a later process.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class RunningNode(Struct, frozen=True):
 
 
 def write_state(data_dir: Path, nodes: Nodes) -> None:
-    """Tell which nodes run."""
+    """Write the list of running nodes, atomically."""
     rows = [
         RunningNode(spec.name, nodes.running[spec.name].pid, spec.client, spec.peer, spec.admin)
         for spec in nodes.specs
@@ -47,10 +47,10 @@ def write_state(data_dir: Path, nodes: Nodes) -> None:
 
 
 def read_state(data_dir: Path) -> list[RunningNode]:
-    """The nodes that run below `data_dir`, or ran last.
+    """Return the nodes that run, or last ran, under `data_dir`.
 
     Raises:
-        InvalidSettings: there is no list of them.
+        InvalidSettings: The list is missing or unreadable.
     """
     path = data_dir / STATE_FILE
     try:
@@ -64,10 +64,10 @@ def read_state(data_dir: Path) -> list[RunningNode]:
 
 
 def check_goes_on(data_dir: Path, specs: list[NodeSpec]) -> None:
-    """Refuse nodes that would not be the cluster that there is below `data_dir`: its members know each other by number and port.
+    """Check that `specs` has the same nodes and ports as any existing cluster under `data_dir`.
 
     Raises:
-        InvalidSettings: the message says with which settings that cluster goes on, or that there is a node and no cluster.
+        InvalidSettings: They differ, and the message gives the right options; or `data_dir` belongs to a single node.
     """
     if (data_dir / LOCK_PATH).exists():
         raise InvalidSettings(
@@ -75,7 +75,7 @@ def check_goes_on(data_dir: Path, specs: list[NodeSpec]) -> None:
         )
     try:
         before = read_state(data_dir)
-    except InvalidSettings:  # no cluster was started there, as far as anybody knows
+    except InvalidSettings:  # no cluster is known to have been started there
         before = []
     if not before:
         return
@@ -93,10 +93,10 @@ def check_goes_on(data_dir: Path, specs: list[NodeSpec]) -> None:
 
 
 def check_free(data_dir: Path, specs: list[NodeSpec]) -> None:
-    """Refuse to start nodes of which one runs already, whoever has started it.
+    """Check that none of the nodes is running already.
 
     Raises:
-        InvalidSettings: the message says which.
+        InvalidSettings: The message names the running nodes.
     """
     running = [spec.name for spec in specs if _is_open(Path(spec.data_dir))]
     if len(running) == len(specs):
@@ -109,10 +109,10 @@ def check_free(data_dir: Path, specs: list[NodeSpec]) -> None:
 
 @contextmanager
 def held(data_dir: Path) -> Iterator[None]:
-    """Keeps everybody else who starts the cluster below `data_dir` out, also one who found it free at the same moment.
+    """Hold the lock on `data_dir`, which excludes a second `cluster start` that passed its checks at the same time.
 
     Raises:
-        InvalidSettings: somebody else has come first.
+        InvalidSettings: Another process holds the lock.
     """
     try:
         lock = OsDisk(data_dir).lock(START_LOCK)
@@ -129,7 +129,7 @@ def _runs_already(data_dir: Path) -> str:
 
 
 def _is_open(directory: Path) -> bool:
-    """Whether a node has its data there open."""
+    """Return whether a running node has locked `directory`."""
     if not (directory / LOCK_PATH).exists():
         return False
     try:
@@ -140,10 +140,10 @@ def _is_open(directory: Path) -> bool:
 
 
 def ask_to_restart(data_dir: Path, name: str, pid: int) -> None:
-    """Have the process `pid`, which must be that of the node `name`, stop in order, and `cluster start` start the node again.
+    """Ask `cluster start` to restart the node `name`, and gracefully stop its process `pid`.
 
     Raises:
-        Unavailable: the process is gone.
+        Unavailable: The process no longer exists.
     """
     _request(data_dir, name).write_text(str(pid))
     try:
@@ -153,7 +153,7 @@ def ask_to_restart(data_dir: Path, name: str, pid: int) -> None:
 
 
 def is_to_restart(data_dir: Path, name: str, pid: int) -> bool:
-    """Whether the process `pid` of the node `name`, which has ended, was to be followed by another. It is asked once."""
+    """Consume any restart request for the node `name`, and return whether it was for the exited process `pid`."""
     request = _request(data_dir, name)
     try:
         text = request.read_text()

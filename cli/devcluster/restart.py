@@ -1,6 +1,6 @@
-"""Restarting the nodes of a development cluster: one after the other, while the cluster serves, or all at the same time.
+"""Restarts the nodes of a development cluster, either one at a time without downtime or all at once.
 
-In a rolling restart a node is stopped only while all others are up and have caught up, and never while it leads.
+A rolling restart stops a node only while all other nodes are up and caught up, and never while it is the leader.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from raftkv_cli.devcluster.registry import ask_to_restart, read_state
 from raftkv_cli.polling import Found, WaitedInVain, wait_until
 
 STEP_SECONDS: Final = 60.0
-"""How long a node may take until it has caught up again."""
+"""How long a restarted node may take to catch up."""
 READY_SECONDS: Final = 5.0
-"""How long nodes may take to be seen by their leader before anything is done."""
+"""How long to wait for the cluster to be healthy before the first restart."""
 
 
 class Restart:
-    """Restarts the nodes that `raftkv cluster start` runs below `data_dir`.
+    """Restarts the nodes that `raftkv cluster start` runs under `data_dir`.
 
     Args:
-        data_dir: of the cluster.
-        tell: is told what is done.
+        data_dir: The cluster's directory.
+        report: Receives progress messages.
 
     Raises:
-        InvalidSettings: no cluster was started there.
+        InvalidSettings: No cluster was started in `data_dir`.
     """
 
     def __init__(self, data_dir: Path, tell: Callable[[str], None]) -> None:
@@ -43,11 +43,11 @@ class Restart:
         self._begun = False
 
     def rolling(self) -> None:
-        """The followers first, then the leader, after it has handed over.
+        """Restart the followers one at a time, then transfer leadership and restart the old leader.
 
         Raises:
-            Refused: a node is missing; nothing was done.
-            Uncertain: a node did not come back in time. Those after it are left as they are.
+            Refused: A node is down; nothing was restarted.
+            Uncertain: A node did not come back in time. The remaining nodes were not restarted.
         """
         seen = self._wait("all nodes to be up", self._complete)
         left = self._members(seen)
@@ -62,24 +62,24 @@ class Restart:
                 self._hand_over(seen)
 
     def at_once(self) -> None:
-        """All at the same time: nothing is served until a majority is back.
+        """Restart all nodes at once. The cluster is unavailable until a majority is back.
 
         Raises:
-            Refused: a node is missing; nothing was done.
-            Uncertain: they did not come back in time.
+            Refused: A node is down; nothing was restarted.
+            Uncertain: The nodes did not come back in time.
         """
         seen = self._wait("all nodes to be up", self._complete)
         self._restart(seen, sorted(self._members(seen)))
 
     def _members(self, seen: ClusterStatus) -> set[str]:
-        """The nodes below the directory that belong to the cluster: one that was removed does not run."""
+        """Return the local nodes that are still members. A removed node is not running."""
         return self._nodes.intersection(node.name for node in seen.nodes)
 
     def _processes(self, seen: ClusterStatus, names: Collection[str]) -> dict[str, int]:
-        """The process of each of the nodes `names`.
+        """Return the process id of each node in `names`.
 
         Raises:
-            Refused: `cluster start` has not started one of them, so it would not start it again.
+            Refused: One of them was not started by `cluster start`, which therefore would not restart it.
         """
         pids = {name: seen.node(name).pid or 0 for name in names}
         ours = {node.name: node.pid for node in read_state(self._data_dir)}
@@ -97,7 +97,7 @@ class Restart:
         return pids
 
     def _restart(self, before: ClusterStatus, names: list[str]) -> None:
-        """Restart the nodes `names`, and wait until they have what was committed when all of them were back."""
+        """Restart the nodes `names`, and wait until they have applied what was committed when they were all back."""
         begun = time.monotonic()
         pids = self._processes(before, names)
         self._begun = True
@@ -130,7 +130,7 @@ class Restart:
         self._tell(f"{leader.name} has handed over to {self._wait(f'another node than {leader.name} to lead', other)}")
 
     def _complete(self) -> ClusterStatus | None:
-        """The cluster as its leader sees it, if it has one and all nodes are well and keep up."""
+        """Return the leader's status if there is a leader and all nodes are healthy and caught up; otherwise None."""
         try:
             seen = leaders_view(self._servers)
         except (Unavailable, Unreachable, ErrorReply):
@@ -140,7 +140,7 @@ class Restart:
         }
         voters = {
             node.name for node in seen.nodes if node.membership == "voter"
-        }  # those that run elsewhere are counted on, too
+        }  # includes voters on other machines, which the quorum needs too
         return seen if well >= self._members(seen) | voters else None
 
     def _wait(self, what: str, probe: Callable[[], Found | None]) -> Found:

@@ -1,8 +1,8 @@
-"""`raftkv shell`: any command of the nodes, typed at a prompt, read from a file, or given as arguments.
+"""`raftkv shell`: send any command, typed at a prompt, read from standard input, or given as arguments.
 
-Everything is said on one connection, so that MULTI, WATCH and SUBSCRIBE mean what they say. Replies are printed as redis-cli prints them:
-at a terminal with types and quotes, else without. Of commands from a file, one that is refused is no reason to stop; one without an answer
-is, since what follows may rest on it.
+All commands use one connection, so MULTI, WATCH and SUBSCRIBE work. Replies are formatted as in redis-cli: with types
+and quotes on a terminal, and raw otherwise. A script continues after an error reply, but stops at a command that gets
+no reply, because later commands may depend on it.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ Ctrl-C drops a line. exit, quit or Ctrl-D ends the shell."""
 
 
 class Shell:
-    """What is said on one connection, and printed.
+    """Sends commands on one connection and prints their replies.
 
     Args:
-        connection: the connection.
-        people: print for people.
+        connection: The connection to use.
+        pretty: Whether to format replies for a terminal.
     """
 
     def __init__(self, connection: Dedicated, *, people: bool) -> None:
@@ -46,16 +46,18 @@ class Shell:
 
     @property
     def prompt(self) -> str:
-        """Where commands go, and whether they are queued."""
+        """The prompt, which shows the connected node and whether a transaction is open."""
         address = self.connection.address
         return f"{address or 'not connected'}{'(TX)' if self.connection.in_transaction else ''}> "
 
     def say(self, args: Sequence[bytes], where: str = "") -> bool:
-        """Say a command and print its answer, a program's errors with `where` it stands. Whether it was done: no error is in the answer.
+        """Send a command and print its reply. Return False if the reply is or contains an error.
+
+        `where` prefixes an error message in raw mode, for example with a line number.
 
         Raises:
-            Unavailable: it did not happen.
-            Uncertain: it may have happened.
+            Unavailable: The command had no effect.
+            Uncertain: The command may have taken effect.
         """
         try:
             answer = self.connection.say(*args)
@@ -70,7 +72,7 @@ class Shell:
         return not refused(answer)
 
     def _listen(self, args: Sequence[bytes], message: Answer) -> Answer:
-        """Print `message` and those after it, until somebody interrupts, or no node takes the subscription any more; the last of them."""
+        """Print `message` and the following ones until Ctrl-C or until resubscribing fails. Return the last one."""
         if self._people:
             self._note("Reading messages… (Ctrl-C ends this)")
         try:
@@ -97,7 +99,7 @@ class Shell:
         tell(for_people(args, answer) if self._people else plain(answer) + b"\n", to_the_end=False)
 
     def _tell_where(self) -> None:
-        """Say so if the commands go to another node now."""
+        """Print a note if the connection has moved to another node."""
         address = self.connection.address
         if address is not None and address != self._at:
             if self._at is not None:
@@ -110,12 +112,12 @@ class Shell:
 
 
 def run_lines(shell: Shell, lines: Iterable[bytes]) -> int:
-    """Say the command on each line. The exit code: 1 if one was refused.
+    """Run the command on each line. Return the exit code, which is 1 if any command failed.
 
     Raises:
-        InvalidRequest: a line of a transaction cannot be read; nothing of that happened, nor what is after it.
-        Unavailable: a command did not happen, nor those after it.
-        Uncertain: a command may have happened; those after it did not.
+        InvalidRequest: A line inside a transaction is malformed. Neither the transaction nor the later lines ran.
+        Unavailable: A command had no effect, and the later lines were not sent.
+        Uncertain: A command may have taken effect, and the later lines were not sent.
     """
     code = 0
     for number, line in enumerate(lines, 1):
@@ -124,7 +126,7 @@ def run_lines(shell: Shell, lines: Iterable[bytes]) -> int:
             if words and not shell.say(words, f"line {number}: "):
                 code = 1
         except BadQuotes as error:
-            if shell.connection.in_transaction:  # EXEC would do the rest of it
+            if shell.connection.in_transaction:  # a later EXEC would run the transaction without this command
                 lost = "Nothing of the transaction happened, and the lines after it were not sent"
                 raise InvalidRequest(f"line {number}: {error}. {lost}") from error
             click.echo(f"line {number}: (error) {error}; it was not sent", err=True)
@@ -137,7 +139,7 @@ def run_lines(shell: Shell, lines: Iterable[bytes]) -> int:
 
 
 def interact(shell: Shell, prompt: Prompt) -> None:
-    """Say what is typed, until there is no more."""
+    """Read and run commands until the user exits."""
     try:
         shell.connection.reach()
     except RaftkvError as error:
@@ -172,7 +174,7 @@ def interact(shell: Shell, prompt: Prompt) -> None:
 
 
 def _try(shell: Shell, words: list[bytes]) -> None:
-    """Say a command; a person is told what went wrong, and goes on."""
+    """Run an interactive command, printing any error instead of raising it."""
     in_transaction = shell.connection.in_transaction
     try:
         shell.say(words)
@@ -197,11 +199,16 @@ def _try(shell: Shell, words: list[bytes]) -> None:
 @server_option
 @timeout_option
 def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float | None) -> None:
-    """Say any command to the nodes: those that are typed, or one a line of standard input, or COMMAND alone.
+    """Run Redis commands interactively, from standard input, or as COMMAND.
 
-    Typed lines are edited, completed (TAB) and remembered; the word help tells more. From standard input, a command that is refused makes
-    the exit code 1 at the end. One that no node answers ends it at once: 1 if it did not happen, 3 if it may have. --timeout is for each
-    command; one that blocks may take as long as it says. Options stand before COMMAND.
+    The interactive shell has line editing, tab completion and history; type help for details.
+
+    Standard input is read as one command per line. If a command fails, the remaining lines still run and the exit code
+    is 1. If a command gets no reply, the shell exits at once: with 1 if the command had no effect, and with 3 if it may
+    have had one.
+
+    --timeout applies to each command, except that a blocking command waits as long as its arguments say. Options must
+    come before COMMAND.
     """
     connection = Dedicated(client_settings(server, timeout))
     talk = Shell(connection, people=sys.stdout.isatty())

@@ -1,6 +1,7 @@
-"""The lines that were typed at `raftkv shell`, kept from one time to the next in a file that only their author may read.
+"""The command history of `raftkv shell`, kept in a file that only its owner can read.
 
-Each line is appended when it is typed, so shells that run side by side keep all of theirs. Lines with a password are not kept.
+Each line is appended as it is entered, so concurrent shells do not overwrite each other's history. Lines that contain a
+password are not saved.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ _PASSWORDS: Final = frozenset({b"MASTERAUTH", b"REQUIREPASS"})
 
 
 def history_path() -> Path:
-    """Where they are: below ``$XDG_STATE_HOME``, which is ``~/.local/state`` unless it is set."""
+    """Return the path of the history file, under ``$XDG_STATE_HOME`` or by default ``~/.local/state``."""
     return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "raftkv" / "history"
 
 
 def is_secret(words: list[bytes]) -> bool:
-    """Whether there is a password in this command."""
+    """Return whether the command `words` contains a password."""
     upper = [word.upper() for word in words]
     if upper[:2] == [b"CONFIG", b"SET"]:
         return not _PASSWORDS.isdisjoint(upper[2::2])
@@ -28,16 +29,16 @@ def is_secret(words: list[bytes]) -> bool:
 
 
 class History:
-    """A file of lines, the newest last; it is made with the first of them."""
+    """A history file, oldest line first. It is created when the first line is added."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     def load(self) -> list[str]:
-        """The last lines. A file that has grown to twice as many is cut down to them.
+        """Return the newest `MAX_LINES` lines, and trim the file to them if it has more than twice as many.
 
         Raises:
-            OSError: it cannot be read.
+            OSError: The file cannot be read.
         """
         try:
             lines = self._path.read_bytes().decode("utf-8", "surrogateescape").split("\n")[:-1]
@@ -52,10 +53,10 @@ class History:
         return lines[-MOST_LINES:]
 
     def add(self, line: str) -> None:
-        """Keep a line.
+        """Append a line.
 
         Raises:
-            OSError: it cannot be written.
+            OSError: The file cannot be written.
         """
         self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._append(self._path, [line])

@@ -1,6 +1,6 @@
-"""Lines that are typed at a terminal: edited, completed and remembered where Python has readline, else plain.
+"""Line input for the interactive shell, with editing, completion and history where readline is available.
 
-A line that is interrupted by Ctrl-C is dropped. It knows nothing of nodes: it is told what may be completed, and what is not to be kept.
+This module knows nothing about nodes: the caller supplies the names to complete and chooses the lines to save.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ else:
 
 
 def completions(text: str, names: Sequence[str]) -> list[str]:
-    """What the beginning of a line may become: names of commands, and after ``CLIENT `` those inside it; in the case that was typed."""
+    """Return the command or subcommand names that complete `text`, in the case that was typed."""
     typed = text.upper()
     found = [f"{name} " for name in names if name.startswith(typed) and " " not in name[len(typed) :]]
     return found if not text or text[0].isupper() else [name.lower() for name in found]
 
 
 class Prompt:
-    """Where lines are typed.
+    """Reads lines from the terminal.
 
     Args:
-        names: the commands that can be completed, when they are asked for.
-        history: where lines are remembered; None to forget them.
+        names: Returns the command names to complete. Called for each completion.
+        history: The history file, or None to keep no history on disk.
     """
 
     def __init__(self, names: Callable[[], Sequence[str]], history: History | None) -> None:
@@ -43,10 +43,10 @@ class Prompt:
             self._begin()
 
     def read(self, prompt: str) -> str | None:
-        """A line; None at the end of input. Bytes that are no text are in it as surrogates.
+        """Read a line, or return None at the end of input. Undecodable bytes appear as surrogates.
 
         Raises:
-            KeyboardInterrupt: it was interrupted.
+            KeyboardInterrupt: The user pressed Ctrl-C.
         """
         try:
             return input(prompt)
@@ -55,7 +55,7 @@ class Prompt:
             return None
 
     def keep(self, line: str) -> None:
-        """Remember a line that was read."""
+        """Add a line to the history, unless it repeats the previous one."""
         if not editing:
             return
         if line != readline.get_history_item(readline.get_current_history_length()):
@@ -64,7 +64,7 @@ class Prompt:
 
     def _begin(self) -> None:
         readline.set_auto_history(False)
-        readline.set_completer_delims("")  # what is completed is the whole line, so that CLIENT LIST can be
+        readline.set_completer_delims("")  # complete the whole line, so that two-word names such as CLIENT LIST work
         readline.set_completer(self._complete)
         libedit = "libedit" in (readline.__doc__ or "")  # as on macOS
         readline.parse_and_bind("bind ^I rl_complete" if libedit else "tab: complete")
@@ -80,7 +80,7 @@ class Prompt:
         return self._found[state] if state < len(self._found) else None
 
     def _try_history(self, do: Callable[[History], object]) -> None:
-        """A history that cannot be kept is said once, and is no reason not to work."""
+        """Run `do` on the history file. On an error, warn once and continue without the file."""
         if self._history is None:
             return
         try:
@@ -91,6 +91,6 @@ class Prompt:
 
 
 def accept_any_bytes() -> None:
-    """Let what is typed or pasted be any bytes: those that are no text come as surrogates."""
+    """Make standard input decode invalid bytes as surrogates instead of failing."""
     if hasattr(sys.stdin, "reconfigure"):
         sys.stdin.reconfigure(errors="surrogateescape")

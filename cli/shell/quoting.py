@@ -1,4 +1,4 @@
-"""Bytes as people write and read them: the quoting of redis-cli, and keys one a line. Whatever was written is read back as it was."""
+"""Quoting of bytes as in redis-cli, and the format with one key per line. Both round-trip any bytes."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ _HEXADECIMAL: Final = b"0123456789abcdefABCDEF"
 
 
 class BadQuotes(ValueError):
-    """A quote is not closed, or something other than a space follows it."""
+    """A quote is not closed, or its closing quote is not followed by a space."""
 
 
 def quoted(data: bytes) -> bytes:
-    """`data` between double quotes, in ASCII."""
+    """Return `data` in double quotes, escaped to ASCII."""
     parts = [b'"']
     for code in data:
         byte = bytes((code,))
@@ -32,10 +32,12 @@ def quoted(data: bytes) -> bytes:
 
 
 def words_of(line: bytes) -> list[bytes]:
-    """The words of a line, which spaces separate. ``"…"`` has escapes (``\\n``, ``\\x00``), ``'…'`` has none but ``\\'``.
+    r"""Split a line into words at whitespace.
+
+    Double quotes allow escapes such as ``\n`` and ``\x00``; single quotes allow only ``\'``.
 
     Raises:
-        BadQuotes: the quotes are wrong.
+        BadQuotes: The quoting is malformed.
     """
     words: list[bytes] = []
     at = 0
@@ -49,7 +51,7 @@ def words_of(line: bytes) -> list[bytes]:
 
 
 def _word(line: bytes, at: int) -> tuple[bytes, int]:
-    """The word that begins at `at`, and where it ends."""
+    """Return the word that starts at offset `at`, and the offset after it."""
     parts: list[bytes] = []
     while at < len(line) and line[at] not in _SPACE:
         byte = line[at : at + 1]
@@ -65,7 +67,7 @@ def _word(line: bytes, at: int) -> tuple[bytes, int]:
 
 
 def _until_quote(line: bytes, at: int, quote: bytes) -> tuple[bytes, int]:
-    """What stands from `at` to the closing quote, and where that ends."""
+    """Return the unescaped text from offset `at` to the closing quote, and the offset after that quote."""
     parts: list[bytes] = []
     while at < len(line):
         byte, after = line[at : at + 1], line[at + 1 : at + 2]
@@ -89,7 +91,7 @@ def _until_quote(line: bytes, at: int, quote: bytes) -> tuple[bytes, int]:
 
 
 def is_plain(data: bytes) -> bool:
-    """Whether `data` is text that a terminal shows as it is: UTF-8 without anything that controls it."""
+    """Return whether `data` is printable UTF-8 without control characters."""
     try:
         return data.decode().isprintable()
     except UnicodeDecodeError:
@@ -97,15 +99,15 @@ def is_plain(data: bytes) -> bool:
 
 
 def line_of(key: bytes) -> bytes:
-    """`key` on a line of its own: as it is, or quoted where that would not be read back."""
+    """Format `key` as one line, quoted if it could not be read back otherwise."""
     return key if key and is_plain(key) and not key.startswith(b'"') else quoted(key)
 
 
 def key_of(line: bytes) -> bytes:
-    """The key on a line that `line_of` wrote, or somebody else.
+    """Parse a line in the format of `line_of`.
 
     Raises:
-        BadQuotes: it begins with a quote, and is not one quoted word.
+        BadQuotes: The line starts with a quote but is not exactly one quoted word.
     """
     if not line.startswith(b'"'):
         return line

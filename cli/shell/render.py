@@ -1,4 +1,4 @@
-"""Replies as redis-cli prints them: for people with numbers, types and quotes, for programs with nothing but what they hold."""
+"""Formats replies as redis-cli does: numbered, typed and quoted for a terminal, or raw for a program."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from raftkv.errors import ReplyError
 from raftkv_cli.shell.quoting import quoted
 
 _TEXTS: Final = frozenset({"INFO", "CLIENT INFO", "CLIENT LIST", "CLUSTER INFO", "CLUSTER NODES", "RAFTKV.STATUS"})
-"""Commands whose answer is a text to be read."""
+"""Commands whose reply is readable text, which is printed unquoted."""
 _MARKS: Final[dict[type, bytes]] = {Map: b"#", Set: b"~"}
 _EMPTY: Final[dict[type, bytes]] = {Map: b"(empty hash)", Set: b"(empty set)", Push: b"(empty push)"}
 
 
 def for_people(args: Sequence[bytes], answer: Answer) -> bytes:
-    """The answer to a command, with a newline at its end."""
+    """Format the reply to the command `args` for a terminal, with a trailing newline."""
     if isinstance(answer, bytes) and not isinstance(answer, Status) and is_text(args):
         return plain(answer).rstrip(b"\n") + b"\n"
     return pretty(answer)
 
 
 def is_text(args: Sequence[bytes]) -> bool:
-    """Whether the answer to this command is a text to be read."""
+    """Return whether the reply to the command `args` is readable text."""
     words = [arg.decode("utf-8", "replace").upper() for arg in args[:2]]
     return bool(words) and (words[0] in _TEXTS or " ".join(words) in _TEXTS)
 
 
 def pretty(answer: Answer, margin: bytes = b"") -> bytes:
-    """An answer with its types; `margin` stands before every line but the first."""
+    """Format a reply with its types. `margin` indents every line but the first."""
     match answer:
         case None:
             return b"(nil)\n"
@@ -68,7 +68,7 @@ def _listed(items: list[Answer], margin: bytes) -> bytes:
 
 
 def plain(answer: Answer) -> bytes:
-    """What an answer holds: the items of lists one a line, the keys of maps before their values."""
+    """Format a reply raw: one list item per line, or one map key and its value per line."""
     match answer:
         case None:
             return b""
@@ -87,5 +87,5 @@ def plain(answer: Answer) -> bytes:
 
 
 def refused(answer: Answer) -> bool:
-    """Whether an answer is an error, or has one in it."""
+    """Return whether a reply is or contains an error."""
     return isinstance(answer, ReplyError) or (isinstance(answer, list) and any(map(refused, answer)))

@@ -1,7 +1,8 @@
-"""Replicas of a machine in processes of their own, for `raftkv verify machine`. All take the same steps, and tell what they came to.
+"""Runs replicas of a user's state machine in separate processes, for `raftkv verify machine`.
 
-What is not the same for two machines of a cluster is not the same for two of these processes: the order of sets (PYTHONHASHSEED), clocks,
-the time zone, random numbers, where objects lie. The state is that of `raftkv.objects.machine.state`, which ships.
+All replicas execute the same steps and report their results. The processes differ in everything that differs between
+real hosts: set order (PYTHONHASHSEED), clocks, time zone, random numbers and object addresses. They use the same
+`MachineState` as production.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from raftkv.objects.machine.state_diff import comparable, reorder_sets
 
 REPLICAS: Final = 3
 _ZONES: Final = ("UTC", "WEST+12", "EAST-14")
-"""Their dates are never all the same."""
+"""Time zones that never all have the same date."""
 _SHIFT_S: Final = 1_000_003.0
 _BEGIN_MS: Final = 1_700_000_000_000
 _LOAD_SECONDS: Final = 60.0
@@ -39,7 +40,7 @@ _SHOWN: Final = 300
 
 
 class Call(Struct, frozen=True, array_like=True, tag="call"):
-    """A step: call a command in one of its versions, or a query (0), so many milliseconds after the step before."""
+    """A step that calls a version of a command, or a query (version 0), `after_ms` after the previous step."""
 
     name: str
     version: int
@@ -48,7 +49,7 @@ class Call(Struct, frozen=True, array_like=True, tag="call"):
 
 
 class Restore(Struct, frozen=True, array_like=True, tag="restore"):
-    """A step: one replica saves its state, and begins anew from what it has saved."""
+    """A step in which one replica takes a snapshot and restarts from it."""
 
     replica: int
 
@@ -57,7 +58,7 @@ Step = Call | Restore
 
 
 class Seen(Struct, frozen=True, array_like=True):
-    """What a replica has come to with a step. `broken` says why it could not go on, if it could not."""
+    """A replica's result and state after a step. If `broken` is set, it says why the replica cannot continue."""
 
     outcome: bytes
     shown: str
@@ -72,10 +73,10 @@ _seen: Final[msgspec.msgpack.Decoder[list[Seen]]] = msgspec.msgpack.Decoder(list
 
 
 def load(place: str) -> type[Machine]:
-    """The class that ``module:Class`` names; modules are looked for in the current directory too.
+    """Import the class named by ``module:Class``. The current directory is searched too.
 
     Raises:
-        InvalidSettings: there is none, or it cannot be replicated.
+        InvalidSettings: The class does not exist or cannot be replicated.
     """
     if os.getcwd() not in sys.path:
         sys.path.insert(0, os.getcwd())
@@ -91,16 +92,16 @@ def load(place: str) -> type[Machine]:
 
 
 class Replicas:
-    """Processes that run the machine at `place`, which begins anew with every `run`."""
+    """The replica processes. Each `run` starts from a fresh state machine."""
 
     def __init__(self, connections: list[Connection]) -> None:
         self._connections = connections
 
     def run(self, steps: Sequence[Step]) -> list[list[Seen]]:
-        """What each replica came to: at the beginning, and with each of the steps, up to one with which it could not go on.
+        """Run `steps` and return each replica's results: the initial state, then one per step until it breaks.
 
         Raises:
-            InvariantBroken: a process has ended, or does not answer.
+            InvariantBroken: A process exited or timed out.
         """
         request = msgspec.msgpack.encode(steps)
         for connection in self._connections:
@@ -118,7 +119,7 @@ class Replicas:
 
 @contextmanager
 def replicas(place: str, seed: int) -> Iterator[Replicas]:
-    """Replicas of the machine at `place`, which are gone afterwards, whatever happens."""
+    """Start replicas of the machine class `place`, and terminate them on exit."""
     context = multiprocessing.get_context("spawn")
     connections: list[Connection] = []
     processes = []
@@ -152,14 +153,14 @@ def replicas(place: str, seed: int) -> Iterator[Replicas]:
 
 
 def _work(place: str, number: int, connection: Connection) -> None:
-    """Take the steps that come, until nothing comes any more."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent ends this process when it is interrupted
+    """The main function of a replica process: run sequences of steps until the pipe closes."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent terminates this process on Ctrl-C
     now, now_ns = time.time, time.time_ns
     time.time = lambda: now() + number * _SHIFT_S
     time.time_ns = lambda: now_ns() + int(number * _SHIFT_S * 1e9)
     kind = load(place)
     connection.send_bytes(b"loaded")
-    random.seed(number)  # whatever the module did: nobody starts all processes of a cluster at the same moment
+    random.seed(number)  # overrides any seeding by the module: real nodes would not share a random state
     with suppress(EOFError, BrokenPipeError):
         while True:
             steps = _steps.decode(connection.recv_bytes())

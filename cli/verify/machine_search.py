@@ -1,7 +1,7 @@
-"""Sequences of steps for the replicas of a machine, and the shortest after which they differ.
+"""Generates sequences of steps for a machine's replicas, and shrinks any sequence that exposes a difference.
 
-What is demanded after each step: all replicas have come to the same, and are in the same state; a query, an exception, and a restart from a
-checkpoint have changed nothing.
+After each step, all replicas must have the same result and the same state. A query, a command that raises, and a
+restart from a snapshot must leave the state unchanged.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ from raftkv_cli.verify.machine_strategies import Values
 
 
 class Difference(Struct, frozen=True):
-    """What was found: after `steps`, the last of which it is, replicas are not as they must be."""
+    """A violation, described by `what`, that appears at the last of `steps`."""
 
     what: str
     steps: list[str]
 
 
 class Count(Struct):
-    """How often a version of a command, or a query, was called, and how often it returned."""
+    """How often a command version or a query was called, and how often it returned without raising."""
 
     name: str
     version: int | None
@@ -43,7 +43,7 @@ class Count(Struct):
 
 
 class Search(Struct, frozen=True):
-    """What came of a search."""
+    """The result of a search."""
 
     machine: str
     seed: int
@@ -53,18 +53,18 @@ class Search(Struct, frozen=True):
 
 
 class _Differs(Exception):
-    """Tells hypothesis that a sequence is one to make shorter."""
+    """Marks a sequence as failing, so that hypothesis shrinks it."""
 
 
 class _Lost(BaseException):
-    """Tells hypothesis to end: there are no replicas any more that could take a shorter one."""
+    """Aborts hypothesis without shrinking, because the replica processes are gone."""
 
 
 def search(kind: type[Machine], replicas: Replicas, seed: int, count: int) -> Search:
-    """Have `replicas` take `count` sequences of steps, or as many as it takes to find a difference.
+    """Run up to `count` sequences on `replicas`, stopping at the first difference and shrinking it.
 
     Raises:
-        InvalidSettings: a parameter has a type of which no values can be made.
+        InvalidSettings: Values cannot be generated for the type of a parameter.
     """
     methods = _methods(kind)
     calls = {key: Count(key[0], key[1] or None) for key in methods}
@@ -102,7 +102,7 @@ def search(kind: type[Machine], replicas: Replicas, seed: int, count: int) -> Se
         set_hypothesis_home_dir(directory)
         with suppress(
             _Differs, _Lost, HypothesisException
-        ):  # the latter: what depends on chance does not always come again
+        ):  # HypothesisException: a failure that depends on randomness may not reproduce
             attempt()
     set_hypothesis_home_dir(None)
     difference = None
@@ -113,7 +113,7 @@ def search(kind: type[Machine], replicas: Replicas, seed: int, count: int) -> Se
 
 
 def _methods(kind: type[Machine]) -> dict[tuple[str, int], Method]:
-    """All that can be called, by name and version, which is 0 for queries."""
+    """Return all commands and queries by (name, version). Queries have version 0."""
     definition = definition_of(kind)
     commands = {
         (name, version): method for name, known in definition.commands.items() for version, method in known.items()
@@ -136,7 +136,7 @@ def _arguments(values: Values, method: Method) -> st.SearchStrategy[bytes]:
 
 
 def judge(steps: Sequence[Step], seen: Sequence[Sequence[Seen]]) -> tuple[str, int] | None:
-    """What is wrong with what replicas have `seen`, and with how many of the steps; None if nothing is."""
+    """Return the first violation in the replicas' results and the number of steps that led to it, or None."""
     before: Sequence[Seen] = ()
     for number, rows in enumerate(zip(*seen, strict=False)):
         step = steps[number - 1] if number else None
@@ -166,14 +166,14 @@ def judge(steps: Sequence[Step], seen: Sequence[Sequence[Seen]]) -> tuple[str, i
 
 def _count(calls: dict[tuple[str, int], Count], steps: Sequence[Step], seen: Sequence[Seen]) -> None:
     for step, row in zip(steps, seen[1:], strict=False):
-        if isinstance(step, Call) and row.outcome:  # else a newer version was used already
+        if isinstance(step, Call) and row.outcome:  # empty if the call was skipped because a newer version is active
             count = calls[step.name, step.version]
             count.called += 1
             count.returned += row.returned
 
 
 def _shown(methods: dict[tuple[str, int], Method], step: Step) -> str:
-    """A step as its author would write it."""
+    """Format a step as a Python call."""
     if isinstance(step, Restore):
         return f"(replica {step.replica + 1} restores its state from a checkpoint)"
     method = methods[step.name, step.version]

@@ -1,6 +1,6 @@
-"""Values of a type that msgspec knows, for hypothesis to draw: `raftkv verify machine` calls commands with them.
+"""Hypothesis strategies for msgspec types, which generate the arguments for `raftkv verify machine`.
 
-Most are small and few, so that commands meet what others have left: a random name would never be used twice.
+Most values come from small sets, so that commands touch the same data. A fully random name would never be used twice.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from raftkv.errors import InvalidSettings
 Strategy = st.SearchStrategy[Any]
 
 _MOST: Final = 10**9
-"""Integers lie below, unless their type says otherwise: sums of them can be stored."""
+"""The default bound on integers, small enough that their sums can still be stored."""
 _NAMES: Final = st.sampled_from(["a", "b", "c"])
 _LETTERS: Final = "abcAB 01ßé€\n\0\N{GRINNING FACE}"
-"""All of Unicode would cost seconds."""
+"""A small alphabet, because drawing from all of Unicode would cost seconds."""
 _PLAIN: Final[dict[type[types.Type], Strategy]] = {
     types.AnyType: st.none() | st.booleans() | st.integers(-1, 9) | _NAMES,
     types.NoneType: st.none(),
@@ -34,18 +34,19 @@ _PLAIN: Final[dict[type[types.Type], Strategy]] = {
 
 
 class Values:
-    """Makes a strategy for each type, once: a class may have fields of its own type."""
+    """Builds strategies for types. Those for classes are cached, because a class may have fields of its own type."""
 
     def __init__(self) -> None:
         self._made: dict[type, Strategy] = {}
         self._inside = False
-        """Whether the field of a class is being looked at, which may hold others of its class, and they again."""
+        """Whether a field of a class is being visited. Collections there are kept small, since they may be recursive.
+        """
 
     def of(self, kind: types.Type) -> Strategy:
-        """Values of the type `kind`.
+        """Return a strategy for the type `kind`.
 
         Raises:
-            InvalidSettings: nothing is known of it.
+            InvalidSettings: The type is not supported.
         """
         if isinstance(kind, types.Metadata):
             return self.of(kind.type)
@@ -79,7 +80,7 @@ class Values:
                 most = least + 2 if kind.max_length is None and self._inside else kind.max_length
                 return st.lists(self.of(kind.item_type), min_size=least, max_size=most, unique=unique).map(
                     tuple
-                )  # which can be a key
+                )  # a tuple is hashable, so it can be a key
             case types.TypedDictType():
                 return st.fixed_dictionaries({field.name: self.of(field.type) for field in kind.fields})
             case types.StructType() | types.DataclassType() | types.NamedTupleType():
@@ -89,7 +90,7 @@ class Values:
     def _of_class(self, kind: types.StructType | types.DataclassType | types.NamedTupleType) -> Strategy:
         made = self._made
         if kind.cls not in made:
-            made[kind.cls] = st.deferred(lambda: made[kind.cls])  # for fields of the same type
+            made[kind.cls] = st.deferred(lambda: made[kind.cls])  # for recursive fields
             outside, self._inside = self._inside, True
             made[kind.cls] = st.builds(kind.cls, **{field.name: self.of(field.type) for field in kind.fields})
             self._inside = outside

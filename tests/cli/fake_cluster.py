@@ -1,4 +1,4 @@
-"""A node that a client of the cluster can talk to: it greets, tells its commands and has sessions; the rest is as a test tells it."""
+"""A fake leader for the cluster client. It handles HELLO, COMMAND and sessions; the test handles the rest."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ COMMANDS = {
 }  # fmt: skip
 
 Answering = Callable[[list[bytes]], bytes | None]
-"""From a command to the bytes of its reply; None closes the connection."""
+"""Maps a command to its encoded reply. None closes the connection."""
 
 
 def answering(handler: Answering) -> FakeNode:
-    """A leader whose commands are answered by `handler`, those in sessions without what makes them happen once."""
+    """Return a fake leader that passes commands to `handler`, without their RAFTKV.ONCE wrapper."""
 
     def answer(request: list[bytes]) -> bytes | None:
         match [request[0].upper(), *request[1:]]:

@@ -1,4 +1,4 @@
-"""A server that answers RESP requests as a test tells it to: a node, as far as a client can see."""
+"""A fake node: a RESP server whose replies come from the test."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from types import TracebackType
 import hiredis
 
 Handler = Callable[[list[bytes]], bytes | None]
-"""From a request to the bytes of its reply; None closes the connection."""
+"""Maps a request to its encoded reply. None closes the connection."""
 
 
 class FakeNode:
-    """Listens on a free port of this machine while the context lasts, one thread a connection."""
+    """A context manager that listens on a free loopback port and serves each connection in a thread."""
 
     def __init__(self, handler: Handler) -> None:
         self._handler = handler
@@ -70,5 +70,5 @@ class FakeNode:
 
 
 def bulk(data: bytes) -> bytes:
-    """A bulk string reply."""
+    """Encode a bulk string reply."""
     return b"$%d\r\n%b\r\n" % (len(data), data)

@@ -1,4 +1,4 @@
-"""What tasks of Celery do in the tests. The worker imports this; where the cluster is says the environment."""
+"""Celery tasks for the tests. The worker imports this module and takes the cluster's URL from TASKS_URL."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ APP = Celery("tasks", broker=os.environ.get("TASKS_URL"), backend=os.environ.get
 
 @APP.task  # type: ignore[untyped-decorator]
 def square(path: str, number: int) -> int:
-    """Note that it runs, and answer the square."""
+    """Record the run and return the square of `number`."""
     return note(path, number)
 
 
 @APP.task  # type: ignore[untyped-decorator]
 def total(numbers: list[int]) -> int:
-    """The sum."""
+    """Return the sum."""
     return sum(numbers)
 
 
 @APP.task(bind=True)  # type: ignore[untyped-decorator]
 def second_time(task: Any) -> int:
-    """Fail the first time, and tell how often it was tried."""
+    """Retry once, then return the number of retries."""
     if not task.request.retries:
         raise task.retry(countdown=0.1)
     return int(task.request.retries)

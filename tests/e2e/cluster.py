@@ -1,6 +1,7 @@
-"""A cluster of real `raftkv node` processes for tests: real files, sockets and signals, and every wait bounded.
+"""A cluster of real `raftkv node` processes for tests, with real files, sockets and signals. Every wait has a timeout.
 
-It adds to `raftkv_cli.devcluster.processes` what a test wants to ask: who leads, whether a node has caught up, what a Redis client is told.
+It adds queries to the CLI's process management: which node leads, whether the nodes agree, and what a Redis client
+sees.
 """
 
 from __future__ import annotations
@@ -21,12 +22,12 @@ from raftkv_cli.devcluster.processes import NodeProcess, Nodes, Ports, plan
 from raftkv_cli.polling import Found, wait_until
 
 DEADLINE_SECONDS = 45.0
-"""How long a test waits for anything before it fails; a healthy cluster needs a small part of it, a loaded machine more."""
+"""The timeout of every wait. A healthy cluster needs a fraction of it; the rest is for a loaded machine."""
 LOG_LINES = 60
 
 
 class Cluster:
-    """Nodes n1, n2, … of one cluster, with their data below `directory`; a context manager that leaves no process behind."""
+    """Nodes n1, n2, … with their data under `directory`. As a context manager, it kills all processes on exit."""
 
     def __init__(self, directory: Path, count: int = 3, extra: tuple[str, ...] = ()) -> None:
         self.nodes = Nodes(plan(directory, Ports.free(count), extra))
@@ -47,39 +48,39 @@ class Cluster:
         self.nodes.__exit__(kind, error, trace)
 
     def start(self, name: str) -> NodeProcess:
-        """Start the node `name`; returns at once."""
+        """Start the node `name` without waiting for it."""
         return self.nodes.start(name)
 
     def process(self, name: str) -> NodeProcess:
-        """The newest process of the node `name`."""
+        """Return the latest process of the node `name`."""
         return self.nodes.running[name]
 
     def running(self) -> list[str]:
-        """The nodes whose process has not ended."""
+        """Return the nodes that are running."""
         return [name for name, process in self.nodes.running.items() if process.exit_code is None]
 
     def kill(self, *names: str) -> None:
-        """End nodes as a crash would: SIGKILL to all of them, and gone when this returns."""
+        """Send SIGKILL to all the nodes `names`, then wait until they are gone."""
         for name in names:
             self.process(name).signal(signal.SIGKILL)
         for name in names:
             self.process(name).kill()
 
     def address(self, name: str) -> str:
-        """Where clients reach the node `name`."""
+        """Return the client address of the node `name`."""
         return self.nodes.spec(name).client
 
     def data_dir(self, name: str) -> Path:
-        """The data directory of the node `name`."""
+        """Return the data directory of the node `name`."""
         return Path(self.nodes.spec(name).data_dir)
 
     def log(self, name: str) -> str:
-        """What the node `name` has logged, over all its starts."""
+        """Return the log output of the node `name`, over all of its restarts."""
         path = self.nodes.log_path(name)
         return path.read_text(errors="replace") if path.exists() else ""
 
     def logs(self) -> str:
-        """The newest log lines of every node, for the report of a failed test."""
+        """Return the last log lines of every node, for the report of a failed test."""
         parts = []
         for name in self.names:
             process = self.nodes.running.get(name)
@@ -88,15 +89,15 @@ class Cluster:
         return "\n".join(parts)
 
     def wait(self, what: str, probe: Callable[[], Found | None], timeout_s: float = DEADLINE_SECONDS) -> Found:
-        """What `probe` finds, as soon as it finds something. Fails naming `what`."""
+        """Return the first truthy result of `probe`. On timeout, fail with a message that names `what`."""
         return wait_until(what, probe, timeout_s)
 
     def connect(self, name: str, *, timeout_s: float = DEADLINE_SECONDS) -> Connection:
-        """A plain connection to the node `name`."""
+        """Open a direct connection to the node `name`."""
         return Connection(self.address(name), timeout_s=timeout_s)
 
     def redis(self, name: str, *, protocol: int = 2) -> redis.Redis:
-        """A redis-py client of the node `name` that tries nothing twice."""
+        """Return a redis-py client of the node `name`, with retries disabled."""
         host, _, port = self.address(name).rpartition(":")
         return redis.Redis(
             host=host,
@@ -108,7 +109,7 @@ class Cluster:
         )
 
     def status(self, name: str | None = None) -> ClusterStatus | None:
-        """What the node `name`, or the first that answers, knows of the cluster; None while nobody answers."""
+        """Return the status from the node `name`, or from any running node. Return None if there is no answer."""
         try:
             return cluster_status(
                 self.address(name) if name else ",".join(map(self.address, self.running())), timeout_s=5.0
@@ -117,7 +118,7 @@ class Cluster:
             return None
 
     def wait_for_leader(self, *, but_not: str | None = None) -> str:
-        """The name of the leader, once a node that runs leads and takes writes."""
+        """Wait until a running node is the leader and accepts writes, and return its name."""
 
         def probe() -> str | None:
             told = [status.leader for status in map(self.status, self.running()) if status is not None]
@@ -134,12 +135,12 @@ class Cluster:
             return False
 
     def followers(self) -> list[str]:
-        """The running nodes that do not lead."""
+        """Return the running nodes other than the leader."""
         leader = self.wait_for_leader()
         return [name for name in self.running() if name != leader]
 
     def wait_until_equal(self) -> None:
-        """Wait until all nodes have applied the same entries, with the same effects. No client may write meanwhile."""
+        """Wait until all nodes report the same applied index and digest. No client may be writing."""
 
         def equal() -> bool:
             status = self.status()
@@ -147,9 +148,7 @@ class Cluster:
                 return False
             held = set()
             for name in [node.name for node in status.nodes]:
-                told = self.status(
-                    name
-                )  # by itself: what another one remembers of it may be as old as what that one has applied
+                told = self.status(name)  # ask the node itself: another node's view of it may be stale
                 if told is None or told.node(name).role == "fenced":
                     return False
                 held.add((told.node(name).applied, told.node(name).digest))
@@ -158,7 +157,7 @@ class Cluster:
         self.wait("all nodes to hold the same state", equal)
 
     def read_locally(self, name: str, key: str) -> bytes | None:
-        """The value of `key` in the state of the node `name` itself, however old."""
+        """Return the value of `key` from the node's local state, which may be stale."""
         with self.connect(name) as connection:
             connection.call("READONLY")
             answer = connection.call("GET", key)

@@ -1,7 +1,7 @@
-"""The fixtures of the end-to-end tests. A test that fails shows the end of every node's log.
+"""Fixtures for the end-to-end tests. A failed test shows the end of every node's log.
 
-A test that is marked `harmless` leaves every node running as it was, whatever it does to the keys, and shares one cluster with the other
-harmless tests: starting a cluster takes longer than most of them.
+A test marked `harmless` may change keys but leaves every node running. These tests share one cluster, because starting
+a cluster takes longer than most of them.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MakeCluster = Callable[..., Cluster]
 
 @pytest.fixture
 def make_cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[MakeCluster]:
-    """Starts clusters; their processes end with the test, however it ends."""
+    """Provide a function that starts clusters. Their processes are killed when the test ends."""
     clusters: list[Cluster] = []
     request.node.stash[CLUSTERS] = clusters
     with ExitStack() as stack:
@@ -35,7 +35,7 @@ def make_cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Mak
 
 @pytest.fixture(scope="package")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """The cluster of the harmless tests. Its files take much space, so they are removed after the last end-to-end test."""
+    """Provide the cluster of the `harmless` tests. Its files are large, so they are removed after the last test."""
     directory = tmp_path_factory.mktemp("shared")
     with Cluster(directory) as cluster:
         yield cluster
@@ -44,7 +44,7 @@ def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
 
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest) -> Cluster:
-    """Three nodes with a leader, and no keys."""
+    """Provide three nodes with a leader and no keys."""
     if request.node.get_closest_marker("harmless") is None:
         make_cluster: MakeCluster = request.getfixturevalue("make_cluster")
         return make_cluster()
@@ -59,7 +59,7 @@ CLUSTERS = pytest.StashKey[list[Cluster]]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Declare the mark."""
+    """Register the `harmless` marker."""
     config.addinivalue_line(
         "markers", "harmless: the test leaves the nodes of `cluster` as they were, and may share them"
     )
@@ -67,7 +67,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Attach the logs of the test's nodes to the report of its failure."""
+    """Attach the nodes' logs to the report of a failed test."""
     report = yield
     if report.failed:
         report.sections += [("logs of the nodes", cluster.logs()) for cluster in item.stash.get(CLUSTERS, [])]

@@ -1,4 +1,4 @@
-"""Two ends of one connection through the proxies, for tests: blocking sockets, every wait bounded."""
+"""Test helpers for both ends of a connection through the fault proxies. Sockets are blocking, with timeouts."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ SMALL_BUFFER = struct.pack("i", 4096)
 
 
 def hello(node: str) -> bytes:
-    """What the node `node` says first when it dials."""
+    """Return the handshake that `node` sends when it connects."""
     return Handshake(
         Hello(PROTOCOL_VERSION, b"cluster", node, 1, 1, 0, "", "", bytes(32)), b"", "other", lambda _: None
     ).begin()
 
 
 class Peers:
-    """Three nodes that only listen; a context manager that also holds the links between them."""
+    """A context manager with three listening sockets that stand in for nodes, and the proxies between them."""
 
     def __init__(self) -> None:
         self.listeners = {name: socket.create_server(("127.0.0.1", 0)) for name in ("a", "b", "c")}
@@ -43,7 +43,7 @@ class Peers:
             each.close()
 
     def dial(self, dialer: str, dialed: str) -> socket.socket:
-        """The near end of a connection that has said who dials."""
+        """Connect through the proxy, send the handshake of `dialer`, and return the connecting end."""
         host, _, port = self.links.addresses[dialed].rpartition(":")
         near = socket.create_connection((host, int(port)), timeout=PATIENCE_SECONDS)
         self._sockets.append(near)
@@ -51,7 +51,7 @@ class Peers:
         return near
 
     def accept(self, dialer: str, dialed: str) -> socket.socket:
-        """The far end of it."""
+        """Accept the connection, check its handshake, and return the accepting end."""
         far, _ = self.listeners[dialed].accept()
         self._sockets.append(far)
         far.settimeout(PATIENCE_SECONDS)
@@ -59,19 +59,19 @@ class Peers:
         return far
 
     def connect(self, dialer: str, dialed: str) -> tuple[socket.socket, socket.socket]:
-        """Both ends of a connection."""
+        """Return both ends of a new connection."""
         near = self.dial(dialer, dialed)
         return near, self.accept(dialer, dialed)
 
     def wait_until_held(self, sender: str, receiver: str, size: int) -> None:
-        """Wait until the links hold exactly `size` bytes of what `sender` says to `receiver`."""
+        """Wait until the proxy is holding back exactly `size` bytes from `sender` to `receiver`."""
         wait_until(
             f"{size} bytes to be held", lambda: self.links.held_bytes(sender, receiver) == size, PATIENCE_SECONDS
         )
 
 
 def receive(end: socket.socket, size: int) -> bytes:
-    """Exactly `size` bytes."""
+    """Receive exactly `size` bytes."""
     data = b""
     while len(data) < size:
         part = end.recv(size - len(data))
@@ -82,7 +82,7 @@ def receive(end: socket.socket, size: int) -> bytes:
 
 
 def nothing_came(end: socket.socket) -> bool:
-    """Whether there is nothing to be read right now."""
+    """Return whether nothing is available to read right now."""
     end.setblocking(False)
     try:
         end.recv(1)

@@ -1,4 +1,4 @@
-"""Settings for tests: every command that has some, values for each, and how they are written in each of the three places."""
+"""Helpers for the settings tests: all settings, sample values, and their forms as option, variable and file key."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from raftkv_cli.config.server_option import ServersType
 from raftkv_cli.main import main
 
 Value = str | int | bool | dict[str, str]
-"""As TOML has it."""
+"""A setting's value in TOML."""
 
 
 WHOLE: dict[str, Value] = {
@@ -28,13 +28,13 @@ WHOLE: dict[str, Value] = {
     "leader_priority": 20, "leader_moves_after_ms": 2_000, "remove_member_after_ms": 6_000, "min_voters": 5, "max_machine_version": 1,
     "restored": True, "trust_copy": "copy-1f0c93ab",
 }  # fmt: skip
-"""A node that has nothing by default."""
+"""Node settings that all differ from their defaults."""
 
 
 def commands(
     command: click.Command = main, path: tuple[str, ...] = ()
 ) -> Iterator[tuple[tuple[str, ...], click.Command]]:
-    """Every command with the words that call it."""
+    """Yield every command with its path of names."""
     if isinstance(command, click.Group):
         for name, one in command.commands.items():
             yield from commands(one, (*path, name))
@@ -47,7 +47,7 @@ NAMES = [" ".join([*path, setting.opts[0]]) for path, setting in EVERY]
 
 
 def some_values(setting: Setting) -> list[Value]:
-    """Values of a setting that differ; the first and the last are the extremes, where there are such."""
+    """Return distinct sample values for `setting`. For a range, the first and last are its bounds."""
     kind = setting.type
     if isinstance(kind, click.IntRange) and kind.min is not None and kind.max is not None:
         return [kind.min, kind.min + 1, kind.max - 1, kind.max]
@@ -67,7 +67,7 @@ def some_values(setting: Setting) -> list[Value]:
 
 
 def toml(values: Mapping[str, Value]) -> str:
-    """A settings file that says `values`, which are by key."""
+    """Return a settings file that contains `values`, which are indexed by setting key."""
     plain = [(key, value) for key, value in values.items() if not isinstance(value, dict) and "." not in key]
     tables: dict[str, list[tuple[str, Value]]] = {
         key: list(value.items()) for key, value in values.items() if isinstance(value, dict)
@@ -92,7 +92,7 @@ def parsed(
     environment: Mapping[str, str] | None = None,
     file: Path | None = None,
 ) -> click.Context:
-    """What the command called by `path` was told, without doing anything, in an environment of these settings only."""
+    """Parse the arguments of the command at `path` without running it. Only `environment` sets RAFTKV_* variables."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(PREFIX)}
     config = [] if file is None else ["--config", str(file)]
     with mock.patch.dict(os.environ, kept | dict(environment or {}), clear=True):
@@ -111,6 +111,6 @@ def parsed(
 
 
 def told(ctx: click.Context, setting: Setting) -> tuple[str | None, ParameterSource | None]:
-    """The value of `setting` as a command line would have it, and where it came from."""
+    """Return the value of `setting` in command-line form, and its source."""
     value = ctx.params[str(setting.name)]
     return None if value is None else as_text(value), ctx.get_parameter_source(str(setting.name))
