@@ -1,0 +1,20 @@
+"""The wire and file formats: conversions between bytes and values, without any I/O.
+
+Decoders treat their input as untrusted. They check lengths against limits before allocating memory, and report invalid
+input in a documented way.
+
+Client protocol
+    `resp`           parses Redis requests and encodes replies
+    `resp_chunked`   encodes long replies incrementally
+
+Peer protocol
+    `frames`         splits payloads into checksummed frames on a control and a bulk stream
+    `handshake`      authenticates a peer connection
+    `peer_messages`  the messages that follow the handshake
+    `history`        the values that nodes exchange to detect an old copy of a data directory
+
+Files
+    `wal_record`     the segment headers, batches, records and seals of the write-ahead log
+    `envelope`       the magic number, version and checksum around small files
+    `checksum`       CRC-32C, which frames use too
+"""

@@ -51,11 +51,11 @@ def unwrap(magic: bytes, version: int, data: bytes) -> bytes:
     if found_magic != magic:
         raise Damaged(f"it does not begin with {magic!r}")
     if length > len(data) - ENVELOPE_BYTES:
-        raise Damaged(f"it says that {length} bytes follow and {len(data) - ENVELOPE_BYTES} do")
+        raise Damaged(f"its header announces {length} bytes, but only {len(data) - ENVELOPE_BYTES} follow")
     payload = data[ENVELOPE_BYTES : ENVELOPE_BYTES + length]
     (crc,) = _CRC.unpack_from(data, _HEADER.size)
     if crc32c(payload, crc32c(data[: _HEADER.size])) != crc:
         raise Damaged("its checksum does not match")
     if found_version != version:
-        raise UnknownVersion(f"it has format version {found_version}; this program knows version {version}")
+        raise UnknownVersion(f"it has format version {found_version}; this release supports version {version}")
     return payload

@@ -129,7 +129,7 @@ class FrameSender:
         return True
 
     def take(self, max_bytes: int) -> bytes:
-        """Dequeue whole frames until they total at least `max_bytes`. A shorter result means that the queues are empty."""
+        """Dequeue whole frames totaling at least `max_bytes`. A shorter result means that the queues are empty."""
         control, bulk = self._queues
         frames: list[bytes] = []
         while max_bytes > 0 and (waiting := control or bulk):
@@ -151,7 +151,7 @@ class FrameDecoder:
         self.max_payload_bytes = max_payload_bytes
         self._pending = bytearray()
         self._need = HEADER_BYTES  # the length that `_pending` must reach to contain a whole frame
-        self._begun = (bytearray(), bytearray())  # the incomplete multi-frame payload of each stream
+        self._partial = (bytearray(), bytearray())  # the incomplete multi-frame payload of each stream
         self._kinds = [(0, 0), (0, 0)]
 
     def feed(self, data: bytes) -> list[Payload]:
@@ -173,7 +173,7 @@ class FrameDecoder:
             version, kind, flags, stream, group, length, crc = _HEADER.unpack_from(data, position)
             if version != MAGIC_AND_VERSION or stream > 1 or flags & ~_MORE or length > MAX_PART_BYTES:
                 raise _bad_header(version, flags, stream, length)
-            if len(self._begun[stream]) + length > self.max_payload_bytes:
+            if len(self._partial[stream]) + length > self.max_payload_bytes:
                 raise ProtocolError(f"a payload has more than {self.max_payload_bytes} bytes")
             stop = position + HEADER_BYTES + length
             if stop > end:
@@ -181,8 +181,8 @@ class FrameDecoder:
                 break
             part = data[position + HEADER_BYTES : stop]
             if crc32c(part, crc32c(data[position : position + _FIELDS.size])) != crc:
-                raise ProtocolError(f"a frame of {length} bytes has a wrong checksum: it was damaged on the way")
-            if flags or self._begun[stream]:
+                raise ProtocolError(f"a frame of {length} bytes has a wrong checksum: it was damaged in transit")
+            if flags or self._partial[stream]:
                 self._collect(payloads, kind, stream, group, part, more=bool(flags))
             else:
                 payloads.append(Payload(kind, stream, group, part))
@@ -193,17 +193,17 @@ class FrameDecoder:
 
     def _collect(self, payloads: list[Payload], kind: int, stream: int, group: int, part: bytes, *, more: bool) -> None:
         """Add `part` to the multi-frame payload of its stream, and append the payload to `payloads` when complete."""
-        begun = self._begun[stream]
-        if not begun:
+        buffer = self._partial[stream]
+        if not buffer:
             if not part:
                 raise ProtocolError("a frame is empty although more of its payload follows")
             self._kinds[stream] = (kind, group)
         elif self._kinds[stream] != (kind, group) or not part:
             raise ProtocolError("a frame does not continue the payload before it on its stream")
-        begun += part
+        buffer += part
         if not more:
-            payloads.append(Payload(kind, stream, group, bytes(begun)))
-            begun.clear()
+            payloads.append(Payload(kind, stream, group, bytes(buffer)))
+            buffer.clear()
 
 
 def _bad_header(version: int, flags: int, stream: int, length: int) -> ProtocolError:

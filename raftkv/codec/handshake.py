@@ -1,4 +1,4 @@
-"""The handshake: two nodes prove to each other, before anything else is said, that they belong to the same cluster.
+"""The peer handshake, in which two nodes first prove to each other that they belong to the same cluster.
 
 ::
 
@@ -9,27 +9,31 @@
       | <------------ Welcome(mac as acceptor)|   the connection is open
       either side at any step: Refuse(reason), then the connection is closed
 
-A proof is an HMAC-SHA256 with the cluster secret over the role of its maker and both Hellos, byte for byte: so over both nonces,
-names, incarnations, boots and addresses. A recorded proof is of no use for another connection, and neither side's can be played
-back as the other's. Proofs are compared in constant time. What always holds:
+A proof is an HMAC-SHA256, keyed with the cluster secret, over the sender's role and the exact bytes of both Hellos. It
+thus covers both nonces, ids, incarnations, boot numbers and addresses, and can be neither replayed on another
+connection nor reflected to its sender. Proofs are compared in constant time.
 
-- `peer` is None until everything was proved; nothing that the other side said is to be acted on before.
-- Each side takes exactly one message of each kind, in this order; anything else is refused.
-- A message is bounded by MAX_HANDSHAKE_BYTES, and each field of it by its own bound.
+Invariants:
 
-A cluster that has lost its majority may have been begun anew, in another epoch with another id (`raftkv.recovery.force_new_cluster`). Nodes of two epochs
-prove themselves to each other all the same, so that the one of the earlier can believe that it is of the past; then the connection ends.
+- `peer` is None until the handshake is complete. Nothing that the other side sent may be acted on before that.
+- Each side accepts exactly one message of each kind, in the order above, and refuses anything else.
+- A message is limited to `MAX_HANDSHAKE_BYTES`, and each field has its own limit.
 
-A node that is to join a cluster does not know its id yet. It makes an *inquiry*: it dials with an empty id and names nobody, and learns
-from the other side's Hello, proved like any, which cluster that is and whom it has met. The connection serves for nothing else.
+Special cases:
 
-A dialer of another cluster is refused at its Hello, unless the acceptor wants to know who is looking for it (`on_foreign`, see
-`raftkv.server.founding`). Then the acceptor answers with an empty id, which every dialer accepts, checks the proof, and refuses after that.
+- *Different epochs.* A cluster that lost its majority may have been forced into a new epoch with a new id
+  (`raftkv.recovery.force_new_cluster`). Nodes of different epochs still complete the handshake, so that the older one
+  can trust the news that it is obsolete. The connection is then closed.
+- *Inquiry.* A joining node does not know the cluster id yet. It dials with an empty id and no target name, and learns
+  the id and the acceptor's identity from the authenticated Hello. The connection is used for nothing else.
+- *Foreign dialer.* A dialer from another cluster is refused at its Hello, unless the acceptor wants to identify it
+  (`on_foreign`; see `raftkv.server.founding`). The acceptor then replies with an empty id, which every dialer accepts,
+  verifies the proof, and only then refuses.
 
-Without a secret the key is empty and the proof proves nothing: such a node must talk on loopback only, which settings see to. After
-the handshake nothing encrypts or authenticates the frames; whoever can change packets on the way needs TLS against him.
+Without a secret, the key is empty and the proof proves nothing, so the settings restrict such a node to loopback.
+Frames after the handshake are neither encrypted nor authenticated; use TLS against an attacker who can modify packets.
 
-There are no sockets, clocks and random numbers here: the nonce comes with the own Hello, and timeouts are the caller's.
+This module does no I/O and uses no clock or randomness: the caller supplies the nonce and enforces timeouts.
 """
 
 from __future__ import annotations
@@ -59,8 +63,14 @@ _Mac = Annotated[bytes, Meta(max_length=64)]
 
 
 class Hello(Struct, frozen=True, array_like=True, tag=48):
-    """Who I am. `boot` grows with each start of the node's process. `to` names the node that I believe to talk to. In an inquiry it is
-    empty, and so is `cluster_id`. `machine_version` is the newest that I can apply; release 0.1.0 does not send it."""
+    """Introduces a node.
+
+    Attributes:
+        cluster_id: empty in an inquiry.
+        boot: increases with every start of the node's process.
+        to: the node that the sender believes it is talking to. Empty in an inquiry.
+        machine_version: the newest state machine version that the sender supports. Release 0.1.0 does not send it.
+    """
 
     protocol: _Natural
     cluster_id: Annotated[bytes, Meta(max_length=64)]
@@ -78,7 +88,7 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
     machine_version: _Natural = 1
 
     def is_other_epoch(self, other: Hello) -> bool:
-        """Whether the two are of different epochs of one cluster."""
+        """Return whether the two nodes belong to different epochs of the same cluster."""
         return (
             self.first_cluster_id == other.first_cluster_id
             and self.cluster_id != other.cluster_id
@@ -87,24 +97,24 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
 
     @property
     def inquires(self) -> bool:
-        """Whether it only wants to know which cluster this is."""
+        """Whether the sender only wants to learn which cluster this is."""
         return not self.cluster_id
 
 
 class Proof(Struct, frozen=True, array_like=True, tag=49):
-    """I, the dialer, know the secret."""
+    """The dialer's proof that it knows the secret."""
 
     mac: _Mac
 
 
 class Welcome(Struct, frozen=True, array_like=True, tag=50):
-    """So do I, the acceptor; the connection is open."""
+    """The acceptor's proof that it knows the secret. It completes the handshake."""
 
     mac: _Mac
 
 
 class Refuse(Struct, frozen=True, array_like=True, tag=51):
-    """I will not talk to you."""
+    """Rejects the connection."""
 
     reason: Annotated[str, Meta(max_length=1000)]
 
@@ -122,15 +132,15 @@ class _Awaits(enum.Enum):
 
 
 class Handshake:
-    """One side of one handshake.
+    """The state machine of one side of a handshake.
 
     Args:
-        own: this node's Hello, with a fresh nonce of NONCE_BYTES random bytes; `to` is filled in here.
-        secret: the cluster's secret; empty proves nothing.
-        dialed: the node that was dialed, "" for whoever answers an inquiry, or None at the acceptor.
-        admit: asked about the other side's Hello; a reason to refuse it, or None.
-        on_foreign: called when a node of another cluster has dialed this one by name and proved the secret; returns the reason that it
-            is refused with.
+        own: this node's Hello, with a fresh random nonce of `NONCE_BYTES`. `to` is filled in here.
+        secret: the cluster secret. An empty one proves nothing.
+        dialed: the id of the dialed node, "" for an inquiry, or None on the accepting side.
+        admit: called with the other side's Hello. Returns a reason to refuse it, or None.
+        on_foreign: called when a node of another cluster has dialed this one by name and proved the secret. Returns the
+            reason to refuse it with.
     """
 
     def __init__(
@@ -142,9 +152,9 @@ class Handshake:
         on_foreign: Callable[[Hello], str] | None = None,
     ) -> None:
         self.refusal: str | None = None
-        """Why the connection has to be closed, once it has to be (after sending what `begin` or `receive` returned)."""
+        """Why the handshake failed, or None. Once set, send the last returned bytes and close the connection."""
         self.peer: Hello | None = None
-        """The other side, once it has proved itself."""
+        """The other side's Hello, once it is authenticated."""
         self.own = own
         self._secret = secret
         self._dialed = dialed
@@ -157,17 +167,17 @@ class Handshake:
         self._transcript = b""
 
     def begin(self) -> bytes:
-        """What to send when the connection is there: the dialer's Hello, or nothing."""
-        return b"" if self._dialed is None else self._say_hello(self._dialed)
+        """Return the bytes to send when the connection opens: the dialer's Hello, or nothing for the acceptor."""
+        return b"" if self._dialed is None else self._hello_frame(self._dialed)
 
     def refuse(self, reason: str) -> bytes:
-        """End the handshake for a reason of the caller's. What to send before closing."""
+        """Abort the handshake with `reason`. Return the bytes to send before closing."""
         self.refusal = reason = _printable(reason)
         self._awaits = _Awaits.NOTHING
         return self._frame(Refuse(reason[:1000]))
 
     def receive(self, payload: Payload) -> bytes:
-        """The other side sent `payload`. What to send; then look at `refusal` and `peer`."""
+        """Process `payload` and return the bytes to send. The caller then checks `refusal` and `peer`."""
         if payload.kind != KIND_HANDSHAKE:
             return self.refuse("something was sent before the handshake was complete")
         try:
@@ -192,11 +202,11 @@ class Handshake:
             and self._is_foreign(hello)
         ):
             self._foreign = hello
-        elif (reason := self._objection(hello)) is not None:
+        elif (reason := self._refusal_reason(hello)) is not None:
             return self.refuse(reason)
         self._candidate = hello
         if self._dialed is None:
-            answer = self._say_hello(hello.node)
+            answer = self._hello_frame(hello.node)
             self._transcript = _digest(encoded, self._own_bytes)
             self._awaits = _Awaits.PROOF
             return answer
@@ -215,33 +225,41 @@ class Handshake:
         return self._frame(Welcome(self._mac(b"acceptor"))) if acceptor else b""
 
     def _is_foreign(self, hello: Hello) -> bool:
-        """Whether `hello` comes from another cluster, as opposed to this one, another epoch of it, or an inquiry."""
+        """Return whether `hello` comes from another cluster, rather than this one, another epoch, or an inquiry."""
         own = self.own
         return hello.cluster_id != own.cluster_id and not (hello.inquires or own.inquires or hello.is_other_epoch(own))
 
-    def _objection(self, hello: Hello) -> str | None:
-        """A reason not to talk to whoever said `hello`, or None."""
+    def _refusal_reason(self, hello: Hello) -> str | None:
+        """Return a reason to refuse the sender of `hello`, or None."""
         own = self.own
         if hello.protocol != own.protocol:
-            return f"node {hello.node} speaks version {hello.protocol} of the peer protocol; node {own.node} speaks {own.protocol}"
+            return (
+                f"node {hello.node} speaks version {hello.protocol} of the peer protocol; node {own.node} speaks "
+                f"{own.protocol}"
+            )
         if self._is_foreign(hello):
             if hello.epoch and hello.first_cluster_id == own.first_cluster_id:
-                return f"node {hello.node} and node {own.node} have each begun the cluster anew: keep one of the two, and empty the other"
+                return (
+                    f"node {hello.node} and node {own.node} have each recovered the cluster separately: keep one, and "
+                    "empty the other's data directory"
+                )
             return (
-                f"node {hello.node} belongs to cluster {hello.cluster_id.hex()}; node {own.node} to {own.cluster_id.hex()}: "
-                "start both with the same --cluster-name and --cluster, or empty the directory of the one that is to join, and add --join"
+                f"node {hello.node} belongs to cluster {hello.cluster_id.hex()}; node {own.node} to "
+                f"{own.cluster_id.hex()}: "
+                "start both with the same --cluster-name and --cluster, or empty the directory of the one that is to "
+                "join, and add --join"
             )
         if hello.group != own.group:
-            return f"node {hello.node} means group {hello.group}; node {own.node} hosts group {own.group}"
+            return f"node {hello.node} belongs to Raft group {hello.group}; node {own.node} hosts group {own.group}"
         if hello.node == own.node:
             return f"both sides say that they are node {own.node}"
         if self._dialed and self._dialed != hello.node:
             return f"node {self._dialed} was dialed and node {hello.node} answered: is an address wrong?"
         if hello.to != own.node and not hello.inquires:
-            return f"node {hello.to} was meant, and this is node {own.node}: is an address wrong?"
+            return f"node {hello.to} was dialed, but this is node {own.node}: is an address wrong?"
         return self._admit(hello)
 
-    def _say_hello(self, to: NodeId) -> bytes:
+    def _hello_frame(self, to: NodeId) -> bytes:
         cluster_id = self.own.cluster_id if self._foreign is None else b""
         self._own_bytes = _encoder.encode(msgspec.structs.replace(self.own, to=to, cluster_id=cluster_id))
         return encode_frame(KIND_HANDSHAKE, Stream.CONTROL, self.own.group, self._own_bytes, False)
@@ -254,10 +272,10 @@ class Handshake:
 
 
 def _digest(dialer: bytes, acceptor: bytes) -> bytes:
-    """Both Hellos, each hashed, so that no byte of one can pass for a byte of the other."""
+    """Return the transcript. Each Hello is hashed separately, so that the boundary between them is unambiguous."""
     return hashlib.sha256(dialer).digest() + hashlib.sha256(acceptor).digest()
 
 
 def _printable(text: str) -> str:
-    """`text`, where whatever would control a terminal or end a line is spelled out: it is logged before anybody has proved anything."""
+    """Escape control characters in `text`, which comes from an unauthenticated peer and will be logged."""
     return text if text.isprintable() else repr(text)[1:-1]

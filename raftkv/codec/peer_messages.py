@@ -1,11 +1,12 @@
-"""What nodes say to each other once they know each other: the messages of the core, and the frames of the shell around it.
+"""The messages that peers exchange after the handshake: those of the Raft core, and those of the runtime around it.
 
-All of it is one tagged union, encoded with msgspec as msgpack arrays that begin with the tag: 1 to 31 belong to the core's messages
-(`raft.messages`), 48 to 63 to the handshake (`codec.handshake`), all others to the shell's values here. Tags and the order of fields
-are the protocol; a new field goes at the end, with a default, so that a node of the version before reads what it knows.
+They form one tagged union, encoded by msgspec as msgpack arrays that start with the tag. Tags 1 to 31 belong to the
+core (`raft.messages`), 48 to 63 to the handshake (`codec.handshake`), and the rest to the runtime messages defined
+here. Tags and field order are part of the protocol. Add a new field at the end, with a default, so that older nodes can
+ignore it.
 
-Decoding checks types, ranges of sizes, and numbers of elements, and nothing else: whether an index makes sense is the receiver's
-business. `stream_of` says which values may overtake which.
+Decoding checks only types, sizes and element counts; the receiver must check whether an index makes sense. `stream_of`
+determines which messages may overtake which.
 """
 
 from __future__ import annotations
@@ -34,24 +35,28 @@ Reason = Annotated[str, Meta(max_length=1000)]
 Name = Annotated[str, Meta(min_length=1, max_length=255)]
 
 MAX_PUBLISHED_BYTES = 64 << 20
-"""The longest message of a channel. Its name is no longer than a key: it is compared with patterns."""
+"""The maximum size of a pub/sub message. A channel name has the limit of a key, because it is matched against patterns.
+"""
 
 MARKER_CHANNEL = b"\0raftkv:marker"
-"""The shard channel that a marker names. A release that knows no markers takes one for a message that has no subscribers."""
+"""The shard channel of markers. A release without markers treats one as a message with no subscribers."""
 
 MAX_MARKER_ORIGINS = 256
 
 
 class ForwardWrites(Struct, frozen=True, array_like=True, tag=32):
-    """Propose this group of a session of mine. The answer is the entry, when I apply it, or `WritesRefused`."""
+    """Asks the leader to propose a batch of one of the sender's sessions.
+
+    Success has no reply: the sender sees the entry when it applies it. Failure is reported by `WritesRefused`.
+    """
 
     group: Group
 
 
 class WritesRefused(Struct, frozen=True, array_like=True, tag=33):
-    """The group that begins with command `first` of `session`, and those after it, surely do not happen by my doing.
+    """The sender did not propose the batch of `session` that starts at sequence number `first`, or any later one.
 
-    `leader` is who leads, as far as the sender knows.
+    `leader` is the leader known to the sender, if any.
     """
 
     session: Session
@@ -61,21 +66,29 @@ class WritesRefused(Struct, frozen=True, array_like=True, tag=33):
 
 
 class ReadsRefused(Struct, frozen=True, array_like=True, tag=36):
-    """No read point is given here for the `ReadIndexRequest` of the same `id`; ask another node, or later."""
+    """Rejects the `ReadIndexRequest` with the same `id`. The requester should retry later or at another node."""
 
     id: Natural
     reason: Reason
 
 
 class Health(Struct, frozen=True, array_like=True, tag=37):
-    """Facts about the sender, told with a heartbeat when they have changed, and about once a second.
+    """A node's status, sent with a heartbeat when it has changed and otherwise about once a second.
 
-    `digests` are recent (applied index, digest) pairs of its state machine, oldest first. `wall_ms` is its wall clock. `quarantined`
-    says why its state is not to be trusted, if so. `client_address` is where clients reach it. `machine_version` is the newest
-    rules that it can apply. `fsync_us` is how long its disk usually takes for a write of the log, 0 if that is not known. Who has a higher
-    `leader_priority` leads rather than others. `allowed_version` is the newest machine version to which it lets the cluster be raised,
-    and `applied_version` the one in force in its state. `clocks` is explained in `kv.wall_clocks`.
-    Release 0.1.0 sends nothing after `leader_priority`.
+    Release 0.1.0 sends no fields after `leader_priority`.
+
+    Attributes:
+        digests: recent (applied index, digest) pairs of the state machine, oldest first.
+        wall_ms: the sender's wall clock.
+        quarantined: the reason why its state must not be trusted, or None.
+        client_address: where clients reach it.
+        machine_version: the newest state machine version that it supports.
+        fsync_us: its usual WAL write latency, or 0 if unknown.
+        leader_priority: nodes with a higher value are preferred as leader.
+        allowed_version: the newest machine version to which it allows the cluster to be upgraded.
+        applied_version: the machine version in effect in its state.
+        history: see `codec.history`.
+        clocks: see `kv.wall_clocks`.
     """
 
     digests: Annotated[tuple[tuple[Index, Digest], ...], Meta(max_length=256)]
@@ -102,14 +115,14 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
 
 
 class Quarantine(Struct, frozen=True, array_like=True, tag=38):
-    """Your state differs from the majority's from `index` on: do not serve it, and ask for a snapshot."""
+    """The receiver's state has diverged from the majority's at `index`. It must stop serving and request a snapshot."""
 
     index: Natural
     reason: Reason
 
 
 class FileInfo(Struct, frozen=True, array_like=True):
-    """One file of a snapshot; `crc` is the CRC32C of all of it."""
+    """One file of a snapshot. `crc` is the CRC-32C of the whole file."""
 
     name: Name
     size: Natural
@@ -117,7 +130,7 @@ class FileInfo(Struct, frozen=True, array_like=True):
 
 
 class SnapshotOffer(Struct, frozen=True, array_like=True, tag=39):
-    """I have the snapshot `id`, in these files, for you; when you have it, hand `message` to your core."""
+    """Offers snapshot `id`, made of `files`. After fetching them, the receiver passes `message` to its Raft core."""
 
     id: Name
     message: InstallSnapshot
@@ -125,8 +138,10 @@ class SnapshotOffer(Struct, frozen=True, array_like=True, tag=39):
 
 
 class SnapshotChunkRequest(Struct, frozen=True, array_like=True, tag=40):
-    """Send me `size` bytes of file number `file` (its place in the offer) at `offset`. A size of 0 asks for nothing: I am at work on what
-    I have, and it moves on."""
+    """Requests `size` bytes at `offset` of a snapshot's file. `file` is a position in the offer's list of files.
+
+    A size of 0 is a keepalive: the receiver of the snapshot is busy with the data that it has, and making progress.
+    """
 
     id: Name
     file: Natural
@@ -135,7 +150,7 @@ class SnapshotChunkRequest(Struct, frozen=True, array_like=True, tag=40):
 
 
 class SnapshotChunk(Struct, frozen=True, array_like=True, tag=41):
-    """The bytes that a `SnapshotChunkRequest` asked for. Frames protect it on the way, and the file's CRC at its end."""
+    """The reply to a `SnapshotChunkRequest`. It needs no checksum: frames have one, and so does the whole file."""
 
     id: Name
     file: Natural
@@ -144,8 +159,11 @@ class SnapshotChunk(Struct, frozen=True, array_like=True, tag=41):
 
 
 class SnapshotDone(Struct, frozen=True, array_like=True, tag=42):
-    """The transfer of `id` has ended: all of it is there and verified, or `reason` says why not. `differs`: what has arrived is not what
-    was offered."""
+    """Ends the transfer of snapshot `id`.
+
+    `ok` means that everything was received and verified. Otherwise `reason` says why not, and `differs` is set if the
+    data did not match the offer.
+    """
 
     id: Name
     ok: bool
@@ -154,16 +172,16 @@ class SnapshotDone(Struct, frozen=True, array_like=True, tag=42):
 
 
 class TransferRequest(Struct, frozen=True, array_like=True, tag=43):
-    """Somebody asks that you hand the leadership to `to`; empty for whoever is most up to date."""
+    """Asks the leader to transfer leadership to `to`, or to the most up-to-date voter if `to` is empty."""
 
     to: Annotated[str, Meta(max_length=255)]
 
 
 class EntriesRequest(Struct, frozen=True, array_like=True, tag=44):
-    """My log is rotten. Give me these entries, whatever your role, whether they are committed or not, if your log holds them.
+    """Requests entries to repair the sender's corrupt log. Any member answers, with committed or uncommitted entries.
 
-    Each is named by index and term. A term of 0 is not known: then it is the entry of that index in any log that holds `anchor`. `id` is
-    the asker's.
+    Each entry is identified by index and term. A term of 0 means unknown, and selects the entry at that index in any
+    log that contains `anchor`. The sender chooses `id`.
     """
 
     id: Natural
@@ -172,25 +190,29 @@ class EntriesRequest(Struct, frozen=True, array_like=True, tag=44):
 
 
 class Omission(enum.IntEnum):
-    """Why entries are not given."""
+    """Why an `EntriesResponse` omits requested entries."""
 
     NONE = 0
-    """They are given, or were not asked for."""
+    """No entry is omitted, except to limit the size of the response."""
     NOT_HELD = 1
-    """My log does not hold them."""
+    """The sender's log does not contain them."""
     COMPACTED = 2
-    """My log begins later."""
+    """The sender has compacted them."""
     CORRUPT = 3
-    """They are rotten here, too."""
+    """They are corrupt in the sender's log too."""
     COMPACTED_BY_FOLLOWER = 4
-    """My log begins later, and I follow the leader of the term that I tell."""
+    """The sender has compacted them, and follows the leader of the term in its response."""
 
 
 class EntriesResponse(Struct, frozen=True, array_like=True, tag=45):
-    """Some of the entries that the `EntriesRequest` of the same `id` asked for; `lack` says why others are not here.
+    """Some of the entries requested by the `EntriesRequest` with the same `id`.
 
-    `leads`: the sender leads in `term` and has a state, so log and state hold everything that was committed in earlier terms.
-    `applied`: the position of the sender's state, if the sender is a voter that has compacted the entries; release 0.1.0 does not send it.
+    Attributes:
+        lack: why other entries are omitted.
+        leads: the sender is the leader in `term` and has a usable state, so its log and state together hold everything
+            committed in earlier terms.
+        applied: the position of the sender's state, if it is a voter that has compacted the entries. Release 0.1.0 does
+            not send it.
     """
 
     id: Natural
@@ -202,12 +224,15 @@ class EntriesResponse(Struct, frozen=True, array_like=True, tag=45):
 
 
 class Publish(Struct, frozen=True, array_like=True, tag=46):
-    """A client of mine published `message` in `channel`: deliver it to the subscribers there. `shard`: to those of the shard channel of
-    that name. There is no answer.
+    """Delivers a message that one of the sender's clients published to the receiver's subscribers. Has no reply.
 
-    It is message `number` of the process `origin`; both are 0 from a release that does not number its messages. With `seen` it is no
-    message but a marker (`router.commands.pubsub_broadcast`): `number` messages have been published here so far, and `seen` are the latest numbers that I
-    have received from other origins.
+    Attributes:
+        shard: `channel` is a shard channel.
+        origin, number: the publishing process and the message's sequence number there. Both are 0 from a release that
+            does not number its messages.
+        seen: if set, this is a marker rather than a message (see `router.broadcast`). `number` is then how many
+            messages the sender has published, and `seen` lists the latest number that it has received from each other
+            origin.
     """
 
     channel: Annotated[bytes, Meta(max_length=MAX_KEY_BYTES)]
@@ -219,16 +244,22 @@ class Publish(Struct, frozen=True, array_like=True, tag=46):
 
 
 class ReadIndexRequest(Struct, frozen=True, array_like=True, tag=64):
-    """Which entry must I have applied, to answer the reads linearizably that have come to me so far? `id` is the asker's, and never used
-    twice by one process. Who asks again has given up what it asked before. `lease`: a leader's lease will do."""
+    """Asks the leader for a read index, which the sender must apply before it can answer its pending reads.
+
+    `id` is unique within the sender's process. A new request supersedes the sender's previous one. If `lease` is set,
+    the leader may answer from its lease.
+    """
 
     id: Natural
     lease: bool = False
 
 
 class ReadIndexResponse(Struct, frozen=True, array_like=True, tag=65):
-    """The answer to the `ReadIndexRequest` of the same `id`: the committed entry `index`. What was due for expiry when the log's clock showed
-    `clock_ms` at the leader is gone by then, and times to live count from there."""
+    """The reply to the `ReadIndexRequest` with the same `id`.
+
+    `index` is the committed read index. By that entry, every key that had expired at the leader's log time `clock_ms`
+    has been deleted. Reads compute TTLs relative to `clock_ms`.
+    """
 
     id: Natural
     index: Natural
@@ -236,21 +267,30 @@ class ReadIndexResponse(Struct, frozen=True, array_like=True, tag=65):
 
 
 class MatchIndexRequest(Struct, frozen=True, array_like=True, tag=68):
-    """Clients of mine wait until other nodes have the entry `index` on disk: tell me who has it, and for a moment who else gets it."""
+    """Asks the leader for its followers' match indices, because clients wait for entry `index` to be replicated.
+
+    The leader also sends updates for a short time afterwards.
+    """
 
     index: Natural
 
 
 class MatchIndexResponse(Struct, frozen=True, array_like=True, tag=69):
-    """Nodes, and up to which committed entry each has the log on disk, as far as I know, who lead."""
+    """The leader's reply: for each node, the highest committed index known to be durable there."""
 
     copies: Annotated[tuple[tuple[NodeId, Natural], ...], Meta(max_length=1000)]
 
 
 class Announce(Struct, frozen=True, array_like=True, tag=66):
-    """I am this incarnation of my name, and reached at `peer_address`. `joins`: make me a member, if I am none; as a `standby`: without a
-    vote. `member`: my log says that I was one. `succeeds`: who had my name before kept nothing, so if he is a member, I take his place.
-    `machine_version` is the newest that I can apply."""
+    """Announces the sender's incarnation and peer address, and optionally asks to join the cluster.
+
+    Attributes:
+        joins: add the sender as a member if it is not one.
+        standby: add it as a non-voter.
+        member: the sender's own log shows that it has been a member.
+        succeeds: the previous node with this id was ephemeral, so replace it if it is still a member.
+        machine_version: the newest state machine version that the sender supports.
+    """
 
     incarnation: Natural
     peer_address: Annotated[str, Meta(max_length=300)]
@@ -262,22 +302,22 @@ class Announce(Struct, frozen=True, array_like=True, tag=66):
 
 
 class Verdict(enum.IntEnum):
-    """What comes of an `Announce`."""
+    """The outcome of an `Announce`."""
 
     ASK_LEADER = 0
-    """I do not lead; who does, is said if it is known."""
+    """The responder is not the leader. The response names the leader if it is known."""
     MEMBER = 1
-    """You are a member, or about to be."""
+    """The node is a member, or is being added."""
     WAIT = 2
-    """Not now, for this reason; ask again."""
+    """The request cannot be granted yet, for the given reason. Retry later."""
     REFUSED = 3
-    """Not like this, for this reason."""
+    """The request cannot be granted as it is, for the given reason."""
     REMOVED = 4
-    """You are a member no longer."""
+    """The node has been removed from the cluster."""
 
 
 class AnnounceResponse(Struct, frozen=True, array_like=True, tag=67):
-    """The answer to an `Announce`. `configuration` is the entry of that which says that the node was removed."""
+    """The reply to an `Announce`. For `REMOVED`, `configuration` is the index of a configuration without the node."""
 
     verdict: Verdict
     reason: Reason = ""
@@ -313,26 +353,26 @@ PeerMessage = Message | RuntimeMessage
 _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[PeerMessage] = msgspec.msgpack.Decoder(PeerMessage)
 
-# What can be large, or must keep its order with that. An Append without entries must not overtake the appends before it.
+# Messages that can be large, or must stay in order with those. An empty Append must not overtake earlier ones.
 _BULK = frozenset({Append, InstallSnapshot, ForwardWrites, SnapshotOffer, SnapshotChunk, EntriesResponse, Publish})
 
 
 def stream_of(value: PeerMessage) -> Stream:
-    """The stream that `value` travels in."""
+    """Return the stream that carries `value`."""
     return Stream.BULK if type(value) in _BULK else Stream.CONTROL
 
 
 encode_message: Callable[[PeerMessage], bytes] = _encoder.encode
-"""The bytes of a value."""
+"""Encode a peer message."""
 
 
 def decode_message(data: bytes) -> PeerMessage:
-    """The value in `data`.
+    """Decode a peer message.
 
     Raises:
-        ProtocolError: `data` is no value that this node knows.
+        ProtocolError: `data` is not a message that this release knows.
     """
     try:
         return _decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise ProtocolError(f"a payload of {len(data)} bytes is not a value of the peer protocol: {error}") from error
+        raise ProtocolError(f"a payload of {len(data)} bytes is not a message of the peer protocol: {error}") from error

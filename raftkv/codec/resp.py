@@ -95,7 +95,7 @@ BEFORE_AUTHENTICATION = RequestLimits(
 """The limits for an unauthenticated client. The argument count and bulk length are those of Redis."""
 
 
-class _Bad(Exception):
+class _Malformed(Exception):
     """A protocol violation. The argument is the message for the client."""
 
 
@@ -121,10 +121,10 @@ class RequestParser:
     """
 
     def __init__(
-        self, limits: RequestLimits, unwanted: Callable[[bytes, int], bool] = lambda name, size: False
+        self, limits: RequestLimits, should_skip: Callable[[bytes, int], bool] = lambda name, size: False
     ) -> None:
         self.limits = limits
-        self._unwanted = unwanted
+        self._should_skip = should_skip
         self.problem: Failure | None = None
         self.backlog = False
         self.skips = False
@@ -138,7 +138,7 @@ class RequestParser:
         self._missing = 0
         self._size = 0
         self._length = -1
-        self._ask_at = _SHORT  # the size at which `should_skip` is called next
+        self._skip_check_at = _SHORT  # the size at which `should_skip` is called next
 
     @property
     def pending_bytes(self) -> int:
@@ -177,7 +177,7 @@ class RequestParser:
         requests: list[list[bytes]] = []
         try:
             position = self._parse(data, most, requests)
-        except _Bad as error:
+        except _Malformed as error:
             self.problem = Failure("ERR", f"Protocol error: {error}")
             self._arguments = []
             self._missing = 0
@@ -257,32 +257,34 @@ class RequestParser:
             requests.append(SKIPPED if self.skips else self._arguments)
             self._arguments = []
             self._size = 0
-            self.skips, self._ask_at = False, _SHORT
+            self.skips, self._skip_check_at = False, _SHORT
         return position
 
-    def _ask(self) -> None:
+    def _check_skip(self) -> None:
         """Call `should_skip` if the request has grown enough.
 
         The missing arguments are estimated at the average length of the known ones, excluding the longest.
         """
-        if self.skips or self._size < self._ask_at or not self._arguments:
+        if self.skips or self._size < self._skip_check_at or not self._arguments:
             return
-        self._ask_at = 2 * self._size
+        self._skip_check_at = 2 * self._size
         awaited = [self._length] if self._length >= 0 else []
         sizes = [*map(len, self._arguments), *awaited]
         guessed = (self._missing - len(awaited)) * (sum(sizes) - max(sizes)) // max(len(sizes) - 1, 1)
-        self.skips = self._unwanted(self._arguments[0], min(sum(sizes) + guessed, self.limits.max_request_bytes))
+        self.skips = self._should_skip(self._arguments[0], min(sum(sizes) + guessed, self.limits.max_request_bytes))
 
     def _pass_over(self, data: bytes, position: int) -> int:
         """Handle a request that continues beyond `data`, discarding it if it is skipped. Return the new position."""
-        self._ask()
+        self._check_skip()
         if not self.skips:
             return position
         self._arguments.clear()
-        passed = max(min(self._length, len(data) - position), 0)  # treat the rest of the argument as a shorter argument
-        self._length -= passed
-        self._need -= passed
-        return position + passed
+        skipped = max(
+            min(self._length, len(data) - position), 0
+        )  # treat the rest of the argument as a shorter argument
+        self._length -= skipped
+        self._need -= skipped
+        return position + skipped
 
     def _parse_many(self, data: bytes, position: int) -> int:
         """Parse as many missing arguments as `data` holds from `position` on, and return the position reached.
@@ -296,10 +298,10 @@ class RequestParser:
                 self.skips
                 and self._missing >= _BLOCK
                 and self._length < 0
-                and (passed := _tiny_block().match(data, position))
+                and (skipped := _tiny_block().match(data, position))
             ):
                 self._missing -= _BLOCK
-                position = passed.end()
+                position = skipped.end()
                 continue
             block, size = _short_arguments(data, position, min(self._missing, _BLOCK)) if self._length < 0 else ([], 0)
             held = self._size + sum(map(len, block)) + ARGUMENT_OVERHEAD_BYTES * len(block)
@@ -316,7 +318,7 @@ class RequestParser:
                 if self._missing > left:
                     break
             if self._missing > _BLOCK:
-                self._ask()
+                self._check_skip()
         return position
 
     def _parse_arguments(self, data: bytes, position: int, most: int) -> int:
@@ -337,7 +339,7 @@ class RequestParser:
                 length = self._check_argument(line) if known is None else known
                 size += length + ARGUMENT_OVERHEAD_BYTES
                 if size > limits.max_request_bytes:
-                    raise _Bad("too big request")
+                    raise _Malformed("too big request")
                 position = line_end + 1
             stop = position + length
             after = stop + 2
@@ -345,7 +347,7 @@ class RequestParser:
                 self._need = after - position
                 break
             if data[stop:after] != b"\r\n":
-                raise _Bad("expected CR LF after a bulk string")
+                raise _Malformed("expected CR LF after a bulk string")
             arguments.append(data[position:stop])
             position = after
             length = -1
@@ -365,17 +367,17 @@ class RequestParser:
         """Record that the line at `position` is incomplete, or raise if it is already too long."""
         if len(data) - position > self.limits.max_line_bytes:
             if self._missing:
-                raise _Bad("too big bulk count string")
-            raise _Bad("too big mbulk count string" if data[position] == 0x2A else "too big inline request")
+                raise _Malformed("too big bulk count string")
+            raise _Malformed("too big mbulk count string" if data[position] == 0x2A else "too big inline request")
         self._scanned = len(data) - position
 
     def _begin(self, digits: bytes, last: int) -> None:
         """Start a request with the argument count in `digits`. A count of 0 or less is an empty request."""
         count = _integer(digits)
         if count is None or last != 0x0D or (count > self.limits.max_arguments and self.limits.authenticated):
-            raise _Bad("invalid multibulk length")
+            raise _Malformed("invalid multibulk length")
         if count > self.limits.max_arguments:
-            raise _Bad("unauthenticated multibulk length")
+            raise _Malformed("unauthenticated multibulk length")
         self._missing = max(count, 0)
         self._size = 0
         self._length = -1
@@ -384,12 +386,12 @@ class RequestParser:
         """Validate a bulk header `line` (without its line feed) that is not in `_LENGTHS`, and return its length."""
         if not line.startswith(b"$"):
             got = line[:1].strip(b"\r") or b" "
-            raise _Bad(f"expected '$', got '{got.decode('utf-8', 'surrogateescape')}'")
+            raise _Malformed(f"expected '$', got '{got.decode('utf-8', 'surrogateescape')}'")
         length = _integer(line[1:-1]) if line.endswith(b"\r") else None
         if length is None or length < 0 or (length > self.limits.max_bulk_bytes and self.limits.authenticated):
-            raise _Bad("invalid bulk length")
+            raise _Malformed("invalid bulk length")
         if length > self.limits.max_bulk_bytes:
-            raise _Bad("unauthenticated bulk length")
+            raise _Malformed("unauthenticated bulk length")
         return length
 
 
@@ -508,7 +510,7 @@ def split_inline(line: bytes) -> list[bytes]:
     """
     line = line.partition(b"\0")[0]
     if line[:5].lower() in _HTTP:
-        raise _Bad("HTTP is not spoken here")
+        raise _Malformed("HTTP is not spoken here")
     if b'"' not in line and b"'" not in line and b"\v" not in line and b"\f" not in line:
         return line.split()
     arguments: list[bytes] = []
@@ -529,7 +531,7 @@ def split_inline(line: bytes) -> list[bytes]:
             double = line[position] == 0x22
             quoted = (_QUOTED if double else _SINGLE_QUOTED).match(line, position)
             if quoted is None or (quoted.end() < end and line[quoted.end()] not in _SPACE):
-                raise _Bad("unbalanced quotes in request")
+                raise _Malformed("unbalanced quotes in request")
             parts.append(_ESCAPE.sub(_unescape, quoted[1]) if double else quoted[1].replace(b"\\'", b"'"))
             position = quoted.end()
             break

@@ -46,7 +46,7 @@ class ChunkedEncoder:
             values = list(islice(self._open[-1], room))
             if not values:
                 self._open.pop()
-            elif _are_short(values):
+            elif _are_flat_and_small(values):
                 made.append(encode_replies(values, self._protocol))
                 room -= len(values)
             else:
@@ -80,7 +80,7 @@ class ChunkedEncoder:
         return room
 
 
-def _are_short(values: list[Reply]) -> bool:
+def _are_flat_and_small(values: list[Reply]) -> bool:
     """Return whether `values` are flat and small enough to encode without weighing each one, the usual case."""
     if not NESTED.isdisjoint(map(type, values)):
         return False

@@ -47,7 +47,7 @@ _SEGMENT = struct.Struct("<8sHHIQQQQQI")
 _CRC = struct.Struct("<I")
 _SALTED = struct.Struct("<QQIIBBHQQ")
 _RECORD = struct.Struct("<IIIBBHQQ")
-_GROUP = struct.Struct("<QQIIII")
+_BATCH = struct.Struct("<QQIIII")
 _TRAILER = struct.Struct("<4sI")
 _SALT = struct.Struct("<QQ")
 _TYPE_AT = 12
@@ -55,7 +55,7 @@ _MAX_COUNTER = (1 << 63) - 1
 
 SEGMENT_HEADER_BYTES = _SEGMENT.size + _CRC.size
 RECORD_HEADER_BYTES = _RECORD.size
-BATCH_HEADER_BYTES = RECORD_HEADER_BYTES + _GROUP.size
+BATCH_HEADER_BYTES = RECORD_HEADER_BYTES + _BATCH.size
 TRAILER_BYTES = _TRAILER.size
 
 _TRAILER_MAGIC = b"\xa7end"
@@ -225,7 +225,7 @@ def entry_record(entry: Entry) -> Record:
 def record_entry(record: Record) -> Entry:
     """Convert an `ENTRY` record to a log entry. Raises `ValueError` if its fields are out of range."""
     if max(record.index, record.term) > _MAX_COUNTER:
-        raise ValueError("no log is that long")
+        raise ValueError("the index or term is out of range")
     return Entry(record.index, record.term, EntryKind(record.kind), record.payload)
 
 
@@ -268,14 +268,14 @@ def encode_wal_batch(segment: int, offset: int, head: BatchHeader, records: Sequ
         position += RECORD_HEADER_BYTES + len(record.payload) + padding
     parts.append(bytes((offset - position - TRAILER_BYTES) % ALIGNMENT))
     body = b"".join(parts)
-    first = _encode_head(segment, offset, head, len(body) + TRAILER_BYTES, len(records), _ZERO_SECTOR in body)
+    first = _encode_batch_header(segment, offset, head, len(body) + TRAILER_BYTES, len(records), _ZERO_SECTOR in body)
     checksum = crc32c(body, crc32c(first))
     return EncodedBatch(b"".join((first, body, _TRAILER.pack(_TRAILER_MAGIC, checksum))), checksum, offsets)
 
 
 def encode_seal(segment: int, offset: int, head: BatchHeader) -> bytes:
     """Encode a seal at `offset` in `segment`. The result is `BATCH_HEADER_BYTES` long."""
-    return _encode_head(segment, offset, head, 0, 0, False)
+    return _encode_batch_header(segment, offset, head, 0, 0, False)
 
 
 def encode_record_header(segment: int, offset: int, record: Record) -> bytes:
@@ -300,12 +300,12 @@ def decode_record_header(segment: int, offset: int, data: bytes) -> RecordHeader
 def decode_batch_header(segment: int, offset: int, data: bytes) -> BatchHeader | None:
     """Decode the batch header or seal at the start of `data`, or return None if it is invalid."""
     header = decode_record_header(segment, offset, data)
-    if header is None or header.type not in (RecordType.BATCH, RecordType.SEAL) or header.length != _GROUP.size:
+    if header is None or header.type not in (RecordType.BATCH, RecordType.SEAL) or header.length != _BATCH.size:
         return None
     payload = data[RECORD_HEADER_BYTES:BATCH_HEADER_BYTES]
-    if len(payload) < _GROUP.size or crc32c(payload) != header.payload_crc:
+    if len(payload) < _BATCH.size or crc32c(payload) != header.payload_crc:
         return None
-    number, commit, previous, body_bytes, count, flags = _GROUP.unpack(payload)
+    number, commit, previous, body_bytes, count, flags = _BATCH.unpack(payload)
     return BatchHeader(
         number,
         commit,
@@ -331,7 +331,7 @@ def decode_wal_batch(
     position = BATCH_HEADER_BYTES
     end = len(data) - TRAILER_BYTES
     if head.body_bytes % ALIGNMENT or len(data) != BATCH_HEADER_BYTES + head.body_bytes or end < position:
-        return located, 0, Damage(offset, "the group's length is impossible")
+        return located, 0, Damage(offset, "the batch's length is invalid")
     last: EntryId | None = None
     for _ in range(head.count):
         where = offset + position
@@ -341,7 +341,7 @@ def decode_wal_batch(
         entry = EntryId(header.index, header.term)
         begin = position + RECORD_HEADER_BYTES
         if header.type not in (RecordType.ENTRY, RecordType.RESET) or header.length > end - begin:
-            return located, 0, Damage(where, "a record is of an impossible type or length", entry, last)
+            return located, 0, Damage(where, "a record has an invalid type or length", entry, last)
         payload = data[begin : begin + header.length]
         if crc32c(payload) != header.payload_crc:
             return located, 0, Damage(where, "the payload of a record does not match its checksum", entry, last)
@@ -349,10 +349,10 @@ def decode_wal_batch(
         position = begin + _padded(header.length)
         last = entry
     if not 0 <= end - position < ALIGNMENT:
-        return located, 0, Damage(offset + position, "the records do not fill the group", after=last)
+        return located, 0, Damage(offset + position, "the records do not fill the batch", after=last)
     checksum = crc32c(data[:end])
     if (_TRAILER_MAGIC, checksum) != _TRAILER.unpack_from(data, end):
-        return located, 0, Damage(offset + end, "the group does not match its checksum", after=last)
+        return located, 0, Damage(offset + end, "the batch does not match its checksum", after=last)
     return located, checksum, None
 
 
@@ -365,7 +365,7 @@ def salvage_batch(segment: int, offset: int, head: BatchHeader, data: bytes) -> 
     end = len(data) - TRAILER_BYTES
     if head.body_bytes % ALIGNMENT or len(data) != BATCH_HEADER_BYTES + head.body_bytes or end < BATCH_HEADER_BYTES:
         return None
-    found = _sound_headers(segment, offset, head.count, data, end)
+    found = _valid_headers(segment, offset, head.count, data, end)
     lost = head.count - len(found)
     gaps = [0]  # the number of lost records before each surviving header, and after the last one
     ends = [
@@ -397,8 +397,8 @@ def salvage_batch(segment: int, offset: int, head: BatchHeader, data: bytes) -> 
             records.append(SalvagedRecord(offset + begin + 8 * place, first + place, term))
         if after is not None:
             payload = data[position + RECORD_HEADER_BYTES : position + RECORD_HEADER_BYTES + after.length]
-            sound = crc32c(payload) == after.payload_crc
-            record = Record(after.type, after.kind, after.index, after.term, payload) if sound else None
+            intact = crc32c(payload) == after.payload_crc
+            record = Record(after.type, after.kind, after.index, after.term, payload) if intact else None
             records.append(SalvagedRecord(offset + position, after.index, after.term, after, record))
     return records
 
@@ -409,11 +409,11 @@ def largest_index(segment: int, offset: int, data: bytes) -> int:
         RECORD_HEADER_BYTES
     )  # scanning the segment's zeroed remainder would take seconds
     return max(
-        [header.index for _, header in _sound_headers(segment, offset, len(data), written, len(data))], default=0
+        [header.index for _, header in _valid_headers(segment, offset, len(data), written, len(data))], default=0
     )
 
 
-def _sound_headers(segment: int, offset: int, count: int, data: bytes, end: int) -> list[tuple[int, RecordHeader]]:
+def _valid_headers(segment: int, offset: int, count: int, data: bytes, end: int) -> list[tuple[int, RecordHeader]]:
     """Return the valid record headers of a batch that ends at `end`, with their positions in `data`.
 
     Trailing zeroes may have been stripped from `data`. After an invalid header, the search tries every multiple of 8.
@@ -460,8 +460,10 @@ def find_batch_header(segment: int, offset: int, data: bytes, least_number: int)
     return None
 
 
-def _encode_head(segment: int, offset: int, head: BatchHeader, body_bytes: int, count: int, sparse: bool) -> bytes:
-    payload = _GROUP.pack(head.number, head.commit, head.previous, body_bytes, count, _SPARSE if sparse else 0)
+def _encode_batch_header(
+    segment: int, offset: int, head: BatchHeader, body_bytes: int, count: int, sparse: bool
+) -> bytes:
+    payload = _BATCH.pack(head.number, head.commit, head.previous, body_bytes, count, _SPARSE if sparse else 0)
     type_ = RecordType.SEAL if head.seal else RecordType.BATCH
     return encode_record_header(segment, offset, Record(type_, 0, head.last.index, head.last.term, payload)) + payload
 

@@ -1,0 +1,11 @@
+"""Brings a node from what is on its disk to a state in which it can safely take part in Raft.
+
+`raftkv.storage` recovers the log and the state store separately, using only local files. This package handles what
+involves both of them, other nodes, or an operator.
+
+Modules
+    `startup`            reconciles the log with the state, and builds the Raft core's initial state
+    `log_repair`         fetches corrupt log entries from peers before the core starts
+    `old_copy`           detects that the data directory was restored from an old copy
+    `force_new_cluster`  makes one survivor the only voter after a majority is lost (`raftkv recover`)
+"""

@@ -1,15 +1,15 @@
-"""A cluster begun again from one node that is left, when a majority of its voters is lost for ever.
+"""Forces a new cluster from one surviving node, after a majority of the voters is permanently lost.
 
-Nothing can be decided any more then, so an operator decides: what this one node holds is the truth from now on. Entries that the lost nodes
-acknowledged and this one never got are gone; entries that it holds and nobody had acknowledged yet take effect. What always holds:
+Without a majority, Raft cannot decide anything, so an operator declares this node's data authoritative. Acknowledged
+entries that it never received are lost, and unacknowledged entries that it holds take effect.
 
-- The node becomes the only voter of a new *epoch* of the cluster, which has another id. So nodes of the epoch before, should they come
-  back, are strangers: they can neither vote nor lead here. As soon as they meet a node of the new epoch they are told, and stop. Until then
-  a majority of them goes on by itself, which nobody here can prevent: they must be lost for good.
-- The new id is durable before anything else is changed. After a crash in between, the node belongs to the new epoch, cannot lead, and is
-  recovered once more.
+- The node becomes the only voter of a new *epoch* of the cluster, with a new cluster id. Nodes of the old epoch can
+  neither vote nor lead in it, and they stop as soon as they contact a node of the new epoch. Until then, a majority of
+  them could continue on its own, which nothing here can prevent: the operator must be sure that they are gone.
+- The new id is durable before anything else changes. After a crash in between, the node belongs to the new epoch but
+  cannot lead, and the recovery must be repeated.
 
-The log is open, and nobody else has it: `Wal` sees to that.
+The caller has opened the `Wal`, whose lock keeps other processes out of the directory.
 """
 
 from __future__ import annotations
@@ -30,9 +30,12 @@ from raftkv.storage.wal.write_plan import LogWrite
 
 
 class Survivor(Struct, frozen=True):
-    """What a node that is left holds. Of several, the one whose `last` entry has the greatest term, and of those the greatest index, has
-    everything that any of them has. Entries after `committed` may or may not have been acknowledged. `suspect`: the end of its log was
-    unreadable after a crash, so entries up to this index may be missing that it had acknowledged."""
+    """A summary of a surviving node's data.
+
+    Among several survivors, the most up to date is the one whose `last` entry has the highest term, and then the
+    highest index. Entries after `committed` may or may not have been acknowledged. If `suspect` is set, the end of the
+    log was unreadable after a crash, and acknowledged entries up to that index may be missing.
+    """
 
     name: NodeId
     cluster: str
@@ -44,15 +47,15 @@ class Survivor(Struct, frozen=True):
 
 
 def configuration_of(stored: Stored) -> Configuration:
-    """The membership in force at the end of the log."""
+    """Return the configuration in effect at the end of the log."""
     return stored.configurations[-1][1] if stored.configurations else stored.snapshot.configuration
 
 
 def survivor(identity: Identity, stored: Stored) -> Survivor:
-    """What there is to recover from.
+    """Summarize the data that this node could recover the cluster from.
 
     Raises:
-        InvalidRequest: this node cannot do it; the message says why.
+        InvalidRequest: the node has no usable state, or no data at all.
     """
     if stored.fenced is not None:
         raise InvalidRequest(
@@ -60,7 +63,7 @@ def survivor(identity: Identity, stored: Stored) -> Survivor:
         )
     if stored.last.index == 0:
         raise InvalidRequest(
-            f"{identity.node} holds nothing: recover from another node, or begin with an empty directory"
+            f"{identity.node} holds no data: recover from another node, or start with an empty directory"
         )
     voters = configuration_of(stored).voters
     return Survivor(
@@ -69,18 +72,18 @@ def survivor(identity: Identity, stored: Stored) -> Survivor:
 
 
 def recover(disk: Disk, wal: Wal, identity: Identity, stored: Stored) -> Identity:
-    """Make the node that `stored` describes the only voter of a new epoch. Its identity from now on.
+    """Make this node the only voter of a new epoch, and return its new identity.
 
     Raises:
-        StorageError: the disk failed. The same call may be made again.
+        StorageError: the disk failed. The call can be repeated.
     """
-    drawn = secrets.token_bytes(16)
-    cluster = hashlib.sha256(b"recovered" + identity.cluster_id + drawn).digest()[:16]
+    nonce = secrets.token_bytes(16)
+    cluster = hashlib.sha256(b"recovered" + identity.cluster_id + nonce).digest()[:16]
     next_epoch = replace(identity, cluster_id=cluster, epoch=identity.epoch + 1, root=identity.first_cluster_id)
-    succeeded = replace_identity(disk, next_epoch)
+    new_identity = replace_identity(disk, next_epoch)
     before = configuration_of(stored)
     address = next((member.peer_address for member in before.members if member.id == identity.node), "")
-    alone = replace(
+    single_voter = replace(
         before,
         members=(Member(identity.node, identity.incarnation, address),),
         voters=(identity.node,),
@@ -90,7 +93,7 @@ def recover(disk: Disk, wal: Wal, identity: Identity, stored: Stored) -> Identit
         replaced=(),
     )
     term = max(stored.hard_state.term, stored.last.term) + 1
-    entry = Entry(stored.last.index + 1, term, EntryKind.CONFIGURATION, encode_configuration(alone))
+    entry = Entry(stored.last.index + 1, term, EntryKind.CONFIGURATION, encode_configuration(single_voter))
     wal.write([LogWrite(0, HardState(term), None, (entry,), stored.committed)])
     wal.clear_uncertain_tail()
-    return succeeded
+    return new_identity

@@ -1,26 +1,28 @@
-"""Getting rotten entries of the log again from other nodes, before a node takes part in anything (after Alagappan et al., FAST'18).
+"""Repairs a corrupt log with entries from peers, before the node takes part in Raft (Alagappan et al., FAST '18).
 
-A node whose log has rotted where it counts does not start its core: it may have promised what it cannot read, so it neither votes nor
-acknowledges nor serves. It asks every other member for the entries, by index and term. Every member answers from its durable log,
-whatever its role, also one that is in repair itself: it gives what is intact of its own. Whether the entries are committed does not
-matter; an entry is named by index and term for ever.
+A node with corrupt live entries does not start its Raft core. It may have acknowledged entries that it cannot read, so
+it must not vote, acknowledge or serve. Instead it asks every other member for the entries by index and term. Each
+member answers from its durable log, whatever its role; one that is itself being repaired sends what it has intact. It
+does not matter whether the entries are committed, because an index and a term identify an entry forever.
 
-How it ends:
+The repair ends in one of three ways:
 
-- All entries have arrived, and the log is what it was, bit for bit. The node opens it and starts as always.
-- Nobody gives them, or not for `PATIENCE_MS`, but a voter has compacted them and reports the position that its state has applied. No leader
-  is needed for that: all up to there is committed, and held by that voter. The node compacts its own log to that position, as if it had
-  received a snapshot (paper, section 7) and then lost its state. It keeps every later entry that can be committed, so it may vote, and it
-  gets the state from the next leader.
-- The leader of a term that is not older than the node's own, if it has a state, cannot give them, nor can anybody else, or not for
-  `PATIENCE_MS`. That leader holds everything that was committed and that this node may have acknowledged, so what it does not give was
-  never committed, or is in its state. The node ends its log before the rot, as suspect: it does not count until that leader has brought
-  it up to date. Who was removed meanwhile does not know that leader: after a longer while it believes a member that follows it, and whose
-  state has the entries.
-- None of these. As long as an entry is intact nowhere, or only where nobody can be reached, the node waits, and says whom it has asked.
-  It never guesses and never drops.
+- *Restored.* All entries arrive, and the log is rewritten bit for bit. The node opens it and starts normally.
+- *Compacted.* No member supplies the entries (all have answered, or `FETCH_TIMEOUT_MS` has passed), but a voter has
+  compacted them and reports its applied position. Everything up to there is committed and held by that voter, so no
+  leader is needed. The node compacts its log to that position, as if it had received a snapshot (Raft paper, section 7)
+  and then lost its state. It keeps every later entry that could still be committed, so it may vote, and the next leader
+  sends it the state.
+- *Truncated.* No member supplies the entries, including a leader that has a usable state and a term no older than the
+  node's. That leader holds every committed entry that this node may have acknowledged, so the missing ones were never
+  committed or are in its state. The node truncates its log before the corruption and marks the tail uncertain, so it
+  counts toward no quorum until the leader has caught it up. A node that was removed in the meantime does not know the
+  leader. After `SECONDHAND_TIMEOUT_MS`, it relies on a member that follows the leader and has the entries in its state.
 
-Nothing here touches a disk or a socket: the log is behind `RepairableLog`, whose methods run in the background; frames leave through `send`.
+Otherwise the node waits and reports which members it has asked, for as long as no reachable member has the entries
+intact. It never guesses an entry or drops one on its own authority.
+
+This module does no I/O: the methods of `RepairableLog` run in the background, and messages leave through `send`.
 """
 
 from __future__ import annotations
@@ -40,25 +42,28 @@ from raftkv.recovery.startup import retry_with_space
 from raftkv.storage.wal.corrupt_log import CorruptEntry
 from raftkv.storage.wal.recovery_rules import RECOVERY_ADVICE
 
-WANTED_AT_ONCE = 256
-"""How many entries one question names."""
+MAX_REQUEST_ENTRIES = 256
+"""The maximum number of entries in one request."""
 
-ANSWER_BYTES = 1 << 20
-"""Payload bytes of entries in an answer, which has at least one entry if it can."""
+MAX_RESPONSE_BYTES = 1 << 20
+"""The maximum payload bytes in one response, except that a single larger entry is still sent."""
 
 ASK_AGAIN_MS = 1_000
-"""A member that has given all it has is asked again after so long."""
+"""The delay before a member that has sent all that it has is asked again."""
 
 LOST_MS = 500
-"""After this long without an answer, what the member said before is no longer believed, and it gets a probe: a request for no entries.
-Answers keep their order, so if the probe's comes first, the request was lost and is repeated; a large answer on a slow link is not. The
-first request is often lost: a member can be asked as soon as it is reached, and answers only when it reaches the asker."""
+"""After this long without a response, the member's earlier responses are discarded and it is sent a probe.
 
-PATIENCE_MS = 5_000
-"""For so long nothing must have arrived before a node gives up entries that the leader does not give, when not all members answer."""
+A probe is a request for no entries. Responses arrive in order, so if the probe's comes first, the request was lost and
+is repeated. A large response on a slow link thus causes no retry. The first request is often lost, because a member can
+receive it before its own connection to the requester is up.
+"""
 
-LONG_PATIENCE_MS = 15_000
-"""The same, when no member leads, but one follows a leader and has the entries in its state."""
+FETCH_TIMEOUT_MS = 5_000
+"""How long no entry must arrive before the node compacts or truncates, if some members have not answered."""
+
+SECONDHAND_TIMEOUT_MS = 15_000
+"""The same timeout for truncating on the word of a follower, when no known member is the leader."""
 
 REPORT_MS = 30_000
 
@@ -67,7 +72,7 @@ Background = Callable[[Callable[[], _Result], Callable[[_Result | BaseException]
 
 
 class ReadableLog(Protocol):
-    """A durable log that others may ask for entries: one that is open, or one in repair."""
+    """A durable log that can serve entries to peers: an open `Wal`, or a `CorruptLog`."""
 
     @property
     def begin(self) -> SnapshotMeta: ...
@@ -78,7 +83,7 @@ class ReadableLog(Protocol):
 
 
 class RepairableLog(ReadableLog, Protocol):
-    """`raftkv.storage.wal.corrupt_log.CorruptLog`."""
+    """The interface of `CorruptLog` that a repair uses."""
 
     @property
     def needed(self) -> tuple[CorruptEntry, ...]: ...
@@ -93,40 +98,43 @@ class RepairableLog(ReadableLog, Protocol):
 
 
 class Ending(enum.Enum):
-    """How a repair has ended."""
+    """How a repair ended. The values are logged."""
 
-    RESTORED = "all entries were had again"
+    RESTORED = "all entries were restored from peers"
     COMPACTED = "the corrupt entries were compacted away, and another voter's state holds them"
-    TRUNCATED = "the log ends before the rot, and the leader has what is missing"
+    TRUNCATED = "the log was truncated before the corruption, and the leader has the rest"
 
 
 def answer(
     log: ReadableLog,
-    want: EntriesRequest,
+    request: EntriesRequest,
     *,
     leads: bool,
     term: Term,
     follows: bool = False,
     applied: SnapshotMeta | None = None,
 ) -> EntriesResponse:
-    """What a node whose durable log is `log`, and which `leads` or `follows` a leader in `term`, answers to `want`. `applied` is the
-    position of its state, if it is a voter and that state is usable.
+    """Build the response to `request` from the durable `log`.
+
+    Args:
+        leads, follows: whether this node is the leader in `term`, or follows one.
+        applied: the position of this node's state, if it is a voter and its state is usable.
 
     Raises:
-        Corrupt: the log is open, and an entry of it has rotted: the node must stop, and repair it.
+        Corrupt: an entry of an open log is corrupt. This node must stop and repair its own log.
         StorageError: the disk failed.
     """
     entries: list[Entry] = []
     lack = Omission.NONE
-    room = ANSWER_BYTES
-    anchored = want.anchor.term > 0 and log.term_at(want.anchor.index) == want.anchor.term
-    for wanted in want.entries:
+    room = MAX_RESPONSE_BYTES
+    anchored = request.anchor.term > 0 and log.term_at(request.anchor.index) == request.anchor.term
+    for wanted in request.entries:
         index, own = wanted.index, log.term_at(wanted.index)
         if index <= log.begin.index:
             lack = max(lack, Omission.COMPACTED)
         elif own is None:
             lack = max(lack, Omission.CORRUPT if index <= log.last_index else Omission.NOT_HELD)
-        elif own != wanted.term if wanted.term else not (anchored and index <= want.anchor.index):
+        elif own != wanted.term if wanted.term else not (anchored and index <= request.anchor.index):
             lack = max(lack, Omission.NOT_HELD)
         else:
             found = log.read(index, index, 1)
@@ -140,7 +148,7 @@ def answer(
     if lack is Omission.COMPACTED and follows:
         lack = Omission.COMPACTED_BY_FOLLOWER
     return EntriesResponse(
-        want.id,
+        request.id,
         tuple(entries),
         lack,
         leads,
@@ -150,8 +158,11 @@ def answer(
 
 
 def skip_to_applied(log: RepairableLog, applied: SnapshotMeta) -> None:
-    """Let `log` begin after the committed position `applied`. If it holds that entry it keeps the later ones, which it may have
-    acknowledged; if not, they contradict a committed entry and can never be committed (paper, figure 13, steps 6 and 7)."""
+    """Make `log` begin after the committed position `applied` (Raft paper, figure 13, steps 6 and 7).
+
+    If the log contains that entry, the later ones are kept, because the node may have acknowledged them. Otherwise they
+    conflict with a committed entry and can never be committed.
+    """
     if log.term_at(applied.index) == applied.term:
         log.compact_to(applied)
     else:
@@ -159,52 +170,52 @@ def skip_to_applied(log: RepairableLog, applied: SnapshotMeta) -> None:
 
 
 class _Member:
-    """Another member: what it was asked, and what it said."""
+    """The state of the exchange with one other member."""
 
     def __init__(self) -> None:
         self.connected = False
         self.asked: list[CorruptEntry] = []
-        """What the question under way names."""
+        """The entries of the outstanding request."""
         self.id = 0
         self.probe_id: int | None = None
-        """The id of the probes that follow that question, if any were sent."""
+        """The id of the probes sent after that request, if any."""
         self.lacks: set[CorruptEntry] = set()
-        """What it was asked for and did not give, since it was asked for everything last."""
+        """The entries that the member did not supply in the current round of requests."""
         self.wait_ms = 0
-        """How long it is not asked, because it has been asked for everything and gave nothing."""
+        """The time until the next round, after the member was asked for every missing entry in vain."""
         self.silent_ms = 0
-        """How long ago it was asked."""
-        self.said: EntriesResponse | None = None
+        """The time since the last request or probe."""
+        self.response: EntriesResponse | None = None
         self.applied: SnapshotMeta | None = None
-        """The position of its state, if it has reported one and still answers."""
+        """The position of the member's state, if it has reported one and is still responsive."""
 
     @property
-    def opinion(self) -> str:
+    def status(self) -> str:
         if not self.connected:
             return "is not connected"
-        if self.said is None:
+        if self.response is None:
             return "has not answered"
         lacks = {
-            Omission.NONE: "gave what it was asked for",
+            Omission.NONE: "sent the requested entries",
             Omission.NOT_HELD: "does not hold them",
-            Omission.COMPACTED: "has forgotten them, its state holds them",
-            Omission.CORRUPT: "has them rotten, too",
-            Omission.COMPACTED_BY_FOLLOWER: "has forgotten them, its state holds them, and follows a leader",
+            Omission.COMPACTED: "has compacted them into its state",
+            Omission.CORRUPT: "has corrupt copies too",
+            Omission.COMPACTED_BY_FOLLOWER: "has compacted them into its state and follows a leader",
         }
-        return lacks[self.said.lack] + (", and leads" if self.said.leads else "")
+        return lacks[self.response.lack] + (", and leads" if self.response.leads else "")
 
 
 class Repair:
-    """One node's repair phase.
+    """The repair phase of one node.
 
     Args:
-        node: its name.
-        log: its rotten log.
-        members: the other members as far as its log tells, never none.
-        background: runs blocking work, one at a time.
-        send: sends a frame to a member; False when it surely was not sent.
-        ended: told how it has ended. The log is then to be opened.
-        incarnation: the node's own.
+        node: the node's id.
+        log: its corrupt log.
+        members: the other members according to that log. Must not be empty.
+        background: runs blocking functions, one at a time.
+        send: sends a message to a member. Returns False if it definitely was not sent.
+        ended: called with the outcome. The caller then reopens the log.
+        incarnation: the node's incarnation.
     """
 
     def __init__(
@@ -228,11 +239,11 @@ class Repair:
         self._missing = list(log.needed)
         self._found: dict[CorruptEntry, Entry] = {}
         self._busy = False
-        self._over = False
-        self._questions = 0
+        self._finished = False
+        self._last_request_id = 0
         self._quiet_ms = 0
-        self._hold_ms = 0
-        """How long nothing is given up, because there was no space for it."""
+        self._disk_full_wait_ms = 0
+        """The time until compaction or truncation is retried after it found the disk full."""
         self._report_ms = 0
         self._events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=node)
         first = self._missing[0]
@@ -242,28 +253,29 @@ class Repair:
 
     @property
     def missing(self) -> int:
-        """How many entries have not been had yet."""
+        """The number of entries that have not arrived yet."""
         return len(self._missing)
 
     def describe(self) -> str:
-        """What is missing, who was asked, what each said, and what an operator can do."""
+        """Describe what is missing, what each member answered, and what an operator can do."""
         if not self._missing:
-            return "the log is being written again"
+            return "the log is being rewritten"
         first = self._missing[0]
-        opinions = ", ".join(f"{name} {member.opinion}" for name, member in self._members.items())
+        statuses = ", ".join(f"{name} {member.status}" for name, member in self._members.items())
         return (
-            f"rotten entries of the log: {len(self._missing)}; the other members are asked for them; the first is "
-            f"entry {_name(first)}, in {first.file} near offset {first.offset}: {opinions}. Start the members that are down. {RECOVERY_ADVICE}"
+            f"corrupt log entries: {len(self._missing)}; requesting them from the other members; the first is entry "
+            f"{_name(first)}, in {first.file} near offset {first.offset}: {statuses}. Start the members that are "
+            f"down. {RECOVERY_ADVICE}"
         )
 
-    # What happens.
+    # Events.
 
     def tick(self, elapsed_ms: int) -> None:
-        """Time has passed: ask, ask again, and give up what the leader does not give."""
-        if self._over:
+        """Advance the timers, send due requests, and compact or truncate the log if fetching has failed."""
+        if self._finished:
             return
         self._quiet_ms += elapsed_ms
-        self._hold_ms = max(0, self._hold_ms - elapsed_ms)
+        self._disk_full_wait_ms = max(0, self._disk_full_wait_ms - elapsed_ms)
         self._report_ms += elapsed_ms
         for member in self._members.values():
             member.silent_ms += elapsed_ms
@@ -275,36 +287,36 @@ class Repair:
         if self._report_ms >= REPORT_MS:
             self._report_ms = 0
             self._events.warning("log_repair_waits", reason=self.describe())
-        if not self._missing or self._busy or self._hold_ms or not self._has_waited_enough():
+        if not self._missing or self._busy or self._disk_full_wait_ms or not self._has_waited_enough():
             return
         if (applied := self._applied_elsewhere()) is not None:
             self._compact(applied)
-        elif any(map(self._relieves, self._members.values())):
-            self._give_up()
+        elif any(map(self._allows_truncation, self._members.values())):
+            self._truncate()
 
     def connected(self, peer: NodeId) -> None:
-        """`peer` can be asked. Its log may not tell of it: the members may be others than when this node ran last."""
+        """Start asking `peer`. It need not be in the log's configuration, which may be out of date."""
         self._members[peer] = member = _Member()
         member.connected = True
         self._ask_all()
 
     def disconnected(self, peer: NodeId) -> None:
-        """`peer` is gone."""
+        """Forget what `peer` has answered, because its connection broke."""
         if peer in self._known:
             self._members[peer] = _Member()
         else:
             self._members.pop(peer, None)
 
     def received(self, sender: NodeId, value: object) -> None:
-        """A peer sent `value`. All that is not about rotten entries is for the core, which does not run."""
-        if self._over:
+        """Handle a repair message. All others are meant for the Raft core, which is not running, and are dropped."""
+        if self._finished:
             return
         if isinstance(value, EntriesRequest):
             self._answer(sender, value)
         elif isinstance(value, EntriesResponse):
-            self._take(sender, value)
+            self._on_response(sender, value)
 
-    # Asking.
+    # Requesting and serving entries.
 
     def _ask_all(self) -> None:
         for peer, member in self._members.items():
@@ -313,36 +325,36 @@ class Repair:
             if not member.asked and not member.wait_ms:
                 self._ask(peer, member)
             elif member.asked and member.silent_ms >= LOST_MS:
-                member.said = member.applied = None
+                member.response = member.applied = None
                 member.lacks.clear()
                 self._probe(peer, member)
 
     def _probe(self, peer: NodeId, member: _Member) -> None:
         if member.probe_id is None:
-            self._questions += 1
-            member.probe_id = self._questions
+            self._last_request_id += 1
+            member.probe_id = self._last_request_id
         if self._send(peer, EntriesRequest(member.probe_id, member.asked[0].anchor, ())):
             member.silent_ms = 0
 
     def _ask(self, peer: NodeId, member: _Member) -> None:
-        """Ask for the next entries that are missing and that it may have, all of one group."""
-        batch = list(islice((corrupt for corrupt in self._missing if corrupt not in member.lacks), WANTED_AT_ONCE))
+        """Request the next missing entries that the member may have, all from one WAL batch."""
+        batch = list(islice((corrupt for corrupt in self._missing if corrupt not in member.lacks), MAX_REQUEST_ENTRIES))
         if not batch:
             member.wait_ms = ASK_AGAIN_MS
             return
         first = batch[0]
         asked = [corrupt for corrupt in batch if (corrupt.file, corrupt.anchor) == (first.file, first.anchor)]
-        self._questions += 1
-        member.id = self._questions
+        self._last_request_id += 1
+        member.id = self._last_request_id
         self._put(peer, member, asked)
 
     def _put(self, peer: NodeId, member: _Member, asked: list[CorruptEntry]) -> None:
-        """Put a question. When it is put again it has the same number, so that a late answer to the first is one."""
+        """Send a request. A repeated request keeps its id, so that a late response to the original still counts."""
         names = tuple([EntryId(corrupt.index, corrupt.term or 0) for corrupt in asked])
         if self._send(peer, EntriesRequest(member.id, asked[0].anchor, names)):
             member.asked, member.silent_ms, member.probe_id = asked, 0, None
 
-    def _take(self, sender: NodeId, found: EntriesResponse) -> None:
+    def _on_response(self, sender: NodeId, found: EntriesResponse) -> None:
         member = self._members.get(sender)
         if member is None or not member.asked:
             return
@@ -351,7 +363,7 @@ class Repair:
         if found.id != member.id:
             return
         asked, member.asked = member.asked, []
-        member.said = found
+        member.response = found
         member.applied = found.applied or member.applied
         given: set[CorruptEntry] = set()
         taken: set[CorruptEntry] = set()
@@ -368,21 +380,21 @@ class Repair:
             self._missing = [corrupt for corrupt in self._missing if corrupt not in taken]
         if not given:
             member.lacks.update(asked)
-        self._mend()
+        self._rewrite_batches()
         self._ask_all()
 
-    def _answer(self, sender: NodeId, want: EntriesRequest) -> None:
+    def _answer(self, sender: NodeId, request: EntriesRequest) -> None:
         def answered(result: EntriesResponse | BaseException) -> None:
             if isinstance(result, BaseException):
                 raise result
             self._send(sender, result)
 
-        self._background(lambda: answer(self._log, want, leads=False, term=self._log.term), answered)
+        self._background(lambda: answer(self._log, request, leads=False, term=self._log.term), answered)
 
-    # Ending.
+    # Changing the log and finishing.
 
-    def _mend(self) -> None:
-        """Write what has arrived, when all of a group has."""
+    def _rewrite_batches(self) -> None:
+        """Rewrite every batch whose missing entries have all arrived."""
         waiting = {(corrupt.file, corrupt.anchor) for corrupt in self._missing}
         ready = {
             corrupt: entry for corrupt, entry in self._found.items() if (corrupt.file, corrupt.anchor) not in waiting
@@ -391,44 +403,46 @@ class Repair:
             return
         self._busy = True
 
-        def mended(useless: list[CorruptEntry] | BaseException) -> None:
+        def rewritten(rejected: list[CorruptEntry] | BaseException) -> None:
             self._busy = False
-            if isinstance(useless, BaseException):
-                raise useless
+            if isinstance(rejected, BaseException):
+                raise rejected
             for corrupt in ready:
                 self._found.pop(corrupt, None)
-            if useless:
+            if rejected:
                 self._events.error(
-                    "log_repair_failed", entries=len(useless), reason="what arrived is not what was written"
+                    "log_repair_failed",
+                    entries=len(rejected),
+                    reason="the received entries do not match the original checksum",
                 )
-                self._missing = sorted({*self._missing, *useless}, key=lambda corrupt: (corrupt.file, corrupt.offset))
+                self._missing = sorted({*self._missing, *rejected}, key=lambda corrupt: (corrupt.file, corrupt.offset))
                 for member in self._members.values():
                     member.lacks.clear()
                     member.wait_ms = ASK_AGAIN_MS
-            self._events.info("log_mended", entries=len(ready) - len(useless), missing=len(self._missing))
+            self._events.info("log_mended", entries=len(ready) - len(rejected), missing=len(self._missing))
             if not self._log.needed:
                 self._end(Ending.RESTORED)
             else:
-                self._mend()
+                self._rewrite_batches()
 
-        self._background(lambda: self._log.repair(ready), mended)
+        self._background(lambda: self._log.repair(ready), rewritten)
 
     def _has_waited_enough(self) -> bool:
-        """Whether to stop hoping that a member gives the missing entries, which would be cheaper than a snapshot."""
+        """Return whether to stop waiting for the missing entries, which would be cheaper than a snapshot."""
         members = self._members.values()
-        all_asked = all(member.connected and member.said is not None and member.wait_ms for member in members)
-        return all_asked or self._quiet_ms >= PATIENCE_MS
+        all_asked = all(member.connected and member.response is not None and member.wait_ms for member in members)
+        return all_asked or self._quiet_ms >= FETCH_TIMEOUT_MS
 
     def _applied_elsewhere(self) -> SnapshotMeta | None:
-        """A position that a connected voter has applied, at or after the first missing entry, to which the log can be compacted."""
+        """Return a connected voter's applied position that covers the first missing entry and is safe to use."""
         for member in self._members.values():
             applied = member.applied
             if applied is None or applied.index < max(self._missing[0].index, self._log.begin.index + 1):
                 continue
             if applied.index <= self._log.last_index and self._log.term_at(applied.index) is None:
-                continue  # whether the later entries continue the committed log cannot be decided
+                continue  # it is unknown whether the later entries continue the committed log
             view = View(applied.configuration)
-            # A removed node must keep the configuration that names it, or it would take itself for one that is yet to join.
+            # A removed node must keep the configuration that names it, or it would consider itself not yet joined.
             if view.member(self._node) is not None and view.knows(self._node, self._incarnation):
                 return applied
         return None
@@ -445,28 +459,33 @@ class Repair:
         self._events.warning("corrupt_log_compacted", begin=applied.index, reason=self.describe())
         self._shorten(lambda: skip_to_applied(self._log, applied), compacted)
 
-    def _relieves(self, member: _Member) -> bool:
-        """Whether it leads, in a term that makes it hold all that this node may have acknowledged and that was committed, and does
-        not give what is missing first, where the log would end. Or it tells of such a leader, which nobody here knows."""
-        said = member.said
-        if said is None or not member.connected or said.term < self._log.term:
-            return False
-        if not said.leads and (said.lack is not Omission.COMPACTED_BY_FOLLOWER or self._quiet_ms < LONG_PATIENCE_MS):
-            return False
-        return not said.entries and self._missing[0] in member.lacks
+    def _allows_truncation(self, member: _Member) -> bool:
+        """Return whether the member's last response allows truncating the log at the first missing entry.
 
-    def _give_up(self) -> None:
+        The member must lack that entry and be the leader in a term no older than this node's, so that it holds every
+        committed entry that this node may have acknowledged. After a longer wait, a follower of such a leader suffices.
+        """
+        response = member.response
+        if response is None or not member.connected or response.term < self._log.term:
+            return False
+        if not response.leads and (
+            response.lack is not Omission.COMPACTED_BY_FOLLOWER or self._quiet_ms < SECONDHAND_TIMEOUT_MS
+        ):
+            return False
+        return not response.entries and self._missing[0] in member.lacks
+
+    def _truncate(self) -> None:
         self._events.warning("log_given_up", reason=self.describe())
         self._shorten(self._log.truncate_at_corruption, lambda: self._end(Ending.TRUNCATED))
 
     def _shorten(self, change: Callable[[], None], then: Callable[[], None]) -> None:
-        """Make `change` to the log in the background. On a full disk nothing changes, and it is decided again later."""
+        """Run `change` in the background, then call `then`. On a full disk, `tick` retries later."""
         self._busy = True
 
         def changed(result: object) -> None:
             self._busy = False
             if isinstance(result, DiskFull):
-                self._hold_ms = PATIENCE_MS
+                self._disk_full_wait_ms = FETCH_TIMEOUT_MS
                 self._events.warning("log_repair_waits", reason=str(result))
                 return
             if isinstance(result, BaseException):
@@ -476,7 +495,7 @@ class Repair:
         self._background(lambda: retry_with_space(self._log.discard_damaged_state, change, self._events), changed)
 
     def _end(self, ending: Ending) -> None:
-        self._over = True
+        self._finished = True
         self._events.info("log_repaired", how=ending.value)
         self._ended(ending)
 

@@ -1,23 +1,23 @@
-"""Notices that a node runs from an old copy of its data directory, and keeps that mark on disk until a leader has caught the node up.
+"""Detects that a node is running from an old copy of its data directory.
 
-The evidence, any of which is enough:
+Such a node is *marked*, on disk, until a leader has caught it up. Any one of these is sufficient evidence:
 
 - the files were copied, or the log is shorter than the node had recorded (`storage.history`);
-- a peer remembers a start of this node that the directory does not, or a committed index that the log does not reach;
+- a peer remembers a start of this node that the directory does not, or a committed index beyond the end of the log;
 - the operator says so.
 
-Nodes exchange what they remember in their `Health`. A start has a number that grows with the clock and ends in random bits: a plain
-counter would give the first start of a copy the same number as the first start that the copy missed. When the mark ends, the node begins a
-new list of starts, which voids what peers remember of the time before.
+Nodes exchange what they remember in `Health` messages. A start is numbered by the wall clock followed by random bits,
+because a plain counter would give a copy's first start the same number as the first start that the copy missed. When
+the mark is cleared, the node begins a new list of starts, which invalidates what peers remember from before.
 
-What a marked node may do is decided by the core: see `raft.restored`.
+The Raft core restricts what a marked node may do; see `raft.restored`.
 """
 
 from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from msgspec.structs import replace
 from structlog.typing import FilteringBoundLogger
@@ -26,36 +26,45 @@ from raftkv.codec.history import MAX_STARTS, HistoryReport, PeerMemory
 from raftkv.errors import DiskFull
 from raftkv.raft import Raft
 from raftkv.raft.types import NodeId
-from raftkv.replica.interfaces import Runtime
 from raftkv.storage.disk import Disk
 from raftkv.storage.history import History, Mark, load_history, store_history
 
 SAVE_MS: Final = 5_000
-"""How long log positions may go unsaved. Starts and the mark are saved at once."""
+"""The longest delay before log positions are saved. Starts and the mark are saved immediately."""
 CHECK_MS: Final = 20
-"""Interval at which a marked node checks whether the core has been caught up."""
+"""The interval at which a marked node checks whether it has caught up."""
 REMIND_MS: Final = 10_000
-"""Interval at which a marked node logs what it waits for."""
+"""The interval at which a marked node logs what it is waiting for."""
 _RANDOM_BITS: Final = 16
 
 
+class Scheduler(Protocol):
+    """The part of the node's runtime that the guard uses."""
+
+    def after(self, delay_ms: int, act: Callable[[], None], /) -> None:
+        """Call `act` on the event loop after `delay_ms`."""
+
+    def background(self, work: Callable[[], None], done: Callable[[BaseException | None], None], /) -> None:
+        """Run `work` off the event loop, then call `done` on the loop with its error, if any."""
+
+
 class OldCopyGuard:
-    """Detects an old copy of one node's directory, and remembers the other members on their behalf.
+    """Detects an old copy of this node's directory, and keeps the evidence that lets peers detect theirs.
 
     Args:
-        raft: the node's core, before its first event.
+        raft: the node's Raft core, before its first event.
         disk: the data directory.
-        shell: runs writes off the event loop, and timers.
+        runtime: provides timers and runs writes off the event loop.
         wall_ms: the wall clock.
-        rng: for the numbers of starts.
-        events: the node's log.
+        rng: the source of the random bits in start numbers and alarm codes.
+        events: the node's logger.
     """
 
     def __init__(
         self,
         raft: Raft,
         disk: Disk,
-        runtime: Runtime,
+        runtime: Scheduler,
         wall_ms: Callable[[], int],
         rng: random.Random,
         events: FilteringBoundLogger,
@@ -67,7 +76,7 @@ class OldCopyGuard:
         self._rng = rng
         self._events = events
         self._saved = History()
-        """What the disk holds. Peers hear only of starts that are durable."""
+        """The history on disk. Only durable starts are reported to peers."""
         self._starts = self._saved.starts
         self._index = raft.durable_commit
         self._peers: dict[NodeId, PeerMemory] = {}
@@ -80,11 +89,11 @@ class OldCopyGuard:
         """Examine the directory and record this start. Blocks.
 
         Args:
-            restored: the operator says that the directory may be old.
+            restored: the operator says that the directory may be an old copy.
             trust_copy: the code of an alarm that the operator declares false.
 
         Raises:
-            StorageError: the disk failed. A full disk is no failure: the write is retried.
+            StorageError: the disk failed. A full disk is not an error; the write is retried later.
         """
         raft = self._raft
         self._saved, evidence = load_history(self._disk)
@@ -115,10 +124,10 @@ class OldCopyGuard:
             self._written(history, None)
 
     def close(self) -> None:
-        """Save the history for the last time, when all other work in the directory has ended. Blocks.
+        """Save the history for the last time, after all other work in the directory has ended. Blocks.
 
         Raises:
-            StorageError: the disk failed or is full. The previous history stays in force.
+            StorageError: the disk failed or is full. The previous history stays in effect.
         """
         if self._mark is not None and self._raft.restored is None:
             self._end_mark()
@@ -126,7 +135,7 @@ class OldCopyGuard:
 
     @property
     def waiting(self) -> str:
-        """What a marked node waits for and what the operator can do; empty on any other node."""
+        """What a marked node is waiting for and what the operator can do. Empty if the node is not marked."""
         raft, restored, mark = self._raft, self._raft.restored, self._mark or self._saved.mark
         if mark is None or (restored is None and self._disk_full):
             return ""
@@ -143,14 +152,15 @@ class OldCopyGuard:
         else:
             awaited = "for an election"
         return (
-            f"the data directory may be an old copy: {mark.reason[:300]}. The node waits {awaited[:400]}. If the directory is current, "
+            f"the data directory may be an old copy: {mark.reason[:300]}. The node waits {awaited[:400]}. If the "
+            "directory is current, "
             f"or you accept losing the writes that it lacks, restart the node with --trust-copy {mark.code}"
         )
 
-    # The exchange with peers.
+    # Exchanging reports with peers.
 
     def report(self) -> HistoryReport:
-        """Return what goes into this node's `Health`. A leader first notes what its followers have acknowledged."""
+        """Return the report for this node's `Health`. A leader first records its followers' match indices."""
         raft = self._raft
         self._index = max(self._index, raft.durable_commit)
         for node, progress in raft.progress().items():
@@ -163,7 +173,7 @@ class OldCopyGuard:
         )
 
     def heard(self, node: NodeId, report: HistoryReport | None) -> None:
-        """Take the report in the `Health` of `node`. A release of format version 1 sends none."""
+        """Process the report in a `Health` message from `node`. Releases of format version 1 send none."""
         if report is None:
             return
         self._remember(node, report)
@@ -172,7 +182,7 @@ class OldCopyGuard:
                 self._compare(node, memory)
 
     def peer_lost(self) -> None:
-        """A connection broke: save how far that peer had come, since it may return from a copy."""
+        """Save the peers' positions when a connection breaks, since that peer may come back from an old copy."""
         self.report()
         self._save()
 
@@ -182,7 +192,7 @@ class OldCopyGuard:
         known, index = self._peers.get(node), report.index
         if known is not None and known.incarnation == report.incarnation and known.start >= report.starts[0]:
             if known.start not in report.starts:
-                return  # the evidence stays until that node has saved its mark
+                return  # keep the evidence until that node has saved its mark
             index = max(index, known.index)
         self._peers[node] = PeerMemory(node, report.incarnation, report.starts[-1], index)
         if known is None or known.start != report.starts[-1]:
@@ -206,10 +216,10 @@ class OldCopyGuard:
         self._save()
 
     def _lacks(self, index: int) -> bool:
-        """Whether the log should reach `index` and does not. A log whose tail is uncertain has a known cause, and rules of its own."""
+        """Return whether the log ends before `index` with no known cause. An uncertain log tail has its own rules."""
         return index > self._raft.last_index and self._raft.suspect is None
 
-    # The mark.
+    # Setting and clearing the mark.
 
     def _next_start(self) -> int:
         return max(self._starts[-1] + 1, self._wall_ms() << _RANDOM_BITS) + self._rng.getrandbits(_RANDOM_BITS)
@@ -275,5 +285,5 @@ class OldCopyGuard:
 
 
 def _urgent(history: History) -> object:
-    """The part of a history that is saved without delay."""
+    """Return the part of a history that must be saved immediately."""
     return history.starts, history.mark, [memory.start for memory in history.peers]

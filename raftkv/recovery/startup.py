@@ -1,26 +1,29 @@
-"""What a node finds on its disk, made to agree: the step between recovery of the parts and the first event.
+"""Reconciles the log with the state store at startup, after each is opened and before the node's first event.
 
-The log and the state are recovered apart, each by its own rules, and a crash may have left them at different points. `reconcile` is the
-whole decision:
+The two are recovered separately, and a crash may have left them at different positions. `reconcile` decides:
 
-====================================  ==================================================================================
-the state's applied index             what is done
-====================================  ==================================================================================
-any, and the state is fenced          as if it were lost: nothing that it says of itself is believed
-before the log's begin                the state is lost or too old: the node rejoins without one and asks for a snapshot
-between begin and end, terms agree    the rest of the log is replayed
-between begin and end, terms differ   the log begins anew after the state
-after the log's end                   the log begins anew after the state
-====================================  ==================================================================================
+======================================  ========================================================================
+the state's applied index               action
+======================================  ========================================================================
+any, if the state is quarantined        treat the state as lost; not even its position is trusted
+before the start of the log             the state is lost or too old; start without it and request a snapshot
+inside the log, with the same term      replay the rest of the log
+inside the log, with a different term   reset the log to start after the state
+after the end of the log                reset the log to start after the state
+======================================  ========================================================================
 
-Before that, a log with corrupt entries that the state holds begins after the state, as does one that is to begin anew in any case
-(`discard_covered_entries`); with other corrupt entries it is repaired (`raftkv.recovery.log_repair`). A state that is damaged is set aside and begun anew
-(`open_state`). Whatever of this finds the disk full finds it so once more only after the states that were set aside have been given up
-(`retry_with_space`): they are only kept.
+Resetting is safe because a state contains only committed entries: it replaces the log up to its applied index, and an
+entry with a different term at that index was never committed. These cases arise from a crash between installing a
+snapshot and resetting the log, or when the last WAL batch was lost after it had been applied.
 
-The last two are right because a state holds only committed entries: it stands for the log up to its applied index, and an entry of
-another term there was never committed. They happen when a crash fell between the switch to an installed snapshot and the reset of the
-log, or when the last group of the log was lost after it had been applied.
+Two steps come first:
+
+- If the log has corrupt entries that the state already includes, or would be reset anyway, they are discarded
+  (`discard_covered_entries`). Other corrupt entries are fetched from peers (`raftkv.recovery.log_repair`).
+- A damaged state is set aside and replaced with an empty one (`open_state`).
+
+A step that finds the disk full is retried once after deleting the states that were set aside, since those are kept only
+for diagnosis (`retry_with_space`).
 """
 
 from __future__ import annotations
@@ -51,13 +54,13 @@ _Result = TypeVar("_Result")
 Events = structlog.typing.FilteringBoundLogger
 
 ONLY_COPY_ADVICE: Final = (
-    "if another member has the data, run `raftkv recover` there; else put a backup of the directory back"
+    "if another member has the data, run `raftkv recover` there; otherwise restore the directory from a backup"
 )
-"""For a node whose state nobody can send it again."""
+"""Advice for the operator of a node whose state no peer can resend."""
 
 
 class Agreement(enum.Enum):
-    """How log and state fit together."""
+    """The action that makes the log and the state agree."""
 
     REPLAY = "replay"
     RESET_LOG = "reset_to"
@@ -67,15 +70,15 @@ class Agreement(enum.Enum):
 def reconcile(
     begin: Index, last: Index, applied: Index, applied_term: Term, log_term: Term | None, *, quarantined: bool
 ) -> Agreement:
-    """The row of the table in the module's description.
+    """Choose the action from the table in the module docstring.
 
     Args:
-        begin: the index that the log begins after.
-        last: the newest index in the log, or `begin` when it is empty.
-        applied: the index that the state holds.
-        applied_term: the term of that entry, from the state.
-        log_term: the term of that entry, from the log; None when the log does not know it.
-        fenced: whether the state is known to be wrong.
+        begin: the index after which the log begins.
+        last: the last index in the log, or `begin` if it is empty.
+        applied: the state's applied index.
+        applied_term: the term of that entry according to the state.
+        log_term: the term of that entry according to the log, or None if the log does not contain it.
+        quarantined: whether the state is known to be wrong.
     """
     if quarantined or applied < begin:
         return Agreement.STATE_LOST
@@ -85,14 +88,16 @@ def reconcile(
 
 
 def bootstrap_configuration(members: tuple[Member, ...]) -> Configuration:
-    """The configuration of a cluster that has not formed: every initial member votes, no incarnation is known."""
+    """Return the configuration of a cluster that has not formed: all members vote, with unknown incarnations."""
     ordered = tuple(sorted(Member(member.id, 0, member.peer_address) for member in members))
     return Configuration(ordered, tuple(member.id for member in ordered))
 
 
 def first_configuration(identity: Identity) -> Configuration:
-    """What a node believes while its log is empty. One that joins is a learner, so that it neither votes nor campaigns, of those whom it
-    has met."""
+    """Return the configuration that a node assumes while its log is empty.
+
+    A joining node is a learner among the members that it found, so it neither votes nor campaigns.
+    """
     if not identity.joins:
         return bootstrap_configuration(identity.members)
     members = tuple(sorted((*identity.members, Member(identity.node, identity.incarnation))))
@@ -100,46 +105,48 @@ def first_configuration(identity: Identity) -> Configuration:
 
 
 def snapshot_meta_of(rows: Rows) -> SnapshotMeta:
-    """Where the state in `rows` stands, and the configuration in force there."""
+    """Return the applied position of the state in `rows`, and the configuration in effect there."""
     position = read_position(rows)
     configuration = Configuration() if position.configuration is None else decode_configuration(position.configuration)
     return SnapshotMeta(position.index, position.term, configuration)
 
 
 def check_data_directory(data_dir: Path | None, names: Iterable[str]) -> None:
-    """Refuse to make a node among somebody else's files, or one whose files are elsewhere.
+    """Refuse a data directory that holds unrelated files, or that has symbolic links to data elsewhere.
 
     Args:
-        data_dir: the data directory, for the error.
-        names: of what is in it. What systems put there by themselves does not count.
+        data_dir: the data directory, for error messages.
+        names: the directory's entries. Hidden files and `lost+found` are ignored.
 
     Raises:
-        InvalidSettings: there is something, and nothing of a node; or a part of it is a link, and the lock of the directory keeps nobody
-            out of what that leads to.
+        InvalidSettings: the directory has files but none of a node's; or its log or state is a symbolic link, whose
+            target the directory lock would not protect.
     """
     found = [name for name in names if not name.startswith(".") and name != "lost+found"]
     if found and not {LOCK_PATH, LOG_DIRECTORY, HARD_STATE_PATH, *IDENTITY_PATHS}.intersection(found):
         raise InvalidSettings(
-            f"{data_dir} holds other files than a node's, such as {min(found)}: name an empty directory"
+            f"{data_dir} holds files that do not belong to a node, such as {min(found)}: choose an empty directory"
         )
     for name in (LOG_DIRECTORY, STATE_PATH):
         if data_dir is not None and (data_dir / name).is_symlink():
             raise InvalidSettings(
-                f"{data_dir / name} is a symbolic link, and another node could use what it leads to: keep all of the data directory in one "
-                f"place, to which {data_dir} itself may be a link"
+                f"{data_dir / name} is a symbolic link, so another node could use its target: keep the whole data "
+                f"directory in one place; {data_dir} itself may be a link"
             )
 
 
 def open_log(disk: Disk, settings: WalSettings, events: Events) -> Wal:
-    """The log. Raises as `Wal.open` does."""
+    """Open the WAL, freeing space for it if necessary. Raises the errors of `Wal.open`."""
     return retry_with_space(partial(discard_set_aside, disk), lambda: Wal.open(disk, settings), events)
 
 
-def reclaim_space(give_up: Callable[[], bool], reason: str, events: Events) -> bool:
-    """Remove what was set aside with `give_up`, because of `reason`; True if that made room. What cannot be removed stays: it is only
-    kept, and nobody may have to stop because of it."""
+def reclaim_space(discard: Callable[[], bool], reason: str, events: Events) -> bool:
+    """Call `discard` to delete the states that were set aside, and log `reason`. Return whether any were deleted.
+
+    A failure is only logged: files kept for diagnosis must never stop a node.
+    """
     try:
-        if not give_up():
+        if not discard():
             return False
     except StorageError as error:
         events.warning("damaged_state_stays", reason=str(error))
@@ -148,17 +155,16 @@ def reclaim_space(give_up: Callable[[], bool], reason: str, events: Events) -> b
     return True
 
 
-def retry_with_space(give_up: Callable[[], bool], step: Callable[[], _Result], events: Events) -> _Result:
-    """What `step` returns, which may be done again when it has found the disk full: it is, once, if `give_up` removes a damaged state
-    that was set aside.
+def retry_with_space(discard: Callable[[], bool], step: Callable[[], _Result], events: Events) -> _Result:
+    """Return `step()`. If the disk is full and `discard` deletes a state that was set aside, retry `step` once.
 
     Raises:
-        DiskFull: there is no space without it either.
+        DiskFull: there is still no space.
     """
     try:
         return step()
     except DiskFull as error:
-        if not reclaim_space(give_up, str(error), events):
+        if not reclaim_space(discard, str(error), events):
             raise
     return step()
 
@@ -172,18 +178,18 @@ def open_state(
     *,
     only_copy: bool = False,
 ) -> tuple[StateDirectory, KvMachine]:
-    """The state, or an empty one in the place of one that is damaged: the log and the other nodes have it.
+    """Open the state. A damaged one is set aside and replaced with an empty one, to be rebuilt from the log or a peer.
 
     Args:
         disk: the data directory.
         directory: opens the state directory.
-        machine: makes the state machine on its store.
-        events: the log of the node.
-        found: told how a state is damaged, before it is set aside.
-        only_copy: neither the log nor another node has it, so it stays where it is.
+        machine: creates the state machine on a store.
+        events: the node's logger.
+        found: called with a description of the damage before the state is set aside.
+        only_copy: neither the log nor a peer can rebuild the state, so a damaged one is left in place.
 
     Raises:
-        StorageError: neither can be had.
+        StorageError: neither the existing state nor a replacement can be opened.
     """
 
     def attempt() -> tuple[StateDirectory, KvMachine]:
@@ -194,34 +200,35 @@ def open_state(
             state.close()
             raise
 
-    give_up = partial(discard_set_aside, disk)
+    discard = partial(discard_set_aside, disk)
     reason = damage_reason(disk)
     if reason is None:
         try:
-            return retry_with_space(give_up, attempt, events)
+            return retry_with_space(discard, attempt, events)
         except StateDamaged as error:
             reason = str(error)
     if only_copy:
         raise Corrupt(
-            f"the state is damaged ({reason}), and no other voter has it: {ONLY_COPY_ADVICE}; or, to go on with what can still be read, remove "
-            f"{NOTE_PATH}, if it is there"
+            f"the state is damaged ({reason}), and no other voter has it: {ONLY_COPY_ADVICE}; or, to continue with "
+            f"whatever is still readable, remove {NOTE_PATH} if it exists"
         )
     found(reason)
-    reclaim_space(give_up, "another damaged state takes its place", events)
+    reclaim_space(discard, "another damaged state takes its place", events)
     events.error("state_damaged", reason=reason, kept_in=set_aside(disk))
-    return retry_with_space(give_up, attempt, events)
+    return retry_with_space(discard, attempt, events)
 
 
 def is_only_copy(log: RecoveredLog, node: NodeId) -> bool:
-    """Whether nobody could give `node`, which has this `log`, its state again: the log does not go back to the beginning, and there is no
-    other voter."""
+    """Return whether the state of `node` cannot be rebuilt: its log is compacted, and it is the only voter."""
     configuration = log.configurations[-1][1] if log.configurations else log.snapshot.configuration
     return log.snapshot.index > 0 and is_only_voter(configuration, node)
 
 
 def is_only_voter(configuration: Configuration, node: NodeId) -> bool:
-    """Whether `node` is the only voter. Others may follow it, and have what it has or not yet: they cannot lead, and who does not lead
-    sends no snapshot."""
+    """Return whether `node` is the only voter.
+
+    Non-voters may have a copy of its state, but only a leader sends snapshots, and they cannot lead.
+    """
     return {*configuration.voters, *configuration.outgoing} == {node}
 
 
@@ -231,10 +238,12 @@ def open_corrupt_log(
     state_of: Callable[[CorruptLog], tuple[StateDirectory, KvMachine]],
     events: Events,
 ) -> CorruptLog:
-    """The corrupt log of a node, without the rot that its state, which `state_of` opens for that log, makes good. The caller closes it.
+    """Open a corrupt log and discard the corrupt entries that the state covers. The caller closes the log.
+
+    `state_of` opens the state that belongs to the log.
 
     Raises:
-        StorageError: it cannot be read or changed, or neither can the state. Nothing is held open then.
+        StorageError: the log or the state cannot be read or changed. Nothing is left open.
     """
     log = retry_with_space(partial(discard_set_aside, disk), lambda: CorruptLog.open(disk, settings), events)
     try:
@@ -252,17 +261,19 @@ def open_corrupt_log(
 
 
 def discard_covered_entries(log: CorruptLog, machine: KvMachine, quarantined: str | None) -> None:
-    """Let a corrupt log begin after the state where that makes the rot good, or where it would have to if it were whole: what is in the
-    state needs no repair, nor does what `reconcile` gives up. A state that is known to be wrong (`fenced` says why) holds nothing.
+    """Compact or reset a corrupt log to the state's position, if that removes corrupt entries.
+
+    Entries that the state includes need no repair, nor do those that `reconcile` would discard anyway. A quarantined
+    state covers nothing.
 
     Raises:
-        DiskFull: there is no space for it. Nothing has changed.
+        DiskFull: there is no space. Nothing has changed.
         StorageError: the log could not be changed.
     """
     applied, applied_term = machine.applied_index, machine.applied_term
     known = log.term_at(applied)
     if known is None and log.begin.index <= applied <= log.last_index:
-        return  # the entry there may be the state's, and then what follows it counts
+        return  # the corrupt entry there may match the state, in which case the entries after it must be kept
     position = machine.position
     configuration = (
         log.begin.configuration if position.configuration is None else decode_configuration(position.configuration)
@@ -276,7 +287,7 @@ def discard_covered_entries(log: CorruptLog, machine: KvMachine, quarantined: st
 
 
 def other_members(log: CorruptLog, identity: Identity) -> dict[NodeId, str]:
-    """The peer addresses of the members that can be asked for entries of a corrupt log, as far as what is intact of it tells."""
+    """Return the peer addresses of the members to ask for entries, according to the intact part of the log."""
     return {
         member.id: member.peer_address
         for member in _configuration_of(log, identity).members
@@ -285,10 +296,12 @@ def other_members(log: CorruptLog, identity: Identity) -> dict[NodeId, str]:
 
 
 def is_only_copy_for_corrupt_log(log: CorruptLog, identity: Identity) -> bool:
-    """The same as `is_only_copy` for a corrupt log, as far as what is intact of it tells. If it goes back to the beginning, another member
-    may have what is corrupt."""
-    alone = is_only_voter(_configuration_of(log, identity), identity.node)
-    return alone and (log.begin.index > 0 or not other_members(log, identity))
+    """Like `is_only_copy`, according to the intact part of a corrupt log.
+
+    An uncompacted log can rebuild the state only if another member may supply its corrupt entries.
+    """
+    only_voter = is_only_voter(_configuration_of(log, identity), identity.node)
+    return only_voter and (log.begin.index > 0 or not other_members(log, identity))
 
 
 def _configuration_of(log: CorruptLog, identity: Identity) -> Configuration:
@@ -296,13 +309,15 @@ def _configuration_of(log: CorruptLog, identity: Identity) -> Configuration:
 
 
 def stored_state(identity: Identity, wal: Wal, machine: KvMachine, quarantined: str | None) -> Stored:
-    """The core's starting point; resets the log to the state where `reconcile` says so. May be called again after a `DiskFull`.
+    """Return the Raft core's initial state, resetting the log if `reconcile` requires it.
+
+    The call can be repeated after `DiskFull`.
 
     Args:
-        identity: who the node is.
+        identity: the node's identity.
         wal: the recovered log.
         machine: the state machine on the recovered store.
-        fenced: why the recovered state is known to be wrong, if it is.
+        quarantined: the reason why the recovered state is known to be wrong, or None.
 
     Raises:
         StorageError: the log could not be reset.

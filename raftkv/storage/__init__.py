@@ -1,0 +1,27 @@
+"""Everything that a node keeps on disk.
+
+A data directory holds::
+
+    identity.1, identity.2   who the node is, in two copies
+    hard_state               the Raft term and vote
+    wal/                     the write-ahead log (WAL): a manifest and segment files
+    state/                   the state machine's store, its checkpoints and incoming snapshots
+    history, stamp.N         evidence for detecting an old copy of the directory
+    founder                  the past members of a cluster that this node founded alone
+    LOCK                     keeps other processes out
+
+The WAL is the source of truth: an entry is durable there before it is acknowledged. The state is derived from it, is
+flushed only occasionally, and can be rebuilt from the log or a peer. Everything is checksummed, and damage is never
+silently replaced with a default. `raftkv.codec` defines the bytes, and `raftkv.recovery` reconciles the log with the
+state at startup.
+
+Modules
+    `disk`            the `Disk` and `File` protocols that all file access goes through, and their real implementation
+    `wal`             the write-ahead log and the hard state
+    `state`           the state store and snapshots
+    `recovery_rules`  what to do about missing, torn or corrupt data, as pure decision tables
+    `identity`        the node's id, incarnation and cluster id
+    `history`         the file that reveals an old copy of the directory
+    `founder_record`  the file that lists the past members of a cluster founded by one node
+    `ephemeral_disk`  the temporary directory of an ephemeral node
+"""

@@ -1,6 +1,7 @@
 """The `Disk` and `File` protocols that all storage code uses, and `OsDisk`, their real implementation.
 
-- This is the only module that makes file system calls, so the simulator can replace all of them (`raftkv.sim.env.disk`).
+- This is the only module that makes file system calls, so the simulator can replace all of them
+  (`raftkv.sim.env.disk`).
 - A path is a ``/``-separated string relative to the disk's root, and cannot leave the root.
 - Every failure raises `StorageError`; running out of space raises `DiskFull`. Nothing is retried: after a failed fsync
   the kernel may have dropped the dirty pages, and a second fsync would report success for lost data.
@@ -29,11 +30,11 @@ from msgspec import Struct
 from raftkv.errors import Corrupt, DirectoryInUse, DiskFull, StorageError, Unreadable
 
 _ZEROES = bytes(1 << 20)
-_FREED_AT_ONCE_BYTES = 1 << 20
+_FREE_STEP_BYTES = 1 << 20
 _NO_SPACE = {errno.ENOSPC, getattr(errno, "EDQUOT", errno.ENOSPC)}
 BLOCK_BYTES = 4096
 """The file system's unit of I/O. A partial overwrite reads the rest of the block, and fails if that is unreadable."""
-_NOT_OFFERED = {errno.EINVAL, errno.ENOLCK, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP}
+_UNSUPPORTED = {errno.EINVAL, errno.ENOLCK, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP}
 """Error codes meaning that the file system does not support an operation. For hard links, so does EPERM."""
 
 
@@ -229,7 +230,7 @@ def _errors(action: str, path: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _needing(what: str, root: Path, codes: Collection[int] = _NOT_OFFERED) -> Iterator[None]:
+def _requiring(what: str, root: Path, codes: Collection[int] = _UNSUPPORTED) -> Iterator[None]:
     """Turn the error `codes` into a `StorageError` saying that the file system lacks the feature `what`."""
     try:
         yield
@@ -237,7 +238,8 @@ def _needing(what: str, root: Path, codes: Collection[int] = _NOT_OFFERED) -> It
         if error.errno not in codes:
             raise
         raise StorageError(
-            f"the file system of {root} has no {what} ({error.strerror}), which a node cannot do without: use another one"
+            f"the file system of {root} has no {what} ({error.strerror}), which a node requires: use another file "
+            "system"
         ) from error
 
 
@@ -360,7 +362,7 @@ else:
 if sys.platform == "win32":
     import msvcrt
 
-    def _take(descriptor: int) -> None:
+    def _lock_file(descriptor: int) -> None:
         msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
 
     def _take_directory(path: Path) -> tuple[int, ...]:
@@ -369,14 +371,14 @@ if sys.platform == "win32":
 else:
     import fcntl
 
-    def _take(descriptor: int) -> None:
+    def _lock_file(descriptor: int) -> None:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
     def _take_directory(path: Path) -> tuple[int, ...]:
         """Lock the directory itself too, if possible, because operators sometimes delete a lock file as stale."""
         descriptor = os.open(path, os.O_RDONLY)
         try:
-            _take(descriptor)
+            _lock_file(descriptor)
         except OSError as error:
             os.close(descriptor)
             if isinstance(error, BlockingIOError):
@@ -418,7 +420,7 @@ def _sync_directory(path: Path) -> None:
         os.close(descriptor)
 
 
-def _free(descriptors: list[int]) -> None:
+def _free_gradually(descriptors: list[int]) -> None:
     """Gradually truncate open files that were unlinked, then close them.
 
     Freeing tens of megabytes at once can stall the disk's fsyncs for tens of milliseconds. So this frees 1 MiB at a
@@ -430,7 +432,7 @@ def _free(descriptors: list[int]) -> None:
             found = os.fstat(descriptor)
             if found.st_nlink:  # still linked elsewhere, for example in a backup
                 continue
-            for size in reversed(range(0, found.st_size, _FREED_AT_ONCE_BYTES)):
+            for size in reversed(range(0, found.st_size, _FREE_STEP_BYTES)):
                 began = time.monotonic()
                 file.truncate(size)
                 time.sleep(time.monotonic() - began)
@@ -475,7 +477,7 @@ class OsDisk:
         with _errors("create", str(root)):
             missing = [path for path in (root, *root.parents) if not path.exists()]
             root.mkdir(_DIRECTORY_MODE, parents=True, exist_ok=True)
-            with _needing("sync of directories", root):
+            with _requiring("sync of directories", root):
                 for path in reversed(missing):
                     _sync_directory(path.parent)
 
@@ -529,7 +531,7 @@ class OsDisk:
             os.replace(self._resolve(source), self._resolve(target))
 
     def hard_link(self, source: str, target: str) -> None:
-        with _errors(f"link {source} to", target), _needing("hard links", self.root, {*_NOT_OFFERED, errno.EPERM}):
+        with _errors(f"link {source} to", target), _requiring("hard links", self.root, {*_UNSUPPORTED, errno.EPERM}):
             os.link(self._resolve(source), self._resolve(target))
 
     def unlink(self, path: str) -> None:
@@ -549,7 +551,9 @@ class OsDisk:
             if descriptors:
                 # if no thread can be started, closing frees the space immediately
                 with contextlib.suppress(RuntimeError):
-                    threading.Thread(target=_free, args=(descriptors,), name="raftkv-free", daemon=True).start()
+                    threading.Thread(
+                        target=_free_gradually, args=(descriptors,), name="raftkv-free", daemon=True
+                    ).start()
                     held.pop_all()
 
     def mkdir(self, path: str) -> None:
@@ -561,7 +565,7 @@ class OsDisk:
             shutil.rmtree(self._resolve(path))
 
     def sync_directory(self, path: str) -> None:
-        with _errors("sync directory", path or "."), _needing("sync of directories", self.root):
+        with _errors("sync directory", path or "."), _requiring("sync of directories", self.root):
             _sync_directory(self._resolve(path))
 
     def lock(self, path: str) -> OsLock:
@@ -575,16 +579,16 @@ class OsDisk:
                     self._resolve(path), os.O_RDWR | os.O_CREAT | getattr(os, "O_CLOEXEC", 0), _FILE_MODE
                 )
             try:
-                with _needing("locks", self.root):
-                    _take(descriptor)
+                with _requiring("locks", self.root):
+                    _lock_file(descriptor)
                     held = (descriptor, *_take_directory(self._resolve(path).parent))
             except (OSError, StorageError) as error:
                 os.close(descriptor)
                 if isinstance(error, StorageError):
                     raise
                 raise DirectoryInUse(
-                    f"{self.root} is in use by another process, or by a node of this one that has not ended (it holds {path}): stop that "
-                    "first, or give this one its own directory"
+                    f"{self.root} is in use by another process, or by a running node in this process (it holds "
+                    f"{path}): stop that node, or give this one its own directory"
                 ) from error
             self._locks[path] = (held, 1)
             return OsLock(self, path)

@@ -18,7 +18,7 @@ IN_MEMORY: Final = Path("/dev/shm")
 LEAST_BYTES: Final = 1 << 30
 """The free space required of `IN_MEMORY`. With less, the system's temporary directory is used instead."""
 PREFIX: Final = "raftkv-in-memory-"
-_NAMELESS: Final = "raftkv-new-"
+_UNLOCKED_PREFIX: Final = "raftkv-new-"
 
 
 class EphemeralDisk(OsDisk):
@@ -29,14 +29,14 @@ class EphemeralDisk(OsDisk):
     """
 
     def __init__(self) -> None:
-        place = _place()
-        _remove_left(place)
-        made = make_private_directory(place.root, _NAMELESS)
+        parent = _parent_directory()
+        _remove_abandoned(parent)
+        made = make_private_directory(parent.root, _UNLOCKED_PREFIX)
         super().__init__(made)
         self._held = self.lock(LOCK_PATH)
-        name = PREFIX + made.name.removeprefix(_NAMELESS)
-        place.rename(made.name, name)
-        self.root = place.root / name
+        name = PREFIX + made.name.removeprefix(_UNLOCKED_PREFIX)
+        parent.rename(made.name, name)
+        self.root = parent.root / name
 
     def destroy(self) -> None:
         """Delete the directory. Files that cannot be deleted while open are left to the next ephemeral node."""
@@ -45,20 +45,20 @@ class EphemeralDisk(OsDisk):
             self.remove_tree("")
 
 
-def _place() -> OsDisk:
+def _parent_directory() -> OsDisk:
     if IN_MEMORY.is_dir():
         with suppress(StorageError):
-            place = OsDisk(IN_MEMORY)
-            if place.free_space() >= LEAST_BYTES:
-                return place
+            parent = OsDisk(IN_MEMORY)
+            if parent.free_space() >= LEAST_BYTES:
+                return parent
     return OsDisk(temp_directory())
 
 
-def _remove_left(place: OsDisk) -> None:
+def _remove_abandoned(parent: OsDisk) -> None:
     """Delete the directories left by killed processes. Those of other users are inaccessible and are skipped."""
-    for name in place.list(""):
+    for name in parent.list(""):
         if name.startswith(PREFIX):
             with suppress(StorageError):
-                left = OsDisk(place.root / name)
-                left.lock(LOCK_PATH).release()
-                left.remove_tree("")
+                abandoned = OsDisk(parent.root / name)
+                abandoned.lock(LOCK_PATH).release()
+                abandoned.remove_tree("")

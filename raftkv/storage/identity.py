@@ -8,8 +8,8 @@ Invariants:
 - Both copies hold the same bytes. A missing or corrupt copy is restored from the other. If both are bad, the node does
   not start.
 - The identity changes in only two cases: when a cluster that lost its majority is forced into a new *epoch*
-  (`raftkv.recovery.force_new_cluster`), and when the initial members are corrected before the cluster has formed. A wiped node gets a new
-  incarnation, so its cluster treats it as a different node.
+  (`raftkv.recovery.force_new_cluster`), and when the initial members are corrected before the cluster has formed. A
+  wiped node gets a new incarnation, so its cluster treats it as a different node.
 
 The identity holds only the initial members. The current members are in the log.
 """
@@ -70,14 +70,14 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Identity)
 
 
-def cluster_id(name: str, members: Iterable[Member], drawn: bytes = b"") -> bytes:
+def cluster_id(name: str, members: Iterable[Member], nonce: bytes = b"") -> bytes:
     """Return the 16-byte cluster id: a hash of the name and of the initial members' ids and addresses, in any order.
 
     Differently configured clusters therefore never accept each other. Nodes that bootstrap together share nothing but
     their configuration. A node that founds a cluster by itself adds a random `nonce`: if it loses its directory and
     founds another cluster with the same settings, the members of the first cluster will reject the second.
     """
-    digest = hashlib.sha256(drawn)
+    digest = hashlib.sha256(nonce)
     texts = [name]
     for member in sorted(members, key=lambda member: member.id):
         texts += (member.id, member.peer_address)
@@ -124,7 +124,7 @@ def load_identity(disk: Disk) -> Identity | None:
         identity = _decoder.decode(payloads[0])
     except (ValueError, RecursionError) as error:
         raise Corrupt(
-            f"{IDENTITY_PATHS[0]} has a sound checksum and is not an identity: {error}. {RECOVERY_ADVICE}"
+            f"{IDENTITY_PATHS[0]} has a valid checksum but is not an identity: {error}. {RECOVERY_ADVICE}"
         ) from error
     if action is CopiesAction.REPAIR:
         _write(

@@ -1,4 +1,4 @@
-"""Frames: whole payloads in order, control before bulk, nothing damaged let through, everything bounded."""
+"""Frames: payloads arrive whole and in order, control overtakes bulk, and corrupt or oversized frames are rejected."""
 
 from __future__ import annotations
 
@@ -46,7 +46,8 @@ def frame(data: bytes, stream: int = BULK, more: bool = False, kind: int = 2, gr
 def test_payloads_arrive_whole_and_in_order(
     wanted: list[tuple[int, Stream, int]], places: list[int], room: int
 ) -> None:
-    """Whatever the sizes, the pieces on the way, and how much is taken at a time: each stream delivers what was queued, in order."""
+    """Whatever the sizes, the pieces on the way, and how much is taken at a time: each stream delivers what was queued,
+    in order."""
     sender = FrameSender(group=7, max_control_bytes=MAX_PAYLOAD_BYTES)
     contents = [(kind, stream, bytes([number]) * size) for number, (kind, stream, size) in enumerate(wanted)]
     for kind, stream, data in contents:

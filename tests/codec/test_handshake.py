@@ -1,4 +1,4 @@
-"""The handshake: both sides prove the secret, everything else is refused with a reason, and nothing is believed too early."""
+"""The handshake: both sides prove the secret before anything is trusted, and every refusal has a reason."""
 
 from __future__ import annotations
 
@@ -110,9 +110,9 @@ def test_nobody_is_believed_before_the_proof() -> None:
     [
         (dialer(hello("n1", protocol=2)), acceptor(), "version 2"),
         (dialer(hello("n1", cluster_id=b"d" * 16)), acceptor(), "belongs to cluster 6464"),
-        (dialer(hello("n1", group=1)), acceptor(), "means group 1"),
+        (dialer(hello("n1", group=1)), acceptor(), "belongs to Raft group 1"),
         (dialer(hello("n2"), dialed="n3"), acceptor(), "both sides say that they are node n2"),
-        (dialer(dialed="n3"), acceptor(), "node n3 was meant, and this is node n2"),
+        (dialer(dialed="n3"), acceptor(), "node n3 was dialed, but this is node n2"),
         (dialer(secret=b"another secret"), acceptor(), "the proof is wrong"),
         (dialer(secret=b""), acceptor(), "the proof is wrong"),
         (dialer(), acceptor(admit=lambda peer: f"{peer.node} is unknown"), "n1 is unknown"),

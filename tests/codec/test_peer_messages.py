@@ -1,4 +1,4 @@
-"""The values that nodes exchange: round trips, tags that are the protocol, bounds, and which may overtake which."""
+"""Peer messages: round trips, stable tags, size limits, and stream assignment."""
 
 from __future__ import annotations
 
@@ -172,7 +172,7 @@ def test_a_value_that_is_cut_off_is_refused(tag: int, stream: Stream, value: Pee
 def test_what_is_no_value_is_refused(parts: object) -> None:
     """Unknown tags, wrong types, and sizes out of bounds are a ProtocolError; a handshake is no value."""
     data = b"\x94\x26\x01\xa1\x80" if parts == "not UTF-8" else msgspec.msgpack.encode(parts)
-    with pytest.raises(ProtocolError, match="is not a value of the peer protocol"):
+    with pytest.raises(ProtocolError, match="is not a message of the peer protocol"):
         decode_message(data)
 
 

@@ -1,4 +1,4 @@
-"""RESP: requests however their bytes are cut, Redis's errors, bounds on memory and work, and replies in both versions."""
+"""RESP: requests split at any byte, Redis's error messages, bounds on memory and work, and RESP2 and RESP3 replies."""
 
 from __future__ import annotations
 
@@ -123,7 +123,8 @@ def test_one_byte_at_a_time(wanted: list[list[bytes]]) -> None:
     st.lists(st.integers(0, 200), max_size=4),
 )
 def test_anything_is_parsed_alike_whole_and_in_pieces(data: bytes, places: list[int]) -> None:
-    """Bytes that are almost the protocol have the same requests and the same error however they are cut; nothing is ever raised."""
+    """Bytes that are almost the protocol have the same requests and the same error however they are cut; nothing is
+    ever raised."""
     whole = parse([data])
     assert parse(cut(data, places)) == whole
     assert parse(every_byte(data)) == whole
@@ -183,15 +184,16 @@ def test_one_request_is_not_taken_where_none_is_wanted() -> None:
 
 @pytest.mark.parametrize("begun", [b"*2\r\n", b"*2\r\n$4\r\n", b"*2\r\n$4\r\nPI", b"*", b"PING"])
 def test_a_request_that_has_begun_is_pending(begun: bytes) -> None:
-    """Also when all of it that has come are lines that are not kept: only with nothing pending is what comes next a request of its own."""
+    """Also when all of it that has come are lines that are not kept: only with nothing pending is what comes next a
+    request of its own."""
     parser = RequestParser(RequestLimits())
     parser.feed(begun)
     assert parser.pending_bytes > 0
 
 
 def test_a_rest_that_is_no_request_ends_the_backlog() -> None:
-    """`feed` stopped at `most`, and what is left is only the beginning of a line: more bytes have to come, also when a request before it
-    had arrived in pieces that ended with an argument."""
+    """`feed` stopped at `most`, and what is left is only the beginning of a line: more bytes have to come, also when a
+    request before it had arrived in pieces that ended with an argument."""
     parser = RequestParser(RequestLimits())
     assert parser.feed(b"*2\r\n$4\r\nECHO\r\n") == []
     assert parser.feed(b"$1\r\nx\r\n*1", 1) == [[b"ECHO", b"x"]]
@@ -203,7 +205,8 @@ def test_a_rest_that_is_no_request_ends_the_backlog() -> None:
 @settings(max_examples=scaled(100), deadline=None)
 @given(requests, st.sampled_from([1, 2, 11]))
 def test_no_cut_and_no_bound_keeps_a_parser_busy(wanted: list[list[bytes]], most: int) -> None:
-    """As long as there is a backlog, each `feed` finds a request or ends it: otherwise a client would not be read from again."""
+    """As long as there is a backlog, each `feed` finds a request or ends it: otherwise a client would not be read from
+    again."""
     for size in (1, 2, 7, 30):
         data = b"".join(map(encode, wanted))
         parser = RequestParser(RequestLimits())
@@ -362,7 +365,8 @@ def test_a_large_argument_in_small_pieces_takes_linear_work() -> None:
 
 
 def test_a_long_line_in_small_pieces_takes_linear_work() -> None:
-    """Half a megabyte without a line feed, byte by byte, is looked at once: looking at all of it each time would be 128 GiB."""
+    """Half a megabyte without a line feed, byte by byte, is looked at once: looking at all of it each time would be 128
+    GiB."""
     parser = RequestParser(RequestLimits(max_line_bytes=1 << 20))
     started = time.process_time()
     for _ in range(1 << 19):
@@ -403,7 +407,8 @@ def test_limits_below_the_smallest_request_are_refused() -> None:
         RequestLimits(max_bulk_bytes=10)
 
 
-# --- replies -------------------------------------------------------------------------------------------------------------------
+# --- replies
+# -------------------------------------------------------------------------------------------------------------------
 
 WIRE: list[tuple[Reply, bytes, bytes]] = [
     (None, b"$-1\r\n", b"_\r\n"),

@@ -1,4 +1,4 @@
-"""Long replies in pieces: the same bytes, and none too long."""
+"""Chunked encoding of long replies yields the same bytes, in chunks of bounded size."""
 
 from __future__ import annotations
 
@@ -53,7 +53,8 @@ LONG: dict[str, Reply] = {
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("kind", LONG)
 def test_no_piece_is_long(kind: str, protocol: int) -> None:
-    """No piece has many more values than a piece may have, however the reply is made; and the replies are left as they were."""
+    """No piece has many more values than a piece may have, however the reply is made; and the replies are left as they
+    were."""
     made = taken([LONG[kind]], protocol)
     assert (
         max(piece.count(b"\r\n") for piece in made) <= 6 * CHUNK_VALUES

@@ -1,4 +1,4 @@
-"""The bytes of the log: round trips, every flipped bit, every cut, and arbitrary bytes."""
+"""The WAL format: round trips, every flipped bit, every truncation, and arbitrary bytes."""
 
 from __future__ import annotations
 
@@ -102,7 +102,8 @@ def test_a_group_is_read_back_as_it_was_written(written: list[Record], offset: i
 @settings(max_examples=60, deadline=None)
 @given(records, offsets)
 def test_a_piece_of_zeroes_in_a_group_proves_that_it_was_not_written(written: list[Record], offset: int) -> None:
-    """No sector's share of a sound group is all zeroes unless the group says that one may be; so zeroing any share is noticed."""
+    """No sector's share of a sound group is all zeroes unless the group says that one may be; so zeroing any share is
+    noticed."""
     data, head = _group(written, offset)
     assert not has_unwritten_sector(offset, head, data)
     begin = 0
@@ -127,7 +128,8 @@ SMALL = [
 
 
 def test_every_flipped_bit_of_a_group_is_noticed() -> None:
-    """Whichever bit flips, in payloads, headers, padding or trailer, the group is not sound, and records before it are."""
+    """Whichever bit flips, in payloads, headers, padding or trailer, the group is not sound, and records before it
+    are."""
     data, _ = _group(SMALL)
     for position in range(len(data)):
         for bit in range(8):
@@ -170,8 +172,8 @@ def test_every_cut_of_a_group_is_noticed() -> None:
 
 @pytest.mark.parametrize(("segment", "offset"), [(SEGMENT + 1, DATA_OFFSET), (SEGMENT, DATA_OFFSET + ALIGNMENT)])
 def test_bytes_in_the_wrong_place_are_no_records(segment: int, offset: int) -> None:
-    """A group that is sound in its place is nothing in another file or at another offset: stale and misdirected writes do not
-    pass."""
+    """A group that is sound in its place is nothing in another file or at another offset: stale and misdirected writes
+    do not pass."""
     data, head = _group(SMALL)
     assert decode_batch_header(segment, offset, data) is None
     assert decode_wal_batch(segment, offset, head, data)[2] is not None
@@ -244,8 +246,9 @@ def test_a_segment_header_of_another_version_is_legible() -> None:
 @settings(max_examples=scaled(300), deadline=None)
 @given(st.integers(1, 12), st.integers(1, 9), st.data())
 def test_what_is_known_of_a_damaged_group_is_right(count: int, first: int, data: st.DataObject) -> None:
-    """In a group with a row of entries, whatever stretches are overwritten: each record is told with its index; what is said to be sound
-    is what was written, and a term or header that is told is right. With a sound group record it is always told."""
+    """In a group with a row of entries, whatever stretches are overwritten: each record is told with its index; what is
+    said to be sound is what was written, and a term or header that is told is right. With a sound group record it is
+    always told."""
     terms = sorted(data.draw(st.lists(st.integers(1, 3), min_size=count, max_size=count)))
     written = [
         entry_record(Entry(first + place, term, EntryKind.BATCH, data.draw(st.binary(max_size=90))))
@@ -279,8 +282,8 @@ def test_what_is_known_of_a_damaged_group_is_right(count: int, first: int, data:
 def test_a_damaged_group_of_any_records_is_surveyed_without_an_error(
     written: list[Record], data: st.DataObject
 ) -> None:
-    """Entries that jump, as where a group overwrites its own, may leave it open what was lost; a record that is told as sound is one
-    that was written."""
+    """Entries that jump, as where a group overwrites its own, may leave it open what was lost; a record that is told as
+    sound is one that was written."""
     damaged, head = _group(written)
     changed = bytearray(damaged)
     for _ in range(data.draw(st.integers(1, 4))):

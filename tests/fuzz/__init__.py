@@ -1,1 +1,1 @@
-"""Fuzzing of everything that reads bytes from outside: `python -m tests.fuzz --help`."""
+"""Fuzz targets for every parser of external input. See `python -m tests.fuzz --help`."""

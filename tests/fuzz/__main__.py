@@ -1,11 +1,11 @@
-"""Fuzz one target, or each in turn::
+"""Fuzz one target, or all of them in turn::
 
     python -m tests.fuzz --target requests --seconds 60
     python -m tests.fuzz --all --seconds 60
 
-With atheris (`pip install atheris`) inputs are made by coverage, in a process for each target; without it, by changes to the corpus.
-What breaks a property is left in build/fuzz/findings/TARGET; what reached new code, in build/fuzz/found/TARGET. The exit code is 1 if
-a property was broken.
+With atheris (`pip install atheris`), fuzzing is coverage-guided and each target gets its own process. Without it,
+inputs are random mutations of the corpus. Failing inputs are saved in build/fuzz/findings/TARGET, and inputs that reach
+new code in build/fuzz/found/TARGET. The exit code is 1 if an input failed.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from random import Random, SystemRandom
 
 BUILD = Path(__file__).resolve().parents[2] / "build" / "fuzz"
 
-# What atheris has to see the bytecode of, and no more than that: the standard library would drown it.
+# The packages that atheris instruments. Coverage of the standard library would drown out theirs.
 INSTRUMENTED = ["raftkv", "raftkv_cli"]
 
 
@@ -40,12 +40,12 @@ def main() -> int:
 
 
 def say(line: str) -> None:
-    """One line to whoever runs this."""
+    """Print a line."""
     sys.stdout.write(f"{line}\n")
 
 
 def run_all(seconds: int, covered: bool) -> int:
-    """Each target in a process of its own; 1 if any of them found something."""
+    """Run each target in its own process. Return 1 if any of them failed."""
     from tests.fuzz.targets import TARGETS
 
     broken = []
@@ -58,7 +58,7 @@ def run_all(seconds: int, covered: bool) -> int:
 
 
 def fuzz(name: str, seconds: int, covered: bool) -> int:
-    """One target in this process, which atheris ends by itself."""
+    """Fuzz one target in this process. atheris exits the process when it is done."""
     if covered:
         import atheris
 

@@ -1,4 +1,4 @@
-"""What `syncobj_admin` asks at the peer port of a program that was written for PySyncObj. An input is a pickle, which travels packed."""
+"""Fuzzes the requests that `syncobj_admin` sends to the peer port. An input is a pickle, before compression."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.fuzz.target import Target
 
 
 def asked(pieces: list[bytes]) -> Words | None:
-    """What is asked for by somebody without a password, None if it is refused."""
+    """Return the words of a request sent without a password, or None if it is refused."""
     request = Request(None)
     try:
         for piece in pieces:
@@ -24,7 +24,7 @@ def asked(pieces: list[bytes]) -> Words | None:
 
 
 def run(data: bytes) -> None:
-    """What is taken is a few words, the same that the pickle holds, however the network cuts it; nothing costs more than its size."""
+    """Check that an accepted request equals the pickle's content however it is split, at a cost linear in its size."""
     packed = zlib.compress(data)
     message = struct.pack("=i", len(packed)) + packed
     expect(is_request(message), "it goes to the protocol of nodes")
@@ -39,7 +39,7 @@ def run(data: bytes) -> None:
 
 
 def seeds() -> list[bytes]:
-    """What the command asks for, what it says before where there is a password, and too much."""
+    """Return the admin commands, the messages of password authentication, and an oversized request."""
     key = bytes(range(200, 232))
     commands: list[Words] = [
         ["status"],

@@ -1,4 +1,4 @@
-"""Answers of nodes, as a program reads that shows them."""
+"""Fuzzes the reply parser that the CLI uses to display replies."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.fuzz.target import Target
 
 
 def read(pieces: Iterable[bytes]) -> tuple[list[Answer], bool]:
-    """The answers in `pieces`, and whether what follows is none."""
+    """Return the replies in `pieces`, and whether a protocol error followed them."""
     reader = VerbatimReader()
     answers: list[Answer] = []
     try:
@@ -26,7 +26,7 @@ def read(pieces: Iterable[bytes]) -> tuple[list[Answer], bool]:
 
 
 def run(data: bytes) -> None:
-    """The same answers however they are cut, in bounded time and memory; each can be shown."""
+    """Check that the replies do not depend on splitting, have bounded cost, and can be displayed."""
     answers, broken = bounded(
         data, lambda: read([data]), steps=500 + 100 * len(data), peak_bytes=20_000 + 400 * len(data)
     )
@@ -41,7 +41,7 @@ def run(data: bytes) -> None:
 
 
 def seeds() -> list[bytes]:
-    """Each kind of answer, and kinds in each other."""
+    """Return every type of reply, also nested."""
     simple = b"+OK\r\n-ERR no\r\n:-12\r\n$5\r\na\x00\r\nb\r\n$-1\r\n*-1\r\n_\r\n#t\r\n#f\r\n"
     simple += b",1.5\r\n(123456789012345678901\r\n!5\r\nERR x\r\n=6\r\ntxt:ab\r\n"
     nested = b"*3\r\n*0\r\n%1\r\n$1\r\na\r\n*1\r\n:1\r\n~2\r\n+a\r\n$0\r\n\r\n>2\r\n$7\r\nmessage\r\n%0\r\n"

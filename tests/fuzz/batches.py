@@ -1,7 +1,7 @@
-"""Payloads of log entries: batches, their groups and commands, applied to a machine; and the replies that it keeps.
+"""Fuzzes log entry payloads as the state machine applies them, and the replies that sessions store.
 
-The first byte of an input chooses how the rest is read: as a whole batch, as the commands of a group, as the numbers of a group, as
-reads, or as encoded replies.
+The first byte of an input selects how the rest is read: as a whole batch, as the commands of a session batch, as the
+sequence numbers of session batches, as reads, or as encoded replies.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _BIG_INTEGER = (1 << 64) - 1
 
 
 def run(data: bytes) -> None:
-    """No payload makes a machine fail otherwise than documented, or a command fail inside; every answer can be sent and kept."""
+    """Check that only documented errors occur, no command crashes, and every reply can be sent and stored."""
     kind, encoded = data[:1], data[1:]
     match kind:
         case b"\1":
@@ -49,7 +49,7 @@ def run(data: bytes) -> None:
 
 
 def machine() -> tuple[KvMachine, MemoryRows]:
-    """A machine with some keys."""
+    """Return a state machine with a few keys, and its rows."""
     rows = MemoryRows()
     made = KvMachine(rows)
     made.apply(1, 1, _FIRST)
@@ -64,7 +64,7 @@ def _count(encoded: bytes) -> int:
 
 
 def _bytes_to_make(payload: bytes) -> int:
-    """How long the strings are that SETRANGE and SETBIT make in a batch: they are longer than their commands."""
+    """Return the length of the strings that SETRANGE and SETBIT create, which can far exceed the commands' size."""
     try:
         writes = [write for group in decode_batch(payload).groups for write in decode_logged(group.commands)]
     except (ProtocolError, RecursionError, ValueError):
@@ -73,7 +73,7 @@ def _bytes_to_make(payload: bytes) -> int:
 
 
 def _groups(encoded: bytes) -> list[Group]:
-    """Groups with the numbers in `encoded`, eight bytes each, around commands that are sound."""
+    """Return session batches of valid commands, with 8-byte sequence numbers taken from `encoded`."""
     numbers = [int.from_bytes(encoded[at : at + 8], "little") for at in range(0, min(len(encoded), 240), 8)]
     numbers += [0] * (-len(numbers) % 3)
     sound = commands(b"INCR n", b"DEL a b")
@@ -88,7 +88,7 @@ def _threes(numbers: list[int]) -> list[tuple[int, int, int]]:
 
 
 def apply(payload: bytes) -> None:
-    """Apply `payload`, and what is left is the same for a machine that starts again on the same rows."""
+    """Apply `payload`, and check that a machine restarted on the same rows has the same state."""
     made, rows = machine()
     before = (made.position, dict(rows.scan(b"", b"\xff")))
     try:
@@ -117,7 +117,7 @@ def apply(payload: bytes) -> None:
 
 
 def read(encoded: bytes) -> None:
-    """Execute reads as a transaction has them."""
+    """Execute reads, encoded as in a transaction."""
     try:
         wanted = decode_members(encoded)
     except (ProtocolError, RecursionError):
@@ -131,7 +131,7 @@ def read(encoded: bytes) -> None:
 
 
 def answer(made: KvMachine, command: Command) -> None:
-    """One read, whose answer can be sent."""
+    """Execute one read and check that its reply can be encoded."""
     reply = made.read(command, STAMP_MS + 1)
     encode_resp([reply], 3)
     expect(
@@ -141,7 +141,7 @@ def answer(made: KvMachine, command: Command) -> None:
 
 
 def replies(encoded: bytes) -> None:
-    """Decode replies as a session keeps them."""
+    """Decode replies in the format that sessions store."""
     try:
         found = bounded(
             encoded,
@@ -158,9 +158,10 @@ def replies(encoded: bytes) -> None:
 
 
 def seeds() -> list[bytes]:
-    """Batches with every write, groups sent again, reads, replies."""
+    """Return batches with every kind of write, retried session batches, reads and replies."""
     writes = commands(
-        b"SET k v", b"SET k v NX GET PX 5", b"SET k v KEEPTTL", b"SET k v PXAT 1700000000500", b"INCRBY n -5", b"DEL a b c",
+        b"SET k v", b"SET k v NX GET PX 5", b"SET k v KEEPTTL", b"SET k v PXAT 1700000000500", b"INCRBY n -5",
+        b"DEL a b c",
         b"EXPIRE a 10 GT", b"PEXPIRE b 0", b"FLUSHALL", b"INCR c",
     )  # fmt: skip
     again = Group(0, SESSION, 1, 0, 3, commands(b"SET a 1", b"SET b text EX 10", b"SET c 9223372036854775807"))
@@ -188,23 +189,32 @@ def seeds() -> list[bytes]:
         b"GET a", b"SCAN 0 MATCH [a-b]* COUNT 3 TYPE string", b"PTTL b", b"TTL a", b"EXISTS a b", b"DBSIZE"
     )
     strings = commands(
-        b"SET a 2 IFEQ 1", b"SETEX a 5 v", b"MSETNX x 1 y 2", b"MSET x 1 y 2", b"GETDEL b", b"GETEX a PXAT 1700000000500",
-        b"DELEX a IFNE v", b"INCRBYFLOAT n 1.5", b"APPEND a v", b"SETRANGE a 5 v", b"EXPIREAT c 1700000001 NX", b"PERSIST c",
+        b"SET a 2 IFEQ 1", b"SETEX a 5 v", b"MSETNX x 1 y 2", b"MSET x 1 y 2", b"GETDEL b",
+        b"GETEX a PXAT 1700000000500",
+        b"DELEX a IFNE v", b"INCRBYFLOAT n 1.5", b"APPEND a v", b"SETRANGE a 5 v", b"EXPIREAT c 1700000001 NX",
+        b"PERSIST c",
         b"RENAME a b", b"COPY c a REPLACE", b"SETBIT a 7 1", b"BITOP XOR d a b",
     )  # fmt: skip
     more = commands(
-        b"MGET a b", b"DIGEST a", b"STRLEN b", b"GETRANGE b -3 2", b"PEXPIRETIME b", b"TYPE a", b"KEYS [a-b]*", b"RANDOMKEY",
+        b"MGET a b", b"DIGEST a", b"STRLEN b", b"GETRANGE b -3 2", b"PEXPIRETIME b", b"TYPE a", b"KEYS [a-b]*",
+        b"RANDOMKEY",
         b"GETBIT a 1", b"BITCOUNT a 0 -1 BIT", b"BITPOS a 1 2",
     )  # fmt: skip
     elements = commands(
-        b"HSET h f 1 g v", b"HMSET h i 2", b"HSETNX h f 2", b"HDEL h g no", b"HINCRBY h f 5", b"HINCRBYFLOAT h f 0.5", b"SADD s m n o",
-        b"SADD t n p", b"SREM s m", b"SPOP s", b"SPOP t 2", b"SMOVE s t o", b"SUNIONSTORE d s t", b"SINTERSTORE h s t", b"SDIFFSTORE s d t",
-        b"COPY t s REPLACE", b"COPY s c", b"SORT h", b"SORT s BY w* LIMIT 0 2 GET # GET h*->f ALPHA DESC STORE l", b"SORT l ALPHA",
+        b"HSET h f 1 g v", b"HMSET h i 2", b"HSETNX h f 2", b"HDEL h g no", b"HINCRBY h f 5", b"HINCRBYFLOAT h f 0.5",
+        b"SADD s m n o",
+        b"SADD t n p", b"SREM s m", b"SPOP s", b"SPOP t 2", b"SMOVE s t o", b"SUNIONSTORE d s t", b"SINTERSTORE h s t",
+        b"SDIFFSTORE s d t",
+        b"COPY t s REPLACE", b"COPY s c", b"SORT h", b"SORT s BY w* LIMIT 0 2 GET # GET h*->f ALPHA DESC STORE l",
+        b"SORT l ALPHA",
     )  # fmt: skip
     of_elements = commands(
-        b"HGET h f", b"HMGET h f g", b"HGETALL h", b"HLEN h", b"HEXISTS h f", b"HSTRLEN h f", b"HRANDFIELD h -3 WITHVALUES",
-        b"HSCAN h 0 MATCH [a-f]* COUNT 2", b"SISMEMBER s m", b"SMISMEMBER s m n", b"SCARD s", b"SRANDMEMBER s 2", b"SSCAN s 0",
-        b"SMEMBERS s", b"SUNION s t", b"SINTERCARD 2 s t LIMIT 1", b"SORT_RO s BY nosort GET h->f", b"SORT_RO s ALPHA LIMIT 1 -1 DESC",
+        b"HGET h f", b"HMGET h f g", b"HGETALL h", b"HLEN h", b"HEXISTS h f", b"HSTRLEN h f",
+        b"HRANDFIELD h -3 WITHVALUES",
+        b"HSCAN h 0 MATCH [a-f]* COUNT 2", b"SISMEMBER s m", b"SMISMEMBER s m n", b"SCARD s", b"SRANDMEMBER s 2",
+        b"SSCAN s 0",
+        b"SMEMBERS s", b"SUNION s t", b"SINTERCARD 2 s t LIMIT 1", b"SORT_RO s BY nosort GET h->f",
+        b"SORT_RO s ALPHA LIMIT 1 -1 DESC",
     )  # fmt: skip
     return [
         *[

@@ -1,4 +1,4 @@
-"""What the targets have in common: how an input is cut, what one may cost, and a reader of recipes."""
+"""Helpers shared by the fuzz targets: splitting inputs, bounding their cost, and reading choices from them."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ _Result = TypeVar("_Result")
 
 
 _INSTRUMENTED = 20 if "atheris" in sys.modules else 1
-"""How many calls there are for one of ours: instrumented code calls its tracer at every branch."""
+"""The factor by which instrumentation inflates call counts: it calls a tracer at every branch."""
 
 
 def expect(holds: bool, what: str) -> None:
-    """A property of a target. Not a statement, so that it is checked under every optimisation of the interpreter.
+    """Check a property. Unlike `assert`, this also works under `python -O`.
 
     Raises:
-        AssertionError: it does not hold.
+        AssertionError: the property does not hold.
     """
     if not holds:
         raise AssertionError(what)
 
 
 def splits(data: bytes, most_single: int = 400) -> list[list[bytes]]:
-    """`data` whole, in a few pieces, and (when it is short) one byte at a time. The places depend on `data` and nothing else."""
+    """Return `data` whole, in a few pieces, and byte by byte if it is short. The splits depend only on `data`."""
     rng = Random(crc32(data))
     edges = sorted(rng.randrange(len(data) + 1) for _ in range(rng.randrange(1, 6)))
     pieces = [data[begin:end] for begin, end in zip([0, *edges], [*edges, len(data)], strict=True)]
@@ -39,8 +39,10 @@ def splits(data: bytes, most_single: int = 400) -> list[list[bytes]]:
 
 
 def steps_of(work: Callable[[], _Result]) -> tuple[_Result, int]:
-    """The result of `work`, and how many functions it called, those in C included: a measure of work that knows no clock. In
-    instrumented code it is a lower bound."""
+    """Return the result of `work` and its number of function calls, including C calls.
+
+    The count measures work without a clock. In instrumented code it is a lower bound.
+    """
     count = 0
 
     def counted(frame: FrameType, event: str, argument: object) -> None:
@@ -57,7 +59,7 @@ def steps_of(work: Callable[[], _Result]) -> tuple[_Result, int]:
 
 
 def peak_of(work: Callable[[], _Result]) -> tuple[_Result, int]:
-    """The result of `work`, and the most bytes that it held at one time beyond what was held before."""
+    """Return the result of `work` and its peak additional memory in bytes."""
     running = tracemalloc.is_tracing()
     if not running:
         tracemalloc.start(1)
@@ -72,7 +74,7 @@ def peak_of(work: Callable[[], _Result]) -> tuple[_Result, int]:
 
 
 def bounded(data: bytes, work: Callable[[], _Result], *, steps: int, peak_bytes: int) -> _Result:
-    """The result of `work`, after checking for some inputs (which ones is a function of `data`) what it costs."""
+    """Return the result of `work`. For a deterministic sample of inputs, also check its call count or peak memory."""
     chosen = crc32(data) % 16
     if chosen == 0:
         result, peak = peak_of(work)
@@ -86,45 +88,45 @@ def bounded(data: bytes, work: Callable[[], _Result], *, steps: int, peak_bytes:
 
 
 class Recipe:
-    """Reads choices from an input: numbers, pieces of bytes. When the input ends, everything is zero or empty."""
+    """Reads numbers and byte strings from a fuzz input. Past the end, every value is zero or empty."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
         self._position = 0
 
     def __bool__(self) -> bool:
-        """Whether anything is left."""
+        """Return whether any input is left."""
         return self._position < len(self._data)
 
     def number(self, width: int = 1) -> int:
-        """The next `width` bytes as a number, little-endian."""
+        """Read a little-endian number of `width` bytes."""
         return int.from_bytes(self.take(width), "little")
 
     def choice(self, among: Sequence[_Result]) -> _Result:
-        """One of `among`."""
+        """Choose one of `among`."""
         return among[self.number() % len(among)]
 
     def piece(self) -> bytes:
-        """Bytes with their length before them, in two bytes; a length of 65535 is all that is left."""
+        """Read bytes prefixed by a 2-byte length. A length of 65535 means the rest of the input."""
         length = self.number(2)
         return self.rest() if length == 0xFFFF else self.take(length)
 
     def take(self, count: int) -> bytes:
-        """The next `count` bytes, fewer at the end."""
+        """Read `count` bytes, or fewer at the end."""
         taken = self._data[self._position : self._position + count]
         self._position += count
         return taken
 
     def rest(self) -> bytes:
-        """All that is left."""
+        """Read the rest of the input."""
         return self.take(len(self._data))
 
 
 def piece(data: bytes) -> bytes:
-    """The recipe of a `Recipe.piece`."""
+    """Encode `data` for `Recipe.piece`."""
     return len(data).to_bytes(2, "little") + data
 
 
 def last_piece(data: bytes) -> bytes:
-    """The same at the end of a recipe, so that changes to `data` need no change of a length."""
+    """Encode `data` as the last piece of a recipe, so that mutations need not update its length."""
     return b"\xff\xff" + data

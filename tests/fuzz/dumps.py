@@ -1,4 +1,4 @@
-"""Values in the form of DUMP, as RESTORE reads them. An input is a value without its version and checksum, which are put behind it."""
+"""Fuzzes the DUMP format as RESTORE reads it. An input is a value; its version and checksum are appended."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ MOST_ELEMENTS = 64
 
 
 def run(data: bytes) -> None:
-    """It is a value within the bounds, which is read again as it is written, or it is refused."""
+    """Check that the value is either refused, or within the limits and survives a round trip."""
     signed = data + b"\x0a\0"
     signed += crc64(signed).to_bytes(8, "little")
     if data[:1] in FORMS:
@@ -37,7 +37,7 @@ def run(data: bytes) -> None:
         return
     expect(sum(map(len, content.elements)) <= MOST_BYTES + 20 * 2 * MOST_ELEMENTS, "a value is longer than it may be")
     expect(len(content.elements) <= 2 * MOST_ELEMENTS, "a value has more elements than it may have")
-    plain = replace(content, due_ms=[])  # times of fields are read, and not written
+    plain = replace(content, due_ms=[])  # field expiry times are read but not written
     expect(
         restored(dumped(content), 2 * MOST_BYTES, MOST_ELEMENTS) == plain,
         f"{content} is another value when it comes back",
@@ -60,7 +60,7 @@ def _run_stream(signed: bytes) -> None:
 
 
 def seeds() -> list[bytes]:
-    """Every form of a value: those that are written here, and what versions of Redis wrote."""
+    """Return every encoding: those that raftkv writes, and those of various Redis versions."""
     words = [b"a", b"7", b"-30000", b"x" * 70]
     plain = [
         Content(STRING, [b"text"]), Content(LIST, words), Content(SET, words), Content(HASH, words),

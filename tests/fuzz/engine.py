@@ -1,6 +1,6 @@
-"""How inputs are made: by coverage with atheris where it is installed, else by changing the corpus at random.
+"""Generates fuzz inputs: guided by coverage if atheris is installed, otherwise by mutating the corpus at random.
 
-Both report a broken property the same way: the input is written to a file, whose path is told, and can be moved into the corpus.
+Either way, a failing input is written to a file, whose path is printed. It can then be moved into the corpus.
 """
 
 from __future__ import annotations
@@ -21,23 +21,23 @@ CORPUS = Path(__file__).parent / "corpus"
 
 
 def quiet() -> None:
-    """No log events: what a target is told is meant to be wrong."""
+    """Silence log events, since invalid input is expected."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
 
 
 def corpus(target: Target) -> list[bytes]:
-    """What the repository holds for `target`: valid encodings, and every input that ever found something."""
+    """Return the checked-in inputs of `target`: valid encodings, and every input that has ever found a bug."""
     return [path.read_bytes() for path in sorted((CORPUS / target.name).glob("*")) if path.is_file()]
 
 
 def changed(target: Target, data: bytes, rng: Random, others: list[bytes]) -> bytes:
-    """`data` with a change or a few, its checksums right again, mostly."""
+    """Return a mutation of `data`, usually with its checksums repaired."""
     fresh = mutate(data, rng, others, target.max_bytes)
     return target.repair(fresh, rng) if rng.randrange(5) else fresh
 
 
 def save(directory: Path, data: bytes) -> Path:
-    """Keep an input under a name that says what it is."""
+    """Save an input under a hash of its content, and return the path."""
     directory.mkdir(parents=True, exist_ok=True)
     path = directory / hashlib.sha256(data).hexdigest()[:16]
     path.write_bytes(data)
@@ -47,7 +47,7 @@ def save(directory: Path, data: bytes) -> Path:
 def by_mutation(
     target: Target, inputs: list[bytes], rng: Random, go_on: Callable[[int], bool]
 ) -> tuple[int, bytes | None]:
-    """Run changed inputs while `go_on` (told how many have run) says so; how many that was, and the input that broke a property."""
+    """Run mutated inputs while `go_on(count)` is true. Return the count, and the failing input if there was one."""
     count = 0
     pool = list(inputs)
     while go_on(count):
@@ -57,19 +57,19 @@ def by_mutation(
             target.run(data)
         except Exception:
             return count, data
-        if rng.randrange(8) == 0:  # some changes are built upon
+        if rng.randrange(8) == 0:  # keep some mutations as the basis of further ones
             pool[len(inputs) :] = [*pool[len(inputs) :][-200:], data]
     return count, None
 
 
 def for_seconds(seconds: float) -> Callable[[int], bool]:
-    """A `go_on` for `by_mutation`."""
+    """Return a `go_on` for `by_mutation` that stops after `seconds`."""
     end = time.monotonic() + seconds
     return lambda count: time.monotonic() < end
 
 
 def by_coverage(target: Target, seconds: int, findings: Path, found: Path) -> None:
-    """Let atheris look for inputs that reach new code. It ends the process. `found` is where it keeps what it came upon."""
+    """Run atheris, which exits the process. It saves failing inputs in `findings` and its corpus in `found`."""
     import atheris
 
     inputs = corpus(target) or target.seeds()
@@ -83,7 +83,8 @@ def by_coverage(target: Target, seconds: int, findings: Path, found: Path) -> No
         return fresh[:max_size]
 
     arguments = [
-        "fuzz", str(found), f"-max_total_time={seconds}", f"-max_len={target.max_bytes}", f"-artifact_prefix={findings}/",
+        "fuzz", str(found), f"-max_total_time={seconds}", f"-max_len={target.max_bytes}",
+        f"-artifact_prefix={findings}/",
         "-timeout=20", "-rss_limit_mb=1500", "-malloc_limit_mb=900", "-print_final_stats=1", "-verbosity=0",
     ]  # fmt: skip
     atheris.Setup(arguments, target.run, custom_mutator=custom)

@@ -1,4 +1,4 @@
-"""The founder record: any file, and any payload in a sound envelope. The first byte of an input chooses which."""
+"""Fuzzes the founder record. The first byte selects an arbitrary file, or an arbitrary payload in a valid envelope."""
 
 import random
 
@@ -18,7 +18,7 @@ from tests.fuzz.target import Target
 
 
 def run(data):
-    """Loading never raises, and a record that was loaded survives being stored."""
+    """Check that loading never raises, and that a loaded record survives a round trip."""
     disk = SimDisk(random.Random(1))
     disk.put(FOUNDER_PATH, data[1:] if data[:1] == b"\0" else wrap(FOUNDER_MAGIC, 1, data[1:]))
     bounded(data, lambda: load_founder_record(disk), steps=2_000 + 10 * len(data), peak_bytes=100_000 + 200 * len(data))
@@ -28,7 +28,7 @@ def run(data):
 
 
 def seeds():
-    """A record, as a file and as a payload."""
+    """Return a record as a file and as a payload."""
     payload = msgspec.msgpack.encode(FounderRecord(("n1", "n2"), contested=True))
     return [b"\0" + wrap(FOUNDER_MAGIC, 1, payload), b"\1" + payload]
 

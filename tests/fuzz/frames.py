@@ -1,4 +1,4 @@
-"""Frames between nodes: bytes of a connection to payloads."""
+"""Fuzzes the decoder of peer frames."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from tests.fuzz.checks import bounded, expect, splits
 from tests.fuzz.target import Target
 
 MAX_BYTES = 4096
-"""What a node takes before it knows who is speaking."""
+"""The payload limit before the handshake."""
 
 _FIELDS = struct.Struct(">BBBBII")
 
 
 def decode(pieces: Iterable[bytes]) -> tuple[list[Payload], str]:
-    """The payloads, and the error that ended them."""
+    """Return the decoded payloads, and the message of the error that ended them, if any."""
     decoder = FrameDecoder(MAX_BYTES)
     found: list[Payload] = []
     try:
@@ -32,13 +32,13 @@ def decode(pieces: Iterable[bytes]) -> tuple[list[Payload], str]:
 
 
 def run(data: bytes) -> None:
-    """The same payloads however the bytes are cut, none above the bound, and encoded again they are decoded to themselves."""
+    """Check that the payloads do not depend on splitting, respect the limit, and survive a round trip."""
     whole, problem = bounded(
         data, lambda: decode([data]), steps=200 + 3 * len(data), peak_bytes=20_000 + 40 * len(data)
     )
     for pieces in splits(data)[1:]:
         found, error = decode(pieces)
-        # An error takes with it the payloads of the piece that it is found in, so fewer are seen when the pieces are large.
+        # An error discards the other payloads of the same `feed`, so larger pieces yield fewer payloads.
         expect(error == problem, f"cut, the error is {error!r}; whole, it is {problem!r}")
         expect(found[: len(whole)] == whole and (bool(problem) or found == whole), "the payloads depend on the pieces")
     for payload in whole:
@@ -66,8 +66,8 @@ def run(data: bytes) -> None:
 
 
 def repair(data: bytes, rng: Random) -> bytes:
-    """`data` with the checksum of every frame set right, as far as its lengths lead. A frame that is not followed by another one may
-    get a length that makes it the last."""
+    """Fix the checksum of every frame that the lengths lead to. A frame with no successor may be extended to the
+    end."""
     fixed = bytearray(data)
     position = 0
     while position + HEADER_BYTES <= len(fixed):
@@ -86,12 +86,13 @@ def repair(data: bytes, rng: Random) -> bytes:
 
 
 def seeds() -> list[bytes]:
-    """Frames of both streams, whole and in parts."""
+    """Return single-frame and multi-frame payloads on both streams."""
     one = encode_frame(2, 0, 0, b"small", False)
     parts = [encode_frame(2, 1, 7, b"part %d" % number, number < 3) for number in range(4)]
     return [
         one, b"".join(parts), parts[0] + one + parts[1] + one + parts[2] + parts[3], one + parts[0], one[:10],
-        encode_frame(1, 0, 0, bytes(MAX_BYTES), False), encode_frame(2, 1, 0, bytes(4000), True) + encode_frame(2, 1, 0, bytes(96), False),
+        encode_frame(1, 0, 0, bytes(MAX_BYTES), False),
+        encode_frame(2, 1, 0, bytes(4000), True) + encode_frame(2, 1, 0, bytes(96), False),
         encode_frame(2, 1, 0, b"", False), b"*1\r\n$4\r\nPING\r\n" * 2,
     ]  # fmt: skip
 

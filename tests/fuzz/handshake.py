@@ -1,7 +1,7 @@
-"""The handshake: what a stranger says on the peer port, and what a node that was dialed answers.
+"""Fuzzes both sides of the peer handshake.
 
-An input is three messages: what the acceptor gets first and second, and what the dialer gets. The nonces of the target are fixed, so
-there is one conversation that succeeds, and it is among the seeds.
+An input is four messages: two for the acceptor and two for the dialer. The nonces are fixed, so exactly one
+conversation succeeds, and it is among the seeds.
 """
 
 from __future__ import annotations
@@ -15,24 +15,24 @@ SECRET = b"a secret of the fuzz"
 
 
 def hello(node: str, nonce: int) -> Hello:
-    """What `node` says first."""
+    """Return the Hello of `node`."""
     return Hello(PROTOCOL_VERSION, b"cluster", node, 5, 1, 0, "127.0.0.1:1", "127.0.0.1:2", bytes([nonce]) * 32)
 
 
 def sides() -> tuple[Handshake, Handshake]:
-    """A dialer n2 and an acceptor n1."""
+    """Return a dialer n2 and an acceptor n1."""
     return Handshake(hello("n2", 2), SECRET, "n1", lambda _: None), Handshake(
         hello("n1", 1), SECRET, None, lambda _: None
     )
 
 
 def payloads(sent: bytes) -> list[bytes]:
-    """What is in the frames that a side sent."""
+    """Return the payloads of the frames in `sent`."""
     return [payload.data for payload in FrameDecoder(MAX_HANDSHAKE_BYTES).feed(sent)]
 
 
 def conversation() -> tuple[list[bytes], list[bytes]]:
-    """What the acceptor gets, and the dialer, when all goes well."""
+    """Return the messages that the acceptor and the dialer receive in a successful handshake."""
     dialer, acceptor = sides()
     to_acceptor = payloads(dialer.begin())
     to_dialer: list[bytes] = []
@@ -47,7 +47,7 @@ _TO_ACCEPTOR, _TO_DIALER = conversation()
 
 
 def run(data: bytes) -> None:
-    """Nobody who does not know the secret gets in, an answer is bounded, and a refused side stays refused."""
+    """Check that only the secret authenticates, that replies are bounded, and that a refusal is final."""
     recipe = Recipe(data)
     first, second = recipe.piece(), recipe.piece()
     third, fourth = recipe.piece(), recipe.piece()
@@ -60,7 +60,7 @@ def run(data: bytes) -> None:
 
 
 def talk(side: Handshake, messages: list[bytes], honest: list[bytes]) -> None:
-    """Give `messages` to `side`."""
+    """Feed `messages` to `side`, which may authenticate its peer only if they equal `honest`."""
     for message in messages:
         refused = side.refusal is not None
         answer = side.receive(Payload(KIND_HANDSHAKE, 0, 0, message))
@@ -75,7 +75,7 @@ def talk(side: Handshake, messages: list[bytes], honest: list[bytes]) -> None:
 
 
 def seeds() -> list[bytes]:
-    """The conversation that succeeds, and parts of it."""
+    """Return the successful conversation and parts of it."""
     whole = b"".join(map(piece, (*_TO_ACCEPTOR, *_TO_DIALER)))
     refuse = piece(b"\x92\x33\xa3why")
     return [whole, piece(_TO_ACCEPTOR[0]), refuse * 4, piece(b"") * 2 + piece(_TO_DIALER[0]) + refuse]

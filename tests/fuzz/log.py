@@ -1,7 +1,7 @@
-"""The log and the small files beside it, opened from a disk whose files somebody has changed.
+"""Fuzzes opening the WAL, the identity and the hard state from modified files.
 
-An input is a recipe. Its first byte chooses between rot (changes to bytes where they lie, checksums left as they are) and forgery:
-files that are made anew from the recipe, with every checksum right, so that what is behind the checksums is reached.
+An input is a `Recipe`. Its first byte selects corruption, which changes bytes and leaves the checksums, or forgery,
+which builds files with valid checksums in order to reach the code behind those checks.
 """
 
 from __future__ import annotations
@@ -41,12 +41,12 @@ from tests.storage.wal.log_model import IDENTITY, SMALL, Driver, configuration_e
 
 MEMBERS = Configuration((Member("n1", 7, "a:1"), Member("n2", 8, "b:1")), ("n1", "n2"))
 LARGEST = (1 << 63) - 1
-_GROUP = struct.Struct("<QQIIII")
+_BATCH = struct.Struct("<QQIIII")
 
 
 @cache
 def written() -> dict[str, bytes]:
-    """The files of a log with two segments, a configuration, and a compaction."""
+    """Return the files of a log with two segments, a configuration entry and a compaction."""
     driver = Driver(SimDisk(random.Random(3)))
     driver.open()
     driver.write(LogWrite(1, HardState(1, "n1"), None, entries(1, 2), 1))
@@ -60,7 +60,7 @@ def written() -> dict[str, bytes]:
 
 
 def disk_of(files: dict[str, bytes]) -> SimDisk:
-    """A disk with these files."""
+    """Return a disk that holds `files`."""
     disk = SimDisk(random.Random(1), capacity_bytes=64 << 20)
     for path, content in files.items():
         disk.put(path, content)
@@ -68,13 +68,14 @@ def disk_of(files: dict[str, bytes]) -> SimDisk:
 
 
 def run(data: bytes) -> None:
-    """Opening ends in a log that can be read, written, closed and opened again with the same content, or in a `StorageError`."""
+    """Check that opening either raises `StorageError`, or yields a log that keeps its content when written and
+    reopened."""
     recipe = Recipe(data)
     files = dict(written())
     if recipe.number() % 2:
         forge(files, recipe)
     else:
-        rot(files, recipe)
+        corrupt_bytes(files, recipe)
     disk = disk_of(files)
     size = sum(map(len, files.values()))
     bounded(data, lambda: _open(disk), steps=60_000 + 40 * size, peak_bytes=8 << 20)
@@ -91,7 +92,7 @@ def _open(disk: SimDisk) -> None:
     if wal.recovered.created and not identity_exists(disk):
         create_identity(disk, IDENTITY)
     if max(found.last.index, found.last.term, found.hard_state.term) > LARGEST - 10:
-        return  # nothing can follow
+        return  # the counters have no room for further entries
     first = found.last.index + 1
     try:
         wal.write(
@@ -115,8 +116,8 @@ def _open(disk: SimDisk) -> None:
     again.close()
 
 
-def rot(files: dict[str, bytes], recipe: Recipe) -> None:
-    """Changes where the bytes lie."""
+def corrupt_bytes(files: dict[str, bytes], recipe: Recipe) -> None:
+    """Overwrite, insert, truncate or delete, without fixing checksums."""
     for _ in range(8):
         if not recipe:
             return
@@ -140,7 +141,7 @@ def rot(files: dict[str, bytes], recipe: Recipe) -> None:
 
 
 def forge(files: dict[str, bytes], recipe: Recipe) -> None:
-    """Files made anew: small ones from any payload, segments from any records, each with the right checksums."""
+    """Replace files with ones that have arbitrary content and valid checksums."""
     for _ in range(6):
         if not recipe:
             return
@@ -168,7 +169,7 @@ def forge(files: dict[str, bytes], recipe: Recipe) -> None:
 
 
 def forge_log(files: dict[str, bytes], recipe: Recipe) -> None:
-    """A log of one segment, with a manifest that fits it, in place of the old one."""
+    """Replace the log with one forged segment and a matching manifest."""
     for path in [path for path in files if path.startswith("wal/")]:
         del files[path]
     header, content = forged_segment(recipe)
@@ -180,18 +181,18 @@ def forge_log(files: dict[str, bytes], recipe: Recipe) -> None:
 
 
 def _wide(recipe: Recipe) -> int:
-    """A small number, mostly; else eight bytes of the recipe."""
+    """Read a number that is usually small, and occasionally 8 bytes wide."""
     first = recipe.number()
     return recipe.number(8) if first >= 0xF0 else first
 
 
 def _followed(number: int) -> int:
-    """`number`, unless it is among the last that there are: nothing could follow it, and no log that counts from 1 comes there."""
+    """Return `number`, lowered if it is so close to the maximum that it has no successors. No real log gets there."""
     return number - 100 if LARGEST - 100 < number <= LARGEST else number
 
 
 def forged_segment(recipe: Recipe) -> tuple[SegmentHeader, bytes]:
-    """A segment with groups of any records, each of which follows the one before."""
+    """Return a segment of correctly chained batches of arbitrary records."""
     shape = recipe.number()
     first_number = _followed(_wide(recipe)) if shape & 1 else 1
     last = EntryId(_wide(recipe), _wide(recipe)) if shape & 2 else EntryId(0, 0)
@@ -217,8 +218,8 @@ def forged_segment(recipe: Recipe) -> tuple[SegmentHeader, bytes]:
 
 
 def _with_head(segment: int, offset: int, head: BatchHeader, group: bytes, recipe: Recipe) -> bytes:
-    """`group` with any length and count in its record, and the checksums of that right."""
-    payload = _GROUP.pack(head.number, head.commit, head.previous, recipe.number(4), recipe.number(4), 0)
+    """Return the batch with an arbitrary length and count in its header, and valid checksums."""
+    payload = _BATCH.pack(head.number, head.commit, head.previous, recipe.number(4), recipe.number(4), 0)
     first = (
         encode_record_header(segment, offset, Record(RecordType.BATCH, 0, head.last.index, head.last.term, payload))
         + payload
@@ -228,7 +229,7 @@ def _with_head(segment: int, offset: int, head: BatchHeader, group: bytes, recip
 
 
 def forged_records(recipe: Recipe, last: EntryId) -> tuple[list[Record], EntryId]:
-    """Records of one group; most follow the log, some do not."""
+    """Return the records of one batch and the last entry. Most records continue the log; some do not."""
     records: list[Record] = []
     for _ in range(recipe.number() % 5):
         kind = recipe.number()
@@ -247,7 +248,7 @@ def forged_records(recipe: Recipe, last: EntryId) -> tuple[list[Record], EntryId
 
 
 def seeds() -> list[bytes]:
-    """Nothing changed; each small file forged from what it holds; logs of every kind of record."""
+    """Return recipes for no change, for each small file with its real content, and for logs with every record type."""
     files = written()
     manifest = unwrap(MANIFEST_MAGIC, 1, files["wal/manifest"])
     identity = unwrap(IDENTITY_MAGIC, 1, files["identity.1"])
@@ -286,13 +287,13 @@ def seeds() -> list[bytes]:
         b"\x04" + log,
         b"\x03" + piece(b"000000000009") + log[1:],
     ]
-    rotten = [
+    corrupted = [
         b"\x03\x40\x10\x04" + piece(b"\0" * 64),
         b"\x05\x00\x00\x02",
         b"\x04\x00\x10\x01",
         b"\x02\x05\x00\x03\x40\x00",
     ]
-    return [b"\0", *(b"\1" + recipe for recipe in forged), *(b"\0" + recipe for recipe in rotten)]
+    return [b"\0", *(b"\1" + recipe for recipe in forged), *(b"\0" + recipe for recipe in corrupted)]
 
 
 TARGET = Target("log", run, seeds)

@@ -1,7 +1,7 @@
-"""Write the valid encodings of every target into the corpus: `python -m tests.fuzz.make_corpus`.
+"""Writes the valid encodings of every target into the corpus: `python -m tests.fuzz.make_corpus`.
 
-What else is there stays: inputs that found something. They are put there by hand, out of build/fuzz/findings, with a name that says
-what they found.
+Other files in the corpus are kept. They are inputs that found a bug, copied by hand from build/fuzz/findings and named
+after it.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from tests.fuzz.targets import TARGETS
 
 
 def main() -> None:
-    """Add the seeds that are not there yet, each under its number."""
+    """Rewrite the numbered `valid-*` files of each target from its seeds."""
     for target in TARGETS.values():
         directory = CORPUS / target.name
         directory.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""Faults for the targets to find: each takes one check out of a parser."""
+"""Mutants that the fuzz targets must detect. Each removes one check from a parser."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from raftkv_cli.config import file
 
 @dataclass(frozen=True)
 class Fault:
-    """`plant` puts the fault into the product, until the test is over."""
+    """A mutant for the fuzz target `target`. `plant` patches the product for the duration of a test."""
 
     target: str
     name: str
@@ -39,7 +39,7 @@ def _decode_raw(data, version):
 
 
 def _unchecked_lengths(patch: pytest.MonkeyPatch) -> None:
-    """The short way takes an argument for what it is, whatever length was announced."""
+    """Make the fast path accept an argument regardless of its announced length."""
 
     class AnyLine:
         def __ne__(self, other: object) -> bool:
@@ -59,7 +59,7 @@ def _hosts_not_checked(patch: pytest.MonkeyPatch) -> None:
 
 
 def _holes_are_taken(patch: pytest.MonkeyPatch) -> None:
-    """An entry that does not follow the log is taken for the next one."""
+    """Make the log index accept an entry after a gap."""
     right = LogIndex._cut
 
     def cut(self: LogIndex, index: int) -> None:
@@ -70,7 +70,7 @@ def _holes_are_taken(patch: pytest.MonkeyPatch) -> None:
 
 
 def _payloads_without_a_bound(patch: pytest.MonkeyPatch) -> None:
-    """The bound is set, and does not hold."""
+    """Make the frame decoder ignore its payload limit."""
     patch.setattr(
         FrameDecoder, "max_payload_bytes", property(lambda decoder: 1 << 62, lambda decoder, most: None), raising=False
     )

@@ -1,8 +1,8 @@
-"""Changes to valid encodings that a parser may not survive: flips, cuts, splices, extreme numbers, items of msgpack replaced.
+"""Mutations of valid encodings: bit flips, truncations, splices, extreme numbers and replaced msgpack items.
 
-`mutate` makes one input from another. Everything random comes from the generator that it is given. It knows how numbers are written
-in each format (digits, big- and little-endian, msgpack) and where items of msgpack begin and end, so that what it makes is often
-well-formed but for the one thing that it changed. Checksums are set right by each target's `repair`, not here.
+All randomness comes from the generator passed to `mutate`. The mutations know how each format writes numbers (decimal,
+big- or little-endian, msgpack) and where msgpack items begin and end, so a result is often valid except for the one
+change. Each target's `repair` fixes checksums afterwards.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 
 DEEP = 1200
-"""Deeper nesting than the interpreter's stack allows."""
+"""A nesting depth that exceeds the interpreter's recursion limit."""
 
 _NUMBERS: tuple[int, ...] = (
     0,
@@ -40,12 +40,15 @@ _NUMBERS += (2**53, 2**63 - 1, 2**63, 2**64 - 1, -(2**31), -(2**63))
 _DIGITS = re.compile(rb"[0-9]+")
 
 _ITEMS = (
-    b"\xc0", b"\xc2", b"\xc3", b"\xa0", b"\xa1\xff", b"\xa2n9", b"\xc4\x00", b"\xc4\x01\x00", b"\x90", b"\x80", b"\x81\x90\x01",
-    b"\xcb\x7f\xf8\x00\x00\x00\x00\x00\x00", b"\xcb\x7f\xf0\x00\x00\x00\x00\x00\x00", b"\xd4\x01\x00", b"\xd6\xff\x00\x00\x00\x00",
-    b"\xdd\xff\xff\xff\xff", b"\xdc\xff\xff", b"\xdf\xff\xff\xff\xff", b"\xdb\xff\xff\xff\xff", b"\xc6\xff\xff\xff\xff", b"\xc1",
+    b"\xc0", b"\xc2", b"\xc3", b"\xa0", b"\xa1\xff", b"\xa2n9", b"\xc4\x00", b"\xc4\x01\x00", b"\x90", b"\x80",
+    b"\x81\x90\x01",
+    b"\xcb\x7f\xf8\x00\x00\x00\x00\x00\x00", b"\xcb\x7f\xf0\x00\x00\x00\x00\x00\x00", b"\xd4\x01\x00",
+    b"\xd6\xff\x00\x00\x00\x00",
+    b"\xdd\xff\xff\xff\xff", b"\xdc\xff\xff", b"\xdf\xff\xff\xff\xff", b"\xdb\xff\xff\xff\xff", b"\xc6\xff\xff\xff\xff",
+    b"\xc1",
     b"\x91" * DEEP + b"\xc0", b"\xa3gen", b"\xaa../../../x", b"\xc4\x10" + bytes(16),
 )  # fmt: skip
-"""Items that a decoder of another type must refuse."""
+"""msgpack items that a decoder must reject where it expects another type."""
 
 _WIDTHS = {0xCC: 1, 0xCD: 2, 0xCE: 4, 0xCF: 8, 0xD0: 1, 0xD1: 2, 0xD2: 4, 0xD3: 8, 0xCA: 4, 0xCB: 8}
 _WIDTHS |= {0xD4: 2, 0xD5: 3, 0xD6: 5, 0xD7: 9, 0xD8: 17}
@@ -54,12 +57,13 @@ _COUNTS = {0xDC: (2, 1), 0xDD: (4, 1), 0xDE: (2, 2), 0xDF: (4, 2)}
 
 
 def pack_integer(number: int) -> bytes:
-    """A 64-bit integer in msgpack's longest form."""
+    """Encode a 64-bit integer in msgpack's longest form."""
     return b"\xcf" + struct.pack(">Q", number) if number >= 0 else b"\xd3" + struct.pack(">q", number)
 
 
 def items(data: bytes, limit: int = 400) -> list[tuple[int, int]]:
-    """Where the msgpack items in `data` begin, with the containers' heads, and where they or their heads end: the first `limit`."""
+    """Return the start and end of the first `limit` msgpack items in `data`. For a container, only its header
+    counts."""
     found: list[tuple[int, int]] = []
     position = 0
     while position < len(data) and len(found) < limit:
@@ -81,7 +85,7 @@ def items(data: bytes, limit: int = 400) -> list[tuple[int, int]]:
 
 
 def mutate(data: bytes, rng: Random, others: Sequence[bytes], max_bytes: int) -> bytes:
-    """`data` with one to four changes, at most `max_bytes` long. Parts of `others` may get into it."""
+    """Return `data` with 1 to 4 mutations, at most `max_bytes` long. Parts of `others` may be spliced in."""
     for _ in range(1 + min(rng.getrandbits(2), rng.getrandbits(2))):
         data = rng.choice(_CHANGES)(data, rng, others)
     return data[:max_bytes]
@@ -137,7 +141,7 @@ def _decimal_number(data: bytes, rng: Random, others: Sequence[bytes]) -> bytes:
 
 
 def _msgpack_item(data: bytes, rng: Random, others: Sequence[bytes]) -> bytes:
-    """Replace, drop or insert one item; a head of a container is an item, too."""
+    """Replace, drop or insert one msgpack item or container header."""
     found = items(data)
     if not found:
         return _overwrite(data, rng, others)
@@ -152,16 +156,16 @@ def _msgpack_item(data: bytes, rng: Random, others: Sequence[bytes]) -> bytes:
             return data[:begin] + data[begin:end] * 2 + data[end:]
         case 3 if (
             0x90 <= data[begin] < 0x9F or 0xA0 <= data[begin] < 0xBF
-        ):  # one more element: a field of a newer version
+        ):  # insert an element, like a field of a newer version
             return data[:begin] + bytes([data[begin] + 1]) + data[begin + 1 : end] + item + data[end:]
-        case 4 if 0x90 <= data[begin] < 0x9F:  # the same behind the last one, if this is the outermost array
+        case 4 if 0x90 <= data[begin] < 0x9F:  # append one instead, which is valid if this is the outermost array
             return data[:begin] + bytes([data[begin] + 1]) + data[begin + 1 :] + item
         case _:
             return data[:begin] + item + data[end:]
 
 
 def _newer_field(data: bytes, rng: Random, others: Sequence[bytes]) -> bytes:
-    """An array that reaches to the end of the data gets one element more, as if a newer version had written it."""
+    """Append an element to an array that extends to the end of the data, as a newer version might."""
     heads = [begin for begin, _ in items(data)[:12] if 0x90 <= data[begin] < 0x9F]
     if not heads:
         return _msgpack_item(data, rng, others)

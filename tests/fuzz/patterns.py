@@ -1,4 +1,4 @@
-"""Patterns of SCAN against keys. An input is a pattern, a zero byte, and a key."""
+"""Fuzzes the glob patterns of SCAN. An input is a pattern, a zero byte and a key."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _Matcher = Callable[[int], bool]
 
 
 def run(data: bytes) -> None:
-    """A pattern matches what a matcher says that tries every possibility one by one, and compiling it takes steps in proportion."""
+    """Check that a pattern agrees with the reference matcher and compiles in a linear number of steps."""
     pattern, _, key = data.partition(b"\0")
     pattern = pattern[:MAX_PATTERN_BYTES]
     if crc32(data) % 8 == 0:
@@ -36,7 +36,7 @@ def run(data: bytes) -> None:
 
 
 def tokens(pattern: bytes) -> list[_Matcher | None]:
-    """What each byte of a key may be, one after the other; None for a star."""
+    """Return a predicate on one byte for each element of the pattern, or None for a star."""
     found: list[_Matcher | None] = []
     at = 0
     while at < len(pattern):
@@ -75,7 +75,7 @@ def _set(pattern: bytes, at: int) -> tuple[_Matcher, int]:
 
 
 def matches(pattern: bytes, key: bytes) -> bool:
-    """The same by the book: which prefixes of the pattern match which prefixes of the key."""
+    """The reference matcher: dynamic programming over the prefixes of the pattern and the key."""
     reached = [True] + [False] * len(key)
     for token in tokens(pattern):
         if token is None:
@@ -87,7 +87,7 @@ def matches(pattern: bytes, key: bytes) -> bool:
 
 
 def seeds() -> list[bytes]:
-    """Patterns of every kind with a key."""
+    """Return patterns of every kind, each with a key."""
     pairs = [
         (b"*", b"key"), (b"a*b?c", b"axxbyc"), (b"[a-z][^0-9]\\*", b"qw*"), (b"[z-a]*[]", b"m"), (b"[^]", b"x"),
         (b"user:*:[0-9]", b"user:17:4"),

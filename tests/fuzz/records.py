@@ -1,7 +1,6 @@
-"""Bytes of a segment: headers, groups and seals at a place, and snapshots and configurations inside records.
+"""Fuzzes the WAL format: segment headers, batches, seals, and the snapshots and configurations inside records.
 
-An input is a group record and what follows it, as at offset 4096 of segment 1. `repair` sets right every checksum that the lengths in
-it lead to.
+An input is a batch as it would lie at offset 4096 of segment 1. `repair` fixes every checksum that its lengths lead to.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ _MEMBERS = Configuration((Member("n1", 7, "a:1"),), ("n1",))
 
 
 def run(data: bytes) -> None:
-    """Every decoder ends in a value or says that there is none; a group that is sound is what its records encode to."""
+    """Check that no decoder raises, and that a valid batch survives a round trip."""
     header = decode_segment_header(data)
     if header is not None and header.version == 1:
         again = decode_segment_header(encode_segment_header(header))
@@ -89,7 +88,7 @@ def run(data: bytes) -> None:
 
 
 def look_inside(record: Record) -> None:
-    """What a record holds, or a `ValueError`."""
+    """Decode a record's payload, which may raise only `ValueError`."""
     try:
         if record.type == RecordType.RESET:
             expect(
@@ -103,7 +102,7 @@ def look_inside(record: Record) -> None:
 
 
 def repair(data: bytes, rng: Random) -> bytes:
-    """`data` with the checksums of a segment header, or of a group and its records, set right."""
+    """Fix the checksum of a segment header, or those of a batch and its records."""
     fixed = bytearray(data)
     if data[:8] == b"raftkvWL":
         if len(data) >= SEGMENT_HEADER_BYTES:
@@ -129,7 +128,7 @@ def repair(data: bytes, rng: Random) -> bytes:
 
 
 def _repair_record(fixed: bytearray, position: int) -> int | None:
-    """Set right the checksums of the record at `position`; its length, or None if it is no record."""
+    """Fix the checksums of the record at `position`. Return its payload length, or None if there is no record."""
     if position + RECORD_HEADER_BYTES > len(fixed) or not fixed[position + 12]:
         return None
     (length,) = struct.unpack_from("<I", fixed, position + 8)
@@ -141,7 +140,7 @@ def _repair_record(fixed: bytearray, position: int) -> int | None:
 
 
 def seeds() -> list[bytes]:
-    """Groups with every kind of record, a seal, a segment header."""
+    """Return batches with every record type, a seal and a segment header."""
     entries = [Entry(4, 2, EntryKind.BATCH, b"payload"), Entry(5, 2, EntryKind.NOOP, b"")]
     entries.append(Entry(6, 3, EntryKind.CONFIGURATION, msgspec.msgpack.encode(_MEMBERS)))
     records = [entry_record(entry) for entry in entries]

@@ -1,6 +1,6 @@
-"""Requests of clients: RESP arrays and inline lines to arguments, and arguments to commands.
+"""Fuzzes client requests: from RESP arrays and inline commands to arguments, and from arguments to commands.
 
-The first byte of an input chooses the limits, the rest is what the client sends.
+The first byte of an input selects the limits, and the rest is what the client sends.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from tests.router.harness import Stand
 
 SMALL = RequestLimits(max_arguments=12, max_bulk_bytes=4097, max_request_bytes=48 * 1024, max_line_bytes=1024)
 MOST_LOOKED_AT = 30
-"""Requests of one input that are executed; an input of nothing but short lines holds thousands."""
+"""The number of requests executed per input, which could otherwise contain thousands of short lines."""
 
 LIMITS = (RequestLimits(), BEFORE_AUTHENTICATION, SMALL)
 
@@ -24,12 +24,12 @@ _Outcome = tuple[list[list[bytes]], Failure | None]
 
 
 def encode_request(arguments: Sequence[bytes]) -> bytes:
-    """A request as clients send it."""
+    """Encode a request as clients do."""
     return b"*%d\r\n" % len(arguments) + b"".join(b"$%d\r\n%b\r\n" % (len(part), part) for part in arguments)
 
 
 def parse(pieces: Iterable[bytes], limits: RequestLimits, most: int = 1 << 30) -> _Outcome:
-    """What is found, checking at each step what is held."""
+    """Return the parsed requests and the protocol error, checking the buffered size after each piece."""
     parser = RequestParser(limits)
     found: list[list[bytes]] = []
     fed = 0
@@ -39,13 +39,13 @@ def parse(pieces: Iterable[bytes], limits: RequestLimits, most: int = 1 << 30) -
         while parser.backlog:
             found += parser.feed(b"", most)
         expect(parser.pending_bytes >= 0, "less than nothing is held")
-        # An argument is counted as 48 bytes more than it has, and takes at least six on the wire.
+        # An argument counts as 48 bytes more than its length, and takes at least 6 bytes on the wire.
         expect(parser.pending_bytes <= 9 * fed, f"{parser.pending_bytes} bytes are held of {fed}")
     return found, parser.problem
 
 
 def run(data: bytes) -> None:
-    """The same requests however they are cut, within the limits; each becomes a command or an error, and survives encoding."""
+    """Check that requests do not depend on splitting, respect the limits, and each become a command or an error."""
     limits = LIMITS[data[0] % len(LIMITS)] if data else LIMITS[0]
     sent = data[1:]
     outcome = bounded(
@@ -73,7 +73,7 @@ def run(data: bytes) -> None:
 
 
 def execute(request: list[bytes]) -> None:
-    """A request becomes a command, which survives encoding if it is for the log, or an error in one line."""
+    """Check that a request becomes a one-line error or a command, and that a write survives a round trip."""
     try:
         command = parse_request(request)
     except CommandError as error:
@@ -85,7 +85,7 @@ def execute(request: list[bytes]) -> None:
 
 
 def serve(requests: list[list[bytes]]) -> None:
-    """A leader answers every request, with something that can be sent."""
+    """Check that a leader answers every request with a reply that can be encoded."""
     stand = Stand()
     stand.lead()
     stand.ask(*[list(request) for request in requests])
@@ -107,19 +107,24 @@ def serve(requests: list[list[bytes]]) -> None:
 
 
 def seeds() -> list[bytes]:
-    """Requests of every kind."""
+    """Return requests of every kind."""
     many = [
         [b"SET", b"k", b"v"], [b"SET", b"k", b"v", b"EX", b"10", b"NX", b"GET"], [b"SET", b"k", b"v", b"KEEPTTL"],
-        [b"INCRBY", b"n", b"-9223372036854775808"], [b"SCAN", b"18446744073709551615", b"MATCH", b"a[^b-c]*?", b"COUNT", b"5"],
-        [b"SCAN", b"-1", b"TYPE", b"string"], [b"PEXPIRE", b"k", b"9223372036854775807", b"GT", b"XX"], [b"EXISTS", *[b"k"] * 11],
-        [b"CLIENT", b"SETNAME", b"x"], [b"COMMAND", b"DOCS", b"get"], [b"HELLO", b"3", b"AUTH", b"u", b"p", b"SETNAME", b"n"],
-        [b"nosuch", b"\r\n\0", b"\xff\xfe"], [b"FLUSHALL", b"ASYNC"], [b"TTL", b""], [b"MGET", b"a", b"b"], [b"DEL", b"a"],
+        [b"INCRBY", b"n", b"-9223372036854775808"],
+        [b"SCAN", b"18446744073709551615", b"MATCH", b"a[^b-c]*?", b"COUNT", b"5"],
+        [b"SCAN", b"-1", b"TYPE", b"string"], [b"PEXPIRE", b"k", b"9223372036854775807", b"GT", b"XX"],
+        [b"EXISTS", *[b"k"] * 11],
+        [b"CLIENT", b"SETNAME", b"x"], [b"COMMAND", b"DOCS", b"get"],
+        [b"HELLO", b"3", b"AUTH", b"u", b"p", b"SETNAME", b"n"],
+        [b"nosuch", b"\r\n\0", b"\xff\xfe"], [b"FLUSHALL", b"ASYNC"], [b"TTL", b""], [b"MGET", b"a", b"b"],
+        [b"DEL", b"a"],
     ]  # fmt: skip
     arrays = [b"\0" + encode_request(request) for request in many]
     lines = [
         b"\1SET k \"a\\x41\\n\\\"\" 'it\\'s'\r\n", b"\2PING\n\r\n\n*0\r\n*-1\r\nGET a\v\fb\r\n", b"\1GET 'open\r\n",
         b"\1POST / HTTP/1.1\r\n",
-        b"\2*1\r\n$4097\r\n" + b"x" * 4097 + b"\r\n", b"\2*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\na\r\nb", b"\0*11\r\n" + b"$1\r\na\r\n" * 11,
+        b"\2*1\r\n$4097\r\n" + b"x" * 4097 + b"\r\n", b"\2*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\na\r\nb",
+        b"\0*11\r\n" + b"$1\r\na\r\n" * 11,
     ]  # fmt: skip
     return [
         *arrays,

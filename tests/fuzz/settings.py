@@ -1,4 +1,4 @@
-"""Settings files, read as every command reads them."""
+"""Fuzzes the settings file, as the CLI reads it."""
 
 from __future__ import annotations
 
@@ -22,8 +22,7 @@ _NO_PATH_HAS_IT = "\0"
 
 
 def run(data: bytes) -> None:
-    """A file is taken or refused in words; what is taken is what the file says, in its type and bounds, and means the same when it is
-    written again."""
+    """Check that a file is either refused with a readable message, or yields valid values that survive a round trip."""
     try:
         document = bounded(
             data, lambda: parse_toml(data, _FILE), steps=2_000 + 60 * len(data), peak_bytes=100_000 + 2_000 * len(data)
@@ -45,7 +44,7 @@ def run(data: bytes) -> None:
 
 
 def read(document: Mapping[str, object]) -> tuple[dict[str, object], str]:
-    """The values that can be used, and what is said of the others."""
+    """Return the valid values, and the error messages about the others."""
     ctx = click.Context(main.commands["status"], parent=click.Context(main))
     found = found_in(ctx)
     found.collects, found.file = True, _FILE
@@ -53,14 +52,14 @@ def read(document: Mapping[str, object]) -> tuple[dict[str, object], str]:
 
 
 def said(document: Mapping[str, object], key: str) -> object:
-    """What a file says of a setting."""
+    """Return the file's raw value for the setting `key`."""
     table, dot, name = key.partition(".")
     inner = document[table]
     return inner[name] if dot and isinstance(inner, Mapping) else inner
 
 
 def leaves(document: Mapping[str, object]) -> list[str]:
-    """The keys of a file, as those of settings."""
+    """Return the file's keys as dotted setting names."""
     flat: list[str] = []
     for key, value in document.items():
         flat += [f"{key}.{name}" for name in value] if isinstance(value, Mapping) and key not in _KNOWN else [key]
@@ -68,14 +67,14 @@ def leaves(document: Mapping[str, object]) -> list[str]:
 
 
 def plain(value: object) -> Value:
-    """A value as a file has it."""
+    """Convert a setting's value to its TOML form."""
     if isinstance(value, Mapping):
         return {str(name): str(address) for name, address in value.items()}
     return value if isinstance(value, int) else str(value)
 
 
 def check(setting: Setting, value: object, written: object) -> None:
-    """`value` of `setting` is what was `written`, and can be used."""
+    """Check that `value` is valid for `setting` and equals what was `written`."""
     kind = setting.type
     if isinstance(kind, click.IntRange):
         expect(type(written) is int and value == written, f"{written!r} is no number")
@@ -105,13 +104,16 @@ def check(setting: Setting, value: object, written: object) -> None:
 
 
 def seeds() -> list[bytes]:
-    """A whole file, files for one thing, and files that are refused."""
+    """Return a complete file, files with a single setting, and invalid files."""
     whole = toml({**WHOLE, "server": "a:1,b:2", "development.nodes": 3, "development.data_dir": "here"})
     texts = [
-        whole, "", "# nothing\n", 'name = "n1" # one\r\nclient = \'[::1]:80\'\r\n', "compact_entries = 1_000\ncompact_bytes = 0x10\n",
-        'compact_entries = "9"', "compact_entries = true", "insecure = 1", "name = [1, 2.5, 2026-01-01, {a = 1}]", "compact_entrys = 1",
+        whole, "", "# nothing\n", 'name = "n1" # one\r\nclient = \'[::1]:80\'\r\n',
+        "compact_entries = 1_000\ncompact_bytes = 0x10\n",
+        'compact_entries = "9"', "compact_entries = true", "insecure = 1", "name = [1, 2.5, 2026-01-01, {a = 1}]",
+        "compact_entrys = 1",
         "name = " + "[" * 400 + "]" * 400, "name" + ".a" * 400 + " = 1", 'data_dir = "a\\u0000b"', 'log_level = "loud"',
-        '[cluster]\nn1 = "h:1"\n"n 2" = 5\nlog_level = "info"\n', "[[cluster]]\n[development]\nnodes = 8\n", "name = 1\nname = 2",
+        '[cluster]\nn1 = "h:1"\n"n 2" = 5\nlog_level = "info"\n', "[[cluster]]\n[development]\nnodes = 8\n",
+        "name = 1\nname = 2",
         "cluster = {n1 = 'h:1', n2 = 'h:1'}\ndevelopment = {base_port = 9000}\n",
     ]  # fmt: skip
     return [text.encode() for text in texts] + [b'name = "\xff"', b"\xef\xbb\xbfname = 'n1'"]

@@ -1,6 +1,7 @@
-"""The state directory and snapshots: what lies on the disk, what a leader offers and sends, and what a follower asks for.
+"""Fuzzes the state directory and snapshot transfer: files on disk, a leader's messages and a follower's requests.
 
-An input is a recipe: it may forge CURRENT, OFFER, PROGRESS and files of an interrupted transfer, and then says what a leader sends.
+An input is a `Recipe`. It may forge CURRENT, OFFER, PROGRESS and the files of an interrupted transfer, and then
+supplies peer messages.
 """
 
 from __future__ import annotations
@@ -36,19 +37,19 @@ from tests.fuzz.target import Target
 
 CAPACITY_BYTES = 256 << 20
 MOST_KEPT = 100
-"""How many places of a snapshot, of a few files, a receiver keeps that are missing: not one for each chunk."""
+"""The most missing ranges that a receiver may track for a snapshot of a few files. It must not track each chunk."""
 _CRC_OF_HELLO = 0x9A71BB4C
 
 
 class Wiring:
-    """Runs what is called background work at once, and keeps what is sent. An error of any other kind than ours is let through."""
+    """Runs background work synchronously and records sent messages. Exceptions other than raftkv's propagate."""
 
     def __init__(self) -> None:
         self.sent: list[object] = []
         self.received: list[Staging] = []
 
     def background(self, work: Callable[[], object], done: Callable[[object], None]) -> None:
-        """As the shell does it, without a thread."""
+        """Run `work` and pass its result or error to `done`, as the runtime does, but without a thread."""
         try:
             result = work()
         except RaftkvError as error:
@@ -57,14 +58,15 @@ class Wiring:
         done(result)
 
     def send(self, node: NodeId, value: object) -> bool:
-        """Keep what would be sent, which another node can decode."""
+        """Record a message."""
         self.sent.append(value)
         expect(len(self.sent) < 5000, "more is sent than was asked for")
         return True
 
 
 def run(data: bytes) -> None:
-    """A directory opens or is refused; a transfer ends in a snapshot that is verified, or in a refusal, and nothing lies outside."""
+    """Check that a transfer ends in a verified snapshot or a refusal, and writes nothing outside the state
+    directory."""
     recipe = Recipe(data)
     disk = SimDisk(random.Random(1), capacity_bytes=CAPACITY_BYTES)
     forge(disk, recipe)
@@ -98,7 +100,7 @@ def _position(state: StateDirectory) -> SnapshotMeta | None:
 
 
 def forge(disk: SimDisk, recipe: Recipe) -> None:
-    """Files of the directory from the recipe, with right checksums."""
+    """Create files in the state directory from the recipe, mostly with valid checksums."""
     for _ in range(recipe.number() % 5):
         match recipe.number() % 6:
             case 0:
@@ -117,13 +119,13 @@ def forge(disk: SimDisk, recipe: Recipe) -> None:
 
 
 def receive(disk: SimDisk, state: StateDirectory, recipe: Recipe) -> None:
-    """What a leader sends, to a receiver."""
+    """Feed a leader's messages to a snapshot receiver."""
     wiring = Wiring()
     receiver = SnapshotReceiver(
         state, wiring.background, wiring.send, lambda _, staging: wiring.received.append(staging), lambda _: None
     )
     for _ in range(8):
-        if not recipe or wiring.received:  # a node takes no offer before what it has received is installed
+        if not recipe or wiring.received:  # a node accepts no offer until the received snapshot is installed
             break
         try:
             value = decode_message(recipe.piece())
@@ -156,7 +158,7 @@ def receive(disk: SimDisk, state: StateDirectory, recipe: Recipe) -> None:
 
 
 def serve(state: StateDirectory, recipe: Recipe) -> None:
-    """What a follower asks for, of a sender."""
+    """Feed a follower's requests to a snapshot sender."""
     wiring = Wiring()
     sender = SnapshotSender(state, wiring.background, wiring.send, lambda peer, ok: None, 1 << 20)
     sender.start(InstallSnapshot("n1", "n2", 1, 1, SnapshotMeta()))
@@ -175,7 +177,7 @@ def serve(state: StateDirectory, recipe: Recipe) -> None:
 
 
 def seeds() -> list[bytes]:
-    """Transfers that succeed and fail, directories that were left in the middle of one."""
+    """Return transfers that succeed or fail, and directories with an interrupted transfer."""
     install = InstallSnapshot("n2", "n1", 3, 5, SnapshotMeta(9, 2))
     files = (FileInfo("a.sst", 5, _CRC_OF_HELLO), FileInfo("b", 600_000, 5))
     offer = piece(encode_message(SnapshotOffer("p1", install, files[:1])))
@@ -190,10 +192,14 @@ def seeds() -> list[bytes]:
     )
     current = piece(msgspec.msgpack.encode(Current("gen-00000001")))
     return [
-        b"\0" + offer + chunk, b"\0" + large + offer + chunk + done + offer, b"\0" + huge + large, b"\1\0" + current + offer + chunk,
-        b"\3\1" + kept + piece(b"hello") + b"\2" + progress + b"\0" + current + large + done, b"\1\4" + piece(b"rot\xff") + offer,
-        b"\1\0" + last_piece(current[2:]), b"\1\1" + last_piece(kept[2:]), b"\2\1" + kept + b"\0\0\2" + last_piece(progress[2:] * 2),
-        b"\0" + last_piece(large[2:]), b"\1\3" + piece(b"RKVSTATE"), b"\1\5" + piece(b"\0" * 8), b"\0" + piece(b"") * 8 + b"".join(wants),
+        b"\0" + offer + chunk, b"\0" + large + offer + chunk + done + offer, b"\0" + huge + large,
+        b"\1\0" + current + offer + chunk,
+        b"\3\1" + kept + piece(b"hello") + b"\2" + progress + b"\0" + current + large + done,
+        b"\1\4" + piece(b"rot\xff") + offer,
+        b"\1\0" + last_piece(current[2:]), b"\1\1" + last_piece(kept[2:]),
+        b"\2\1" + kept + b"\0\0\2" + last_piece(progress[2:] * 2),
+        b"\0" + last_piece(large[2:]), b"\1\3" + piece(b"RKVSTATE"), b"\1\5" + piece(b"\0" * 8),
+        b"\0" + piece(b"") * 8 + b"".join(wants),
     ]  # fmt: skip
 
 

@@ -1,4 +1,4 @@
-"""What a target is."""
+"""The definition of a fuzz target."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from random import Random
 
 
 def as_it_is(data: bytes, rng: Random) -> bytes:
-    """The `repair` of a format without checksums."""
+    """The `repair` function for a format without checksums."""
     return data
 
 
 @dataclass(frozen=True)
 class Target:
-    """Something that reads bytes from outside.
+    """A parser of external input, prepared for fuzzing.
 
-    `run` takes any bytes and raises only if a property is broken. `seeds` makes valid inputs. `repair` makes a changed input pass the
-    checks that only tell damage, checksums above all, so that what is behind them is reached.
+    `run` accepts any bytes and raises only if a property is violated. `seeds` returns valid inputs. `repair` fixes the
+    checksums of a mutated input, so that it reaches the code behind them.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Each target briefly: the corpus, changes to valid encodings, bytes of any kind, and a fault that it has to find."""
+"""A short run of each fuzz target on its corpus, mutations and random bytes, and against a mutant that it must find."""
 
 from __future__ import annotations
 
@@ -34,7 +34,8 @@ def _quiet() -> object:
 
 @every_target
 def test_the_corpus_breaks_nothing(target: Target) -> None:
-    """Every valid encoding, and every input that ever found something, keeps all properties; the corpus is there and small."""
+    """Every valid encoding, and every input that ever found something, keeps all properties; the corpus is there and
+    small."""
     inputs = engine.corpus(target)
     assert set(target.seeds()) <= set(inputs), "run `python -m tests.fuzz.make_corpus`"
     assert sum(map(len, inputs)) <= 64 << 10
@@ -44,7 +45,8 @@ def test_the_corpus_breaks_nothing(target: Target) -> None:
 
 @every_target
 def test_changed_encodings_break_nothing(target: Target) -> None:
-    """Valid encodings with flips, cuts, splices, extreme numbers and other items, their checksums right again, keep all properties."""
+    """Valid encodings with flips, cuts, splices, extreme numbers and other items, their checksums right again, keep all
+    properties."""
     inputs = engine.corpus(target)
 
     @BRIEF
@@ -72,7 +74,8 @@ def test_any_bytes_break_nothing(target: Target) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: f"{fault.target}-{fault.name}")
 def test_a_planted_fault_is_found(fault: Fault, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A parser that lacks one check is caught by its target, from valid encodings alone and within the normal number of inputs."""
+    """A parser that lacks one check is caught by its target, from valid encodings alone and within the normal number of
+    inputs."""
     target = TARGETS[fault.target]
     fault.plant(monkeypatch)
     budget: Callable[[int], bool] = lambda count: count < BUDGET  # noqa: E731 - it says what it is

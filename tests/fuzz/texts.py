@@ -1,7 +1,6 @@
-"""What an operator writes: addresses, lists of members, names, a secret's file, the list of a local cluster's nodes, where to ask, lines of
-the shell.
+"""Fuzzes operator input: addresses, member lists, names, secret files, cluster.json, server URLs and shell lines.
 
-The first byte of an input chooses which.
+The first byte of an input selects which.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ _STATE = Path(_DIRECTORY.name) / "cluster.json"
 
 
 def run(data: bytes) -> None:
-    """Each is taken or refused as `InvalidSettings`; what is taken means the same when it is written again."""
+    """Check that the input either raises `InvalidSettings` or survives a round trip."""
     kind, rest = data[:1], data[1:]
     text = rest.decode("utf-8", "surrogateescape")
     try:
@@ -56,7 +55,7 @@ def run(data: bytes) -> None:
 
 
 def address(text: str) -> None:
-    """One address."""
+    """Check one address."""
     found = Address.parse(text, what="--peer")
     expect(Address.parse(str(found), what="again") == found, f"{text!r} is {found!r}, which is written {str(found)!r}")
     expect(0 < found.port < 65536 and len(found.host) <= 253, "a part is out of its range")
@@ -65,7 +64,7 @@ def address(text: str) -> None:
 
 
 def cluster(text: str) -> None:
-    """A list of members."""
+    """Check a list of members."""
     members = parse_cluster(text)
     expect(1 <= len(members) <= 7, f"a cluster has {len(members)} members")
     written = ",".join(f"{name}={at}" for name, at in members.items())
@@ -76,7 +75,7 @@ def cluster(text: str) -> None:
 
 
 def node(text: str) -> None:
-    """The settings of a node, one a line."""
+    """Check a node's settings, given one per line."""
     lines = [*text.split("\n"), *[""] * 6][:6]
     cluster_text = lines[3]
     settings = NodeSettings(
@@ -95,7 +94,7 @@ def node(text: str) -> None:
 
 
 def line(data: bytes) -> None:
-    """A line that was typed."""
+    """Check a line typed in the shell."""
     try:
         words = words_of(data)
         expect(words_of(b" ".join(map(quoted, words))) == words, "words do not survive being quoted")
@@ -105,7 +104,7 @@ def line(data: bytes) -> None:
 
 
 def seeds() -> list[bytes]:
-    """One of each, as people write them."""
+    """Return realistic examples of each kind of input."""
     addresses = [
         b"127.0.0.1:7001",
         b"[::1]:65535",

@@ -1,6 +1,6 @@
-"""Values of other nodes: what is in a frame after the handshake, and what the router does with it.
+"""Fuzzes the peer messages that follow the handshake, and the router's handling of them.
 
-The first byte of an input chooses who leads; the rest is one encoded value.
+The first byte of an input selects whether the receiver is the leader, and the rest is one encoded message.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ SESSION = bytes(range(16))
 
 
 def decode(data: bytes) -> PeerMessage | None:
-    """The value, or None where there is none."""
+    """Return the decoded message, or None if it is invalid."""
     try:
         return decode_message(data)
     except ProtocolError:
@@ -60,7 +60,7 @@ def decode(data: bytes) -> PeerMessage | None:
 
 
 def run(data: bytes) -> None:
-    """Decoding ends in a value or a `ProtocolError`; a value survives encoding; the router takes whatever is meant for it."""
+    """Check that a message is either rejected or survives a round trip, and that the router can handle it."""
     role, encoded = data[:1], data[1:]
     value = bounded(data, lambda: decode(encoded), steps=200, peak_bytes=20_000 + 80 * len(encoded))
     if value is None:
@@ -73,7 +73,7 @@ def run(data: bytes) -> None:
 
 
 def receive(value: PeerMessage, *, leads: bool) -> None:
-    """The router gets `value` from n2, while it waits for answers of its own."""
+    """Deliver `value` from n2 to a router that has requests of its own pending."""
     stand = Stand()
     stand.router.open(2, "127.0.0.1:50002")
     stand.do("SUBSCRIBE news", "PSUBSCRIBE n*", connection=2)
@@ -97,26 +97,30 @@ def receive(value: PeerMessage, *, leads: bool) -> None:
 
 
 def commands(*lines: bytes) -> bytes:
-    """Encoded commands."""
+    """Parse and encode commands."""
     parsed: list[Command] = [parse_request(line.split()) for line in lines]
     return encode_commands(parsed)
 
 
 def seeds() -> list[bytes]:
-    """One of each value, as a leader and as a follower gets it."""
+    """Return one message of each type, for a leader and for a follower."""
     head = ("n2", "n1", 3, 5)
     meta = SnapshotMeta(9, 2, Configuration((Member("n1", 1, "a:1"),), ("n1",), (), ("n2",), True))
     install = InstallSnapshot(*head, meta)
     group = Group(0, SESSION, 1, 0, 2, commands(b"SET k v", b"INCR n"))
-    question = (int.from_bytes(b"\1" * 6) << 15) + 1  # the first of a stand
+    question = (int.from_bytes(b"\1" * 6) << 15) + 1  # the id of the test router's first read index request
     values: list[PeerMessage] = [
-        PreVote(*head, 4, 8, 2, 1), PreVoteResponse(*head, 4, True, 1), Vote(*head, 8, 2, True), VoteResponse(*head, False),
-        Append(*head, 8, 2, (Entry(9, 3, EntryKind.BATCH, b"payload"), Entry(10, 3, EntryKind.NOOP, b"")), 8), AppendResponse(*head, 9),
-        AppendRejected(*head, 8, 7, 2, 7), Heartbeat(*head, 8, 1), HeartbeatResponse(*head, 1), install, SnapshotRequest(*head, "lost"),
+        PreVote(*head, 4, 8, 2, 1), PreVoteResponse(*head, 4, True, 1), Vote(*head, 8, 2, True),
+        VoteResponse(*head, False),
+        Append(*head, 8, 2, (Entry(9, 3, EntryKind.BATCH, b"payload"), Entry(10, 3, EntryKind.NOOP, b"")), 8),
+        AppendResponse(*head, 9),
+        AppendRejected(*head, 8, 7, 2, 7), Heartbeat(*head, 8, 1), HeartbeatResponse(*head, 1), install,
+        SnapshotRequest(*head, "lost"),
         TimeoutNow(*head), ForwardWrites(group), WritesRefused(SESSION, 1, "no", "n3"), ReadIndexRequest(1),
         ReadIndexResponse(question, 1, 5), ReadsRefused(question, "no"),
         Health(((8, b"digest"),), 1, 8, None, "c:1", 1, "p:1", 1, "leader", 3, 9, 8, ""), Quarantine(3, "differs"),
-        SnapshotOffer("s1", install, (FileInfo("a.sst", 5, 7),)), SnapshotChunkRequest("s1", 0, 0, 5), SnapshotChunk("s1", 0, 0, b"12345"),
+        SnapshotOffer("s1", install, (FileInfo("a.sst", 5, 7),)), SnapshotChunkRequest("s1", 0, 0, 5),
+        SnapshotChunk("s1", 0, 0, b"12345"),
         SnapshotDone("s1", True), TransferRequest("n2"), Publish(b"news", b"hello", True), Publish(b"news", b"hello"),
     ]  # fmt: skip
     return [b"\0" + encode_message(value) for value in values] + [

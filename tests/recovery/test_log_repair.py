@@ -1,4 +1,4 @@
-"""Nodes with rotten logs get their entries again from each other, or wait; what nobody has is never dropped."""
+"""Nodes with corrupt logs fetch entries from each other or wait. An entry that no peer has is never dropped."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from raftkv.codec.peer_messages import EntriesRequest, EntriesResponse, Omission
 from raftkv.errors import Corrupt, DiskFull
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Member, SnapshotMeta
 from raftkv.recovery.log_repair import (
-    ANSWER_BYTES,
     ASK_AGAIN_MS,
-    LONG_PATIENCE_MS,
+    FETCH_TIMEOUT_MS,
     LOST_MS,
-    PATIENCE_MS,
+    MAX_RESPONSE_BYTES,
     REPORT_MS,
+    SECONDHAND_TIMEOUT_MS,
     Ending,
     ReadableLog,
     Repair,
@@ -29,16 +29,16 @@ from raftkv.storage.state.damaged import ASIDE_PATH
 from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv.storage.wal.wal import LogWrite, WalSettings
 from tests.storage.wal.log_model import SMALL, Driver, LogModel, entries, entry, observed, same_log
-from tests.storage.wal.test_corrupt_log import rot
+from tests.storage.wal.test_corrupt_log import corrupt_bytes
 
-Groups = Sequence[tuple[Entry, ...]]
-FOUR: Groups = (entries(1, 1), entries(2, 2), entries(3, 3), entries(4, 4))
+Batches = Sequence[tuple[Entry, ...]]
+FOUR: Batches = (entries(1, 1), entries(2, 2), entries(3, 3), entries(4, 4))
 TICK_MS = 100
 
 
 class Party:
-    """The nodes n1, n2, …, each with its log on its disk: in repair if that has rotted, else answering. Background work happens at
-    once."""
+    """The nodes n1, n2, …, each with its log on its disk: in repair if that has rotted, else answering. Background work
+    happens at once."""
 
     def __init__(self, repair_type: type[Repair] = Repair) -> None:
         self._repair_type = repair_type
@@ -57,19 +57,19 @@ class Party:
         """Of whom alone the rotten logs tell, if of anybody else than those who are here."""
 
     def add(
-        self, name: str, groups: Groups, rotten: Sequence[int] = (), *, term: int = 1, settings: WalSettings = SMALL
+        self, name: str, batches: Batches, corrupt: Sequence[int] = (), *, term: int = 1, settings: WalSettings = SMALL
     ) -> None:
-        """A node whose log was written in `groups`, of which the entries `rotten` have rotted."""
+        """A node whose log was written in `batches`, of which the entries `corrupt` have rotted."""
         driver = Driver(SimDisk(random.Random(1)), settings)
         driver.open()
         driver.write(LogWrite(0, HardState(term, None)))
-        for number, group in enumerate(groups, 1):
+        for number, group in enumerate(batches, 1):
             driver.write(LogWrite(number, None, None, group, 0))
         driver.wal.close()
         driver.disk.crash(Survival.LOST)
         terms = {kept.index: kept.term for kept in driver.acked.entries}
-        for index in rotten:
-            rot(driver, index, terms[index])
+        for index in corrupt:
+            corrupt_bytes(driver, index, terms[index])
         self.drivers[name] = driver
 
     def begin(self) -> None:
@@ -126,7 +126,7 @@ class Party:
                 )
                 self.frames.append((to, sender, found))
 
-    def run(self, time_ms: int = 2 * PATIENCE_MS) -> None:
+    def run(self, time_ms: int = 2 * FETCH_TIMEOUT_MS) -> None:
         """Let that much time pass."""
         for _ in range(time_ms // TICK_MS):
             for name, repair in self.repairs.items():
@@ -147,11 +147,11 @@ def _now(work: Callable[[], object], done: Callable[[object], None]) -> None:
         done(result)
 
 
-def party(*rotten: Sequence[int], groups: Groups = FOUR) -> Party:
+def party(*corrupt: Sequence[int], batches: Batches = FOUR) -> Party:
     """Nodes with the same log, of which each has rotten entries of its own."""
     made = Party()
-    for number, which in enumerate(rotten, 1):
-        made.add(f"n{number}", groups, which)
+    for number, which in enumerate(corrupt, 1):
+        made.add(f"n{number}", batches, which)
     made.begin()
     return made
 
@@ -169,17 +169,18 @@ def test_an_entry_that_is_intact_nowhere_is_waited_for() -> None:
     """All who need it wait, whatever they have otherwise, and change nothing of what is intact."""
     made = party([1, 3], [3], [3])
     before = made.drivers["n2"].disk.files()
-    made.run(20 * PATIENCE_MS)
+    made.run(20 * FETCH_TIMEOUT_MS)
     assert made.endings == {}
     assert made.drivers["n2"].disk.files() == before
-    assert "n1 has them rotten, too, n3 has them rotten, too" in made.repairs["n2"].describe()
+    assert "n1 has corrupt copies too, n3 has corrupt copies too" in made.repairs["n2"].describe()
     assert "entry 3 (term 1)" in made.repairs["n2"].describe()
-    assert "The way back" in made.repairs["n2"].describe()
+    assert "To recover" in made.repairs["n2"].describe()
     assert made.repairs["n1"].missing == 1
 
 
 def test_uncommitted_entries_are_given_like_all_others() -> None:
-    """The only other copy of an entry is at a node that may never have heard that it is committed, and does not lead."""
+    """The only other copy of an entry is at a node that may never have heard that it is committed, and does not
+    lead."""
     made = Party()
     made.add("n1", FOUR, [4])
     made.add("n2", FOUR[:2])
@@ -201,12 +202,12 @@ def test_another_entry_of_the_same_index_is_not_taken() -> None:
 
 
 def test_entries_whose_terms_are_not_known_come_from_a_log_that_holds_the_anchor() -> None:
-    """Headers and payloads are gone; another node's log holds the last entry of the group, so it holds the others. One that does not
-    hold it is not believed."""
-    groups = (entries(1, 1), (entry(2, 1), entry(3, 2), entry(4, 3)), entries(5, 5, 3))
+    """Headers and payloads are gone; another node's log holds the last entry of the group, so it holds the others. One
+    that does not hold it is not believed."""
+    batches = (entries(1, 1), (entry(2, 1), entry(3, 2), entry(4, 3)), entries(5, 5, 3))
     made = Party()
-    made.add("n1", groups, term=3)
-    made.add("n2", groups, term=3)
+    made.add("n1", batches, term=3)
+    made.add("n2", batches, term=3)
     made.add("n3", (entries(1, 3), entries(4, 4, 2)), term=3)
     content = made.drivers["n1"].disk.content("wal/000000000001.log")
     at = content.index(b"2/1 2/1") - 32
@@ -251,13 +252,14 @@ def test_a_node_that_sends_something_else_is_not_believed() -> None:
 
 @pytest.mark.long
 def test_many_entries_and_large_ones_come_in_many_answers() -> None:
-    """A question names a bounded number of entries, and an answer holds a bounded number of bytes, but at least one entry."""
+    """A question names a bounded number of entries, and an answer holds a bounded number of bytes, but at least one
+    entry."""
     settings = WalSettings(segment_bytes=1 << 22)
-    large = tuple(entry(index, size=ANSWER_BYTES * 2 // 3) for index in range(1, 4))
-    groups = (large, entries(4, 703), entries(704, 704))
+    large = tuple(entry(index, size=MAX_RESPONSE_BYTES * 2 // 3) for index in range(1, 4))
+    batches = (large, entries(4, 703), entries(704, 704))
     made = Party()
     for name in ("n1", "n2"):
-        made.add(name, groups, settings=settings)
+        made.add(name, batches, settings=settings)
     content = made.drivers["n1"].disk.content("wal/000000000001.log")
     for kept in made.drivers["n1"].acked.entries[:-1]:
         made.drivers["n1"].disk.flip("wal/000000000001.log", content.index(kept.payload[:12]) + 1)
@@ -335,7 +337,7 @@ def test_a_corrupt_entry_after_the_applied_position_is_still_waited_for() -> Non
     made.begin()
     compacted(made, "n2", 2)
     made.applied = SnapshotMeta(2, 1, WITH_N1)
-    made.run(4 * PATIENCE_MS)
+    made.run(4 * FETCH_TIMEOUT_MS)
     assert (made.endings, made.repairs["n1"].missing) == ({}, 1)
 
 
@@ -356,9 +358,9 @@ def test_a_member_that_is_away_is_waited_for_a_while() -> None:
     for name in ("n2", "n3"):
         compacted(made, name, 3)
     made.leader = "n3"
-    made.run(PATIENCE_MS - 2 * TICK_MS)
+    made.run(FETCH_TIMEOUT_MS - 2 * TICK_MS)
     assert made.endings == {}
-    assert "n3 has forgotten them, its state holds them, and leads" in made.repairs["n1"].describe()
+    assert "n3 has compacted them into its state, and leads" in made.repairs["n1"].describe()
     made.run(4 * TICK_MS)
     assert made.endings == {"n1": Ending.TRUNCATED}
     assert made.log("n1").entries == list(entries(1, 1))
@@ -366,14 +368,15 @@ def test_a_member_that_is_away_is_waited_for_a_while() -> None:
 
 
 def test_who_was_removed_hears_of_the_leader_from_those_he_knows() -> None:
-    """All members that its log tells of are gone or follow a node that it has never heard of. It waits longer, and not for ever."""
+    """All members that its log tells of are gone or follow a node that it has never heard of. It waits longer, and not
+    for ever."""
     made = party([2], [], [])
     made.repairs["n1"].disconnected("n2")
     compacted(made, "n3", 3)
     made.leader = "n9"
-    made.run(LONG_PATIENCE_MS - 4 * TICK_MS)
+    made.run(SECONDHAND_TIMEOUT_MS - 4 * TICK_MS)
     assert made.endings == {}
-    assert "n3 has forgotten them, its state holds them, and follows a leader" in made.repairs["n1"].describe()
+    assert "n3 has compacted them into its state and follows a leader" in made.repairs["n1"].describe()
     made.run(8 * TICK_MS)
     assert made.endings == {"n1": Ending.TRUNCATED}
     assert made.drivers["n1"].wal.uncertain_through == 4
@@ -381,7 +384,8 @@ def test_who_was_removed_hears_of_the_leader_from_those_he_knows() -> None:
 
 @pytest.mark.parametrize("forgotten", [False, True])
 def test_who_became_a_member_later_is_asked_too(forgotten: bool) -> None:
-    """While the node was down, all members that it knew were replaced. The new ones connect to it, and have the entry or lead."""
+    """While the node was down, all members that it knew were replaced. The new ones connect to it, and have the entry
+    or lead."""
     made = Party()
     made.add("n1", FOUR, [2])
     made.add("n4", FOUR)
@@ -416,7 +420,7 @@ def check_without_leader(repair_type: type[Repair], *, compact: bool) -> None:
     if compact:
         for name in ("n2", "n3"):
             compacted(made, name, 3)
-    made.run(20 * PATIENCE_MS)
+    made.run(20 * FETCH_TIMEOUT_MS)
     assert made.endings == {}
     assert made.repairs["n1"].missing == (2 if compact else 1)
 
@@ -434,27 +438,27 @@ def check_term(repair_type: type[Repair]) -> None:
     made.add("n2", FOUR[:3])
     made.begin()
     made.leader, made.term = "n2", 4
-    made.run(20 * PATIENCE_MS)
+    made.run(20 * FETCH_TIMEOUT_MS)
     assert made.endings == {}
     made.term = 5
     made.run()
     assert made.endings == {"n1": Ending.TRUNCATED}
 
 
-def test_the_leader_of_an_earlier_term_relieves_nobody() -> None:
+def test_the_leader_of_an_earlier_term_allows_truncation_nobody() -> None:
     """A leader that was deposed may lack what this node has acknowledged to a later one."""
     check_term(Repair)
 
 
-def test_a_leader_that_is_gone_relieves_nobody() -> None:
+def test_a_leader_that_is_gone_allows_truncation_nobody() -> None:
     """What a member said counts only while it is connected and answers."""
     made = party([2], [], [])
     made.repairs["n1"].disconnected("n3")
     compacted(made, "n2", 3)
     made.leader = "n2"
-    made.run(PATIENCE_MS - 10 * TICK_MS)
+    made.run(FETCH_TIMEOUT_MS - 10 * TICK_MS)
     made.repairs["n1"].disconnected("n2")
-    made.run(4 * PATIENCE_MS)
+    made.run(4 * FETCH_TIMEOUT_MS)
     assert made.endings == {}
 
 
@@ -468,13 +472,14 @@ def test_a_leader_that_gives_some_is_waited_for() -> None:
     made.begin()
     compacted(made, "n2", 2)
     made.leader = "n2"
-    made.run(PATIENCE_MS - TICK_MS)
+    made.run(FETCH_TIMEOUT_MS - TICK_MS)
     assert made.repairs["n1"].missing == 1
     assert made.endings == {}
 
 
 def test_a_leader_is_asked_for_everything_before_anything_is_given_up() -> None:
-    """It has forgotten one entry, which another member has given before it answers, and holds the next, which nobody else does."""
+    """It has forgotten one entry, which another member has given before it answers, and holds the next, which nobody
+    else does."""
     made = Party()
     made.add("n1", FOUR, [2, 4])
     made.add("n2", FOUR[:3])
@@ -494,11 +499,11 @@ def test_a_full_disk_is_waited_for() -> None:
     disk = made.drivers["n1"].disk
     disk.capacity_bytes = sum(map(len, disk.files().values()))
     before = disk.files()
-    made.run(2 * PATIENCE_MS)
+    made.run(2 * FETCH_TIMEOUT_MS)
     assert made.endings == {}
     assert disk.files() == before
     disk.capacity_bytes = None
-    made.run(2 * PATIENCE_MS)
+    made.run(2 * FETCH_TIMEOUT_MS)
     assert made.endings == {"n1": Ending.TRUNCATED}
 
 
@@ -556,7 +561,8 @@ NAMED: list[tuple[Want, list[int], Omission]] = [
 
 
 def check_named(answers: Callable[..., EntriesResponse], want: Want, indices: list[int], lack: Omission) -> None:
-    """By index and term, or by index in a log that holds the anchor, and nothing else; the answer says what is lacking."""
+    """By index and term, or by index in a log that holds the anchor, and nothing else; the answer says what is
+    lacking."""
     driver = Driver(SimDisk(random.Random(1)))
     wal = driver.open()
     driver.write(LogWrite(1, None, None, entries(1, 5), 5))
@@ -574,7 +580,8 @@ def test_an_open_log_gives_what_it_holds_by_name(want: Want, indices: list[int],
 
 
 def test_planted_an_answer_by_index_alone() -> None:
-    """Whoever gives what stands at an index, whatever its term or the anchor, gives other entries than were asked for."""
+    """Whoever gives what stands at an index, whatever its term or the anchor, gives other entries than were asked
+    for."""
 
     def by_index(log: ReadableLog, want: EntriesRequest, *, leads: bool, term: int) -> EntriesResponse:
         names = tuple([EntryId(wanted.index, log.term_at(wanted.index) or 0) for wanted in want.entries])
@@ -593,8 +600,8 @@ def test_planted_a_leader_of_any_term_is_believed() -> None:
     """A node relieved by a leader that was deposed forgets what it acknowledged to the next one."""
 
     class Trusting(Repair):
-        def _relieves(self, member: _Member) -> bool:
-            return member.said is not None and member.said.leads
+        def _allows_truncation(self, member: _Member) -> bool:
+            return member.response is not None and member.response.leads
 
     with pytest.raises(AssertionError):
         check_term(Trusting)
@@ -605,8 +612,8 @@ def test_planted_what_nobody_has_is_dropped(compact: bool) -> None:
     """A node that gives up what nobody gave, though nobody leads, may drop what is committed."""
 
     class Impatient(Repair):
-        def _relieves(self, member: _Member) -> bool:
-            return member.said is not None
+        def _allows_truncation(self, member: _Member) -> bool:
+            return member.response is not None
 
     with pytest.raises(AssertionError):
         check_without_leader(Impatient, compact=compact)

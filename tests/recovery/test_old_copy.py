@@ -18,7 +18,8 @@ _seeds = count()
 
 
 class Member:
-    """A guard on a simulated disk, with a clock that stands still. Background work runs at once, and timers when `wait` is called."""
+    """A guard on a simulated disk, with a clock that stands still. Background work runs at once, and timers when `wait`
+    is called."""
 
     def __init__(self, name="n1"):
         self.name = name
@@ -77,7 +78,8 @@ class Member:
 
 
 def rolled_back():
-    """A node whose machine was restored from before its last start, and a peer that has restarted since it saw that start."""
+    """A node whose machine was restored from before its last start, and a peer that has restarted since it saw that
+    start."""
     node, peer = Member().start(), Member("n2").start()
     image = node.disk.image()
     node.start().meet(peer)

@@ -1,4 +1,4 @@
-"""How log and state are made to agree at a start."""
+"""Reconciling the log with the state store at startup."""
 
 from __future__ import annotations
 
@@ -59,8 +59,8 @@ def _apply(machine: KvMachine, entry: Entry) -> None:
 
 
 def test_every_combination_has_one_answer() -> None:
-    """The decision depends only on where the state stands between the log's begin and end, on whether the terms agree there, and on
-    whether the state is fenced."""
+    """The decision depends only on where the state stands between the log's begin and end, on whether the terms agree
+    there, and on whether the state is fenced."""
     for begin, last, applied, term_agrees, fenced in itertools.product(
         range(5), range(5), range(7), (True, False), (True, False)
     ):
@@ -104,7 +104,8 @@ def _reopened(wal: Wal) -> Wal:
 
 
 def test_a_state_before_the_logs_begin_is_lost() -> None:
-    """Entries between the state and the log's begin are nowhere: the node asks for a snapshot and applies nothing meanwhile."""
+    """Entries between the state and the log's begin are nowhere: the node asks for a snapshot and applies nothing
+    meanwhile."""
     wal, _, _ = _open(SimDisk(random.Random(1)))
     entries = tuple(_entry(index, 1) for index in (1, 2, 3, 4))
     wal.write([LogWrite(1, HardState(1, "n1"), None, entries, 4)])
@@ -119,8 +120,8 @@ def test_a_state_before_the_logs_begin_is_lost() -> None:
 
 
 def test_a_fenced_state_decides_nothing() -> None:
-    """Wherever a state that is known to be wrong says that it stands, and in whatever configuration: the log stays as it is, its
-    configurations count, and nothing is applied to that state."""
+    """Wherever a state that is known to be wrong says that it stands, and in whatever configuration: the log stays as
+    it is, its configurations count, and nothing is applied to that state."""
     for in_log, in_state in ((3, 2), (2, 3)):
         wal, machine, _ = _open(SimDisk(random.Random(1)))
         wal.write([LogWrite(1, HardState(1, "n1"), None, tuple(_entry(index, 1) for index in range(1, in_log + 1)), 1)])
@@ -136,8 +137,9 @@ def test_a_fenced_state_decides_nothing() -> None:
 
 
 def test_a_state_beyond_the_logs_end_becomes_the_logs_begin_and_stays_so() -> None:
-    """A crash between the switch to a snapshot and the reset of the log, or a lost last group, leaves the state ahead: it holds only
-    committed entries, so the log begins anew after it, with the configuration from inside it, also after the next crash."""
+    """A crash between the switch to a snapshot and the reset of the log, or a lost last group, leaves the state ahead:
+    it holds only committed entries, so the log begins anew after it, with the configuration from inside it, also after
+    the next crash."""
     disk = SimDisk(random.Random(1))
     wal, machine, state = _open(disk)
     entries = tuple(_entry(index, 2) for index in (1, 2, 3))
@@ -158,7 +160,8 @@ def test_a_state_beyond_the_logs_end_becomes_the_logs_begin_and_stays_so() -> No
 
 
 def test_a_log_that_contradicts_the_state_gives_way() -> None:
-    """An entry of another term than the state's at its applied index was never committed: it goes, and what follows it."""
+    """An entry of another term than the state's at its applied index was never committed: it goes, and what follows
+    it."""
     wal, machine, _ = _open(SimDisk(random.Random(1)))
     wal.write([LogWrite(1, HardState(1, None), None, tuple(_entry(index, 1) for index in (1, 2, 3)), 0)])
     for entry in (_entry(1, 1), _entry(2, 2)):
@@ -174,11 +177,12 @@ SETTINGS = WalSettings(segment_bytes=64 << 10)
 EVENTS = structlog.get_logger("raftkv")
 
 
-def _rotten(
-    states_terms: Sequence[int], rotten: Sequence[int], *, header: bool = False, disk: SimDisk | None = None
+def _corrupt_log(
+    states_terms: Sequence[int], corrupt: Sequence[int], *, header: bool = False, disk: SimDisk | None = None
 ) -> tuple[SimDisk, KvMachine]:
-    """A log of entries 1 to 4 in term 1, the last two in one group, of which the entries `rotten` have rotted (in their headers, which
-    may leave not even the term known, if `header`), and a state that has applied entries of the terms `states_terms`."""
+    """A log of entries 1 to 4 in term 1, the last two in one group, of which the entries `corrupt` have rotted (in
+    their headers, which may leave not even the term known, if `header`), and a state that has applied entries of the
+    terms `states_terms`."""
     disk = disk or SimDisk(random.Random(1))
     wal, machine, state = _open(disk)
     for number, indices in enumerate([(1,), (2,), (3, 4)], 1):
@@ -186,7 +190,7 @@ def _rotten(
     wal.seal()
     wal.close()
     log = "wal/000000000001.log"
-    for index in rotten:
+    for index in corrupt:
         offset = disk.content(log).index(_entry(index, 1).payload)
         disk.flip(log, offset - (RECORD_HEADER_BYTES - 5 if header else -3), 0x10)
     for index, term in enumerate(states_terms, 1):
@@ -195,13 +199,13 @@ def _rotten(
     return disk, machine
 
 
-def _forgets(disk: SimDisk, machine: KvMachine, fenced: str | None = None) -> list[int]:
+def _still_needed(disk: SimDisk, machine: KvMachine, fenced: str | None = None) -> list[int]:
     """What is still rotten after the state was asked."""
     with pytest.raises(LogCorrupt):
         Wal.open(disk, SETTINGS)
     log = CorruptLog.open(disk, SETTINGS)
     discard_covered_entries(log, machine, fenced)
-    left = [rotten.index for rotten in log.needed]
+    left = [corrupt.index for corrupt in log.needed]
     log.close()
     return left
 
@@ -209,11 +213,11 @@ def _forgets(disk: SimDisk, machine: KvMachine, fenced: str | None = None) -> li
 @pytest.mark.parametrize("states_terms", [(1, 1, 1, 1, 1, 1), (1, 1, 2), (1, 1, 1, 1, 2)])
 @pytest.mark.parametrize("rotten", [(2,), (4,), (2, 3, 4)])
 def test_a_rotten_log_that_gives_way_to_the_state_waits_for_nobody(
-    states_terms: tuple[int, ...], rotten: tuple[int, ...]
+    states_terms: tuple[int, ...], corrupt: tuple[int, ...]
 ) -> None:
     """It would begin anew after the state if it were whole, so nobody has to be asked for what is rotten in it."""
-    disk, machine = _rotten(states_terms, rotten)
-    assert _forgets(disk, machine) == []
+    disk, machine = _corrupt_log(states_terms, corrupt)
+    assert _still_needed(disk, machine) == []
     disk.crash(Survival.LOST)
     disk.restart()
     wal = Wal.open(disk, SETTINGS)
@@ -227,34 +231,34 @@ def test_a_rotten_log_that_gives_way_to_the_state_waits_for_nobody(
 
 def test_a_rotten_log_that_goes_on_behind_the_state_keeps_what_it_has() -> None:
     """What the state holds is forgotten, and nothing else."""
-    disk, machine = _rotten((1, 1, 1), [2])
-    assert _forgets(disk, machine) == []
+    disk, machine = _corrupt_log((1, 1, 1), [2])
+    assert _still_needed(disk, machine) == []
     wal = Wal.open(disk, SETTINGS)
     assert (wal.begin, wal.last_index) == (SnapshotMeta(3, 1, FORMED), 4)
-    disk, machine = _rotten((1, 1, 1), [2, 4])
-    assert _forgets(disk, machine) == [4]
+    disk, machine = _corrupt_log((1, 1, 1), [2, 4])
+    assert _still_needed(disk, machine) == [4]
 
 
 def test_a_rotten_log_of_which_nobody_knows_whether_it_gives_way_waits() -> None:
     """Where even the term of the entry at the state's position is rotten, what follows may have been acknowledged."""
-    disk, machine = _rotten((1, 1, 2), [3], header=True)
-    assert _forgets(disk, machine) == [3]
+    disk, machine = _corrupt_log((1, 1, 2), [3], header=True)
+    assert _still_needed(disk, machine) == [3]
 
 
 def test_a_rotten_log_does_not_give_way_to_a_state_that_is_wrong() -> None:
     """Nothing that a fenced state says of itself is believed."""
-    disk, machine = _rotten((1, 1, 1, 1, 1, 1), [2])
-    assert _forgets(disk, machine, "it differs") == [2]
+    disk, machine = _corrupt_log((1, 1, 1, 1, 1, 1), [2])
+    assert _still_needed(disk, machine, "it differs") == [2]
 
 
-def _rotten_and_watched(states_terms: Sequence[int]) -> Watched:
+def _corrupt_on_tracking_disk(states_terms: Sequence[int]) -> Watched:
     disk = Watched()
-    _rotten(states_terms, [2], disk=disk)
+    _corrupt_log(states_terms, [2], disk=disk)
     disk.restart()
     return disk
 
 
-def _open_rotten(disk: SimDisk) -> CorruptLog:
+def _open_corrupt(disk: SimDisk) -> CorruptLog:
     def state_of(log: CorruptLog) -> tuple[StateDirectory, KvMachine]:
         state = StateDirectory(disk, ModelEngine(disk), snapshot_meta_of)
         return state, KvMachine(state.store)
@@ -264,20 +268,20 @@ def _open_rotten(disk: SimDisk) -> CorruptLog:
 
 @pytest.mark.parametrize("states_terms", [(1,), (1, 1, 1), (1, 1, 2)])
 def test_a_rotten_log_that_cannot_be_opened_is_let_go(states_terms: tuple[int, ...]) -> None:
-    """Whichever operation of the disk fails, no file stays open and nobody is kept out of the directory: also where the log begins
-    after the state, or anew."""
-    disk = _rotten_and_watched(states_terms)
+    """Whichever operation of the disk fails, no file stays open and nobody is kept out of the directory: also where the
+    log begins after the state, or anew."""
+    disk = _corrupt_on_tracking_disk(states_terms)
     begun = disk.operations
-    log = _open_rotten(disk)
+    log = _open_corrupt(disk)
     assert disk.held
     log.close()
     assert disk.held == []
     operations, failures = disk.operations - begun, 0
     for operation in range(1, operations + 1):
-        disk = _rotten_and_watched(states_terms)
+        disk = _corrupt_on_tracking_disk(states_terms)
         disk.fail_at(disk.operations + operation, StorageError("Input/output error"))
         try:
-            _open_rotten(disk).close()
+            _open_corrupt(disk).close()
         except StorageError:
             failures += 1
         assert disk.held == [], operation
@@ -293,7 +297,7 @@ def test_a_rotten_log_whose_state_cannot_be_opened_is_let_go(error: StorageError
     def state_of(log: CorruptLog) -> tuple[StateDirectory, KvMachine]:
         raise error
 
-    disk = _rotten_and_watched((1, 1, 1))
+    disk = _corrupt_on_tracking_disk((1, 1, 1))
     with pytest.raises(type(error)):
         open_corrupt_log(disk, SETTINGS, state_of, EVENTS)
     assert disk.held == []
@@ -302,8 +306,9 @@ def test_a_rotten_log_whose_state_cannot_be_opened_is_let_go(error: StorageError
 
 
 def test_planted_a_rotten_log_that_gives_way_to_whatever_state(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who begins anew wherever the terms are not known to agree drops what may have been acknowledged, or believes a wrong state."""
-    monkeypatch.setattr("raftkv.recovery.startup.reconcile", lambda *position, fenced: Agreement.RESET_LOG)
+    """Who begins anew wherever the terms are not known to agree drops what may have been acknowledged, or believes a
+    wrong state."""
+    monkeypatch.setattr("raftkv.recovery.startup.reconcile", lambda *position, quarantined: Agreement.RESET_LOG)
     for test in (
         test_a_rotten_log_that_goes_on_behind_the_state_keeps_what_it_has,
         test_a_rotten_log_does_not_give_way_to_a_state_that_is_wrong,

@@ -25,7 +25,7 @@ from raftkv.storage.state.directory import SPARE_BYTES, StateDirectory
 from raftkv.storage.wal.wal import RecoveredLog, Wal, WalSettings
 from tests.replica.single_node import ENTRIES, Node
 from tests.storage.wal.log_model import SMALL
-from tests.storage.wal.test_corrupt_log import FOUR, log_of, rot
+from tests.storage.wal.test_corrupt_log import FOUR, corrupt_bytes, log_of
 
 RESERVE_BYTES = 100_000
 ASIDE_BYTES = 1_000_000
@@ -254,7 +254,7 @@ def test_without_anything_to_give_up_a_full_disk_is_an_error() -> None:
 def test_a_log_is_opened_in_the_place_of_it() -> None:
     """A log whose last group is bad goes on in a new segment, and its space is to be had."""
     driver = log_of(*FOUR, sealed=False)
-    rot(driver, 4)
+    corrupt_bytes(driver, 4)
     disk = driver.disk
     disk.put(f"{ASIDE_PATH}/gen-00000001/ROWS", bytes(ASIDE_BYTES))
     _fill(disk)

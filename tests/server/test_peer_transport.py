@@ -81,7 +81,7 @@ def test_an_unknown_node_is_not_sent_to(run: Run) -> None:
     [
         (facts("n2"), b"another secret", True, "the proof is wrong"),
         (facts("n2", cluster_id=b"d" * 16), SECRET, True, "belongs to cluster 6464"),
-        (facts("n2", group=1), SECRET, True, "means group 1"),
+        (facts("n2", group=1), SECRET, True, "belongs to Raft group 1"),
         (facts("n2", peer_address="nowhere"), SECRET, False, "says that it is at 'nowhere', which is no address"),
     ],
 )
@@ -112,7 +112,7 @@ def test_a_wrong_address_is_named(run: Run) -> None:
         one, three = Node(facts("n1")), Node(facts("n3"))
         one.network.set_peers({"n2": await three.listen()})
         three.network.set_peers({"n1": await one.listen()})
-        await one.refusal("node n2 was meant, and this is node n3")
+        await one.refusal("node n2 was dialed, but this is node n3")
         await close(one, three)
 
     run(main())

@@ -1,4 +1,4 @@
-"""The directories of nodes that keep nothing."""
+"""The data directories of ephemeral nodes."""
 
 from __future__ import annotations
 
@@ -32,7 +32,8 @@ def test_nothing_is_left_of_it(place: Path) -> None:
 
 
 def test_what_a_killed_process_has_left_is_removed_by_the_next(place: Path) -> None:
-    """That nobody holds it any more tells it from the directory of a node that lives, and the name from what others have there."""
+    """That nobody holds it any more tells it from the directory of a node that lives, and the name from what others
+    have there."""
     living, dead = EphemeralDisk(), EphemeralDisk()
     (place / "of others").mkdir()
     dead._held.release()

@@ -1,8 +1,7 @@
-"""A test that cannot fail proves nothing: for each hazard of the log a double breaks exactly its rule, and the suite's checks catch
-it.
+"""Mutants of the WAL: each breaks one safety rule, and the storage tests' checks must catch it.
 
-The numbers are those of the hazards: what went wrong in real systems. Every double is a test's, never a switch in the product; the
-checks are those of `log_model`, `test_crash` and `test_rot`.
+A mutant is a test double, never a switch in the product. The checks are those of `log_model`, `test_crash` and
+`test_corruption`.
 """
 
 from __future__ import annotations
@@ -120,7 +119,8 @@ class UnsyncedFile:
 
 @pytest.mark.long
 def test_hazard_1_term_and_vote_written_one_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A term that is durable before its vote lets a node vote twice in it: the sweep finds a state that nobody asked for."""
+    """A term that is durable before its vote lets a node vote twice in it: the sweep finds a state that nobody asked
+    for."""
 
     def write(self: HardStateFile, state: HardState) -> None:
         original(self, HardState(state.term, None))
@@ -237,7 +237,8 @@ class FirstWins(LogIndex):
 
 @pytest.mark.long
 def test_hazard_15_an_overwritten_entry_that_comes_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Same index, two terms, one group: the later record counts, or the entry that was acknowledged is not the one in the log."""
+    """Same index, two terms, one group: the later record counts, or the entry that was acknowledged is not the one in
+    the log."""
     monkeypatch.setattr(replay, "LogIndex", FirstWins)
     with caught:
         sweep(WORKLOADS["overwrites"])
@@ -317,17 +318,18 @@ def test_hazard_54_a_rotten_last_group_taken_for_torn(monkeypatch: pytest.Monkey
     """A node that drops an acknowledged group and thinks nothing of it would vote for a leader without it."""
     written = write_log(sealed=False)
     disk = written.fresh_disk()
-    disk.flip(SECOND, written.last_group[0] + 100)
+    disk.flip(SECOND, written.last_batch[0] + 100)
     assert outcome(disk, written.model, written.before_last) == "suspect"
     monkeypatch.setattr(replay, "decide_tail", _trusting)
     disk = written.fresh_disk()
-    disk.flip(SECOND, written.last_group[0] + 100)
+    disk.flip(SECOND, written.last_batch[0] + 100)
     with pytest.raises(AssertionError, match="acknowledged entries were lost in silence"):
         outcome(disk, written.model, written.before_last)
 
 
 def test_hazard_54_a_seal_that_is_not_heeded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With a seal behind it a bad group was acknowledged; whoever drops it as suspect throws away what could be restored."""
+    """With a seal behind it a bad group was acknowledged; whoever drops it as suspect throws away what could be
+    restored."""
 
     def heedless(facts: TailFacts) -> TailAction:
         found = decide_tail(facts)
@@ -335,15 +337,15 @@ def test_hazard_54_a_seal_that_is_not_heeded(monkeypatch: pytest.MonkeyPatch) ->
 
     written = write_log(sealed=True)
     disk = written.fresh_disk()
-    disk.flip(SECOND, written.last_group[0] + 3)
+    disk.flip(SECOND, written.last_batch[0] + 3)
     assert outcome(disk, written.model, written.before_last) == "corrupt"
     monkeypatch.setattr(replay, "decide_tail", heedless)
     disk = written.fresh_disk()
-    disk.flip(SECOND, written.last_group[0] + 3)
+    disk.flip(SECOND, written.last_batch[0] + 3)
     assert outcome(disk, written.model, written.before_last) != "corrupt"
 
 
-def _rotten_disk() -> tuple[Written, SimDisk]:
+def _corrupt_disk() -> tuple[Written, SimDisk]:
     written = write_log(sealed=True)
     disk = written.fresh_disk()
     disk.flip(SECOND, disk.content(SECOND).index(b"5/1 5/1") - 5)  # the header of entry 5
@@ -352,10 +354,10 @@ def _rotten_disk() -> tuple[Written, SimDisk]:
 
 def test_rot_that_counts_and_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that opens a log with a hole in it finds out when somebody needs the entry, after it has voted with it."""
-    written, disk = _rotten_disk()
+    written, disk = _corrupt_disk()
     assert outcome(disk, written.model, written.before_last) == "repaired"
     monkeypatch.setattr(replay, "decide_corruption", lambda facts: CorruptionAction.SKIP)
-    written, disk = _rotten_disk()
+    written, disk = _corrupt_disk()
     with pytest.raises(Corrupt, match="entry 5"):
         outcome(disk, written.model, written.before_last)
 
@@ -364,21 +366,22 @@ def test_rot_that_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that ends its log before the rot, and thinks nothing of it, forgets what it has acknowledged."""
     monkeypatch.setattr(segment, "decide_corruption", lambda facts: CorruptionAction.CORRUPT)
     monkeypatch.setattr(replay, "decide_tail", lambda facts: TailAction.DROP)
-    written, disk = _rotten_disk()
+    written, disk = _corrupt_disk()
     with pytest.raises(AssertionError, match="acknowledged entries were lost in silence"):
         outcome(disk, written.model, written.before_last)
 
 
 def test_a_repair_that_does_not_compare_the_checksum(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where a header is lost nothing but the checksum of the group tells whether an entry is the one that was written."""
+    """Where a header is lost nothing but the checksum of the group tells whether an entry is the one that was
+    written."""
 
     def write(self: CorruptLog, bad: CorruptBatch, records: list[Record]) -> bool:
-        encoded = encode_wal_batch(bad.segment, bad.group.offset, bad.group.head, records)
-        self._survey.files[bad.segment].write_at(bad.group.offset, encoded.data)
+        encoded = encode_wal_batch(bad.segment, bad.batch.offset, bad.batch.head, records)
+        self._survey.files[bad.segment].write_at(bad.batch.offset, encoded.data)
         return True
 
     def answered_wrongly() -> list[CorruptEntry]:
-        _, disk = _rotten_disk()
+        _, disk = _corrupt_disk()
         log = CorruptLog.open(disk, SMALL)
         before = disk.files()
         [bad] = log.needed
@@ -388,7 +391,7 @@ def test_a_repair_that_does_not_compare_the_checksum(monkeypatch: pytest.MonkeyP
 
     assert len(answered_wrongly()) == 1
     monkeypatch.setattr(CorruptLog, "_write", write)
-    with pytest.raises(Corrupt, match="group 5 does not follow group 4"):
+    with pytest.raises(Corrupt, match="batch 5 does not follow batch 4"):
         answered_wrongly()
 
 
@@ -399,7 +402,7 @@ def test_a_log_ended_before_the_rot_without_suspicion(monkeypatch: pytest.Monkey
         store_manifest(disk, path, Manifest(manifest.group, manifest.begin, manifest.segments, None))
 
     def given_up() -> str:
-        written, disk = _rotten_disk()
+        written, disk = _corrupt_disk()
         log = CorruptLog.open(disk, SMALL)
         log.truncate_at_corruption()
         log.close()
@@ -422,7 +425,7 @@ def test_hazard_54_a_suspicion_that_a_restart_ends(monkeypatch: pytest.MonkeyPat
     original = store_manifest
     monkeypatch.setattr(replay, "store_manifest", forgetful)
     written = write_log(sealed=False)
-    written.disk.flip(SECOND, written.last_group[0] + 100)
+    written.disk.flip(SECOND, written.last_batch[0] + 100)
     first = Wal.open(written.disk, Driver(written.disk).settings)
     assert first.recovered.uncertain_through is not None
     first.close()
@@ -501,7 +504,8 @@ def test_creation_that_writes_the_identity_first() -> None:
 
 
 def test_names_that_are_trusted_before_they_are_synced() -> None:
-    """A program that was killed may leave names that only the running system knows; what is built on them falls with them."""
+    """A program that was killed may leave names that only the running system knows; what is built on them falls with
+    them."""
 
     class NoSyncAtOpen(View):
         """Skips the two syncs with which an existing log is opened."""

@@ -1,4 +1,4 @@
-"""Identity, hard state, manifest, and the disks themselves."""
+"""The identity, the hard state, the manifest, and the `Disk` implementations."""
 
 from __future__ import annotations
 
@@ -197,7 +197,7 @@ def test_two_states_under_one_number_are_refused() -> None:
     create_hard_state(disk).write(HardState(2, "n1"))
     create_hard_state(other).write(HardState(2, "n2"))
     disk.overwrite("hard_state", 4096, other.content("hard_state")[4096:])
-    with pytest.raises(Corrupt, match="term and vote cannot be known"):
+    with pytest.raises(Corrupt, match="term and vote cannot be read"):
         open_hard_state(disk)
 
 
@@ -225,7 +225,7 @@ def test_a_manifest_is_read_back_and_judged() -> None:
         (SegmentEntry(3, 8192), SegmentEntry(3, 8192)),
     ):
         store_manifest(disk, "manifest", Manifest(0, begin, segments))
-        with pytest.raises(Corrupt, match="growing row"):
+        with pytest.raises(Corrupt, match="ascending order"):
             load_manifest(disk, "manifest")
 
 
@@ -352,8 +352,8 @@ def test_a_lock_keeps_others_out(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(sys.platform == "win32", reason="a file that is open cannot be removed there")
 def test_a_lock_outlives_its_file(tmp_path: Path) -> None:
-    """Who takes the lock file for one that was left behind, and removes it, lets nobody else in. Else that would change the log that the
-    first one writes to, and entries would be lost that it has acknowledged."""
+    """Who takes the lock file for one that was left behind, and removes it, lets nobody else in. Else that would change
+    the log that the first one writes to, and entries would be lost that it has acknowledged."""
     one, other = OsDisk(tmp_path), OsDisk(tmp_path)
     held = one.lock("LOCK")
     (tmp_path / "LOCK").unlink()
@@ -364,7 +364,8 @@ def test_a_lock_outlives_its_file(tmp_path: Path) -> None:
 
 
 def test_the_directory_of_a_node_is_made_to_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every directory that gets a new name is synced: with the name, all that is synced below it would be gone after a loss of power."""
+    """Every directory that gets a new name is synced: with the name, all that is synced below it would be gone after a
+    loss of power."""
     synced: list[int] = []
     monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_ino))
     OsDisk(tmp_path / "nodes" / "n1")
@@ -398,7 +399,7 @@ def test_a_file_system_that_will_not_do_is_told_from_an_error(
     disk.check("LOCK")
     assert disk.list("") == ["LOCK"]
     monkeypatch.setattr(os, call, _fails(code))
-    with pytest.raises(StorageError, match=f"has no {lacks}.*use another one"):
+    with pytest.raises(StorageError, match=f"has no {lacks}.*use another file system"):
         disk.check("LOCK")
     monkeypatch.setattr(os, call, _fails(errno.EIO))
     with pytest.raises(StorageError, match="Input/output error"):
@@ -406,8 +407,8 @@ def test_a_file_system_that_will_not_do_is_told_from_an_error(
 
 
 def test_a_directory_that_cannot_be_examined_is_not_a_new_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A network disk that is away for a moment: a node that took that for an empty directory would begin another log in it, and forget its
-    votes. Python itself takes it for that from 3.14 on."""
+    """A network disk that is away for a moment: a node that took that for an empty directory would begin another log in
+    it, and forget its votes. Python itself takes it for that from 3.14 on."""
     disk = OsDisk(tmp_path)
     Wal.open(disk, SMALL).close()
     create_identity(disk, IDENTITY)
@@ -431,7 +432,7 @@ def test_a_full_disk_will_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 def test_a_file_system_without_locks_is_not_in_use(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """There is no other process to stop, as on a network file system whose server has no locks."""
-    monkeypatch.setattr("raftkv.storage.disk._take", _fails(errno.ENOLCK))
+    monkeypatch.setattr("raftkv.storage.disk._lock_file", _fails(errno.ENOLCK))
     with pytest.raises(StorageError, match="has no locks") as caught:
         OsDisk(tmp_path).lock("LOCK")
     assert not isinstance(caught.value, DirectoryInUse)

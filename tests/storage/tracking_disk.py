@@ -1,4 +1,4 @@
-"""A simulated disk that knows what is held on it, for tests of what lets go of it."""
+"""A simulated disk that tracks open files and locks, for tests of resource leaks."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from raftkv.sim.env.disk import SimDisk, SimFile
 
 
 class Watched(SimDisk):
-    """The disk. `held` are the files that are open, and the locks that are not free."""
+    """A `SimDisk` whose `held` lists the open files and the held locks."""
 
     def __init__(self, *, capacity_bytes: int | None = None) -> None:
         super().__init__(random.Random(1), capacity_bytes=capacity_bytes)

@@ -1,0 +1,12 @@
+"""The state machine's store on disk, and the snapshots that replace it.
+
+The state is the result of applying the log, so it has no write-ahead log of its own: after a crash it reopens at its
+last flush, and the Raft log is replayed from there. A snapshot is sent as a RocksDB checkpoint, received into a
+staging area, verified, and then installed atomically as a new *generation* of the store.
+
+Modules
+    `rocksdb`           `RocksStore`, the ordered key-value store
+    `directory`         `StateDirectory`: the live generation, checkpoints, snapshot installation and quarantine
+    `snapshot_staging`  assembles and verifies a snapshot, and resumes interrupted transfers
+    `damaged`           marks a damaged store and sets it aside
+"""

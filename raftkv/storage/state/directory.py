@@ -210,7 +210,11 @@ class StateDirectory:
         return StateCheckpoint(self._disk, path, name, meta, files)
 
     def stage(
-        self, name: str, meta: SnapshotMeta, files: Sequence[FileInfo], moved: Callable[[], None] = ignore_progress
+        self,
+        name: str,
+        meta: SnapshotMeta,
+        files: Sequence[FileInfo],
+        on_progress: Callable[[], None] = ignore_progress,
     ) -> Staging:
         """Return the staging area for a snapshot. Blocks.
 
@@ -226,9 +230,9 @@ class StateDirectory:
         offer = Offer(name, meta, tuple(files))
         check_offer(offer)
         with self._lock:
-            return self._stage(name, offer, moved)
+            return self._stage(name, offer, on_progress)
 
-    def _stage(self, name: str, offer: Offer, moved: Callable[[], None]) -> Staging:
+    def _stage(self, name: str, offer: Offer, on_progress: Callable[[], None]) -> Staging:
         if self._staging is not None:
             self._staging.supersede()
         path = f"{self._path}/part-{name}"
@@ -238,19 +242,20 @@ class StateDirectory:
             self._disk.mkdir(f"{path}/data")
             store_offer(self._disk, path, offer)
         with invalidate_on_error(self._disk, path):
-            staging = Staging(self._disk, path, offer, moved)
+            staging = Staging(self._disk, path, offer, on_progress)
         # even if it does not fit: the offer will be repeated, and the next call closes this one
         self._staging = staging
         for other in self._parts():
             if other != path:
                 with invalidate_on_error(self._disk, other):
-                    reuse_files(self._disk, other, staging, moved)
+                    reuse_files(self._disk, other, staging, on_progress)
                 self._disk.remove_tree(other)
         needed = sum(size for _, _, size in staging.missing())
         if needed + SPARE_BYTES > self._disk.free_space():
             needed += SPARE_BYTES
             raise DiskFull(
-                f"a snapshot that needs {needed} more bytes does not fit into {self._path}: free some space on this disk"
+                f"a snapshot that needs {needed} more bytes does not fit into {self._path}: free some space on this "
+                "disk"
             )
         return staging
 
@@ -284,7 +289,10 @@ class StateDirectory:
             meta = self._meta_of(store)
             if meta.index != staging.offer.meta.index or meta.term != staging.offer.meta.term:
                 store.close()
-                raise Corrupt(f"a snapshot was offered for {staging.offer.meta.index} and stands at {meta.index}")
+                raise Corrupt(
+                    f"a snapshot was offered for index {staging.offer.meta.index}, but its state is at index "
+                    f"{meta.index}"
+                )
         except Corrupt as error:
             self._disk.remove_tree(target)
             staging.discard()
@@ -320,9 +328,9 @@ class StateDirectory:
         with suppress(StorageError):  # a leftover only wastes space
             if self._parts():
                 with self._lock:
-                    self._give_up_overtaken(self._meta_of(self._store).index)
+                    self._remove_overtaken(self._meta_of(self._store).index)
 
-    def _give_up_overtaken(self, index: Index) -> None:
+    def _remove_overtaken(self, index: Index) -> None:
         for path in self._parts():
             offer, staging = load_offer(self._disk, path), self._staging
             if offer is not None and offer.meta.index > index:
@@ -372,7 +380,7 @@ class StateDirectory:
         if not self._disk.exists(path):
             generations = [name for name in self._disk.list(self._path) if name.startswith("gen-")]
             if generations:
-                raise StateDamaged(f"{path} is missing although {generations[0]} is there: {self._way_back}")
+                raise StateDamaged(f"{path} is missing although {generations[0]} is there: {self._recovery_advice}")
             # CURRENT is written before the directory exists, so a missing first generation means an empty state.
             self._switch(Current("gen-00000001"))
             return self._current
@@ -384,13 +392,13 @@ class StateDirectory:
                 raise Damaged(f"it names the generation {current.generation[:40]!r}")
             return current
         except (Damaged, Corrupt, Unreadable, ValueError, RecursionError) as error:
-            raise StateDamaged(f"{path} is damaged ({error}): {self._way_back}") from error
+            raise StateDamaged(f"{path} is damaged ({error}): {self._recovery_advice}") from error
         except UnknownVersion as error:
             raise UnknownFormat(f"upgrade raftkv: {path} cannot be used; {error}") from error
 
     @property
-    def _way_back(self) -> str:
-        return f"restart the node, and the state in {self._path} is fetched from another one that has it"
+    def _recovery_advice(self) -> str:
+        return f"restart the node to rebuild the state in {self._path} from the log or another node"
 
     def _switch(self, current: Current) -> None:
         replace_file(self._disk, f"{self._path}/CURRENT", wrap(CURRENT_MAGIC, FORMAT_VERSION, _encoder.encode(current)))
@@ -400,7 +408,7 @@ class StateDirectory:
         path = f"{self._path}/{generation}"
         if not self._disk.exists(path):
             if self._current.installed is not None:
-                raise StateDamaged(f"{path} is missing although {self._path}/CURRENT names it: {self._way_back}")
+                raise StateDamaged(f"{path} is missing although {self._path}/CURRENT names it: {self._recovery_advice}")
             self._disk.mkdir(path)
             self._disk.sync_directory(self._path)
         return self._engine.open(path)
@@ -429,11 +437,11 @@ class StateDirectory:
             size = file.size()
             crc = checksum(file, 0, size)
         except Unreadable as error:
-            raise StateDamaged(f"{error}: {self._way_back}") from error
+            raise StateDamaged(f"{error}: {self._recovery_advice}") from error
         finally:
             file.close()
         if name.endswith(".sst") and self._checksums.setdefault((self._current.generation, name, size), crc) != crc:
-            raise StateDamaged(f"{directory}/{name} has changed since an earlier checkpoint: {self._way_back}")
+            raise StateDamaged(f"{directory}/{name} has changed since an earlier checkpoint: {self._recovery_advice}")
         return FileInfo(name, size, crc)
 
 

@@ -37,14 +37,14 @@ _PAGE_ROWS: Final = 256
 
 _BLOCK_BYTES: Final = 8 << 10
 
-_SORTED_AT_ONCE: Final = 4_096
+_SORT_RUN_KEYS: Final = 4_096
 """The number of keys sorted without releasing the GIL, which takes about 1 ms."""
 
 _FIRST_PAGE_ROWS: Final = 16
 _PAGE_BYTES: Final = 256 << 10
 """A page of a view's scan ends with the row that takes it beyond this size."""
 
-_READING: Final = (
+_READ_FAILURES: Final = (
     "While pread",
     "While reading file sequentially",
     "While open a file for random read",
@@ -105,7 +105,7 @@ class RocksStore:
 
     def prepare(self, writes: Writes, clear: Ranges = ()) -> Callable[[], None]:
         # Sorted rows are written 10 times faster, which matters because the write holds the GIL.
-        return partial(self._write, _batch(((key, writes[key]) for key in _in_order(writes)), clear))
+        return partial(self._write, _batch(((key, writes[key]) for key in _sorted_in_runs(writes)), clear))
 
     def _write(self, batch: rocksdict.WriteBatch) -> None:
         try:
@@ -163,10 +163,10 @@ def _batch(writes: Iterable[tuple[bytes, bytes | None]], clear: Ranges) -> rocks
     return batch
 
 
-def _in_order(keys: Iterable[bytes]) -> Iterator[bytes]:
+def _sorted_in_runs(keys: Iterable[bytes]) -> Iterator[bytes]:
     """Yield `keys` in sorted order. Sorts short runs and merges them, because one large sort would hold the GIL."""
     left = iter(keys)
-    runs = iter(lambda: sorted(islice(left, _SORTED_AT_ONCE)), [])
+    runs = iter(lambda: sorted(islice(left, _SORT_RUN_KEYS)), [])
     return merge(*runs)
 
 
@@ -258,11 +258,11 @@ def storage_error(action: str, path: Path, error: Exception) -> StorageError | B
     """
     text = str(error)
     if text.startswith(("Result incomplete", "Operation aborted")) and "stall" in text:
-        return Busy(f"the state in {path} cannot be written as fast as it is asked to: {text}")
+        return Busy(f"the state in {path} cannot keep up with the writes: {text}")
     if "No space left" in text or "Disk quota exceeded" in text or "Not enough space" in text:
         return DiskFull(f"no space left to {action} the state in {path} ({text}): free some space on this disk")
     lost = "Input/output error" in text or "No such file" in text
-    if text.startswith("Corruption") or (lost and any(step in text for step in _READING)):
+    if text.startswith("Corruption") or (lost and any(step in text for step in _READ_FAILURES)):
         return _damaged(path, text)
     if "lock hold by current process" in text or "While lock file" in text:
         return DirectoryInUse(f"the state in {path} is open already ({text})")
@@ -282,7 +282,7 @@ def _is_missing(path: Path) -> bool:
 
 def _damaged(path: Path, how: str) -> StateDamaged:
     return StateDamaged(
-        f"the state in {path} is damaged ({how}): restart the node, and another one that has it sends it"
+        f"the state in {path} is damaged ({how}): restart the node to rebuild it from the log or another node"
     )
 
 
@@ -333,7 +333,7 @@ def _open(path: Path, settings: StoreSettings, *, read_only: bool = False) -> ro
     options.set_stats_dump_period_sec(0)
     options.set_stats_persist_period_sec(0)
     if not path.parent.is_dir():
-        raise StorageError(f"cannot open the state in {path}: the directory above it does not exist")
+        raise StorageError(f"cannot open the state in {path}: its parent directory does not exist")
     if _is_missing(path / "CURRENT") and any(path.glob("*.sst")):
         # RocksDB would create an empty database and delete the SST files, which may be the only copy of the state.
         raise _damaged(path, "it has tables, and CURRENT is missing")

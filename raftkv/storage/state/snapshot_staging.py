@@ -68,12 +68,12 @@ class Staging:
         on_progress: called repeatedly during a long operation, on its thread, to show that the disk is not hung.
     """
 
-    def __init__(self, disk: Disk, path: str, offer: Offer, moved: Callable[[], None]) -> None:
+    def __init__(self, disk: Disk, path: str, offer: Offer, on_progress: Callable[[], None]) -> None:
         self.path = path
         self.offer = offer
         self.finished = False
         self._disk = disk
-        self._moved = moved
+        self._on_progress = on_progress
         self._lock = threading.Lock()
         self._closed = False
         self._superseded = False
@@ -112,7 +112,7 @@ class Staging:
             with invalidate_on_error(self._disk, self.path):
                 with contextlib.closing(self._open_data(file)) as handle:
                     handle.write_at(offset, data)
-                self._note(file, offset, len(data), crc32c(data))
+                self._record_progress(file, offset, len(data), crc32c(data))
 
     def finish(self) -> None:
         """Verify every file against its checksum and make it durable. Blocks.
@@ -132,11 +132,11 @@ class Staging:
                     with contextlib.closing(self._open_data(number)) as handle:
                         self._verify(number, info, handle)
             self._closed = True
-            _disown(self._disk, self.path)
+            _invalidate(self._disk, self.path)
             for number in range(len(self.offer.files)):
                 with contextlib.closing(self._open_data(number)) as handle:
                     handle.sync()
-                self._moved()
+                self._on_progress()
             self._disk.sync_directory(f"{self.path}/data")
             self.finished = True
 
@@ -147,7 +147,7 @@ class Staging:
             target = self._data_path(number)
             if not self._disk.exists(target):
                 self._disk.rename(source, target)
-                self._note(number, 0, info.size, info.crc)
+                self._record_progress(number, 0, info.size, info.crc)
 
     def close(self) -> None:
         """Refuse further writes. The data received so far stays on disk. Idempotent."""
@@ -169,7 +169,7 @@ class Staging:
             if not self._superseded:
                 self._disk.remove_tree(self.path)
 
-    def whole(self) -> Iterator[tuple[FileInfo, str]]:
+    def complete(self) -> Iterator[tuple[FileInfo, str]]:
         """Yield each completely received file and its path."""
         for number, info in enumerate(self.offer.files):
             if info.size and self._arrived[number] == [(0, info.size)]:
@@ -177,7 +177,7 @@ class Staging:
 
     def _verify(self, number: int, info: FileInfo, handle: File) -> None:
         with contextlib.suppress(Unreadable):
-            if handle.size() == info.size and checksum(handle, 0, info.size, self._moved) == info.crc:
+            if handle.size() == info.size and checksum(handle, 0, info.size, self._on_progress) == info.crc:
                 return
         self._empty(number, handle)
         raise Corrupt(f"{self._data_path(number)} differs from what was offered; it will be fetched again")
@@ -187,7 +187,7 @@ class Staging:
         handle.truncate(0)
         self._arrived[number] = []
 
-    def _note(self, file: int, offset: int, size: int, crc: int) -> None:
+    def _record_progress(self, file: int, offset: int, size: int, crc: int) -> None:
         self._progress.write_at(self._progress_bytes, _PROGRESS.pack(file, offset, size, crc))
         self._progress_bytes += _PROGRESS.size
         self._arrived[file] = _merge(self._arrived[file], offset, offset + size)
@@ -202,22 +202,22 @@ class Staging:
         except Unreadable:
             self._progress.truncate(0)
             noted = b""
-        whole = len(noted) - len(noted) % _PROGRESS.size
-        for file, offset, size, crc in _PROGRESS.iter_unpack(noted[:whole]):
+        complete = len(noted) - len(noted) % _PROGRESS.size
+        for file, offset, size, crc in _PROGRESS.iter_unpack(noted[:complete]):
             if (
                 file < len(self.offer.files)
                 and offset + size <= self.offer.files[file].size
                 and self._holds(file, offset, size, crc)
             ):
                 self._arrived[file] = _merge(self._arrived[file], offset, offset + size)
-        self._progress_bytes = whole
+        self._progress_bytes = complete
 
     def _holds(self, file: int, offset: int, size: int, crc: int) -> bool:
         if not self._disk.exists(self._data_path(file)):
             return False
         with contextlib.closing(self._open_data(file)) as handle:
             try:
-                return handle.size() >= offset + size and checksum(handle, offset, size, self._moved) == crc
+                return handle.size() >= offset + size and checksum(handle, offset, size, self._on_progress) == crc
             except Unreadable:
                 self._empty(file, handle)
                 return False
@@ -236,7 +236,7 @@ class Staging:
 def check_offer(offer: Offer) -> None:
     names = [info.name for info in offer.files]
     if not all(_NAME.fullmatch(name) for name in (offer.name, *names)) or len(names) > MAX_FILES:
-        raise ProtocolError("a snapshot was offered with names that no snapshot has")
+        raise ProtocolError("a snapshot was offered with invalid names or too many files")
     if len({name.lower() for name in names}) != len(names):
         raise ProtocolError(f"the snapshot {offer.name} was offered with the same file twice")
     if any(info.size < 0 for info in offer.files):
@@ -261,7 +261,7 @@ def load_offer(disk: Disk, path: str) -> Offer | None:
     return offer
 
 
-def _disown(disk: Disk, path: str) -> None:
+def _invalidate(disk: Disk, path: str) -> None:
     """Remove OFFER, so that neither this process nor the next reuses the staging area at `path`.
 
     The removal need not be durable: after a power loss, all data is read from the disk itself and can be verified.
@@ -282,19 +282,19 @@ def invalidate_on_error(disk: Disk, path: str) -> Iterator[None]:
         raise
     except StorageError:
         with contextlib.suppress(StorageError):  # the first error stops the node anyway
-            _disown(disk, path)
+            _invalidate(disk, path)
         raise
 
 
-def reuse_files(disk: Disk, path: str, staging: Staging, moved: Callable[[], None]) -> None:
+def reuse_files(disk: Disk, path: str, staging: Staging, on_progress: Callable[[], None]) -> None:
     """Move the complete files of the staging area at `path` that `staging` also needs into `staging`."""
     offer = load_offer(disk, path)
     if offer is None:
         return
     wanted = {info: number for number, info in enumerate(staging.offer.files)}
-    other = Staging(disk, path, offer, moved)
+    other = Staging(disk, path, offer, on_progress)
     other.close()
-    for info, source in other.whole():
+    for info, source in other.complete():
         if info in wanted:
             staging.adopt(wanted[info], source)
 
@@ -307,7 +307,7 @@ def ignore_progress() -> None:
     """The default progress callback, which does nothing."""
 
 
-def checksum(file: File, offset: int, size: int, moved: Callable[[], None] = ignore_progress) -> int:
+def checksum(file: File, offset: int, size: int, on_progress: Callable[[], None] = ignore_progress) -> int:
     """Return the CRC-32C of a range of `file`, calling `on_progress` after each read."""
     crc = 0
     while size > 0:
@@ -315,7 +315,7 @@ def checksum(file: File, offset: int, size: int, moved: Callable[[], None] = ign
         if not data:
             break
         crc = crc32c(data, crc)
-        moved()
+        on_progress()
         offset += len(data)
         size -= len(data)
     return crc

@@ -69,21 +69,21 @@ class CorruptEntry(Struct, frozen=True):
     offset: int
 
 
-class _Group:
+class _BatchToRepair:
     """A batch with corrupt live entries. `corrupt_records` maps each corrupt entry to its record."""
 
     def __init__(self, bad: CorruptBatch) -> None:
         self.bad = bad
         path = segment_path(LOG_DIRECTORY, bad.segment)
-        last = bad.group.head.last
-        self.places: dict[CorruptEntry, SalvagedRecord] = {}
+        last = bad.batch.head.last
+        self.corrupt_records: dict[CorruptEntry, SalvagedRecord] = {}
         for found in bad.corruption.records:
             if found.record is None:
-                self.places[CorruptEntry(found.index, found.term, last, path, found.offset)] = found
+                self.corrupt_records[CorruptEntry(found.index, found.term, last, path, found.offset)] = found
 
     def records(self, entries: Mapping[CorruptEntry, Entry]) -> list[Record] | None:
         """Return the batch's records with the corrupt ones replaced from `entries`, or None if one is missing."""
-        replaced = {found.offset: entries.get(corrupt) for corrupt, found in self.places.items()}
+        replaced = {found.offset: entries.get(corrupt) for corrupt, found in self.corrupt_records.items()}
         records: list[Record] = []
         for found in self.bad.corruption.records:
             entry = replaced.get(found.offset)
@@ -101,7 +101,7 @@ class CorruptLog:
         self._disk = disk
         self._settings = settings
         self._lock = lock
-        self._take(survey)
+        self._load(survey)
         self.term = term
         """The node's durable term."""
 
@@ -147,7 +147,7 @@ class CorruptLog:
 
     def term_at(self, index: Index) -> Term | None:
         """Return the term at `index`, which may be `begin.index`, or None if it is outside the log or unknown."""
-        return None if index in self._unknown else self._survey.index.term_at(index)
+        return None if index in self._unknown_terms else self._survey.index.term_at(index)
 
     def read(self, first: Index, last: Index, max_bytes: int) -> list[Entry]:
         """Return the intact entries from `first` to `last`, up to `max_bytes` of payload but at least one entry."""
@@ -155,12 +155,12 @@ class CorruptLog:
         index_ = self._survey.index
         first, last = max(first, index_.first), min(last, index_.last.index)
         taken = 0
-        for stretch in index_.locate(first, last) if first <= last else ():
-            window = ReadAhead(self._survey.files[stretch.segment], _READ_BYTES)
-            for index, offset in enumerate(stretch.offsets, start=stretch.first):
-                if index in self._rotten:
+        for entry_range in index_.locate(first, last) if first <= last else ():
+            window = ReadAhead(self._survey.files[entry_range.segment], _READ_BYTES)
+            for index, offset in enumerate(entry_range.offsets, start=entry_range.first):
+                if index in self._corrupt_indices:
                     continue
-                found = read_entry(window, stretch.segment, offset, index, self._settings.max_entry_bytes)
+                found = read_entry(window, entry_range.segment, offset, index, self._settings.max_entry_bytes)
                 if isinstance(found, Entry):
                     taken += len(found.payload)
                     if entries and taken > max_bytes:
@@ -172,7 +172,9 @@ class CorruptLog:
         """Return whether `entry` matches everything still known about `corrupt`. `repair` does the full check."""
         if entry.index != corrupt.index or corrupt.term not in (None, entry.term):
             return False
-        header = next((group.places[corrupt].header for group in self._groups if corrupt in group.places), None)
+        header = next(
+            (batch.corrupt_records[corrupt].header for batch in self._batches if corrupt in batch.corrupt_records), None
+        )
         if header is None:
             return True
         known = (header.kind, header.length, header.payload_crc)
@@ -188,37 +190,37 @@ class CorruptLog:
         Raises:
             StorageError: the data may or may not be durable. Reopen the log in a new process.
         """
-        useless: list[CorruptEntry] = []
-        mended = False
-        for group in self._groups:
-            records = group.records(entries)
+        rejected: list[CorruptEntry] = []
+        repaired = False
+        for batch in self._batches:
+            records = batch.records(entries)
             if records is None:
                 continue
-            if self._write(group.bad, records):
-                mended = True
+            if self._write(batch.bad, records):
+                repaired = True
             else:
-                useless += group.places
-        if mended:
-            self._read_again()
-        return useless
+                rejected += batch.corrupt_records
+        if repaired:
+            self._reload()
+        return rejected
 
     def _write(self, bad: CorruptBatch, records: list[Record]) -> bool:
         """Overwrite `bad` with `records` if they reproduce the original batch. Return whether they did."""
-        group = bad.group
-        encoded = encode_wal_batch(bad.segment, group.offset, group.head, records)
-        if encoded.checksum != group.checksum or len(encoded.data) != group.end - group.offset:
+        batch = bad.batch
+        encoded = encode_wal_batch(bad.segment, batch.offset, batch.head, records)
+        if encoded.checksum != batch.checksum or len(encoded.data) != batch.end - batch.offset:
             return False
         file = self._survey.files[bad.segment]
-        file.write_at(group.offset, encoded.data + self._rest_of_block(bad, file))
+        file.write_at(batch.offset, encoded.data + self._block_padding(bad, file))
         file.sync()
         return True
 
-    def _rest_of_block(self, bad: CorruptBatch, file: File) -> bytes:
+    def _block_padding(self, bad: CorruptBatch, file: File) -> bytes:
         """Return the padding to write after `bad` if it is the last batch of a closed segment.
 
         A disk can overwrite an unreadable block only as a whole.
         """
-        end = bad.group.end
+        end = bad.batch.end
         last = TolerantReader(file)
         last.read_at(end - 1, 1)
         recorded = any(listed.id == bad.segment and listed.end == end for listed in self._survey.manifest.segments)
@@ -239,7 +241,7 @@ class CorruptLog:
         store_manifest(
             self._disk, MANIFEST_PATH, Manifest(manifest.group, meta, manifest.segments, manifest.uncertain_through)
         )
-        self._read_again()
+        self._reload()
 
     def truncate_at_corruption(self) -> None:
         """Truncate the log before the first corrupt batch, and mark its tail uncertain up to its former end.
@@ -248,20 +250,22 @@ class CorruptLog:
             DiskFull: there is no space for a small segment and the manifest. Nothing has changed.
             StorageError: the change may or may not be durable.
         """
-        if not self._groups:
-            raise InvariantBroken("the log is whole: nothing of it may be given up")
-        manifest, bad = self._survey.manifest, self._groups[0].bad
-        group = bad.group
-        begin, last = self.begin, group.before
+        if not self._batches:
+            raise InvariantBroken("the log is intact and must not be truncated")
+        manifest, bad = self._survey.manifest, self._batches[0].bad
+        batch = bad.batch
+        begin, last = self.begin, batch.before
         kept = tuple(segment for segment in manifest.segments if segment.id < bad.segment)
         ended = next(segment for segment in manifest.segments if segment.id == bad.segment)
-        if group.offset > DATA_OFFSET:
-            kept += (SegmentEntry(ended.id, ended.capacity, group.offset, group.head.number - 1, group.head.previous),)
+        if batch.offset > DATA_OFFSET:
+            kept += (SegmentEntry(ended.id, ended.capacity, batch.offset, batch.head.number - 1, batch.head.previous),)
         first = min([found.index for found in bad.corruption.records], default=last.index + 1)
         # the entries that this batch overwrote were removed with their segments, or conflict with `begin`
         if first <= begin.index + 1 or not kept:
             kept, last = (), EntryId(begin.index, begin.term)
-        self._go_on(kept, begin, last, max(manifest.uncertain_through or 0, self.last_index, self._survey.last))
+        self._continue_in_new_segment(
+            kept, begin, last, max(manifest.uncertain_through or 0, self.last_index, self._survey.last)
+        )
 
     def reset_to(self, meta: SnapshotMeta) -> None:
         """Discard all entries and restart the log after `meta`, the state's position. An uncertain tail stays so.
@@ -270,18 +274,18 @@ class CorruptLog:
             DiskFull: there is no space for a small segment and the manifest. Nothing has changed.
             StorageError: the change may or may not be durable.
         """
-        if not self._groups:
-            raise InvariantBroken("the log is whole: it is not begun anew here")
+        if not self._batches:
+            raise InvariantBroken("the log is intact and must not be reset by a repair")
         uncertain_through = self._survey.manifest.uncertain_through
         if self._survey.last > self.last_index:
             uncertain_through = max(uncertain_through or 0, self._survey.last)
-        self._go_on((), meta, EntryId(meta.index, meta.term), uncertain_through)
+        self._continue_in_new_segment((), meta, EntryId(meta.index, meta.term), uncertain_through)
 
-    def _go_on(
+    def _continue_in_new_segment(
         self, kept: tuple[SegmentEntry, ...], begin: SnapshotMeta, last: EntryId, uncertain_through: Index | None
     ) -> None:
         """Continue after entry `last` in a new segment that follows `kept`. Storing the manifest commits this."""
-        manifest, first = self._survey.manifest, self._groups[0].bad.group
+        manifest, first = self._survey.manifest, self._batches[0].bad.batch
         header = SegmentHeader(
             manifest.group,
             max(segment_ids(self._disk)) + 1,
@@ -295,7 +299,7 @@ class CorruptLog:
         with cleanup_on_error(self._disk, segment_path(LOG_DIRECTORY, header.id), file):
             store_manifest(self._disk, MANIFEST_PATH, Manifest(manifest.group, begin, listed, uncertain_through))
         file.close()
-        self._read_again()
+        self._reload()
 
     def discard_damaged_state(self) -> bool:
         """Delete a damaged state that was set aside, to free its space. Return whether there was one.
@@ -311,20 +315,20 @@ class CorruptLog:
             file.close()
         self._lock.release()
 
-    def _read_again(self) -> None:
+    def _reload(self) -> None:
         for file in self._survey.files.values():
             file.close()
-        self._take(survey_log(self._disk, self._settings))
+        self._load(survey_log(self._disk, self._settings))
 
-    def _take(self, survey: Survey) -> None:
+    def _load(self, survey: Survey) -> None:
         self._survey = survey
-        self._groups = [_Group(bad) for bad in survey.corrupt]
-        self._needed = tuple(corrupt for group in self._groups for corrupt in group.places)
-        counting = [
+        self._batches = [_BatchToRepair(bad) for bad in survey.corrupt]
+        self._needed = tuple(corrupt for batch in self._batches for corrupt in batch.corrupt_records)
+        live = [
             corrupt
-            for group in self._groups
-            for corrupt, found in group.places.items()
-            if survey.index.is_live(found.index, group.bad.segment, found.offset)
+            for batch in self._batches
+            for corrupt, found in batch.corrupt_records.items()
+            if survey.index.is_live(found.index, batch.bad.segment, found.offset)
         ]
-        self._rotten = {corrupt.index for corrupt in counting}
-        self._unknown = {corrupt.index for corrupt in counting if corrupt.term is None}
+        self._corrupt_indices = {corrupt.index for corrupt in live}
+        self._unknown_terms = {corrupt.index for corrupt in live if corrupt.term is None}

@@ -128,13 +128,13 @@ def open_hard_state(disk: Disk) -> HardStateFile:
     """
     file = disk.open(HARD_STATE_PATH)
     try:
-        return HardStateFile(file, _written_again(file))
+        return HardStateFile(file, _rewrite_slots(file))
     except BaseException:
         file.close()
         raise
 
 
-def _written_again(file: File) -> HardStateSlot:
+def _rewrite_slots(file: File) -> HardStateSlot:
     """Write the newest state to both slots of `file` and return it."""
     first, second = _read_slot(file, 0), _read_slot(file, 1)
     newest, action = _choose(first, second)
@@ -143,7 +143,7 @@ def _written_again(file: File) -> HardStateSlot:
             f"offset {number * SLOT_BYTES}: {slot if isinstance(slot, str) else f'sequence {slot.sequence}'}"
             for number, slot in enumerate((first, second))
         )
-        raise Corrupt(f"{HARD_STATE_PATH}: the node's term and vote cannot be known ({reasons}). {RECOVERY_ADVICE}")
+        raise Corrupt(f"{HARD_STATE_PATH}: the node's term and vote cannot be read ({reasons}). {RECOVERY_ADVICE}")
     # Use a new sequence number, so that the slots never hold different states under the same number. Overwrite the
     # newest valid slot last, so that one slot is valid at every moment.
     slot = HardStateSlot(newest.sequence + 1, newest.state)
@@ -156,9 +156,9 @@ def _written_again(file: File) -> HardStateSlot:
 
 
 def _choose(first: HardStateSlot | str, second: HardStateSlot | str) -> tuple[HardStateSlot | None, SlotsAction]:
-    sound = [slot for slot in (first, second) if isinstance(slot, HardStateSlot)]
-    newest = max(sound, key=lambda slot: slot.sequence, default=None)
-    contradict = len(sound) == 2 and sound[0].sequence == sound[1].sequence and sound[0].state != sound[1].state
+    valid = [slot for slot in (first, second) if isinstance(slot, HardStateSlot)]
+    newest = max(valid, key=lambda slot: slot.sequence, default=None)
+    contradict = len(valid) == 2 and valid[0].sequence == valid[1].sequence and valid[0].state != valid[1].state
     return newest, decide_slots(
         isinstance(first, HardStateSlot), isinstance(second, HardStateSlot), contradict=contradict
     )
@@ -175,5 +175,6 @@ def _read_slot(file: File, number: int) -> HardStateSlot | str:
         return str(error)
     except UnknownVersion as error:
         raise StorageError(
-            f"{HARD_STATE_PATH} at offset {number * SLOT_BYTES}: {error}. Start the version of raftkv that wrote it, or a newer one"
+            f"{HARD_STATE_PATH} at offset {number * SLOT_BYTES}: {error}. Start the version of raftkv that wrote it, "
+            "or a newer one"
         ) from error

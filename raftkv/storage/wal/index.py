@@ -177,8 +177,8 @@ class LogIndex:
         """Return whether the record of entry `index` at this location is neither compacted nor overwritten."""
         if not self.begin.index < index <= self.last.index:
             return False
-        (stretch,) = self.locate(index, index)
-        return (stretch.segment, stretch.offsets[0]) == (segment, offset)
+        (entry_range,) = self.locate(index, index)
+        return (entry_range.segment, entry_range.offsets[0]) == (segment, offset)
 
     def finish_replay(self, begin: SnapshotMeta) -> None:
         """End the replay: start the log after `begin`, or after the last installed snapshot if that is newer.

@@ -86,7 +86,5 @@ def load_manifest(disk: Disk, path: str) -> Manifest:
         raise Corrupt(f"{path}: {error}. {RECOVERY_ADVICE}") from error
     ids = [segment.id for segment in manifest.segments]
     if not ids or ids != sorted(set(ids)):
-        raise Corrupt(
-            f"{path}: it lists the segments {ids}, which is not a growing row of at least one. {RECOVERY_ADVICE}"
-        )
+        raise Corrupt(f"{path}: its list of segments {ids} is empty or not in ascending order. {RECOVERY_ADVICE}")
     return manifest

@@ -8,8 +8,8 @@ The tables follow from six rules:
 1. *One batch at a time.* A batch is written only after the previous batch's fsync has returned. Likewise, a segment is
    durable before the manifest lists it, and its content before the manifest records its end. So a bad batch with
    anything after it is corrupt, not torn, and recovery never truncates it. If the corrupt entries can be identified,
-   the node fetches them from its peers and takes no part in Raft until it has them (`raftkv.recovery.log_repair`). Otherwise it
-   stops and reports what is lost and how to recover.
+   the node fetches them from its peers and takes no part in Raft until it has them (`raftkv.recovery.log_repair`).
+   Otherwise it stops and reports what is lost and how to recover.
 2. *The last batch is ambiguous.* It may be torn (its fsync never returned, so it was never acknowledged) or corrupt (it
    was acknowledged). It is treated as torn only on proof: one of its sectors still holds the zeroes of preallocation.
    This assumes that a zeroed sector was never written, as every preallocated log must in order to find its end. Without
@@ -33,9 +33,10 @@ import enum
 from msgspec import Struct
 
 RECOVERY_ADVICE = (
-    "The way back: do not delete or edit single files. Restore the whole data directory from a copy taken while the node was "
-    "stopped and that has missed no write since, or else move the directory away and start the node with an empty one: it then "
-    "gets all data from the other nodes, and counts again once it has been replaced as a member"
+    "To recover: do not delete or edit individual files. Either restore the whole data directory from a copy that "
+    "was taken while the node was stopped and has missed no write since, or move the directory away and start the "
+    "node with an empty one. An empty node gets all data from the other nodes, and votes again once it has been "
+    "replaced as a member"
 )
 """Advice for the operator, appended to the message of a `Corrupt` error that the node cannot repair."""
 
@@ -53,7 +54,7 @@ class CopiesAction(enum.Enum):
 
     NONE = "there is no identity yet"
     USE = "use it"
-    REPAIR = "use the sound copy and write the other again"
+    REPAIR = "use the valid copy and rewrite the other"
     CORRUPT = "stop"
 
 
@@ -75,17 +76,17 @@ def decide_copies(first: FileStatus, second: FileStatus, *, differ: bool) -> Cop
 class SlotsAction(enum.Enum):
     """What to do about the two slots of the hard state."""
 
-    REWRITE = "take the sound slot with the larger sequence number, and write it to both under a new number"
+    REWRITE = "take the valid slot with the larger sequence number, and write it to both under a new number"
     CORRUPT = "stop"
 
 
-def decide_slots(first_sound: bool, second_sound: bool, *, contradict: bool) -> SlotsAction:
+def decide_slots(first_valid: bool, second_valid: bool, *, contradict: bool) -> SlotsAction:
     """Decide on the two slots of the hard state, which are written one after the other.
 
     `contradict` means that both are valid and hold different states under the same sequence number. Even identical
     slots are rewritten, because readable does not mean durable (rule 4).
     """
-    if not first_sound and not second_sound:
+    if not first_valid and not second_valid:
         return SlotsAction.CORRUPT
     return SlotsAction.CORRUPT if contradict else SlotsAction.REWRITE
 
@@ -93,14 +94,14 @@ def decide_slots(first_sound: bool, second_sound: bool, *, contradict: bool) -> 
 class DirectoryAction(enum.Enum):
     """What to do with a data directory."""
 
-    CREATE = "create the log; what an unfinished creation left is removed"
-    OPEN_NEW = "open the log of a node that has not got its identity yet"
+    CREATE = "create the log, removing the leftovers of an interrupted creation"
+    OPEN_NEW = "open the log of a node that has no identity yet"
     OPEN = "open the log"
     IDENTITY_LOST = "stop: the log has been used and there is no identity"
     MANIFEST_LOST = "stop: there is an identity and no manifest"
     MANIFEST_BAD = "stop: the manifest is damaged"
     HARD_STATE_LOST = "stop: there is an identity or manifest and no hard state"
-    HARD_STATE_BAD = "stop: no slot of the hard state is sound"
+    HARD_STATE_BAD = "stop: no slot of the hard state is valid"
 
 
 def decide_directory(*, identity: bool, manifest: FileStatus, hard_state: FileStatus, used: bool) -> DirectoryAction:
@@ -131,21 +132,21 @@ def decide_directory(*, identity: bool, manifest: FileStatus, hard_state: FileSt
 class HeaderStatus(enum.Enum):
     """The condition of the header of a segment that the manifest lists."""
 
-    VALID = "sound, and what the manifest and the segment before it say"
+    VALID = "valid, and consistent with the manifest and the preceding segment"
     INVALID = "does not match its checksum"
-    OTHER_VERSION = "sound, of a format version that this program does not know"
-    MISMATCH = "sound, of another segment, group or place in the log"
+    OTHER_VERSION = "valid, but of an unknown format version"
+    MISMATCH = "valid, but of another segment, Raft group or log position"
 
 
 class SegmentAction(enum.Enum):
     """What to do with a segment that the manifest lists."""
 
     READ = "read it"
-    MISSING = "stop: the file is not there"
+    MISSING = "stop: the file is missing"
     SHORT = "stop: the file is shorter than what was written to it"
     INVALID = "stop: its header is damaged"
-    OTHER_VERSION = "stop: a newer program wrote it"
-    MISMATCH = "stop: it is another file than the one that was listed"
+    OTHER_VERSION = "stop: a newer release wrote it"
+    MISMATCH = "stop: it is not the file that the manifest lists"
 
 
 def decide_segment(*, exists: bool, long_enough: bool, header: HeaderStatus) -> SegmentAction:
@@ -182,7 +183,7 @@ class UnlistedFacts(Struct, frozen=True):
 class UnlistedAction(enum.Enum):
     """What to do with a segment file that the manifest does not list."""
 
-    REMOVE = "remove it: it holds nothing that is not elsewhere or given up"
+    REMOVE = "remove it: it holds only copies or compacted entries"
     CORRUPT = "stop: the manifest is older than the file"
 
 
@@ -220,9 +221,9 @@ class CorruptionFacts(Struct, frozen=True):
 class CorruptionAction(enum.Enum):
     """What to do about a batch with a corrupt body."""
 
-    SKIP = "go on behind it: nothing that counts is rotten"
-    REPAIR = "ask the other nodes for the entries, and write the group again at its place"
-    CORRUPT = "judge it as the end of what can be read"
+    SKIP = "continue past it: no live entry is corrupt"
+    REPAIR = "fetch the entries from peers, and rewrite the batch in place"
+    CORRUPT = "stop the scan here and treat it as the end of the log"
 
 
 def decide_corruption(facts: CorruptionFacts) -> CorruptionAction:
@@ -240,17 +241,17 @@ class Next(enum.Enum):
     """What the open segment contains where the next batch header would be, after the last valid batch or seal."""
 
     ZERO = "64 zero bytes, or the end of the segment"
-    INVALID = "bytes that are no group record"
-    BATCH = "a sound group record of the next group, and a bad body"
-    FOREIGN = "a sound group record that does not belong here: another number, or it chains to another group"
+    INVALID = "bytes that are not a batch header"
+    BATCH = "the valid header of the next batch, with a bad body"
+    FOREIGN = "a valid batch header with the wrong number or the wrong previous checksum"
 
 
 class Beyond(enum.Enum):
     """What follows `Next`: from the end of the batch if its header is valid, otherwise from the end of the header."""
 
     ZERO = "zeroes to the end of the segment"
-    BYTES = "bytes, but no sound record of a later group"
-    BATCH = "a sound record of a later group, or a seal, or a place that cannot be read, where some may stand"
+    BYTES = "other bytes, but no valid header of a later batch"
+    BATCH = "a later batch header or seal, or an unreadable block that may hide one"
 
 
 class TailFacts(Struct, frozen=True):
@@ -273,11 +274,11 @@ class TailFacts(Struct, frozen=True):
 class TailAction(enum.Enum):
     """What to do about the end of the open segment."""
 
-    APPEND = "all is sound and sealed: write the seal again, go on after it"
-    REWRITE = "all is sound and not sealed: write the last group again in a new segment, end this one before it"
-    DROP = "what follows was never acknowledged: end this segment before it, go on in a new one"
-    UNCERTAIN = "what follows may have been acknowledged: end this segment before it, go on in a new one, as suspect"
-    CORRUPT = "stop: what is bad was acknowledged"
+    APPEND = "intact and sealed: rewrite the seal and append after it"
+    REWRITE = "intact but unsealed: copy the last batch to a new segment, and end this one before it"
+    DROP = "the rest was never acknowledged: end this segment before it, and start a new one"
+    UNCERTAIN = "the rest may have been acknowledged: drop it likewise, and mark the log tail uncertain"
+    CORRUPT = "stop: acknowledged data is corrupt"
 
 
 def decide_tail(facts: TailFacts) -> TailAction:

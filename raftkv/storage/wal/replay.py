@@ -1,4 +1,4 @@
-"""Opens the WAL: reads what is on disk, lets `raftkv.storage.wal.recovery_rules` decide, and performs the chosen actions.
+"""Opens the WAL: reads what is on disk, lets `recovery_rules` decide, and performs the chosen actions.
 
 Invariants:
 
@@ -109,7 +109,8 @@ class WalSettings(Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         if self.segment_bytes < MIN_SEGMENT_BYTES or self.segment_bytes % DATA_OFFSET:
             raise InvalidSettings(
-                f"segment_bytes is {self.segment_bytes}; it must be a multiple of {DATA_OFFSET}, at least {MIN_SEGMENT_BYTES}"
+                f"segment_bytes is {self.segment_bytes}; it must be a multiple of {DATA_OFFSET}, at least "
+                f"{MIN_SEGMENT_BYTES}"
             )
         if not 1 <= self.max_entry_bytes <= 1 << 29:
             raise InvalidSettings(f"max_entry_bytes is {self.max_entry_bytes}; it must be in 1 to {1 << 29}")
@@ -137,7 +138,7 @@ class CorruptBatch(Struct, frozen=True):
     """A corrupt batch and the id of its segment."""
 
     segment: int
-    group: ScannedBatch
+    batch: ScannedBatch
     corruption: Corruption
 
 
@@ -182,8 +183,8 @@ def open_log(disk: Disk, settings: WalSettings) -> OpenedLog:
     """
     action = decide_directory(
         identity=identity_exists(disk),
-        manifest=_manifest_copy(disk),
-        hard_state=_hard_state_copy(disk),
+        manifest=_manifest_status(disk),
+        hard_state=_hard_state_status(disk),
         used=_is_used(disk),
     )
     if action is DirectoryAction.CREATE:
@@ -229,7 +230,7 @@ def _create(disk: Disk, settings: WalSettings) -> OpenedLog:
     return OpenedLog(hard_state, manifest, {1: file}, index, Position(DATA_OFFSET, 0, 0, 0, True), (), created=True)
 
 
-def _manifest_copy(disk: Disk) -> FileStatus:
+def _manifest_status(disk: Disk) -> FileStatus:
     if not disk.exists(MANIFEST_PATH):
         return FileStatus.MISSING
     try:
@@ -239,7 +240,7 @@ def _manifest_copy(disk: Disk) -> FileStatus:
     return FileStatus.GOOD
 
 
-def _hard_state_copy(disk: Disk) -> FileStatus:
+def _hard_state_status(disk: Disk) -> FileStatus:
     found = inspect_hard_state(disk)
     return FileStatus.GOOD if isinstance(found, HardStateSlot) else found
 
@@ -269,7 +270,8 @@ def _refuse_directory(disk: Disk, action: DirectoryAction) -> None:
     match action:
         case DirectoryAction.IDENTITY_LOST:
             raise Corrupt(
-                f"{' and '.join(IDENTITY_PATHS)} are missing, and the log of this directory has been used. {RECOVERY_ADVICE}"
+                f"{' and '.join(IDENTITY_PATHS)} are missing, and the log of this directory has been used. "
+                f"{RECOVERY_ADVICE}"
             )
         case DirectoryAction.MANIFEST_LOST:
             raise Corrupt(
@@ -281,10 +283,10 @@ def _refuse_directory(disk: Disk, action: DirectoryAction) -> None:
             open_hard_state(disk)  # raises an error that describes each slot
         case _:
             load_manifest(disk, MANIFEST_PATH)
-    raise Corrupt(f"the data directory is not whole: {action.value}. {RECOVERY_ADVICE}")
+    raise Corrupt(f"the data directory is incomplete: {action.value}. {RECOVERY_ADVICE}")
 
 
-class _Read(Struct):
+class _ReadResult(Struct):
     """The result of reading all segments.
 
     `scan`, `tail`, `action` and `last_batch` refer to the open segment. `unlisted` are the ids of the segment files
@@ -294,7 +296,7 @@ class _Read(Struct):
     scan: SegmentScan
     tail: Tail
     action: TailAction
-    last_group: ScannedBatch | None
+    last_batch: ScannedBatch | None
     unlisted: list[int]
 
 
@@ -308,17 +310,17 @@ class _Replay:
         self._created = created
         self._manifest = load_manifest(disk, MANIFEST_PATH)
         self._index = LogIndex(SnapshotMeta(), EntryId(0, 0))
-        self._window: deque[Entry] = deque()
-        self._window_bytes = 0
+        self._tail: deque[Entry] = deque()
+        self._tail_bytes = 0
         self._commit = 0
-        self._rot: list[CorruptBatch] = []
+        self._corrupt_batches: list[CorruptBatch] = []
 
     def run(self) -> OpenedLog:
         """Recover and open the log."""
         read = self._read()
-        corrupt = self._judge_rot()
+        corrupt = self._batches_to_repair()
         if corrupt:
-            raise self._refuse_rot(corrupt[0])
+            raise self._corruption_error(corrupt[0])
         for file in self._files.values():
             file.sync()  # a repair may have crashed between rewriting a batch and syncing it
         hard_state = open_hard_state(self._disk)
@@ -327,8 +329,8 @@ class _Replay:
                 self._disk.unlink(segment_path(LOG_DIRECTORY, id_))
             if read.unlisted:
                 self._disk.sync_directory(LOG_DIRECTORY)
-        position = self._continue(read.scan, read.tail, read.action, read.last_group)
-        damages = [(segment_path(LOG_DIRECTORY, bad.segment), bad.corruption.damage) for bad in self._rot]
+        position = self._prepare_tail(read.scan, read.tail, read.action, read.last_batch)
+        damages = [(segment_path(LOG_DIRECTORY, bad.segment), bad.corruption.damage) for bad in self._corrupt_batches]
         skipped_corruption = tuple([f"{path} at offset {damage.offset}: {damage.what}" for path, damage in damages])
         return OpenedLog(
             hard_state,
@@ -336,7 +338,7 @@ class _Replay:
             self._files,
             self._index,
             position,
-            tuple(self._window),
+            tuple(self._tail),
             self._created,
             skipped_corruption,
         )
@@ -344,24 +346,26 @@ class _Replay:
     def survey(self) -> Survey:
         """Read the log without modifying it."""
         read = self._read()
-        last = _doubtful(read.scan, read.tail) if read.action is TailAction.UNCERTAIN else self._index.last.index
-        return Survey(self._manifest, self._files, self._index, self._judge_rot(), last)
+        last = (
+            _uncertain_through(read.scan, read.tail) if read.action is TailAction.UNCERTAIN else self._index.last.index
+        )
+        return Survey(self._manifest, self._files, self._index, self._batches_to_repair(), last)
 
-    def _read(self) -> _Read:
+    def _read(self) -> _ReadResult:
         """Read and check every segment, without modifying anything. Skipped corrupt batches are evaluated later."""
         if self._manifest.group != self._settings.group:
             raise Corrupt(
-                f"{MANIFEST_PATH} is of Raft group {self._manifest.group} and group {self._settings.group} was asked for: "
+                f"{MANIFEST_PATH} belongs to Raft group {self._manifest.group}, not group {self._settings.group}: "
                 "this is the data directory of another group"
             )
         scan: SegmentScan | None = None
-        last_group: ScannedBatch | None = None
+        last_batch: ScannedBatch | None = None
         for entry in self._manifest.segments:
             scan = self._open_segment(entry, scan)
-            last_group = None
-            for group in scan.batches():
-                self._apply(entry, group)
-                last_group = group
+            last_batch = None
+            for batch in scan.batches():
+                self._index_batch(entry, batch)
+                last_batch = batch
             self._commit = max(self._commit, scan.commit)
             if entry.end:
                 self._check_closed(entry, scan)
@@ -375,13 +379,13 @@ class _Replay:
         )
         if action is TailAction.CORRUPT:
             raise self._corrupt_tail(scan, tail)
-        self._settle()
-        return _Read(scan, tail, action, last_group, self._judge_unlisted(scan))
+        self._finish_index()
+        return _ReadResult(scan, tail, action, last_batch, self._removable_unlisted(scan))
 
-    def _judge_rot(self) -> list[CorruptBatch]:
+    def _batches_to_repair(self) -> list[CorruptBatch]:
         """Return the corrupt batches that contain corrupt live entries."""
         corrupt: list[CorruptBatch] = []
-        for bad in self._rot:
+        for bad in self._corrupt_batches:
             live = any(
                 found.record is None and self._index.is_live(found.index, bad.segment, found.offset)
                 for found in bad.corruption.records
@@ -390,10 +394,10 @@ class _Replay:
                 corrupt.append(bad)
         return corrupt
 
-    def _refuse_rot(self, bad: CorruptBatch) -> LogCorrupt:
+    def _corruption_error(self, bad: CorruptBatch) -> LogCorrupt:
         return LogCorrupt(
-            _describe_rot(
-                segment_path(LOG_DIRECTORY, bad.segment), bad.corruption.damage, bad.group.before, bad.group.head
+            _describe_corruption(
+                segment_path(LOG_DIRECTORY, bad.segment), bad.corruption.damage, bad.batch.before, bad.batch.head
             )
         )
 
@@ -426,26 +430,28 @@ class _Replay:
         else:
             action, size = SegmentAction.MISSING, 0
         raise Corrupt(
-            f"{path}: {action.value.removeprefix('stop: ')} (it has {size} bytes; {entry.end or entry.capacity} are expected); "
-            f"it holds the entries after index {max(self._index.last.index, self._manifest.begin.index)}. {RECOVERY_ADVICE}"
+            f"{path}: {action.value.removeprefix('stop: ')} (it has {size} bytes; {entry.end or entry.capacity} are "
+            "expected); "
+            f"it holds the entries after index {max(self._index.last.index, self._manifest.begin.index)}. "
+            f"{RECOVERY_ADVICE}"
         )
 
-    def _apply(self, entry: SegmentEntry, group: ScannedBatch) -> None:
+    def _index_batch(self, entry: SegmentEntry, batch: ScannedBatch) -> None:
         """Add the records of a batch to the index."""
-        for located in group.records:
-            self._take(entry.id, located.offset, located.record.index, located.record.term, located.record)
-        if group.corruption is not None:
-            self._rot.append(CorruptBatch(entry.id, group, group.corruption))
-            for found in group.corruption.records:
-                self._take(entry.id, found.offset, found.index, found.term, found.record)
+        for located in batch.records:
+            self._index_record(entry.id, located.offset, located.record.index, located.record.term, located.record)
+        if batch.corruption is not None:
+            self._corrupt_batches.append(CorruptBatch(entry.id, batch, batch.corruption))
+            for found in batch.corruption.records:
+                self._index_record(entry.id, found.offset, found.index, found.term, found.record)
 
-    def _take(self, segment: int, offset: int, index: Index, term: Term | None, record: Record | None) -> None:
+    def _index_record(self, segment: int, offset: int, index: Index, term: Term | None, record: Record | None) -> None:
         """Add one record to the index. `record` is None if the record is corrupt and only its position is known."""
         try:
             if record is not None and record.type == RecordType.RESET:
                 self._index.reset(record_snapshot(record))
-                self._window.clear()
-                self._window_bytes = 0
+                self._tail.clear()
+                self._tail_bytes = 0
                 return
             if term is None:
                 self._index.append_unknown(index, offset)
@@ -455,22 +461,23 @@ class _Replay:
                 entry = record_entry(record)
                 if entry.kind is EntryKind.CONFIGURATION:
                     self._index.configure(index, record_configuration(record))
-                self._remember(entry)
+                self._cache_entry(entry)
         except (LogGap, ValueError) as error:
             path = segment_path(LOG_DIRECTORY, segment)
             raise Corrupt(
-                f"{path} at offset {offset}: entry {index} (term {term}) has sound checksums and cannot be: {error}. {RECOVERY_ADVICE}"
+                f"{path} at offset {offset}: entry {index} (term {term}) has valid checksums but is inconsistent: "
+                f"{error}. {RECOVERY_ADVICE}"
             ) from error
 
-    def _remember(self, entry: Entry) -> None:
+    def _cache_entry(self, entry: Entry) -> None:
         """Add `entry` to the in-memory tail, and evict the oldest entries that exceed its limits."""
-        window = self._window
-        while window and window[-1].index >= entry.index:
-            self._window_bytes -= len(window.pop().payload)
-        window.append(entry)
-        self._window_bytes += len(entry.payload)
-        while window and (self._window_bytes > self._settings.tail_bytes or len(window) > self._settings.tail_entries):
-            self._window_bytes -= len(window.popleft().payload)
+        tail = self._tail
+        while tail and tail[-1].index >= entry.index:
+            self._tail_bytes -= len(tail.pop().payload)
+        tail.append(entry)
+        self._tail_bytes += len(entry.payload)
+        while tail and (self._tail_bytes > self._settings.tail_bytes or len(tail) > self._settings.tail_entries):
+            self._tail_bytes -= len(tail.popleft().payload)
 
     def _check_closed(self, entry: SegmentEntry, scan: SegmentScan) -> None:
         if (scan.position, scan.number, scan.checksum) == (entry.end, entry.number, entry.checksum):
@@ -479,18 +486,18 @@ class _Replay:
 
     def _corrupt_tail(self, scan: SegmentScan, tail: Tail, entry: SegmentEntry | None = None) -> Corrupt:
         path = segment_path(LOG_DIRECTORY, entry.id if entry else self._manifest.segments[-1].id)
-        damage = tail.damage or Damage(scan.position, "groups that were written are not there", after=scan.last)
-        return Corrupt(_describe_rot(path, damage, scan.last, tail.head))
+        damage = tail.damage or Damage(scan.position, "batches that were written are missing", after=scan.last)
+        return Corrupt(_describe_corruption(path, damage, scan.last, tail.head))
 
-    def _settle(self) -> None:
+    def _finish_index(self) -> None:
         try:
             self._index.finish_replay(self._manifest.begin)
         except LogGap as error:
             raise Corrupt(f"{LOG_DIRECTORY}: {error}. {RECOVERY_ADVICE}") from error
-        while self._window and self._window[0].index <= self._index.begin.index:
-            self._window_bytes -= len(self._window.popleft().payload)
+        while self._tail and self._tail[0].index <= self._index.begin.index:
+            self._tail_bytes -= len(self._tail.popleft().payload)
 
-    def _judge_unlisted(self, scan: SegmentScan) -> list[int]:
+    def _removable_unlisted(self, scan: SegmentScan) -> list[int]:
         """Return the ids of the unlisted segment files, after checking that each is safe to remove."""
         listed = {entry.id for entry in self._manifest.segments}
         newest = self._manifest.segments[-1].id
@@ -511,12 +518,14 @@ class _Replay:
                 file.close()
             if decide_unlisted(facts) is UnlistedAction.CORRUPT:
                 raise Corrupt(
-                    f"{path} holds groups after number {scan.number} and {MANIFEST_PATH} does not list it: "
-                    f"the manifest is older than the log, which a disk that keeps its promises does not allow. {RECOVERY_ADVICE}"
+                    f"{path} holds batches after number {scan.number}, but {MANIFEST_PATH} does not list it: the "
+                    f"manifest is older than the log, so the disk has lost a synced write. {RECOVERY_ADVICE}"
                 )
         return unlisted
 
-    def _continue(self, scan: SegmentScan, tail: Tail, action: TailAction, last_group: ScannedBatch | None) -> Position:
+    def _prepare_tail(
+        self, scan: SegmentScan, tail: Tail, action: TailAction, last_batch: ScannedBatch | None
+    ) -> Position:
         """Perform `action` on the tail so that new batches can be appended. Return the write position."""
         if action is TailAction.APPEND:
             if scan.position > DATA_OFFSET:
@@ -529,15 +538,15 @@ class _Replay:
                 )
                 file.sync()
             return Position(scan.position, scan.number, scan.checksum, self._committed(), True)
-        if action is TailAction.REWRITE and last_group is not None:
-            before = (last_group.offset, last_group.head.number - 1, last_group.head.previous, last_group.before)
+        if action is TailAction.REWRITE and last_batch is not None:
+            before = (last_batch.offset, last_batch.head.number - 1, last_batch.head.previous, last_batch.before)
             try:
-                return self._next_segment(*before, copy=last_group, uncertain_through=self._manifest.uncertain_through)
+                return self._next_segment(*before, copy=last_batch, uncertain_through=self._manifest.uncertain_through)
             except DiskFull:
-                return self._rewrite_in_place(scan, last_group)
+                return self._rewrite_in_place(scan, last_batch)
         uncertain_through = self._manifest.uncertain_through
         if action is TailAction.UNCERTAIN:
-            uncertain_through = max(uncertain_through or 0, _doubtful(scan, tail))
+            uncertain_through = max(uncertain_through or 0, _uncertain_through(scan, tail))
         return self._next_segment(
             scan.position, scan.number, scan.checksum, scan.last, copy=None, uncertain_through=uncertain_through
         )
@@ -567,12 +576,12 @@ class _Replay:
         position = Position(DATA_OFFSET, number, checksum, self._committed(), True)
         moved: list[int] = []
         if copy is not None:
-            group = encode_wal_batch(header.id, DATA_OFFSET, copy.head, records)
-            file.write_at(DATA_OFFSET, group.data)
+            batch = encode_wal_batch(header.id, DATA_OFFSET, copy.head, records)
+            file.write_at(DATA_OFFSET, batch.data)
             file.sync()
-            moved = group.offsets
+            moved = batch.offsets
             position = Position(
-                DATA_OFFSET + len(group.data), copy.head.number, group.checksum, self._committed(), False
+                DATA_OFFSET + len(batch.data), copy.head.number, batch.checksum, self._committed(), False
             )
         kept = self._manifest.segments[:-1]
         if end > DATA_OFFSET:
@@ -604,14 +613,14 @@ class _Replay:
                 self._files[old.id].truncate(end)  # only frees space, so it need not be durable
         return position
 
-    def _rewrite_in_place(self, scan: SegmentScan, last_group: ScannedBatch) -> Position:
+    def _rewrite_in_place(self, scan: SegmentScan, last_batch: ScannedBatch) -> Position:
         """Rewrite the last batch in place, because there is no space for a new segment.
 
         Writing marks the pages dirty again, so the fsync reports whether they really reached the disk. The bytes are
         identical, so a torn write cannot damage what the disk already holds.
         """
         file = self._files[self._manifest.segments[-1].id]
-        file.write_at(last_group.offset, file.read_at(last_group.offset, last_group.end - last_group.offset))
+        file.write_at(last_batch.offset, file.read_at(last_batch.offset, last_batch.end - last_batch.offset))
         file.sync()
         return Position(scan.position, scan.number, scan.checksum, self._committed(), False)
 
@@ -620,21 +629,21 @@ class _Replay:
         return min(max(self._commit, self._index.begin.index), self._index.last.index)
 
 
-def _doubtful(scan: SegmentScan, tail: Tail) -> Index:
+def _uncertain_through(scan: SegmentScan, tail: Tail) -> Index:
     """Return the largest index that the bad last batch may have held."""
     return tail.head.last.index if tail.head else max(scan.last.index + 1, tail.last)
 
 
-def _describe_rot(path: str, damage: Damage, before: EntryId, head: BatchHeader | None) -> str:
+def _describe_corruption(path: str, damage: Damage, before: EntryId, head: BatchHeader | None) -> str:
     """Return the error message for `damage` in the batch that follows entry `before`."""
     if damage.entry is not None:
         which = f"this is entry {damage.entry.index} (term {damage.entry.term})"
     else:
         after = damage.after or before
-        which = f"what is lost comes after entry {after.index} (term {after.term})"
+        which = f"the loss starts after entry {after.index} (term {after.term})"
     if head is not None:
-        which += f", in a group that ends with entry {head.last.index} (term {head.last.term})"
+        which += f", in a batch that ends with entry {head.last.index} (term {head.last.term})"
     return (
-        f"{path} at offset {damage.offset}: {damage.what}; {which}. "
-        f"It was durable and has rotted, so the node may have promised it. {RECOVERY_ADVICE}"
+        f"{path} at offset {damage.offset}: {damage.what}; {which}. The data was durable before it became corrupt, so "
+        f"the node may have acknowledged it. {RECOVERY_ADVICE}"
     )

@@ -178,10 +178,14 @@ def check_header(found: SegmentHeader | None, expected: SegmentHeader, *, first:
     if found.version != FORMAT_VERSION:
         return HeaderStatus.OTHER_VERSION
     same_file = (found.id, found.group, found.capacity) == (expected.id, expected.group, expected.capacity)
-    return HeaderStatus.VALID if same_file and (first or _place(found) == _place(expected)) else HeaderStatus.MISMATCH
+    return (
+        HeaderStatus.VALID
+        if same_file and (first or _log_position(found) == _log_position(expected))
+        else HeaderStatus.MISMATCH
+    )
 
 
-def _place(header: SegmentHeader) -> tuple[int, int, EntryId]:
+def _log_position(header: SegmentHeader) -> tuple[int, int, EntryId]:
     return header.first_number, header.checksum, header.last
 
 
@@ -317,11 +321,11 @@ class SegmentScan:
             head = decode_batch_header(self._id, self.position, self._window.read(self.position, BATCH_HEADER_BYTES))
             if head is None:
                 return
-            if not self._belongs(head):
+            if not self._is_in_sequence(head):
                 self._foreign = True
                 self._stopped_at = head
                 self._damage = Damage(
-                    self.position, f"group {head.number} does not follow group {self.number}", after=self.last
+                    self.position, f"batch {head.number} does not follow batch {self.number}", after=self.last
                 )
                 return
             if head.seal:
@@ -333,11 +337,11 @@ class SegmentScan:
             records, checksum, damage = decode_wal_batch(self._id, self.position, head, data)
             corruption: Corruption | None = None
             if damage is not None:
-                passed = self._pass(head, data, damage)
-                if passed is None:
+                skipped = self._try_skip(head, data, damage)
+                if skipped is None:
                     self._stopped_at, self._damage = head, damage
                     return
-                corruption, checksum = passed
+                corruption, checksum = skipped
                 records = []
                 self.first_damage = self.first_damage or damage
             offset, before = self.position, self.last
@@ -364,10 +368,10 @@ class SegmentScan:
             damage = (
                 None
                 if beyond is Beyond.ZERO
-                else Damage(self.position, "there are zeroes where a group begins", after=self.last)
+                else Damage(self.position, "there are zeroes where a batch should begin", after=self.last)
             )
             return Tail(Next.ZERO, beyond, missing, damage, last=self._largest_index(beyond))
-        damage = Damage(self.position, "the record of a group does not match its checksum", after=self.last)
+        damage = Damage(self.position, "the header of a batch does not match its checksum", after=self.last)
         return Tail(Next.INVALID, beyond, missing, damage, last=self._largest_index(beyond))
 
     def _largest_index(self, beyond: Beyond) -> Index:
@@ -377,9 +381,9 @@ class SegmentScan:
             self._id, self.position, TolerantReader(self._file).read_at(self.position, self._end - self.position)
         )
 
-    def _pass(self, head: BatchHeader, data: bytes, damage: Damage) -> tuple[Corruption, int] | None:
+    def _try_skip(self, head: BatchHeader, data: bytes, damage: Damage) -> tuple[Corruption, int] | None:
         """Return what is known of the corrupt batch at `position` and its checksum, or None if it cannot be skipped."""
-        checksum = self._checksum_told(self.position + len(data), head.number)
+        checksum = self._recorded_checksum(self.position + len(data), head.number)
         records = salvage_batch(self._id, self.position, head, data)
         corrupt = [found.header for found in records or () if found.record is None]
         reset = any(header is not None and header.type == RecordType.RESET for header in corrupt)
@@ -388,7 +392,7 @@ class SegmentScan:
             return None
         return Corruption(damage, records), checksum
 
-    def _checksum_told(self, offset: int, number: int) -> int | None:
+    def _recorded_checksum(self, offset: int, number: int) -> int | None:
         """Return the checksum of batch `number`, which ends at `offset`, from the next header or the manifest."""
         if offset + BATCH_HEADER_BYTES <= self._end:
             head = decode_batch_header(self._id, offset, self._window.read(offset, BATCH_HEADER_BYTES))
@@ -398,7 +402,7 @@ class SegmentScan:
             return self._recorded[1]
         return None
 
-    def _belongs(self, head: BatchHeader) -> bool:
+    def _is_in_sequence(self, head: BatchHeader) -> bool:
         if head.previous != self.checksum or self.position + BATCH_HEADER_BYTES + head.body_bytes > self._end:
             return False
         return head.number == self.number + (0 if head.seal else 1)

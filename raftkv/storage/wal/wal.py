@@ -16,7 +16,8 @@ Invariants:
 Threads: one thread writes (`write`, `compact`, `seal`, `reserve`, `clear_uncertain_tail`, `close`) and any number may
 read. A read delays only the removal or closing of the segments that it uses. Properties never wait for the disk.
 
-Crash recovery is in `raftkv.storage.wal.recovery_rules` and `raftkv.storage.wal.replay`, and the format in `raftkv.codec.wal_record`.
+Crash recovery is in `raftkv.storage.wal.recovery_rules` and `raftkv.storage.wal.replay`, and the format in
+`raftkv.codec.wal_record`.
 """
 
 from __future__ import annotations
@@ -109,8 +110,8 @@ class Wal:
         self._poison: str | None = None
         self._closed = False
         # Guards the index, the files and the manifest. It is never held during disk I/O, so the event loop may take it.
-        self._looking = threading.Lock()
-        self._read_ended = threading.Condition(self._looking)
+        self._lock = threading.Lock()
+        self._read_ended = threading.Condition(self._lock)
         self._readers: Counter[int] = Counter()
         """The number of reads in progress for each segment. A segment is not closed or removed while it is read."""
         self._created = opened.created
@@ -165,7 +166,7 @@ class Wal:
     @property
     def size_bytes(self) -> int:
         """The total size of the batches in all segments. Compaction reduces it."""
-        with self._looking:
+        with self._lock:
             closed = sum([segment.end - DATA_OFFSET for segment in self._manifest.segments[:-1]])
             return closed + self._position.offset - DATA_OFFSET
 
@@ -217,11 +218,11 @@ class Wal:
         """
         entries: list[Entry] = []
         taken = 0
-        with self._held(first, last) as stretches:
-            for stretch, file in stretches:
+        with self._pinned(first, last) as ranges:
+            for entry_range, file in ranges:
                 window = ReadAhead(file, min(_READ_BYTES, max_bytes + RECORD_HEADER_BYTES))
-                for index, offset in enumerate(stretch.offsets, start=stretch.first):
-                    entry = self._read_entry(window, stretch.segment, offset, index)
+                for index, offset in enumerate(entry_range.offsets, start=entry_range.first):
+                    entry = self._read_entry(window, entry_range.segment, offset, index)
                     taken += len(entry.payload)
                     if entries and taken > max_bytes:
                         return entries
@@ -242,7 +243,7 @@ class Wal:
 
     def term_at(self, index: Index) -> Term | None:
         """Return the term at `index`, which may be `begin.index`, or None if the log does not contain it."""
-        with self._looking:
+        with self._lock:
             return self._index.term_at(index)
 
     def compact(self, meta: SnapshotMeta) -> None:
@@ -261,10 +262,11 @@ class Wal:
             return
         if self._index.term_at(meta.index) != meta.term:
             raise InvariantBroken(
-                f"the log cannot begin after entry {meta.index} (term {meta.term}): it holds the entries {self.first_index} to "
+                f"the log cannot begin after entry {meta.index} (term {meta.term}): it holds the entries "
+                f"{self.first_index} to "
                 f"{self.last_index}, and term {self._index.term_at(meta.index)} there"
             )
-        with self._reserving("compacting the log"):
+        with self._poison_unless_full("compacting the log"):
             dead = self._index.dead_segments(meta.index)
             kept = tuple(segment for segment in self._manifest.segments if segment.id not in dead)
             manifest = Manifest(self._manifest.group, meta, kept, self._manifest.uncertain_through)
@@ -276,7 +278,7 @@ class Wal:
                 # Compaction frees space, so it must not fail for lack of space: sacrifice the spare.
                 self._disk.unlink(SPARE_PATH)
                 self._store(manifest)
-            with self._looking:
+            with self._lock:
                 self._index.compact(meta)
             self._remove_segments(dead)
 
@@ -315,7 +317,7 @@ class Wal:
         """
         self._check_usable()
         if not self._spare:
-            with self._reserving("reserving space for the log"):
+            with self._poison_unless_full("reserving space for the log"):
                 create_spare(self._disk, SPARE_PATH, self._settings.segment_bytes)
             self._spare = True
 
@@ -328,7 +330,7 @@ class Wal:
         """
         self._check_usable()
         if self._manifest.uncertain_through is not None:
-            with self._reserving("recording that the node is not suspect any more"):
+            with self._poison_unless_full("clearing the mark of an uncertain log tail"):
                 manifest = self._manifest
                 self._store(Manifest(manifest.group, manifest.begin, manifest.segments, None))
 
@@ -340,7 +342,7 @@ class Wal:
             if self._poison is None:
                 self.seal()
         finally:
-            with self._looking:
+            with self._lock:
                 self._closed = True
             self._close_segments(tuple(self._files))
             self._hard_state.close()
@@ -363,20 +365,20 @@ class Wal:
         position = self._position
         segment = self._manifest.segments[-1].id
         head = BatchHeader(position.number + 1, plan.commit, position.checksum, plan.last)
-        group = encode_wal_batch(segment, position.offset, head, plan.records)
+        batch = encode_wal_batch(segment, position.offset, head, plan.records)
         file = self._files[segment]
-        file.write_at(position.offset, group.data)
+        file.write_at(position.offset, batch.data)
         file.sync()
-        with self._looking:
+        with self._lock:
             if plan.reset is not None:
                 self._index.reset(plan.reset)
-            for number, (record, offset) in enumerate(zip(plan.records, group.offsets, strict=True)):
+            for number, (record, offset) in enumerate(zip(plan.records, batch.offsets, strict=True)):
                 if record.type == RecordType.ENTRY:
                     self._index.append(record.index, record.term, offset)
                 if number in plan.configurations:
                     self._index.configure(record.index, plan.configurations[number])
             self._position = Position(
-                position.offset + len(group.data), head.number, group.checksum, plan.commit, False
+                position.offset + len(batch.data), head.number, batch.checksum, plan.commit, False
             )
 
     def _begin_segment(self, size: int) -> None:
@@ -389,7 +391,7 @@ class Wal:
         header = SegmentHeader(
             self._manifest.group, full.id + 1, capacity, position.number + 1, position.checksum, self._index.last
         )
-        with self._reserving("beginning a new segment of the log"):
+        with self._poison_unless_full("beginning a new segment of the log"):
             file = self._next_file(header)
             kept = segments[:-1]
             if position.offset > DATA_OFFSET:
@@ -397,7 +399,7 @@ class Wal:
             listed = (*kept, SegmentEntry(header.id, capacity))
             with cleanup_on_error(self._disk, segment_path(LOG_DIRECTORY, header.id), file):
                 self._store(Manifest(self._manifest.group, self._index.begin, listed, self._manifest.uncertain_through))
-            with self._looking:
+            with self._lock:
                 self._files[header.id] = file
                 self._index.add_segment(header.id)
                 self._position = Position(DATA_OFFSET, position.number, position.checksum, position.commit, True)
@@ -419,7 +421,7 @@ class Wal:
 
     def _remove_segments(self, ids: list[int]) -> None:
         """Remove the files of segments that the manifest no longer lists."""
-        with self._looking:
+        with self._lock:
             self._index.drop_segments(ids)
         self._close_segments(ids)
         paths = [segment_path(LOG_DIRECTORY, id_) for id_ in ids]
@@ -431,34 +433,34 @@ class Wal:
 
     def _store(self, manifest: Manifest) -> None:
         store_manifest(self._disk, MANIFEST_PATH, manifest)
-        with self._looking:
+        with self._lock:
             self._manifest = manifest
 
     @contextlib.contextmanager
-    def _held(self, first: Index, last: Index) -> Iterator[list[tuple[EntryRange, File]]]:
+    def _pinned(self, first: Index, last: Index) -> Iterator[list[tuple[EntryRange, File]]]:
         """Yield the locations and files of the entries `first` to `last`, and keep the files open meanwhile.
 
         The range is clipped to the log. Later appends and truncations do not affect the bytes at these locations.
         """
-        with self._looking:
+        with self._lock:
             if self._closed:
                 raise StorageError("the log is closed")
             last = min(last, self._index.last.index)
-            stretches = self._index.locate(first, last) if self._index.begin.index < first <= last else []
-            found = [(stretch, self._files[stretch.segment]) for stretch in stretches]
-            for stretch in stretches:
-                self._readers[stretch.segment] += 1
+            ranges = self._index.locate(first, last) if self._index.begin.index < first <= last else []
+            found = [(entry_range, self._files[entry_range.segment]) for entry_range in ranges]
+            for entry_range in ranges:
+                self._readers[entry_range.segment] += 1
         try:
             yield found
         finally:
-            with self._looking:
-                for stretch in stretches:
-                    self._readers[stretch.segment] -= 1
+            with self._lock:
+                for entry_range in ranges:
+                    self._readers[entry_range.segment] -= 1
                 self._read_ended.notify_all()
 
     def _close_segments(self, ids: Collection[int]) -> None:
         """Close segments that are no longer in the index, after waiting for their reads in progress."""
-        with self._looking:
+        with self._lock:
             self._read_ended.wait_for(lambda: not any(self._readers[id_] for id_ in ids))
             files = [self._files.pop(id_) for id_ in ids]
             for id_ in ids:
@@ -477,7 +479,7 @@ class Wal:
 
     def _check_usable(self) -> None:
         if self._poison is not None:
-            raise StorageError(f"the log is not usable since an earlier error: {self._poison}")
+            raise StorageError(f"the log is not usable after an earlier error: {self._poison}")
         if self._closed:
             raise StorageError("the log is closed")
 
@@ -488,7 +490,7 @@ class Wal:
             raise StorageError(f"the disk was full while {action}, although the space was reserved: {error}") from error
 
     @contextlib.contextmanager
-    def _reserving(self, action: str) -> Iterator[None]:
+    def _poison_unless_full(self, action: str) -> Iterator[None]:
         """Poison the log on any error in the block except `DiskFull`.
 
         The block must need space only for new files, so that `DiskFull` means that nothing has changed.

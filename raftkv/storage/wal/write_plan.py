@@ -114,7 +114,8 @@ class _Planner(Struct):
         first = entries[0].index
         if not min(self.commit, self.last.index) < first <= self.last.index + 1:
             raise InvariantBroken(
-                f"entry {first} (term {entries[0].term}) does not follow the log, which ends at {self.last.index} and knows "
+                f"entry {first} (term {entries[0].term}) does not follow the log, which ends at {self.last.index} and "
+                "knows "
                 f"{self.commit} to be committed"
             )
         term = self.last.term if first == self.last.index + 1 else self._term_at(first - 1)
@@ -127,7 +128,8 @@ class _Planner(Struct):
                 )
             if len(entry.payload) > self.max_entry_bytes:
                 raise InvalidRequest(
-                    f"the payload of entry {index} has {len(entry.payload)} bytes; the log takes at most {self.max_entry_bytes}"
+                    f"the payload of entry {index} has {len(entry.payload)} bytes; the log takes at most "
+                    f"{self.max_entry_bytes}"
                 )
             term = self.terms[index] = entry.term
             if entry.kind is EntryKind.CONFIGURATION:

@@ -33,9 +33,9 @@ from raftkv.storage.wal.write_plan import LogWrite
 _ENTRY_OVERHEAD_BYTES = 64
 INLINE_WAIT_SECONDS = 0.002
 """The longest time that `wait_inline` blocks."""
-_QUICK_SECONDS = 0.001
+_FAST_FSYNC_SECONDS = 0.001
 """Wait inline only if the median write takes at most this long."""
-_USUAL_OF = 15
+_MEDIAN_WINDOW = 15
 """The number of recent writes whose median is the usual fsync time. The median ignores occasional stalls."""
 
 
@@ -61,11 +61,12 @@ class WriterSettings(Struct, frozen=True, kw_only=True):
                 raise InvalidSettings(f"{name} is {getattr(self, name)}; it must be above 0")
         if self.max_batch_bytes > self.max_backlog_bytes:
             raise InvalidSettings(
-                f"max_group_bytes is {self.max_batch_bytes}; it must be at most max_backlog_bytes ({self.max_backlog_bytes})"
+                f"max_batch_bytes is {self.max_batch_bytes}; it must be at most max_backlog_bytes "
+                f"({self.max_backlog_bytes})"
             )
 
 
-class _Order(Struct, frozen=True):
+class _Task(Struct, frozen=True):
     """One queued operation: a write, a compaction, or clearing the uncertain tail."""
 
     size: int
@@ -74,7 +75,7 @@ class _Order(Struct, frozen=True):
     clear_uncertain_tail: bool = False
 
 
-_LAST = _Order(0)
+_STOP = _Task(0)
 """Sentinel that ends the thread. Nothing is queued after it."""
 
 
@@ -105,19 +106,19 @@ class WalWriter:
         self._settings = settings or WriterSettings()
         self._clock = clock
         self._lock = threading.Lock()  # guards state shared with callers; never held while blocking
-        self._called = threading.Lock()
-        self._called.acquire()  # used as a signal: released to wake the thread
-        self._queue: deque[_Order] = deque()  # only the writer thread removes tasks
+        self._wakeup = threading.Lock()
+        self._wakeup.acquire()  # used as a signal: released to wake the thread
+        self._queue: deque[_Task] = deque()  # only the writer thread removes tasks
         self._backlog_bytes = 0  # size of the tasks that are queued or in progress
-        self._fresh_bytes = 0  # size of the newest task if it is a write that `wait_inline` has not seen, else 0
-        self._stays = False  # a caller is blocked in `wait_inline`
+        self._unawaited_bytes = 0  # size of the newest task if it is a write that `wait_inline` has not seen, else 0
+        self._caller_waiting = False  # a caller is blocked in `wait_inline`
         self._written = 0
         self._done = threading.Lock()
         self._done.acquire()  # used as a signal: released when the awaited write is durable
         self._closing = False
         self._retry = False
         self._full = False
-        self._waited = False  # the previous step failed with `DiskFull`
+        self._was_full = False  # the previous step failed with `DiskFull`
         self._retry_at = 0.0
         self._failed: StorageError | None = None
         self._busy_since: float | None = None
@@ -170,14 +171,14 @@ class WalWriter:
         """
         size = sum([len(entry.payload) + _ENTRY_OVERHEAD_BYTES for entry in write.entries]) + _ENTRY_OVERHEAD_BYTES
         if self._backlog_bytes and self._backlog_bytes + size > self._settings.max_backlog_bytes:
-            raise Busy(f"{self._backlog_bytes} bytes wait to be written to the log already")
-        self._put(_Order(size, write))
+            raise Busy(f"{self._backlog_bytes} bytes are already waiting to be written to the log")
+        self._put(_Task(size, write))
 
     def wake(self) -> None:
         """Wake the thread to process the queue."""
         with self._lock:
-            if self._called.locked():
-                self._called.release()
+            if self._wakeup.locked():
+                self._wakeup.release()
 
     def wait_inline(self) -> int | None:
         """Wake the thread, and briefly wait for the newest write if it is the only one and fsync is usually fast.
@@ -188,30 +189,30 @@ class WalWriter:
             The write's number if it is now durable; `on_persisted` is then not called for it. Otherwise None, and
             `on_persisted` will be called.
         """
-        if not self._fresh_bytes:
+        if not self._unawaited_bytes:
             return None
-        fresh_bytes, self._fresh_bytes = self._fresh_bytes, 0
+        unawaited_bytes, self._unawaited_bytes = self._unawaited_bytes, 0
         self.wake()
         with self._lock:
-            if self._backlog_bytes != fresh_bytes or self._usual_seconds > _QUICK_SECONDS:
+            if self._backlog_bytes != unawaited_bytes or self._usual_seconds > _FAST_FSYNC_SECONDS:
                 return None
-            self._stays = True
+            self._caller_waiting = True
         if not self._done.acquire(timeout=INLINE_WAIT_SECONDS):
             with self._lock:
-                if self._stays:
-                    self._stays = False
+                if self._caller_waiting:
+                    self._caller_waiting = False
                     return None
             self._done.acquire()  # the write became durable just after the timeout
         return self._written
 
     def compact(self, meta: SnapshotMeta) -> None:
         """Queue a compaction up to `meta`. See `Wal.compact`."""
-        self._put(_Order(_ENTRY_OVERHEAD_BYTES, compact=meta))
+        self._put(_Task(_ENTRY_OVERHEAD_BYTES, compact=meta))
         self.wake()
 
     def clear_uncertain_tail(self) -> None:
         """Queue clearing the mark of an uncertain log tail. See `Wal.clear_uncertain_tail`."""
-        self._put(_Order(_ENTRY_OVERHEAD_BYTES, clear_uncertain_tail=True))
+        self._put(_Task(_ENTRY_OVERHEAD_BYTES, clear_uncertain_tail=True))
         self.wake()
 
     def retry(self) -> None:
@@ -226,20 +227,20 @@ class WalWriter:
         """
         with self._lock:
             self._closing = True
-            self._queue.append(_LAST)
+            self._queue.append(_STOP)
         self.wake()
         self._thread.join(timeout_seconds)
         return not self._thread.is_alive()
 
-    def _put(self, order: _Order) -> None:
+    def _put(self, task: _Task) -> None:
         with self._lock:
             if self._failed is not None:
-                raise StorageError(f"the log is not written any more: {self._failed}") from self._failed
+                raise StorageError(f"the log writer has stopped: {self._failed}") from self._failed
             if self._closing:
                 raise StorageError("the log is being closed")
-            self._backlog_bytes += order.size
-            self._fresh_bytes = 0 if order.write is None else order.size
-            self._queue.append(order)
+            self._backlog_bytes += task.size
+            self._unawaited_bytes = 0 if task.write is None else task.size
+            self._queue.append(task)
 
     def _run(self) -> None:
         try:
@@ -256,37 +257,37 @@ class WalWriter:
 
     def _step(self) -> bool:
         """Do one round of work. Return False if the thread should end."""
-        orders = self._take()
+        tasks = self._take()
         try:
-            if not orders:
+            if not tasks:
                 self._timed(self._wal.seal)
-            elif orders[0] is _LAST:
+            elif tasks[0] is _STOP:
                 return False
             else:
-                self._carry_out(orders)
+                self._execute(tasks)
         except DiskFull:
-            self._tell_full(True)
-            self._waited = True
-            return self._wait_for_space(orders)
+            self._set_full(True)
+            self._was_full = True
+            return self._wait_for_space(tasks)
         if self._full or not self._wal.has_reserve:
-            self._reserve(due=self._waited or not orders)
-            self._waited = False
+            self._reserve(due=self._was_full or not tasks)
+            self._was_full = False
         return True
 
-    def _take(self) -> list[_Order]:
+    def _take(self) -> list[_Task]:
         """Wait for the next tasks and return them. An empty list means that idle work is due."""
         queue = self._queue
         while not queue:
-            if not self._called.acquire(timeout=self._idle_timeout()) or self._retry:
+            if not self._wakeup.acquire(timeout=self._idle_timeout()) or self._retry:
                 self._retry = False
                 return []
-        orders = [queue.popleft()]
-        if queue and orders[0].write is not None:
-            taken = orders[0].size
+        tasks = [queue.popleft()]
+        if queue and tasks[0].write is not None:
+            taken = tasks[0].size
             while queue and queue[0].write is not None and taken + queue[0].size <= self._settings.max_batch_bytes:
                 taken += queue[0].size
-                orders.append(queue.popleft())
-        return orders
+                tasks.append(queue.popleft())
+        return tasks
 
     def _idle_timeout(self) -> float:
         """Return the seconds until idle work (sealing or a retry) is due, or -1 if there is none."""
@@ -295,36 +296,36 @@ class WalWriter:
             return settings.retry_seconds if self._full else -1
         return min(settings.idle_seconds, settings.retry_seconds) if self._full else settings.idle_seconds
 
-    def _carry_out(self, orders: list[_Order]) -> None:
-        first = orders[0]
-        writes = [order.write for order in orders if order.write is not None]
+    def _execute(self, tasks: list[_Task]) -> None:
+        first = tasks[0]
+        writes = [task.write for task in tasks if task.write is not None]
         if writes:
             seconds = self._timed(self._wal.write, writes)
-            self._writes_seconds = (*self._writes_seconds[1 - _USUAL_OF :], seconds)
+            self._writes_seconds = (*self._writes_seconds[1 - _MEDIAN_WINDOW :], seconds)
             self._usual_seconds = sorted(self._writes_seconds)[len(self._writes_seconds) // 2]
         elif first.compact is not None:
             self._timed(self._wal.compact, first.compact)
         elif first.clear_uncertain_tail:
             self._timed(self._wal.clear_uncertain_tail)
         with self._lock:
-            self._backlog_bytes -= sum([order.size for order in orders])
+            self._backlog_bytes -= sum([task.size for task in tasks])
             if not writes:
                 return
             self._written = writes[-1].number
-            stays, self._stays = self._stays, False
-        if stays:
+            caller_waiting, self._caller_waiting = self._caller_waiting, False
+        if caller_waiting:
             self._done.release()
         else:
             self._on_persisted(self._written)
 
     def _timed(self, work: Callable[..., None], *arguments: object) -> float:
         """Run a disk operation, exposing its age in `fsync_age_seconds`. Return its duration in seconds."""
-        self._busy_since = begun = self._clock()
+        self._busy_since = started = self._clock()
         try:
             work(*arguments)
         finally:
             self._busy_since = None
-        return self._clock() - begun
+        return self._clock() - started
 
     def _reserve(self, *, due: bool) -> None:
         """Preallocate the next segment, and report a change of the disk-full state.
@@ -337,21 +338,21 @@ class WalWriter:
             self._timed(self._wal.reserve)
         except DiskFull:
             self._retry_at = self._clock() + self._settings.retry_seconds
-            self._tell_full(True)
+            self._set_full(True)
         else:
-            self._tell_full(False)
+            self._set_full(False)
 
-    def _tell_full(self, full: bool) -> None:
+    def _set_full(self, full: bool) -> None:
         if full != self._full:
             self._full = full
             self._on_full(full)
 
-    def _wait_for_space(self, orders: list[_Order]) -> bool:
+    def _wait_for_space(self, tasks: list[_Task]) -> bool:
         """Requeue the tasks and wait until a retry is worthwhile. Return False if the thread should end."""
-        self._queue.extendleft(reversed(orders))
+        self._queue.extendleft(reversed(tasks))
         until = self._clock() + self._settings.retry_seconds
-        while not (self._retry or self._closing or (orders[0].compact is None and self._advance_compaction())):
-            if not self._called.acquire(timeout=max(until - self._clock(), 0)):
+        while not (self._retry or self._closing or (tasks[0].compact is None and self._advance_compaction())):
+            if not self._wakeup.acquire(timeout=max(until - self._clock(), 0)):
                 break
         self._retry = False
         return not self._closing
@@ -362,13 +363,13 @@ class WalWriter:
         A compaction qualifies only if its entry is already in the log, so that it does not depend on queued writes.
         """
         with self._lock:
-            for order in self._queue:
-                meta = order.compact
+            for task in self._queue:
+                meta = task.compact
                 if meta is not None and (
                     meta.index <= self._wal.begin.index or self._wal.term_at(meta.index) == meta.term
                 ):
-                    self._queue.remove(order)
-                    self._queue.appendleft(order)
+                    self._queue.remove(task)
+                    self._queue.appendleft(task)
                     return True
         return False
 

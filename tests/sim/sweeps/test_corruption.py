@@ -149,7 +149,7 @@ def test_rotten_metadata_is_repaired_or_stops_the_node(kind: str, nodes: tuple[i
         assert verdict == "recovered", detail
         return
     assert [node.refusal is not None for node in trial.nodes] == [number in nodes for number in range(3)]
-    assert all("The way back" in node.refusal for node in trial.nodes if node.refusal is not None)
+    assert all("To recover" in node.refusal for node in trial.nodes if node.refusal is not None)
     assert verdict == ("stuck" if len(nodes) == 1 else "refused"), detail
 
 

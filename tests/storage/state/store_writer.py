@@ -1,7 +1,7 @@
-"""A process that writes batches into a `RocksStore` until it is killed, and says how far it has come.
+"""A process that writes batches to a `RocksStore` until it is killed, and reports its progress.
 
-`python -m tests.storage.state.store_writer <directory>` writes batch after batch. After each it writes a line: ``w <n>`` for a batch that was
-written, ``f <n>`` for a flush that covers batches up to n.
+Run it as `python -m tests.storage.state.store_writer <directory>`. It prints ``w <n>`` after writing batch n, and ``f
+<n>`` after a flush that covers the batches up to n.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ FLUSH_EVERY = 37
 
 
 def row(number: int, part: int) -> bytes:
-    """The key of one of the rows that batch `number` writes."""
+    """Return the key of one of the rows in batch `number`."""
     return b"row-%08d-%d" % (number, part)
 
 
 def main() -> None:
-    """Write for ever. Small memtables make RocksDB flush by itself as well."""
+    """Write forever. The memtables are small so that RocksDB also flushes on its own."""
     store = RocksStore(Path(sys.argv[1]), StoreSettings(memtable_bytes=64 << 10, memtables=8))
     number = int(store.get(NUMBER) or b"0")
     while True:

@@ -1,4 +1,4 @@
-"""Rot in the files of a state that is checkpointed: on RocksDB and its real files."""
+"""Corruption in the files of a checkpointed state, on real RocksDB files."""
 
 from __future__ import annotations
 
@@ -18,12 +18,13 @@ from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.rocksdb import RocksEngine
 from tests.storage.state.test_directory import fill, rocks
 
-ROTTEN_PLACES = 16
+CORRUPT_PLACES = 16
 
 
-def rotting(path: Path, *, before: Callable[[StateDirectory], object]) -> Iterator[tuple[float, StateDirectory]]:
-    """State directories in which `before` was done and then a byte of the one table has rotted: each somewhere else in it."""
-    for number in range(ROTTEN_PLACES):
+def corrupted(path: Path, *, before: Callable[[StateDirectory], object]) -> Iterator[tuple[float, StateDirectory]]:
+    """State directories in which `before` was done and then a byte of the one table has rotted: each somewhere else in
+    it."""
+    for number in range(CORRUPT_PLACES):
         root = path / str(number)
         state, _ = rocks(root)
         for index in range(1, 40):
@@ -32,14 +33,14 @@ def rotting(path: Path, *, before: Callable[[StateDirectory], object]) -> Iterat
         before(state)
         (table,) = (root / "state" / state.generation).glob("*.sst")
         content = bytearray(table.read_bytes())
-        content[len(content) * number // ROTTEN_PLACES] ^= 0x10
+        content[len(content) * number // CORRUPT_PLACES] ^= 0x10
         with table.open("r+b") as file:  # in place: a checkpoint shares the file
             file.write(content)
-        yield number / ROTTEN_PLACES, state
+        yield number / CORRUPT_PLACES, state
         state.close()
 
 
-def check_rot_is_offered_to_nobody(state: StateDirectory) -> None:
+def check_corruption_is_never_offered(state: StateDirectory) -> None:
     """A checkpoint of a state with a rotten table fails, as the damage of the state that it is."""
     for _ in range(2):
         with pytest.raises(StateDamaged):
@@ -48,22 +49,24 @@ def check_rot_is_offered_to_nobody(state: StateDirectory) -> None:
 
 @pytest.mark.long
 def test_a_table_that_rots_after_a_checkpoint_is_found_by_the_next(tmp_path: Path) -> None:
-    """Wherever it rots: its files would differ from what is offered, for every peer and for ever, so the state is given up instead."""
-    for _, state in rotting(tmp_path, before=lambda state: state.checkpoint().discard()):
-        check_rot_is_offered_to_nobody(state)
+    """Wherever it rots: its files would differ from what is offered, for every peer and for ever, so the state is given
+    up instead."""
+    for _, state in corrupted(tmp_path, before=lambda state: state.checkpoint().discard()):
+        check_corruption_is_never_offered(state)
 
 
 @pytest.mark.long
 def test_rows_that_have_rotted_are_found_by_the_first_checkpoint(tmp_path: Path) -> None:
-    """Nobody is sent rows that cannot be read: the checksums of a file that has rotted already would vouch for the rot."""
-    for place, state in rotting(tmp_path, before=lambda state: None):
+    """Nobody is sent rows that cannot be read: the checksums of a file that has rotted already would vouch for the
+    rot."""
+    for place, state in corrupted(tmp_path, before=lambda state: None):
         if place < 0.6:  # the rows; what comes after them only helps to find them
-            check_rot_is_offered_to_nobody(state)
+            check_corruption_is_never_offered(state)
 
 
 def test_a_state_that_was_given_up_by_a_checkpoint_is_begun_anew(tmp_path: Path) -> None:
     """The damage is noted as any other is, and the next start sets the state aside: a peer or the log rebuilds it."""
-    _, state = next(rotting(tmp_path, before=lambda state: None))
+    _, state = next(corrupted(tmp_path, before=lambda state: None))
     with pytest.raises(StateDamaged) as found:
         state.checkpoint()
     state.close()
@@ -83,8 +86,8 @@ def test_a_state_that_was_given_up_by_a_checkpoint_is_begun_anew(tmp_path: Path)
 
 @pytest.mark.long
 def test_planted_checksums_that_are_remembered_hide_rot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who takes the checksum of a table from an earlier checkpoint offers what no peer will ever get, as far as reading the rows does not
-    show it."""
+    """Who takes the checksum of a table from an earlier checkpoint offers what no peer will ever get, as far as reading
+    the rows does not show it."""
     monkeypatch.setattr("raftkv.storage.state.rocksdb._verify", lambda iterator, path: None)
 
     class Remembering(StateDirectory):
@@ -93,11 +96,11 @@ def test_planted_checksums_that_are_remembered_hide_rot(tmp_path: Path, monkeypa
             return known.get(name) or super()._describe(directory, name)
 
     caught = 0
-    for _, state in rotting(tmp_path, before=lambda state: state.checkpoint().discard()):
-        check_rot_is_offered_to_nobody(state)
+    for _, state in corrupted(tmp_path, before=lambda state: state.checkpoint().discard()):
+        check_corruption_is_never_offered(state)
         state.__class__ = Remembering
         try:
-            check_rot_is_offered_to_nobody(state)
+            check_corruption_is_never_offered(state)
         except pytest.fail.Exception:
             caught += 1
     assert caught

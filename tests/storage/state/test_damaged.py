@@ -1,4 +1,4 @@
-"""What happens to a state store that cannot be trusted."""
+"""Marking a damaged state store and setting it aside."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""The state directory: checkpoints, snapshots that arrive in pieces, and the switch from one state to another.
+"""The state directory: checkpoints, snapshots received in chunks, and switching between states.
 
-The crash tests run on a simulated disk that is stopped in every single operation; a smaller set of tests runs the same code on
-RocksDB.
+The crash tests stop a simulated disk at every operation. A smaller set of tests runs the same code on RocksDB.
 """
 
 from __future__ import annotations
@@ -124,7 +123,8 @@ def test_a_checkpoint_names_its_position_and_its_files() -> None:
 
 
 def test_an_installed_snapshot_takes_the_place_of_the_state() -> None:
-    """After `install` the live store is the snapshot's, CURRENT says where it came from, and nothing of the old state is left."""
+    """After `install` the live store is the snapshot's, CURRENT says where it came from, and nothing of the old state
+    is left."""
     disk = sim()
     state = model(disk)
     fill(state.store, 2)
@@ -168,8 +168,8 @@ def test_the_state_goes_on_after_an_installation() -> None:
 
 
 def crash_points(run: Callable[[SimDisk], object]) -> Iterator[tuple[int, Survival, SimDisk, bool]]:
-    """Run in a world of its own for each operation and each fate of what was pending: crash there, and come back. Where chance
-    decides what is lost, it does so several times."""
+    """Run in a world of its own for each operation and each fate of what was pending: crash there, and come back. Where
+    chance decides what is lost, it does so several times."""
     chances = {Survival.CLEAN: 1, Survival.LOST: 1, Survival.TORN: 4, Survival.REORDERED: 12}
     for survival, chance in [(survival, chance) for survival, times in chances.items() for chance in range(times)]:
         for operation in count(1):
@@ -198,8 +198,8 @@ def prepared(seed: int) -> SimDisk:
 
 @pytest.mark.long
 def test_a_crash_at_any_step_of_an_installation_leaves_the_old_state_or_the_new() -> None:
-    """Whatever the disk keeps of what was not synced, the state is whole and is the old one or the new; the new one for certain once
-    `install` has returned; and receiving it again then works."""
+    """Whatever the disk keeps of what was not synced, the state is whole and is the old one or the new; the new one for
+    certain once `install` has returned; and receiving it again then works."""
     checkpoint = leader(10)
     outcomes = set()
     for operation, survival, disk, finished in crash_points(lambda disk: receive(model(disk), checkpoint)):
@@ -216,8 +216,8 @@ def test_a_crash_at_any_step_of_an_installation_leaves_the_old_state_or_the_new(
 
 
 def test_a_kill_at_any_step_of_an_installation_and_a_loss_of_power_later_leave_a_state() -> None:
-    """What a killed process left may be known to the running system alone: the next one removes nothing for which that would be the
-    only excuse."""
+    """What a killed process left may be known to the running system alone: the next one removes nothing for which that
+    would be the only excuse."""
     checkpoint = leader(10)
     for operation in count(1):
         finished = False
@@ -240,8 +240,8 @@ def test_a_kill_at_any_step_of_an_installation_and_a_loss_of_power_later_leave_a
 
 
 def test_a_switch_that_only_the_running_system_knows_is_made_durable_before_it_is_trusted() -> None:
-    """A process that was killed in a switch may leave a CURRENT that a power loss would take back. The next start makes it durable, so
-    that what is acknowledged on top of it does not fall with it. Found by the crash sweep."""
+    """A process that was killed in a switch may leave a CURRENT that a power loss would take back. The next start makes
+    it durable, so that what is acknowledged on top of it does not fall with it. Found by the crash sweep."""
     checkpoint = leader(10)
     for operation in range(1, 100):
         disk = prepared(0)
@@ -279,8 +279,8 @@ def test_a_crash_at_any_step_of_the_first_start_leaves_a_directory_that_starts()
 
 
 def test_what_a_dead_process_left_unsynced_is_made_durable_by_the_next_start() -> None:
-    """When the process dies at any step of the first start, and the machine goes on, the next start can flush, and what it flushed
-    outlives the power."""
+    """When the process dies at any step of the first start, and the machine goes on, the next start can flush, and what
+    it flushed outlives the power."""
     for operation in count(1):
         disk = sim(operation)
         disk.crash_at(operation)
@@ -312,7 +312,8 @@ def test_a_crash_at_any_step_of_a_checkpoint_leaves_the_state_alone() -> None:
 
 
 def test_an_error_at_any_step_of_an_installation_leaves_a_directory_that_starts() -> None:
-    """If the disk fails or is full at any step, the error is ours, and after a restart the state is the old one or the new."""
+    """If the disk fails or is full at any step, the error is ours, and after a restart the state is the old one or the
+    new."""
     checkpoint = leader(10)
     undisturbed = prepared(0)
     begin = undisturbed.operations
@@ -375,7 +376,8 @@ def test_bytes_lost_in_a_crash_are_fetched_again(seed: int, chunks: int, surviva
 
 
 def test_files_in_common_are_not_fetched_again() -> None:
-    """When a newer checkpoint is offered, whole files that the older one shared with it are taken over, verified like any other."""
+    """When a newer checkpoint is offered, whole files that the older one shared with it are taken over, verified like
+    any other."""
     shared, changed, new = b"s" * 900, b"c" * 500, b"n" * 300
     state = model(sim())
     old = state.stage(
@@ -405,7 +407,8 @@ def info(name: str, data: bytes) -> FileInfo:
 
 
 def test_a_chunk_that_differs_is_found_and_fetched_again() -> None:
-    """A file that is not what was offered is not installed: only that file is missing afterwards, also after a restart."""
+    """A file that is not what was offered is not installed: only that file is missing afterwards, also after a
+    restart."""
     checkpoint = leader(10)
     disk = sim()
     state = model(disk)
@@ -429,8 +432,8 @@ def test_a_chunk_that_differs_is_found_and_fetched_again() -> None:
     ("file", "restarted"), [("data/ROWS", False), ("data/ROWS", True), ("OFFER", True), ("PROGRESS", True)]
 )
 def test_a_staged_block_that_cannot_be_read_is_fetched_again(file: str, restarted: bool) -> None:
-    """It is rot like any other, whether it is met when everything has arrived or when the transfer goes on after a restart. What has
-    arrived is worth nothing when nobody knows what it is."""
+    """It is rot like any other, whether it is met when everything has arrived or when the transfer goes on after a
+    restart. What has arrived is worth nothing when nobody knows what it is."""
     checkpoint = leader(10)
     disk = sim()
     state = model(disk)
@@ -451,7 +454,8 @@ def test_a_staged_block_that_cannot_be_read_is_fetched_again(file: str, restarte
 
 
 def test_discarding_what_was_not_wanted_leaves_another_transfer_of_the_same_snapshot_alone() -> None:
-    """Found by a simulated storm: a snapshot was not wanted and was to be removed, later; meanwhile it was offered again."""
+    """Found by a simulated storm: a snapshot was not wanted and was to be removed, later; meanwhile it was offered
+    again."""
     checkpoint, state = leader(), model(sim())
     unwanted = state.stage(checkpoint.name, checkpoint.meta, checkpoint.files)
     transfer(checkpoint, unwanted)
@@ -481,7 +485,7 @@ def test_a_snapshot_at_another_position_than_offered_is_not_installed() -> None:
     staging = state.stage(checkpoint.name, SnapshotMeta(11, 3, CONFIGURATION), checkpoint.files)
     transfer(checkpoint, staging)
     staging.finish()
-    with pytest.raises(Corrupt, match="offered for 11"):
+    with pytest.raises(Corrupt, match="offered for index 11"):
         state.install(staging)
     assert meta_of(state.store).index == 2
     assert meta_of(model(disk).store).index == 2
@@ -539,7 +543,8 @@ def test_a_full_disk_leaves_nothing_of_a_checkpoint() -> None:
 
 
 def test_a_table_that_cannot_be_read_is_a_damaged_state(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No later checkpoint could be made either: the node gets its state anew, rather than stop whenever a peer needs a snapshot."""
+    """No later checkpoint could be made either: the node gets its state anew, rather than stop whenever a peer needs a
+    snapshot."""
 
     def unreadable(file: File, offset: int, size: int) -> int:
         raise Unreadable(f"cannot read {file.path}: Input/output error")
@@ -552,7 +557,8 @@ def test_a_table_that_cannot_be_read_is_a_damaged_state(monkeypatch: pytest.Monk
 
 @pytest.mark.parametrize("damage", ["flip", "spoil", "short", "missing"])
 def test_a_damaged_current_is_named_with_the_way_back(damage: str) -> None:
-    """CURRENT is never guessed: damaged or gone, the start is refused with the file and what to do; without any state it is new."""
+    """CURRENT is never guessed: damaged or gone, the start is refused with the file and what to do; without any state
+    it is new."""
     disk = prepared(0)
     if damage == "flip":
         disk.flip("state/CURRENT", 22)
@@ -569,7 +575,8 @@ def test_a_damaged_current_is_named_with_the_way_back(damage: str) -> None:
 
 
 def test_an_installed_state_that_is_missing_is_named() -> None:
-    """An installed generation was durable before CURRENT named it: if it is gone the state is not taken for an empty one."""
+    """An installed generation was durable before CURRENT named it: if it is gone the state is not taken for an empty
+    one."""
     disk = sim()
     receive(model(disk), leader(10)).close()
     disk.remove_tree("state/gen-00000002")
@@ -625,7 +632,8 @@ def rocks(path: Path) -> tuple[StateDirectory, Engine]:
 
 
 def test_rocksdb_a_checkpoint_travels_and_is_installed(tmp_path: Path) -> None:
-    """A checkpoint of a RocksDB store, copied chunk by chunk, becomes the live store of another node, with every row."""
+    """A checkpoint of a RocksDB store, copied chunk by chunk, becomes the live store of another node, with every
+    row."""
     sender, _ = rocks(tmp_path / "sender")
     for index in range(1, 200):
         fill(sender.store, index)
@@ -668,7 +676,8 @@ def test_rocksdb_a_state_is_not_opened_again_under_a_long_read(tmp_path: Path) -
 
 
 def test_rocksdb_checkpoints_share_tables(tmp_path: Path) -> None:
-    """Two checkpoints one after the other have their tables in common, so a transfer of the second continues that of the first."""
+    """Two checkpoints one after the other have their tables in common, so a transfer of the second continues that of
+    the first."""
     sender, _ = rocks(tmp_path / "sender")
     fill(sender.store, 1)
     first = sender.checkpoint()

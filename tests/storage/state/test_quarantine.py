@@ -1,4 +1,4 @@
-"""A state that is known to be wrong stays known as such: over restarts, crashes and errors, until another one has taken its place."""
+"""A quarantine survives restarts, crashes and errors, until a snapshot replaces the state."""
 
 from __future__ import annotations
 
@@ -35,7 +35,8 @@ def test_a_fence_is_found_by_every_later_start() -> None:
 
 
 def test_a_fence_ends_with_the_state_that_it_was_put_up_for() -> None:
-    """The switch to an installed snapshot ends it, and one that is put up late for the old state leaves the new one alone."""
+    """The switch to an installed snapshot ends it, and one that is put up late for the old state leaves the new one
+    alone."""
     disk = prepared(0)
     state = model(disk)
     old = state.generation
@@ -64,8 +65,8 @@ def test_a_fence_does_not_wait_for_a_checkpoint(monkeypatch: pytest.MonkeyPatch)
 
 
 def sweep(directory: type[StateDirectory] = StateDirectory) -> set[tuple[int, str | None]]:
-    """A crash in every operation of a fence and the installation after it, with every fate of what was not synced: what is found
-    afterwards. Once the fence stood, the old state is never found without it."""
+    """A crash in every operation of a fence and the installation after it, with every fate of what was not synced: what
+    is found afterwards. Once the fence stood, the old state is never found without it."""
     outcomes = set()
     quarantined: list[bool] = []
 
@@ -87,7 +88,8 @@ def sweep(directory: type[StateDirectory] = StateDirectory) -> set[tuple[int, st
 
 
 def test_a_crash_at_any_step_leaves_the_fence_or_the_new_state() -> None:
-    """Between the fence and the end of the installation no crash leaves the wrong state without its fence, or the new one with it."""
+    """Between the fence and the end of the installation no crash leaves the wrong state without its fence, or the new
+    one with it."""
     assert sweep() == {(2, None), (2, WRONG), (10, None)}
 
 
@@ -151,7 +153,8 @@ def test_fences_that_fail_are_caught(double: type[StateDirectory]) -> None:
 
 @pytest.mark.parametrize("error", [StorageError("Input/output error"), DiskFull("no space left")])
 def test_an_error_at_any_step_of_a_fence_is_told(error: StorageError) -> None:
-    """When `quarantine` returns the fence stands; when it raises, the next start finds it or does not, and the state is whole."""
+    """When `quarantine` returns the fence stands; when it raises, the next start finds it or does not, and the state is
+    whole."""
     outcomes = set()
     raised = True
     operation = 0

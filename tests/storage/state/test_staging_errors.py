@@ -1,5 +1,4 @@
-"""Errors of the disk while a snapshot arrives: what was staged is never believed again, so no sync that failed is made good by another
-one of the same file."""
+"""After a disk error, staged snapshot data is never trusted again and a failed fsync is never retried."""
 
 from __future__ import annotations
 
@@ -31,8 +30,8 @@ def _fails(disk: SimDisk, state: StateDirectory, checkpoint: StateCheckpoint, er
 
 
 def _sweep(*, restarts: bool) -> set[str]:
-    """An error in each operation of a transfer, another transfer afterwards, and a loss of power: the state must be the snapshot's.
-    Returns which kinds of operations failed."""
+    """An error in each operation of a transfer, another transfer afterwards, and a loss of power: the state must be the
+    snapshot's. Returns which kinds of operations failed."""
     checkpoint = leader(10)
     kinds = set()
     for error in ERRORS:
@@ -59,21 +58,22 @@ def _sweep(*, restarts: bool) -> set[str]:
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_what_was_staged_when_the_disk_failed_is_fetched_anew(restarts: bool) -> None:
-    """After an error in any operation of a transfer the next one, in the same process or another, leads to a state that survives a
-    loss of power: nothing of it was taken from what only the system's cache still showed."""
+    """After an error in any operation of a transfer the next one, in the same process or another, leads to a state that
+    survives a loss of power: nothing of it was taken from what only the system's cache still showed."""
     assert _sweep(restarts=restarts) >= {"write", "sync", "sync_directory", "create", "unlink", "mkdir", "rename"}
 
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_second_sync_of_the_same_file_is_caught(restarts: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Planted: a staging area that is believed again after a sync of it has failed is a snapshot with a hole."""
-    monkeypatch.setattr(staging_module, "_disown", lambda disk, path: None)
+    monkeypatch.setattr(staging_module, "_invalidate", lambda disk, path: None)
     with pytest.raises((AssertionError, Corrupt)):
         _sweep(restarts=restarts)
 
 
 def test_a_failed_write_condemns_all_that_was_staged() -> None:
-    """An error of a write, unlike a lack of space, says that the disk cannot be trusted with these files: all is fetched anew."""
+    """An error of a write, unlike a lack of space, says that the disk cannot be trusted with these files: all is
+    fetched anew."""
     checkpoint = leader(10)
     everything = [(0, 0, checkpoint.files[0].size)]
     for error, missing_nothing in ((ERRORS[0], False), (ERRORS[1], True)):
@@ -105,7 +105,8 @@ def test_files_of_a_condemned_snapshot_are_not_taken_over() -> None:
 
 
 def test_what_cannot_be_read_back_is_condemned() -> None:
-    """A staged file that the medium no longer gives back fails the transfer that finds it so, and not every one after it."""
+    """A staged file that the medium no longer gives back fails the transfer that finds it so, and not every one after
+    it."""
     checkpoint = leader(10)
     disk = sim()
     state = model(disk)

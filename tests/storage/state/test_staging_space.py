@@ -1,4 +1,4 @@
-"""What a snapshot that arrives takes of the disk and of the process, and that it lets go of it."""
+"""The disk space and open files that receiving a snapshot uses, and their release."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from tests.storage.tracking_disk import Watched
 
 
 def test_a_snapshot_that_does_not_fit_holds_no_more_files_each_time() -> None:
-    """It is offered again and again until there is space: a node whose disk was full for minutes had no file left to open."""
+    """It is offered again and again until there is space: a node whose disk was full for minutes had no file left to
+    open."""
     disk = Watched(capacity_bytes=100 << 20)
     state = model(disk)
     for _ in range(3):
@@ -24,7 +25,8 @@ def test_a_snapshot_that_does_not_fit_holds_no_more_files_each_time() -> None:
 
 @pytest.mark.parametrize("restarted", [False, True])
 def test_a_snapshot_that_the_state_has_overtaken_is_given_up(restarted: bool) -> None:
-    """The transfer broke off, and the next leader had the log that was missing: nobody will ever ask for what has arrived."""
+    """The transfer broke off, and the next leader had the log that was missing: nobody will ever ask for what has
+    arrived."""
     checkpoint = leader(10)
     disk = Watched()
     state = model(disk)

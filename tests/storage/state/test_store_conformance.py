@@ -1,7 +1,7 @@
-"""What every store promises, shown for RocksDB and for the model of it that simulation uses.
+"""The contract of `raftkv.kv.store`, tested on RocksDB and on the simulator's model of it.
 
-The promises of `raftkv.kv.store` are tested on both through the same tests. What a crash may leave is tested on the model with its
-generator, and on RocksDB with processes that are killed.
+Both run the same tests. Crash behavior is tested with seeded randomness on the model, and with killed processes on
+RocksDB.
 """
 
 from __future__ import annotations
@@ -80,7 +80,8 @@ def rows(store: Store, start: bytes = b"", end: bytes = b"\xff" * 9) -> list[tup
 
 
 def test_what_is_written_is_read(store: Store) -> None:
-    """A written row is read back, also an empty one and bytes of every kind; a deleted one and one never written are None."""
+    """A written row is read back, also an empty one and bytes of every kind; a deleted one and one never written are
+    None."""
     store.write({b"a": b"1", b"empty": b"", b"\x00\xff": bytes(range(256))})
     store.write({b"a": b"2", b"gone": b"x"})
     store.write({b"gone": None, b"never": None})
@@ -103,7 +104,8 @@ def test_rows_are_in_the_order_of_their_bytes(store: Store) -> None:
 
 
 def test_a_scan_goes_on_while_other_rows_are_read(store: Store) -> None:
-    """Reads, other scans and writes between two rows of a scan change nothing for it: not its rows, not where it ends."""
+    """Reads, other scans and writes between two rows of a scan change nothing for it: not its rows, not where it
+    ends."""
     store.write({b"%03d" % n: b"x" for n in range(200)})
     for begin in range(0, 190, 7):
         seen = []
@@ -124,7 +126,8 @@ def test_a_scan_is_limited(store: Store) -> None:
 
 
 def test_a_scan_goes_backwards(store: Store) -> None:
-    """Backwards it yields the same rows from the last one on, also when the end is a row, and when there is none behind it."""
+    """Backwards it yields the same rows from the last one on, also when the end is a row, and when there is none behind
+    it."""
     store.write({key: key for key in (b"", b"a", b"a\x00", b"b", b"b\xff", b"\xff")})
     for low, high in ((b"", b"\xff\xff"), (b"a", b"b"), (b"a\x00", b"b\xff"), (b"b", b"c"), (b"c", b"a"), (b"", b"")):
         assert list(store.scan(low, high, backwards=True)) == rows(store, low, high)[::-1]
@@ -143,7 +146,8 @@ def test_counting_counts_the_rows_of_a_range(store: Store) -> None:
 
 
 def test_a_scan_shows_the_moment_of_the_call(store: Store) -> None:
-    """What is written or cleared after `scan` was called does not show, even if it happens before the first row is taken."""
+    """What is written or cleared after `scan` was called does not show, even if it happens before the first row is
+    taken."""
     store.write({b"%03d" % n: b"old" for n in range(500)})
     before = store.scan(b"", b"z")
     store.write({b"%03d" % n: b"new" if n % 2 else None for n in range(500)})
@@ -338,7 +342,8 @@ def test_a_crash_of_the_model_loses_nothing_or_something() -> None:
 
 
 def check_prefix(store: Store, flushed: int, written: int) -> int:
-    """`store` holds batches 1 to n of `store_writer`, or of the same shape, with flushed <= n <= written + 1, and nothing else."""
+    """`store` holds batches 1 to n of `store_writer`, or of the same shape, with flushed <= n <= written + 1, and
+    nothing else."""
     last = int(store.get(NUMBER) or b"0")
     assert flushed <= last <= written + 1
     first_rows = [key for key, _ in store.scan(b"row-", b"row.") if key.endswith(b"-0")]
@@ -348,8 +353,8 @@ def check_prefix(store: Store, flushed: int, written: int) -> int:
 
 @pytest.mark.parametrize("lines", [3, 150, 700])
 def test_a_killed_process_leaves_a_prefix(tmp_path: Path, lines: int) -> None:
-    """A process that writes into RocksDB and is killed leaves the batches up to some point: each whole, none left out, and at least
-    those before the last flush that returned. What is left can be written to, and killed, again."""
+    """A process that writes into RocksDB and is killed leaves the batches up to some point: each whole, none left out,
+    and at least those before the last flush that returned. What is left can be written to, and killed, again."""
     path = tmp_path / "live"
     before = 0
     for round_number in range(2):
@@ -375,7 +380,8 @@ def kill_a_writer(path: Path, lines: int) -> tuple[int, int]:
 
 
 def test_a_store_is_opened_once(tmp_path: Path) -> None:
-    """The second opening of a directory is refused, and closing the first frees it even if a scan of it was left unfinished."""
+    """The second opening of a directory is refused, and closing the first frees it even if a scan of it was left
+    unfinished."""
     store = RocksStore(tmp_path / "live")
     store.write({b"a": b"", b"b": b""})
     unfinished = store.scan(b"", b"z")
@@ -388,7 +394,8 @@ def test_a_store_is_opened_once(tmp_path: Path) -> None:
 
 
 def test_a_damaged_table_is_noticed_by_every_kind_of_read(tmp_path: Path) -> None:
-    """Where a table is damaged, get, scan, count and view raise Corrupt and never end early as if there were no more rows."""
+    """Where a table is damaged, get, scan, count and view raise Corrupt and never end early as if there were no more
+    rows."""
     store = RocksStore(tmp_path / "live")
     store.write({b"%05d" % n: random.Random(n).randbytes(200) for n in range(2000)})
     store.flush()
@@ -417,8 +424,8 @@ def test_a_damaged_table_is_noticed_by_every_kind_of_read(tmp_path: Path) -> Non
 @pytest.mark.parametrize("name", ["CURRENT", "MANIFEST", "sst"])
 @pytest.mark.parametrize("gone", [True, False])
 def test_a_file_that_is_gone_or_cannot_be_read_is_damage(tmp_path: Path, name: str, gone: bool) -> None:
-    """Whichever it is: the state can be had again, so the node must not stop at each start, nor must RocksDB begin an empty database in the
-    place of what may be the only copy."""
+    """Whichever it is: the state can be had again, so the node must not stop at each start, nor must RocksDB begin an
+    empty database in the place of what may be the only copy."""
     live = tmp_path / "live"
     store = RocksStore(live)
     store.write({b"k": b"v"})

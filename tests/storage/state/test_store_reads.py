@@ -1,4 +1,4 @@
-"""What a read of the store costs when the store holds many short rows: told by the bytes that the process reads, not by a clock."""
+"""The cost of reads in a store with many short rows, measured in bytes read rather than time."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ def shown(directory: Path) -> set[str]:
 
 
 def test_a_store_that_is_opened_again_reads_as_a_new_one(tmp_path: Path) -> None:
-    """The filter and the cache are there after a restart too. Without the filter, a read of a row that is not in a file unpacks the block
-    where it would be, which may hold a long value."""
+    """The filter and the cache are there after a restart too. Without the filter, a read of a row that is not in a file
+    unpacks the block where it would be, which may hold a long value."""
     found: list[set[str]] = []
     for _ in range(3):
         store = RocksStore(tmp_path / "live")
@@ -66,7 +66,8 @@ def bytes_read() -> int:
 @pytest.mark.long
 @pytest.mark.skipif(not _COUNTERS.exists(), reason="the system does not count what a process reads")
 def test_what_says_where_rows_are_stays_in_memory(tmp_path: Path) -> None:
-    """Reads of rows, and of rows that are not there, do not fetch the whole filter or index of a large file again each time."""
+    """Reads of rows, and of rows that are not there, do not fetch the whole filter or index of a large file again each
+    time."""
     rng = random.Random(1)
     names = [rng.randbytes(8) for _ in range(ROWS)]
     store = RocksStore(tmp_path / "live")
@@ -91,7 +92,8 @@ def test_what_says_where_rows_are_stays_in_memory(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(not _COUNTERS.exists(), reason="the system does not count what a process reads")
 def test_a_long_value_is_not_read_by_every_walk_that_ends_before_it(tmp_path: Path) -> None:
-    """The elements of a collection may stand in a newer file than the long value behind them, which the store looks at for each walk."""
+    """The elements of a collection may stand in a newer file than the long value behind them, which the store looks at
+    for each walk."""
     store = RocksStore(tmp_path / "live")
     store.write({b"k": random.Random(1).randbytes(8 << 20)})
     store.flush()

@@ -1,7 +1,7 @@
-"""What a log is, as plainly as it can be said, and a driver that holds a real one against it through crashes.
+"""A reference model of the WAL, and a driver that checks a real WAL against it across crashes.
 
-`LogModel` is the specification. `Driver` runs steps against a `Wal` on a `SimDisk` and keeps the model of what was acknowledged and
-of what was under way; after any crash the log must be one of the states that those two allow.
+`LogModel` is the specification. `Driver` runs steps against a `Wal` on a `SimDisk`, and keeps one model of what was
+acknowledged and one that includes the step in progress. After any crash, the log must match one of them.
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ from raftkv.storage.identity import Identity, create_identity, identity_exists
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
 
 SMALL = WalSettings(segment_bytes=8192)
-"""Segments so small that a short workload fills some."""
+"""Settings with segments so small that a short workload fills several."""
 
 IDENTITY = Identity(b"0123456789abcdef", "test", "n1", 7, 0, ())
 
 
 def entry(index: Index, term: Term = 1, size: int = 40) -> Entry:
-    """An entry whose payload tells what it is, so that a wrong one is seen."""
+    """Return an entry whose payload encodes its index and term, so that a mix-up is detected."""
     text = b"%d/%d " % (index, term)
     return Entry(index, term, EntryKind.BATCH, (text * (size // len(text) + 1))[:size])
 
 
 def entries(first: Index, last: Index, term: Term = 1, size: int = 40) -> tuple[Entry, ...]:
-    """The entries `first` to `last`."""
+    """Return the entries `first` to `last`."""
     return tuple(entry(index, term, size) for index in range(first, last + 1))
 
 
@@ -43,7 +43,7 @@ class LogModel:
     commit: Index = 0
 
     def copy(self) -> LogModel:
-        """The same log, to be changed by itself. Its entries never change."""
+        """Return an independent copy. Entries are immutable and are shared."""
         return replace(self, entries=list(self.entries))
 
     @property
@@ -78,7 +78,7 @@ class LogModel:
 
 
 def observed(wal: Wal) -> LogModel:
-    """The state of a real log, read through its interface, and that all of its interface tells the same."""
+    """Read the state of a real log, asserting that all parts of its interface agree."""
     found = wal.recovered_now()
     held = wal.read(found.snapshot.index + 1, found.last.index, 1 << 30)
     assert [kept.index for kept in held] == list(range(found.snapshot.index + 1, found.last.index + 1))
@@ -99,7 +99,7 @@ def observed(wal: Wal) -> LogModel:
 
 
 def same_log(one: LogModel, other: LogModel) -> bool:
-    """Whether two logs hold the same entries and begin at the same place."""
+    """Return whether two logs have the same start and the same entries."""
     return (one.begin, one.entries) == (other.begin, other.entries)
 
 
@@ -107,9 +107,9 @@ Step = Callable[["Driver"], None]
 
 
 class Driver:
-    """Drives one `Wal` through steps. `acked` is the model of what was acknowledged; `doing` also has the step under way.
+    """Drives one `Wal`. `acked` models what was acknowledged, and `doing` also includes the step in progress.
 
-    `wal_type` and `disk_view` let a planted fault stand in for the product.
+    `wal_type` and `view` let a mutant replace the log or the disk.
     """
 
     def __init__(
@@ -129,7 +129,7 @@ class Driver:
         return self._wal
 
     def open(self) -> Wal:
-        """Open the log, and make the directory a node's."""
+        """Open the log, and create the node's identity if there is none."""
         self._wal = self._wal_type.open(self._view, self.settings)
         if not identity_exists(self._view):
             create_identity(self._view, IDENTITY)
@@ -151,12 +151,12 @@ class Driver:
         self.wal.seal()
 
     def reopen(self) -> None:
-        """A clean restart."""
+        """Close and reopen the log."""
         self.wal.close()
         self.open()
 
     def check(self) -> None:
-        """The open log holds what was acknowledged, or that and what was under way, and nothing else."""
+        """Assert that the log holds exactly what was acknowledged, with or without the step in progress."""
         found = observed(self.wal)
         before, after = self.acked, self.doing
         assert found.hard_state in (before.hard_state, after.hard_state), (
@@ -172,7 +172,7 @@ class Driver:
 
 
 def run_until_crash(driver: Driver, steps: Sequence[Step]) -> bool:
-    """Open the log and run the steps; whether the disk crashed on the way."""
+    """Open the log and run `steps`. Return whether the disk crashed."""
     try:
         driver.open()
         for step in steps:
@@ -183,14 +183,14 @@ def run_until_crash(driver: Driver, steps: Sequence[Step]) -> bool:
 
 
 def count_operations(steps: Sequence[Step], settings: WalSettings = SMALL) -> int:
-    """How many operations of the disk the steps take when nothing goes wrong."""
+    """Return the number of disk operations that `steps` take without faults."""
     disk = SimDisk(random.Random(0))
     assert not run_until_crash(Driver(disk, settings), steps)
     return disk.operations
 
 
 def continue_and_check(driver: Driver) -> None:
-    """A recovered log can be written, restarted without warning, and closed, and forgets nothing."""
+    """Assert that a recovered log can be written, crashed and closed without losing anything."""
     driver.check()
     first = driver.doing.last.index + 1
     term = max(driver.doing.last.term, driver.doing.hard_state.term) + 1
@@ -206,7 +206,6 @@ def continue_and_check(driver: Driver) -> None:
 
 
 def configuration_entry(index: Index, term: Term, payload: bytes) -> Entry:
-    """A configuration entry."""
     return Entry(index, term, EntryKind.CONFIGURATION, payload)
 
 

@@ -1,4 +1,4 @@
-"""Repairing a log with the entries of a model of it, as if another node had sent them."""
+"""Repairs a corrupt log with entries from a `LogModel`, as if a peer had sent them."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from tests.storage.wal.log_model import SMALL, LogModel
 
 
 def answers(log: CorruptLog, model: LogModel) -> dict[CorruptEntry, Entry]:
-    """What a node whose log is `model` has for the rotten entries of `log`: those of their terms, or whose anchors it holds."""
+    """Return the entries that a peer with the log `model` would supply, matched by term or by anchor."""
     found: dict[CorruptEntry, Entry] = {}
-    for rotten in log.needed:
-        known = rotten.anchor if rotten.term is None else EntryId(rotten.index, rotten.term)
-        if rotten.index > model.begin.index and model.term_at(known.index) == known.term:
-            found[rotten] = model.entries[rotten.index - model.begin.index - 1]
+    for corrupt in log.needed:
+        known = corrupt.anchor if corrupt.term is None else EntryId(corrupt.index, corrupt.term)
+        if corrupt.index > model.begin.index and model.term_at(known.index) == known.term:
+            found[corrupt] = model.entries[corrupt.index - model.begin.index - 1]
     return found
 
 
-def heal(disk: SimDisk, model: LogModel, settings: WalSettings = SMALL) -> None:
-    """Make the rotten log on `disk` whole."""
+def repair_from_model(disk: SimDisk, model: LogModel, settings: WalSettings = SMALL) -> None:
+    """Repair the corrupt log on `disk` completely."""
     log = CorruptLog.open(disk, settings)
     found = answers(log, model)
-    assert all(log.accepts(rotten, entry) for rotten, entry in found.items())
+    assert all(log.accepts(corrupt, entry) for corrupt, entry in found.items())
     assert log.repair(found) == []
     assert log.needed == ()
     log.close()

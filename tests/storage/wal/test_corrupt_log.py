@@ -1,4 +1,4 @@
-"""Rotten entries in the middle of a log: what is known of them, and that the log is made whole or left as it is."""
+"""Corrupt entries inside a log: what is known about them, and that a repair succeeds or changes nothing."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH
 from raftkv.storage.wal.segment import MIN_SEGMENT_BYTES, SegmentScan, read_header, segment_path
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
 from tests.storage.wal.log_model import SMALL, Driver, LogModel, continue_and_check, entries, entry, observed, same_log
-from tests.storage.wal.repair import answers, heal
+from tests.storage.wal.repair import answers, repair_from_model
 
 FIRST = "wal/000000000001.log"
 SECOND = "wal/000000000002.log"
 
 
-def log_of(*groups: tuple[Entry, ...], sealed: bool = True) -> Driver:
-    """A log with one group for each of `groups`, of a node that has stopped."""
+def log_of(*batches: tuple[Entry, ...], sealed: bool = True) -> Driver:
+    """A log with one group for each of `batches`, of a node that has stopped."""
     driver = Driver(SimDisk(random.Random(1)))
     driver.open()
-    driver.write(LogWrite(0, HardState(max(group[-1].term for group in groups), "n1")))
-    for number, group in enumerate(groups, 1):
+    driver.write(LogWrite(0, HardState(max(group[-1].term for group in batches), "n1")))
+    for number, group in enumerate(batches, 1):
         driver.write(LogWrite(number, None, None, group, 0))
     if sealed:
         driver.seal()
@@ -62,7 +62,7 @@ def places(driver: Driver) -> dict[EntryId, tuple[str, int]]:
     return found
 
 
-def rot(driver: Driver, index: Index, term: int = 1, *, header: bool = False) -> None:
+def corrupt_bytes(driver: Driver, index: Index, term: int = 1, *, header: bool = False) -> None:
     """Let entry `index` rot: its payload, or the header of its record."""
     path, offset = places(driver)[EntryId(index, term)]
     driver.disk.flip(path, offset + (5 if header else RECORD_HEADER_BYTES + 3), 0x10)
@@ -74,7 +74,7 @@ def needed(driver: Driver) -> list[tuple[Index, int | None]]:
     with pytest.raises(LogCorrupt):
         Wal.open(driver.disk, SMALL)
     log = CorruptLog.open(driver.disk, SMALL)
-    found = [(rotten.index, rotten.term) for rotten in log.needed]
+    found = [(corrupt.index, corrupt.term) for corrupt in log.needed]
     log.close()
     assert but_hard_state(driver.disk) == before
     return found
@@ -87,12 +87,13 @@ MANY = (entries(1, 2), entries(3, 8), entries(9, 10))
 @pytest.mark.parametrize("index", [1, 2, 3, 4])
 @pytest.mark.parametrize("header", [False, True])
 def test_one_rotten_entry_is_known_and_mended(index: Index, header: bool) -> None:
-    """Whether the payload or the header of the record is rotten, it is known which entry it was; with that the log is as before."""
+    """Whether the payload or the header of the record is rotten, it is known which entry it was; with that the log is
+    as before."""
     driver = log_of(*FOUR)
     whole = but_hard_state(driver.disk)
-    rot(driver, index, header=header)
+    corrupt_bytes(driver, index, header=header)
     assert needed(driver) == [(index, 1)]
-    heal(driver.disk, driver.acked)
+    repair_from_model(driver.disk, driver.acked)
     assert but_hard_state(driver.disk) == whole
     driver.open()
     continue_and_check(driver)
@@ -104,17 +105,18 @@ def test_rotten_headers_in_a_group_are_accounted_for(bad: tuple[Index, ...]) -> 
     driver = log_of(*MANY)
     whole = but_hard_state(driver.disk)
     for index in bad:
-        rot(driver, index, header=True)
+        corrupt_bytes(driver, index, header=True)
     found = needed(driver)
     assert [index for index, _ in found] == list(bad)
-    heal(driver.disk, driver.acked)
+    repair_from_model(driver.disk, driver.acked)
     assert but_hard_state(driver.disk) == whole
 
 
 def test_rot_does_not_gather_in_the_hard_state_while_the_log_is_rotten() -> None:
-    """Found by a simulated storm: a node in repair was started again and again, and in each life another slot of its term rotted."""
+    """Found by a simulated storm: a node in repair was started again and again, and in each life another slot of its
+    term rotted."""
     driver = log_of(*FOUR)
-    rot(driver, 2)
+    corrupt_bytes(driver, 2)
     for offset in (5, SLOT_BYTES + 5):
         driver.disk.flip(HARD_STATE_PATH, offset)
         CorruptLog.open(driver.disk, SMALL).close()
@@ -122,7 +124,8 @@ def test_rot_does_not_gather_in_the_hard_state_while_the_log_is_rotten() -> None
 
 
 def test_rot_at_the_place_where_the_log_begins_does_not_matter() -> None:
-    """Found by a simulated storm: of the entry up to which the log was cut nothing counts any more, its term in the log included."""
+    """Found by a simulated storm: of the entry up to which the log was cut nothing counts any more, its term in the log
+    included."""
     driver = log_of((entry(1, 1), entry(2, 2), entry(3, 2)))
     driver.open()
     driver.compact(2)
@@ -142,15 +145,16 @@ def test_a_group_of_which_only_its_record_is_left_is_mended() -> None:
     driver.disk.overwrite(path, offset, random.Random(2).randbytes(3 * 72))
     assert needed(driver) == [(3, None), (4, None), (5, 4)]
     log = CorruptLog.open(driver.disk, SMALL)
-    assert [rotten.anchor for rotten in log.needed] == [EntryId(5, 4)] * 3
+    assert [corrupt.anchor for corrupt in log.needed] == [EntryId(5, 4)] * 3
     assert [log.term_at(index) for index in range(1, 7)] == [1, 1, None, None, 4, 4]
     log.close()
-    heal(driver.disk, driver.acked)
+    repair_from_model(driver.disk, driver.acked)
     assert but_hard_state(driver.disk) == whole
 
 
 def test_an_entry_that_is_not_the_one_that_was_written_is_not_taken() -> None:
-    """What a sound header says is compared at once; without one, the checksum of the group is, and nothing is written."""
+    """What a sound header says is compared at once; without one, the checksum of the group is, and nothing is
+    written."""
     driver = log_of(*FOUR)
     right = driver.acked.entries[1]
     [place] = [where for entry_id, where in places(driver).items() if entry_id.index == 2]
@@ -159,18 +163,18 @@ def test_an_entry_that_is_not_the_one_that_was_written_is_not_taken() -> None:
         driver.disk.flip(place[0], place[1] + (5 if header else RECORD_HEADER_BYTES + 3))
         before = but_hard_state(driver.disk)
         log = CorruptLog.open(driver.disk, SMALL)
-        [rotten] = log.needed
-        assert log.accepts(rotten, right)
-        assert not log.accepts(rotten, entry(3))
-        assert not log.accepts(rotten, entry(2, 2))
-        assert log.accepts(rotten, wrong) == header
+        [corrupt] = log.needed
+        assert log.accepts(corrupt, right)
+        assert not log.accepts(corrupt, entry(3))
+        assert not log.accepts(corrupt, entry(2, 2))
+        assert log.accepts(corrupt, wrong) == header
         for other in (
             wrong,
             Entry(2, 1, EntryKind.NOOP, right.payload),
             Entry(2, 1, EntryKind.BATCH, right.payload + b"x"),
         ):
-            assert log.repair({rotten: other}) == [rotten]
-        assert log.needed == (rotten,)
+            assert log.repair({corrupt: other}) == [corrupt]
+        assert log.needed == (corrupt,)
         log.close()
         assert but_hard_state(driver.disk) == before
 
@@ -179,15 +183,15 @@ def test_part_of_a_group_is_not_written() -> None:
     """A group is written when all of its rotten entries are there; other groups do not wait for it."""
     driver = log_of(*MANY)
     for index in (1, 4, 6):
-        rot(driver, index)
+        corrupt_bytes(driver, index)
     log = CorruptLog.open(driver.disk, SMALL)
     found = answers(log, driver.acked)
-    fourth = next(rotten for rotten in log.needed if rotten.index == 4)
+    fourth = next(corrupt for corrupt in log.needed if corrupt.index == 4)
     del found[fourth]
     assert log.repair(found) == []
-    assert [rotten.index for rotten in log.needed] == [4, 6]
+    assert [corrupt.index for corrupt in log.needed] == [4, 6]
     log.close()
-    heal(driver.disk, driver.acked)
+    repair_from_model(driver.disk, driver.acked)
     driver.open()
     driver.check()
 
@@ -195,8 +199,8 @@ def test_part_of_a_group_is_not_written() -> None:
 def test_what_is_intact_can_be_read() -> None:
     """Around the rotten entries the log serves other nodes."""
     driver = log_of(*MANY)
-    rot(driver, 4)
-    rot(driver, 6, header=True)
+    corrupt_bytes(driver, 4)
+    corrupt_bytes(driver, 6, header=True)
     log = CorruptLog.open(driver.disk, SMALL)
     assert [found.index for found in log.read(1, 99, 1 << 20)] == [1, 2, 3, 5, 7, 8, 9, 10]
     assert log.read(3, 5, 1) == [driver.acked.entries[2]]
@@ -206,12 +210,13 @@ def test_what_is_intact_can_be_read() -> None:
 
 
 def test_a_rotten_entry_that_was_overwritten_does_not_hide_the_one_that_counts() -> None:
-    """Of a group in repair, the entries that no longer count are asked for, and those that took their places are given."""
+    """Of a group in repair, the entries that no longer count are asked for, and those that took their places are
+    given."""
     driver = log_of(entries(1, 2), entries(3, 5), entries(4, 6, 2))
-    rot(driver, 3)
-    rot(driver, 4, 1)
+    corrupt_bytes(driver, 3)
+    corrupt_bytes(driver, 4, 1)
     log = CorruptLog.open(driver.disk, SMALL)
-    assert [(rotten.index, rotten.term) for rotten in log.needed] == [(3, 1), (4, 1)]
+    assert [(corrupt.index, corrupt.term) for corrupt in log.needed] == [(3, 1), (4, 1)]
     assert [found.id for found in log.read(3, 6, 1 << 20)] == [EntryId(4, 2), EntryId(5, 2), EntryId(6, 2)]
     assert [log.term_at(index) for index in (3, 4)] == [1, 2]
     log.close()
@@ -220,8 +225,8 @@ def test_a_rotten_entry_that_was_overwritten_does_not_hide_the_one_that_counts()
 def test_rot_in_what_was_overwritten_does_not_stop_the_node() -> None:
     """An entry that another leader has overwritten is of no use; its rot is noted, and stays."""
     driver = log_of(entries(1, 2), entries(3, 5), entries(4, 6, 2))
-    rot(driver, 4, 1)
-    rot(driver, 5, 1, header=True)
+    corrupt_bytes(driver, 4, 1)
+    corrupt_bytes(driver, 5, 1, header=True)
     wal = driver.open()
     assert len(wal.skipped_corruption) == 1
     assert FIRST in wal.skipped_corruption[0]
@@ -235,7 +240,7 @@ def test_rot_before_the_beginning_of_the_log_does_not_stop_the_node() -> None:
     driver.compact(5)
     driver.wal.close()
     for index in (2, 4):
-        rot(driver, index)
+        corrupt_bytes(driver, index)
     assert len(driver.open().skipped_corruption) == 2
     continue_and_check(driver)
 
@@ -248,9 +253,9 @@ def test_rot_in_a_group_with_dead_and_living_entries_is_mended_with_all_of_them(
     driver.compact(5)
     driver.wal.close()
     for index in (4, 7):
-        rot(driver, index)
+        corrupt_bytes(driver, index)
     assert needed(driver) == [(4, 1), (7, 1)]
-    heal(driver.disk, whole)
+    repair_from_model(driver.disk, whole)
     driver.open()
     driver.check()
 
@@ -264,7 +269,7 @@ def test_a_rotten_reset_stops_the_node(header: bool) -> None:
     driver.write(LogWrite(2, None, None, entries(23, 23, 4), 21))
     driver.seal()
     driver.disk.crash(Survival.LOST)
-    rot(driver, 20, 3, header=header)
+    corrupt_bytes(driver, 20, 3, header=header)
     with pytest.raises(Corrupt) as caught:
         Wal.open(driver.disk, SMALL)
     assert not isinstance(caught.value, LogCorrupt)
@@ -273,14 +278,14 @@ def test_a_rotten_reset_stops_the_node(header: bool) -> None:
 def test_rot_without_a_witness_stops_the_node_or_makes_it_suspect() -> None:
     """A bad last group without a seal is not known to have been durable, so it is not repaired but judged as before."""
     driver = log_of(*FOUR, sealed=False)
-    rot(driver, 4)
+    corrupt_bytes(driver, 4)
     assert driver.open().uncertain_through == 4
 
 
 Repair = Callable[[CorruptLog, LogModel], None]
 
 
-def _mend(log: CorruptLog, model: LogModel) -> None:
+def _repair(log: CorruptLog, model: LogModel) -> None:
     log.repair(answers(log, model))
 
 
@@ -288,23 +293,23 @@ def _begin_after(log: CorruptLog, model: LogModel) -> None:
     log.compact_to(SnapshotMeta(7, model.term_at(7) or 0))
 
 
-def _end_before_rot(log: CorruptLog, model: LogModel) -> None:
+def _truncate(log: CorruptLog, model: LogModel) -> None:
     log.truncate_at_corruption()
 
 
-def _begin_anew(log: CorruptLog, model: LogModel) -> None:
+def _reset(log: CorruptLog, model: LogModel) -> None:
     log.reset_to(SnapshotMeta(20, 3))
 
 
-def _rotten_log() -> Driver:
+def _corrupt_log() -> Driver:
     """A log over two segments, with a long group, rotten in both."""
     driver = log_of(
         entries(1, 2), entries(3, 6, 1, 600), entries(7, 8, 1, 900), entries(9, 9, 2, 900), entries(10, 11, 2, 300)
     )
     assert SECOND in but_hard_state(driver.disk)
     for index in (4, 5):
-        rot(driver, index)
-    rot(driver, 6, header=True)
+        corrupt_bytes(driver, index)
+    corrupt_bytes(driver, 6, header=True)
     return driver
 
 
@@ -321,7 +326,7 @@ def crashes(way: Repair, *, little_space: bool = False) -> list[Driver]:
     found: list[Driver] = []
     for survival in Survival:
         for operation in itertools.count(1):
-            driver = _rotten_log()
+            driver = _corrupt_log()
             log = CorruptLog.open(driver.disk, LARGE if little_space else SMALL)
             if little_space:
                 _little_space(driver.disk)
@@ -340,11 +345,11 @@ def crashes(way: Repair, *, little_space: bool = False) -> list[Driver]:
 
 def test_a_crash_while_entries_are_written_again_leaves_rot_or_none() -> None:
     """At any operation, with every fate of what was not synced: the log is whole, or can be repaired again."""
-    for driver in crashes(_mend):
+    for driver in crashes(_repair):
         try:
             driver.open()
         except LogCorrupt:
-            heal(driver.disk, driver.acked)
+            repair_from_model(driver.disk, driver.acked)
             driver.open()
         driver.check()
         continue_and_check(driver)
@@ -370,7 +375,7 @@ def test_a_crash_while_the_log_is_begun_after_the_state_changes_all_or_nothing()
 @pytest.mark.parametrize("little_space", [False, True])
 def test_a_crash_while_the_log_is_ended_before_the_rot_changes_all_or_nothing(little_space: bool) -> None:
     """The rot is there, or the log ends before it and the node is suspect up to its old end."""
-    for driver in crashes(_end_before_rot, little_space=little_space):
+    for driver in crashes(_truncate, little_space=little_space):
         try:
             driver.open()
         except LogCorrupt:
@@ -389,12 +394,12 @@ def test_a_crash_while_the_log_is_ended_before_the_rot_changes_all_or_nothing(li
 @pytest.mark.parametrize("little_space", [False, True])
 def test_a_crash_while_the_log_is_begun_anew_changes_all_or_nothing(little_space: bool) -> None:
     """The rot is there, or an empty log begins where it should; what the node has promised in its hard state stays."""
-    for driver in crashes(_begin_anew, little_space=little_space):
+    for driver in crashes(_reset, little_space=little_space):
         try:
             driver.open()
         except LogCorrupt:
             log = CorruptLog.open(driver.disk, SMALL)
-            _begin_anew(log, driver.acked)
+            _reset(log, driver.acked)
             assert log.needed == ()
             log.close()
             driver.open()
@@ -409,7 +414,7 @@ def test_a_log_that_is_begun_anew_is_as_doubtful_as_it_was() -> None:
     """A bad last group may have been acknowledged, whatever the state holds."""
     driver = log_of(*FOUR[:3], entries(4, 6), sealed=False)
     path, offset = places(driver)[EntryId(4, 1)]
-    rot(driver, 2)
+    corrupt_bytes(driver, 2)
     driver.disk.flip(path, offset + RECORD_HEADER_BYTES)
     log = CorruptLog.open(driver.disk, SMALL)
     log.reset_to(SnapshotMeta(5, 2))
@@ -417,10 +422,11 @@ def test_a_log_that_is_begun_anew_is_as_doubtful_as_it_was() -> None:
     assert driver.open().uncertain_through == 6
 
 
-@pytest.mark.parametrize("way", [_end_before_rot, _begin_anew])
+@pytest.mark.parametrize("way", [_truncate, _reset])
 def test_a_full_disk_leaves_the_log_and_takes_nothing_more(way: Repair) -> None:
-    """When there is space for a segment and none for the manifest, the segment goes again: it is tried more than once."""
-    driver = _rotten_log()
+    """When there is space for a segment and none for the manifest, the segment goes again: it is tried more than
+    once."""
+    driver = _corrupt_log()
     log = CorruptLog.open(driver.disk, SMALL)
     before = driver.disk.files()
     driver.disk.capacity_bytes = sum(map(len, before.values())) + SMALL.segment_bytes
@@ -434,10 +440,11 @@ def test_a_full_disk_leaves_the_log_and_takes_nothing_more(way: Repair) -> None:
     driver.open()
 
 
-@pytest.mark.parametrize("way", [_end_before_rot, _begin_anew])
+@pytest.mark.parametrize("way", [_truncate, _reset])
 def test_a_disk_without_space_for_a_whole_segment_is_enough(way: Repair) -> None:
-    """The log goes on in the smallest segment, is opened with that, and comes to its usual length when there is space again."""
-    driver = _rotten_log()
+    """The log goes on in the smallest segment, is opened with that, and comes to its usual length when there is space
+    again."""
+    driver = _corrupt_log()
     driver.settings = LARGE
     log = CorruptLog.open(driver.disk, LARGE)
     _little_space(driver.disk)
@@ -458,10 +465,11 @@ def test_a_disk_without_space_for_a_whole_segment_is_enough(way: Repair) -> None
 
 @pytest.mark.parametrize("legible", [False, True])
 def test_what_an_ambiguous_last_group_may_have_held_is_suspect_too(legible: bool) -> None:
-    """A log with rot in the middle may end in a group that cannot be judged: giving up what is behind the rot gives that up as well."""
+    """A log with rot in the middle may end in a group that cannot be judged: giving up what is behind the rot gives
+    that up as well."""
     driver = log_of(*FOUR[:3], entries(4, 6), sealed=False)
     path, offset = places(driver)[EntryId(4, 1)]
-    rot(driver, 2)
+    corrupt_bytes(driver, 2)
     driver.disk.flip(path, offset + (RECORD_HEADER_BYTES if legible else -40))
     log = CorruptLog.open(driver.disk, SMALL)
     assert log.last_index == 3
@@ -476,7 +484,7 @@ def test_a_log_that_ends_before_its_beginning_begins_anew() -> None:
     driver.open()
     driver.compact(5)
     driver.wal.close()
-    rot(driver, 7)
+    corrupt_bytes(driver, 7)
     log = CorruptLog.open(driver.disk, SMALL)
     log.truncate_at_corruption()
     log.close()
@@ -487,8 +495,8 @@ def test_a_log_that_ends_before_its_beginning_begins_anew() -> None:
 
 
 def test_a_log_whose_first_group_wrote_over_forgotten_entries_begins_anew() -> None:
-    """The first group that is left is rotten, and took the place of entries that went with the segments before it: nothing follows the
-    beginning of the log, whatever was there before that group."""
+    """The first group that is left is rotten, and took the place of entries that went with the segments before it:
+    nothing follows the beginning of the log, whatever was there before that group."""
     driver = Driver(SimDisk(random.Random(1)))
     driver.open()
     driver.write(LogWrite(1, HardState(2, "n1"), None, entries(1, 4, size=500)))
@@ -499,7 +507,7 @@ def test_a_log_whose_first_group_wrote_over_forgotten_entries_begins_anew() -> N
     driver.seal()
     driver.disk.crash(Survival.LOST)
     assert not driver.disk.exists(FIRST)
-    rot(driver, 3, term=2)
+    corrupt_bytes(driver, 3, term=2)
     log = CorruptLog.open(driver.disk, SMALL)
     log.truncate_at_corruption()
     log.close()
@@ -515,7 +523,7 @@ def test_what_a_rotten_group_wrote_over_does_not_come_back() -> None:
     driver.open()
     driver.compact(3)
     driver.wal.close()
-    rot(driver, 5, 2)
+    corrupt_bytes(driver, 5, 2)
     log = CorruptLog.open(driver.disk, SMALL)
     log.truncate_at_corruption()
     log.close()
@@ -526,9 +534,10 @@ def test_what_a_rotten_group_wrote_over_does_not_come_back() -> None:
 
 
 def test_a_log_does_not_begin_after_a_state_that_it_contradicts() -> None:
-    """A state with another term at its last entry, or beyond the log's end, or before its beginning, does not stand for the log."""
+    """A state with another term at its last entry, or beyond the log's end, or before its beginning, does not stand for
+    the log."""
     driver = log_of(*FOUR)
-    rot(driver, 2)
+    corrupt_bytes(driver, 2)
     log = CorruptLog.open(driver.disk, SMALL)
     for meta in (SnapshotMeta(3, 2), SnapshotMeta(5, 1), SnapshotMeta(0, 0)):
         log.compact_to(meta)
@@ -549,14 +558,15 @@ def test_a_whole_log_is_not_given_up() -> None:
 
 
 def test_a_failed_sync_of_a_mended_group_is_not_taken_for_success() -> None:
-    """The error goes up, and the node stops; after the crash of the machine the rot may be back, and is repaired again."""
-    driver = _rotten_log()
+    """The error goes up, and the node stops; after the crash of the machine the rot may be back, and is repaired
+    again."""
+    driver = _corrupt_log()
     log = CorruptLog.open(driver.disk, SMALL)
     found = answers(log, driver.acked)
     driver.disk.fail_at(driver.disk.operations + 2, StorageError("cannot sync: Input/output error"))
     with pytest.raises(StorageError):
         log.repair(found)
     driver.disk.crash(Survival.LOST)
-    heal(driver.disk, driver.acked)
+    repair_from_model(driver.disk, driver.acked)
     driver.open()
     driver.check()

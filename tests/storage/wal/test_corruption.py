@@ -1,4 +1,7 @@
-"""Rot, cuts and lies: what was acknowledged is there, or the node stops, or it knows that it is suspect. Never silently less."""
+"""Corruption, truncation and lost writes never lose acknowledged data silently.
+
+Either the data is intact, or the node stops, or it marks its log tail as uncertain.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH
 from raftkv.storage.wal.segment import SegmentScan, read_header, segment_path
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
 from tests.storage.wal.log_model import SMALL, Driver, LogModel, entries, entry, observed, same_log
-from tests.storage.wal.repair import heal
+from tests.storage.wal.repair import repair_from_model
 
 FIRST = "wal/000000000001.log"
 SECOND = "wal/000000000002.log"
@@ -31,13 +34,14 @@ SECOND = "wal/000000000002.log"
 
 @dataclass
 class Written:
-    """A disk with a log on it that was not closed, the model of it, and where its last group stands in the newest segment."""
+    """A disk with a log on it that was not closed, the model of it, and where its last group stands in the newest
+    segment."""
 
     disk: SimDisk
     model: LogModel
     before_last: LogModel
     newest: str
-    last_group: tuple[int, int]
+    last_batch: tuple[int, int]
 
     def fresh_disk(self) -> SimDisk:
         """Another disk with the same files."""
@@ -67,16 +71,16 @@ def write_log(*, sealed: bool, payload_bytes: int = 40) -> Written:
 
 
 def outcome(disk: SimDisk, model: LogModel, before_last: LogModel) -> str:
-    """What opening the log comes to, after checking that it is not a silent loss. What is repairable is repaired with the entries of
-    `model`, as from another node."""
+    """What opening the log comes to, after checking that it is not a silent loss. What is repairable is repaired with
+    the entries of `model`, as from another node."""
     try:
         wal = Wal.open(disk, SMALL)
     except LogCorrupt:
-        heal(disk, model)
+        repair_from_model(disk, model)
         assert outcome(disk, model, before_last) == "harmless"
         return "repaired"
     except Corrupt as error:
-        return "corrupt" if "The way back" in str(error) else "a refusal that does not help"
+        return "corrupt" if "To recover" in str(error) else "a refusal that does not help"
     found = observed(wal)
     assert found.hard_state == model.hard_state, "a term or vote was forgotten"
     if wal.recovered.uncertain_through is not None:
@@ -101,10 +105,11 @@ def _mask(offset: int) -> int:
 @pytest.mark.long
 @pytest.mark.parametrize("sealed", [False, True])
 def test_a_flipped_byte_anywhere_in_the_log_is_never_a_silent_loss(sealed: bool) -> None:
-    """Every byte that was written, and some that were not. Before the last group it is rot, and entries are repaired; in the last group
-    it is rot if there is a seal, and makes the node suspect if not; after the last group it takes nothing with it."""
+    """Every byte that was written, and some that were not. Before the last group it is rot, and entries are repaired;
+    in the last group it is rot if there is a seal, and makes the node suspect if not; after the last group it takes
+    nothing with it."""
     written = write_log(sealed=sealed)
-    begin, end = written.last_group
+    begin, end = written.last_batch
     size = len(written.disk.content(SECOND).rstrip(b"\0"))
     for offset in [*range(64), *range(DATA_OFFSET, size + 200)]:
         found = flipped(written, SECOND, offset, _mask(offset))
@@ -120,8 +125,8 @@ def test_a_flipped_byte_anywhere_in_the_log_is_never_a_silent_loss(sealed: bool)
 
 @pytest.mark.parametrize("sealed", [False, True])
 def test_a_block_that_cannot_be_read_is_rot_like_any_other(sealed: bool) -> None:
-    """So do disks tell of most rot. One copy of two is enough then, too. Where several groups were nobody knows which: the node stops, and
-    says what can be done."""
+    """So do disks tell of most rot. One copy of two is enough then, too. Where several groups were nobody knows which:
+    the node stops, and says what can be done."""
     written = write_log(sealed=sealed)
     for path, content in written.disk.files().items():
         for offset in range(0, len(content), BLOCK_BYTES):
@@ -133,8 +138,8 @@ def test_a_block_that_cannot_be_read_is_rot_like_any_other(sealed: bool) -> None
 
 @pytest.mark.parametrize("last", [False, True])
 def test_a_block_of_a_large_entry_that_cannot_be_read_costs_only_that(last: bool) -> None:
-    """The entry is repaired, and its blocks are written again, whereupon disks put others in their place. Of the last group nobody can tell
-    whether it was acknowledged."""
+    """The entry is repaired, and its blocks are written again, whereupon disks put others in their place. Of the last
+    group nobody can tell whether it was acknowledged."""
     driver = Driver(SimDisk(random.Random(3)))
     driver.open()
     driver.write(LogWrite(1, entries=entries(1, 1)))
@@ -149,8 +154,8 @@ def test_a_block_of_a_large_entry_that_cannot_be_read_costs_only_that(last: bool
 
 
 def test_the_last_block_of_a_segment_that_cannot_be_read_costs_only_its_entry() -> None:
-    """Nothing stands behind the entry to tell of it, and the block is not full: the node got the entry again at every start, and could not
-    write it."""
+    """Nothing stands behind the entry to tell of it, and the block is not full: the node got the entry again at every
+    start, and could not write it."""
     driver = Driver(SimDisk(random.Random(3)))
     driver.open()
     driver.write(LogWrite(1, entries=(entry(1, size=20_000),)))
@@ -163,8 +168,8 @@ def test_the_last_block_of_a_segment_that_cannot_be_read_costs_only_its_entry() 
 
 
 def expected(written: Written, path: str, offset: int) -> str:
-    """What becomes of rot at `offset`, in a group that was durable: repaired in a record or its payload, harmless behind the records,
-    and otherwise the node stops."""
+    """What becomes of rot at `offset`, in a group that was durable: repaired in a record or its payload, harmless
+    behind the records, and otherwise the node stops."""
     file = written.disk.open(path)
     header = read_header(file)
     assert header is not None
@@ -194,7 +199,7 @@ def test_both_slots_of_the_hard_state_bad_is_never_taken_for_term_zero() -> None
             disk = written.fresh_disk()
             disk.flip("hard_state", first)
             disk.flip("hard_state", 4096 + second)
-            with pytest.raises(Corrupt, match="term and vote cannot be known"):
+            with pytest.raises(Corrupt, match="term and vote cannot be read"):
                 Wal.open(disk, SMALL)
 
 
@@ -210,10 +215,10 @@ def test_a_rotten_newest_slot_does_not_bring_back_an_older_vote() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("payload_bytes", [40, 700])
 def test_a_last_group_cut_at_any_byte_loses_nothing_acknowledged(payload_bytes: int) -> None:
-    """A group under way of which only the first bytes reached the disk: the groups before it are there, and the node is suspect
-    unless a whole sector's share of it is missing."""
+    """A group under way of which only the first bytes reached the disk: the groups before it are there, and the node is
+    suspect unless a whole sector's share of it is missing."""
     written = write_log(sealed=False, payload_bytes=payload_bytes)
-    begin, end = written.last_group
+    begin, end = written.last_batch
     whole = written.disk.content(SECOND)[begin:end]
     verdicts = set()
     for length in range(end - begin):
@@ -233,10 +238,10 @@ def test_a_last_group_cut_at_any_byte_loses_nothing_acknowledged(payload_bytes: 
 
 
 def test_any_lost_sectors_of_a_group_under_way_lose_nothing_acknowledged() -> None:
-    """Whichever sectors of the last group did not reach the disk, it is known never to have been acknowledged: nobody is
-    suspect."""
+    """Whichever sectors of the last group did not reach the disk, it is known never to have been acknowledged: nobody
+    is suspect."""
     written = write_log(sealed=False, payload_bytes=900)
-    begin, end = written.last_group
+    begin, end = written.last_batch
     bounds = [begin, *range(begin + -begin % SECTOR_BYTES, end, SECTOR_BYTES), end]
     pieces = [(low, high) for low, high in itertools.pairwise(bounds) if low < high]
     assert len(pieces) >= 4
@@ -320,8 +325,8 @@ def test_rot_that_appears_while_the_node_runs_is_found_by_reading() -> None:
 
 @pytest.mark.parametrize("sealed", [False, True])
 def test_an_older_manifest_is_noticed(sealed: bool) -> None:
-    """A disk that loses the newest manifest although it was synced is caught by the groups that the old one does not account
-    for."""
+    """A disk that loses the newest manifest although it was synced is caught by the groups that the old one does not
+    account for."""
     driver = Driver(SimDisk(random.Random(1)))
     driver.open()
     driver.write(LogWrite(1, entries=entries(1, 1)))
@@ -345,7 +350,7 @@ def test_swapped_segments_are_noticed() -> None:
         disk = written.fresh_disk()
         disk.shorten(path, 0)
         disk.open(path).write_at(0, content)
-        with pytest.raises(Corrupt, match=f"{path}: it is another file"):
+        with pytest.raises(Corrupt, match=f"{path}: it is not the file that the manifest lists"):
             Wal.open(disk, SMALL)
 
 
@@ -355,12 +360,13 @@ def test_a_lost_write_in_the_middle_is_noticed() -> None:
     content = written.disk.content(SECOND)
     begin = content.index(b"5/1 5/1") - 32 - 64
     written.disk.overwrite(SECOND, begin, bytes(192))
-    with pytest.raises(Corrupt, match=f"{SECOND} at offset {begin}: there are zeroes where a group begins"):
+    with pytest.raises(Corrupt, match=f"{SECOND} at offset {begin}: there are zeroes where a batch should begin"):
         Wal.open(written.disk, SMALL)
 
 
 def test_a_lying_disk_is_caught_where_it_leaves_a_trace() -> None:
-    """A disk that syncs nothing for a while and then again: the first durable bytes stand behind a hole, and the node stops."""
+    """A disk that syncs nothing for a while and then again: the first durable bytes stand behind a hole, and the node
+    stops."""
     driver = Driver(SimDisk(random.Random(5)))
     driver.open()
     driver.write(LogWrite(1, entries=entries(1, 2)))
@@ -371,13 +377,13 @@ def test_a_lying_disk_is_caught_where_it_leaves_a_trace() -> None:
     driver.write(LogWrite(3, entries=entries(4, 4)))
     driver.write(LogWrite(4, entries=entries(5, 5)))
     driver.disk.crash(Survival.LOST)
-    with pytest.raises(Corrupt, match="there are zeroes where a group begins; what is lost comes after entry 2"):
+    with pytest.raises(Corrupt, match="there are zeroes where a batch should begin; the loss starts after entry 2"):
         driver.open()
 
 
-def _suspect_driver() -> tuple[Driver, Index]:
+def _uncertain_driver() -> tuple[Driver, Index]:
     written = write_log(sealed=False)
-    written.disk.flip(SECOND, written.last_group[0] + 100)
+    written.disk.flip(SECOND, written.last_batch[0] + 100)
     driver = Driver(written.disk)
     driver.acked = driver.doing = written.before_last
     driver.acked.hard_state = written.model.hard_state
@@ -387,7 +393,7 @@ def _suspect_driver() -> tuple[Driver, Index]:
 
 def test_suspicion_outlives_restarts_until_it_is_cleared() -> None:
     """A node that forgot by being restarted that it may have forgotten something would vote."""
-    driver, lost = _suspect_driver()
+    driver, lost = _uncertain_driver()
     assert driver.wal.uncertain_through == lost
     driver.check()
     driver.write(LogWrite(1, entries=entries(7, 7, 3)))
@@ -405,7 +411,7 @@ def test_suspicion_outlives_restarts_until_it_is_cleared() -> None:
 def test_a_last_group_without_its_record_makes_all_suspect_that_it_held() -> None:
     """The records behind it tell how far it went; where those are lost too, at least the next entry may be."""
     written = write_log(sealed=False)
-    begin, end = written.last_group
+    begin, end = written.last_batch
     disk = written.fresh_disk()
     disk.flip(SECOND, begin + 3)
     assert (
@@ -419,7 +425,8 @@ def test_a_last_group_without_its_record_makes_all_suspect_that_it_held() -> Non
 
 
 def test_a_log_that_was_compacted_beyond_what_is_sound_has_rotted() -> None:
-    """The manifest says that entries were durable which the bad last group would have held: that group was acknowledged."""
+    """The manifest says that entries were durable which the bad last group would have held: that group was
+    acknowledged."""
     driver = Driver(SimDisk(random.Random(1)))
     driver.open()
     driver.write(LogWrite(1, entries=entries(1, 2), commit=2))
@@ -450,5 +457,5 @@ def test_a_newer_format_is_refused_as_newer(offset: int, name: str) -> None:
 def test_the_log_of_another_group_is_refused() -> None:
     """Each Raft group has its own log."""
     written = write_log(sealed=True)
-    with pytest.raises(Corrupt, match="group 0 and group 3 was asked for"):
+    with pytest.raises(Corrupt, match="group 0, not group 3"):
         Wal.open(written.disk, WalSettings(segment_bytes=8192, group=3))

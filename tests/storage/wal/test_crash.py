@@ -1,4 +1,4 @@
-"""Crashes at every operation of the disk, with every fate of what was not synced: nothing acknowledged is ever lost."""
+"""A crash at any disk operation, whatever becomes of unsynced data, never loses an acknowledged write."""
 
 from __future__ import annotations
 
@@ -88,8 +88,8 @@ WORKLOADS: dict[str, list[Step]] = {
         _reserve,
         _write(LogWrite(3, entries=(entry(3, size=2500),), commit=2)),
     ],
-    # Found by test_wal_model: the first record of entry 1 is in a segment that compaction removes, and the group that overwrites it
-    # begins with a later entry.
+    # Found by test_wal_model: the first record of entry 1 is in a segment that compaction removes, and the group that
+    # overwrites it begins with a later entry.
     "overwritten and compacted": [
         _write(LogWrite(1, entries=(entry(1, size=3500),))),
         _write(LogWrite(2, entries=(entry(2),)), LogWrite(3, entries=entries(1, 4, 2, 300), commit=0)),
@@ -131,8 +131,8 @@ FATES = [
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_a_crash_at_any_operation_loses_nothing_acknowledged(name: str) -> None:
-    """Whatever the operation and the fate of unsynced writes, the log recovers to what was acknowledged or to that and the write
-    under way, and goes on from there."""
+    """Whatever the operation and the fate of unsynced writes, the log recovers to what was acknowledged or to that and
+    the write under way, and goes on from there."""
     steps = WORKLOADS[name]
     for operation in range(1, count_operations(steps) + 1):
         for survival, seed in FATES:
@@ -172,8 +172,8 @@ def test_a_crash_in_recovery_loses_nothing_either(name: str) -> None:
 @pytest.mark.parametrize("name", WORKLOADS)
 @pytest.mark.parametrize("survival", [Survival.LOST, Survival.REORDERED])
 def test_a_failed_sync_is_never_papered_over(survival: Survival, name: str) -> None:
-    """After a failed fsync the next start still sees what the disk does not hold; what it builds on that survives the next
-    crash."""
+    """After a failed fsync the next start still sees what the disk does not hold; what it builds on that survives the
+    next crash."""
     steps = WORKLOADS[name]
     for operation in range(1, count_operations(steps) + 1):
         for kind in ("seen", "dropped"):

@@ -1,8 +1,7 @@
-"""The decision tables of recovery, over every combination of facts.
+"""The decision tables of WAL recovery, over every combination of facts.
 
-Each table is spelled out here once more, row by row, by somebody who only knew the rules at the top of `raftkv.storage.wal.recovery_rules`; a
-row is a pattern (`*` stands for anything) and the first that fits counts. Then the rules themselves are checked on every
-combination.
+Each table is restated here row by row from the rules in the module's docstring. A row is a pattern in which `*` matches
+anything, and the first match applies. The rules themselves are also checked on every combination.
 """
 
 from __future__ import annotations
@@ -55,14 +54,14 @@ def _look_up(table: str, facts: Sequence[object]) -> str:
 TAIL = """
     FOREIGN    *      *    *    *     -> CORRUPT
     *          *      *    *    yes   -> CORRUPT
-    *          GROUP  *    *    *     -> CORRUPT
-    GROUP      BYTES  *    *    *     -> CORRUPT
-    GROUP      ZERO   yes  *    *     -> DROP
-    GROUP      ZERO   no   *    *     -> SUSPECT
-    ILLEGIBLE  ZERO   *    *    *     -> DROP
-    ILLEGIBLE  BYTES  *    *    *     -> SUSPECT
+    *          BATCH  *    *    *     -> CORRUPT
+    BATCH      BYTES  *    *    *     -> CORRUPT
+    BATCH      ZERO   yes  *    *     -> DROP
+    BATCH      ZERO   no   *    *     -> UNCERTAIN
+    INVALID    ZERO   *    *    *     -> DROP
+    INVALID    BYTES  *    *    *     -> UNCERTAIN
     ZERO       BYTES  yes  *    *     -> DROP
-    ZERO       BYTES  no   *    *     -> SUSPECT
+    ZERO       BYTES  no   *    *     -> UNCERTAIN
     ZERO       ZERO   *    yes  *     -> APPEND
     ZERO       ZERO   *    no   *     -> REWRITE
 """
@@ -102,28 +101,28 @@ def test_an_unsealed_tail_is_never_appended_to(facts: TailFacts) -> None:
         assert decide_tail(facts) is not TailAction.APPEND
 
 
-ROT = """
+CORRUPTION = """
     no   *    *    *    -> CORRUPT
     *    no   *    *    -> CORRUPT
     *    *    yes  *    -> CORRUPT
     yes  yes  no   yes  -> REPAIR
-    yes  yes  no   no   -> NOTE
+    yes  yes  no   no   -> SKIP
 """
-ROT_FACTS = [CorruptionFacts(*facts) for facts in itertools.product(BOOLS, BOOLS, BOOLS, BOOLS)]
+CORRUPTION_FACTS = [CorruptionFacts(*facts) for facts in itertools.product(BOOLS, BOOLS, BOOLS, BOOLS)]
 
 
-@pytest.mark.parametrize("facts", ROT_FACTS)
+@pytest.mark.parametrize("facts", CORRUPTION_FACTS)
 def test_a_rotten_group_is_judged_as_the_table_says(facts: CorruptionFacts) -> None:
     """Every combination of facts about a bad group that was durable has the outcome of its row."""
     assert decide_corruption(facts).name == _look_up(
-        ROT, (facts.checksum_known, facts.identified, facts.reset, facts.live)
+        CORRUPTION, (facts.checksum_known, facts.identified, facts.reset, facts.live)
     )
 
 
-@pytest.mark.parametrize("facts", ROT_FACTS)
+@pytest.mark.parametrize("facts", CORRUPTION_FACTS)
 def test_rot_that_counts_is_never_passed_over(facts: CorruptionFacts) -> None:
-    """Rules 1 and 6: the node goes on only behind what does not count; and whether it can be passed while reading is known before
-    it is known whether it counts."""
+    """Rules 1 and 6: the node goes on only behind what does not count; and whether it can be passed while reading is
+    known before it is known whether it counts."""
     if facts.live:
         assert decide_corruption(facts) is not CorruptionAction.SKIP
     other = CorruptionFacts(facts.checksum_known, facts.identified, facts.reset, not facts.live)
@@ -197,8 +196,8 @@ SEGMENT = """
     yes  *    OTHER_VERSION  -> OTHER_VERSION
     yes  *    MISMATCH       -> MISMATCH
     yes  no   *              -> SHORT
-    yes  yes  ILLEGIBLE      -> ILLEGIBLE
-    yes  yes  SOUND          -> READ
+    yes  yes  INVALID        -> INVALID
+    yes  yes  VALID          -> READ
 """
 
 

@@ -1,4 +1,4 @@
-"""The space of segments that are removed comes back beside the log, which does not wait for it."""
+"""The space of removed segments is freed in the background, without delaying the log."""
 
 from __future__ import annotations
 
@@ -64,14 +64,14 @@ def test_a_compaction_waits_for_the_space_only_if_it_is_needed(
     spare: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Every write of the node waits with it."""
-    compacted, free = threading.Event(), disk_module._free
+    compacted, free = threading.Event(), disk_module._free_gradually
     in_time: list[bool] = []
 
     def free_afterwards(descriptors: list[int]) -> None:
         in_time.append(compacted.wait(30))
         free(descriptors)
 
-    monkeypatch.setattr(disk_module, "_free", free_afterwards)
+    monkeypatch.setattr(disk_module, "_free_gradually", free_afterwards)
     wal = Wal.open(OsDisk(tmp_path), WalSettings(segment_bytes=16_384))
     for index in range(1, 11):
         wal.write([LogWrite(index, HardState(1), None, (Entry(index, 1, EntryKind.BATCH, b"x" * 5_000),), index)])

@@ -1,4 +1,4 @@
-"""The log through its interface: what it accepts and refuses, what errors of the disk do to it, and reading."""
+"""The WAL's interface: accepted and refused writes, disk errors, and reads."""
 
 from __future__ import annotations
 
@@ -247,8 +247,8 @@ def test_after_closing_nothing_is_written_or_read() -> None:
 
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_any_error_of_the_disk_stops_the_log_and_loses_nothing(name: str) -> None:
-    """An error in any operation: the call fails, everything later fails, nothing more reaches the disk, and a restart finds what
-    was acknowledged, whether only the process dies or the machine."""
+    """An error in any operation: the call fails, everything later fails, nothing more reaches the disk, and a restart
+    finds what was acknowledged, whether only the process dies or the machine."""
     steps = WORKLOADS[name]
     operation = 0
     while True:
@@ -281,7 +281,7 @@ def _refuses_everything(driver: Driver) -> None:
         lambda: wal.compact(SnapshotMeta(1, 1)),
     ]
     for act in acts:
-        with pytest.raises(StorageError, match=r"not usable since an earlier error|closed"):
+        with pytest.raises(StorageError, match=r"not usable after an earlier error|closed"):
             act()
     wal.close()
     assert driver.disk.operations == operations
@@ -297,7 +297,8 @@ def _full_disk() -> Driver:
 
 
 def test_a_full_disk_refuses_a_write_before_anything_of_it_is_written() -> None:
-    """Nothing has happened, not even to the hard state; the log is read, takes what fits, and goes on when there is space."""
+    """Nothing has happened, not even to the hard state; the log is read, takes what fits, and goes on when there is
+    space."""
     driver = _full_disk()
     refused = LogWrite(3, HardState(2, "n2"), None, (entry(3, 1, 1500),), 2)
     before = driver.disk.files()
@@ -338,7 +339,8 @@ def test_a_disk_that_fills_up_at_any_point_of_a_new_segment_is_survived(spare: i
 
 @pytest.mark.parametrize("spare", [0, 300, 8192, 8192 + 100, 8192 + 300])
 def test_a_full_disk_does_not_keep_a_node_from_starting(spare: int) -> None:
-    """Recovery takes only the space that it needs when a whole segment is not to be had, and none when there is none."""
+    """Recovery takes only the space that it needs when a whole segment is not to be had, and none when there is
+    none."""
     driver = _full_disk()
     assert driver.disk.capacity_bytes is not None
     driver.disk.crash(Survival.LOST)
@@ -352,11 +354,12 @@ def test_a_full_disk_does_not_keep_a_node_from_starting(spare: int) -> None:
 
 
 @pytest.mark.parametrize("groups", [1, 2])
-def test_a_disk_without_space_at_any_moment_of_a_start_is_survived(groups: int) -> None:
-    """Some file systems need space to give space back: whatever step of a start is refused it, what is written later is found again."""
+def test_a_disk_without_space_at_any_moment_of_a_start_is_survived(batches: int) -> None:
+    """Some file systems need space to give space back: whatever step of a start is refused it, what is written later is
+    found again."""
     for step in range(1, 40):
         driver = opened()
-        for number in range(1, groups + 1):
+        for number in range(1, batches + 1):
             driver.write(LogWrite(number, entries=entries(number, number, 1, 200)))
         driver.disk.crash(Survival.LOST)
         driver.disk.fail_at(driver.disk.operations + step, DiskFull("no space left"))
@@ -371,7 +374,8 @@ def test_a_disk_without_space_at_any_moment_of_a_start_is_survived(groups: int) 
 
 
 def test_a_full_disk_that_fails_where_space_was_reserved_stops_the_log() -> None:
-    """A copying file system may run out of space in the middle of a group; then nothing is known, and the node must stop."""
+    """A copying file system may run out of space in the middle of a group; then nothing is known, and the node must
+    stop."""
     driver = opened()
     driver.disk.fail_at(driver.disk.operations + 2, DiskFull("no space left to sync"))
     with pytest.raises(StorageError, match="although the space was reserved") as caught:
@@ -381,8 +385,8 @@ def test_a_full_disk_that_fails_where_space_was_reserved_stops_the_log() -> None
 
 
 def test_a_write_is_one_write_and_one_sync() -> None:
-    """Group commit rests on it: however many entries and Readies, the disk is waited for once; a change of hard state adds its
-    own."""
+    """Group commit rests on it: however many entries and Readies, the disk is waited for once; a change of hard state
+    adds its own."""
     driver = opened()
     driver.write(LogWrite(1, HardState(1, "n1")))
     before = len(driver.disk.history)

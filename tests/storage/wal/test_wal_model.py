@@ -1,4 +1,4 @@
-"""The log against a model of it, driven by hypothesis: any sequence of writes, compactions, restarts, crashes and errors."""
+"""The WAL against its model, under Hypothesis sequences of writes, compactions, restarts, crashes and errors."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from tests.storage.wal.log_model import Driver, LogModel, observed, same_log
 
 
 class LogMachine(RuleBasedStateMachine):
-    """`driver.acked` is the model; after each rule the log equals it, or after a crash is one of the states that it allows."""
+    """`driver.acked` is the model; after each rule the log equals it, or after a crash is one of the states that it
+    allows."""
 
     @initialize(seed=st.integers(0, 1 << 32))
     def start(self, seed: int) -> None:
@@ -31,7 +32,8 @@ class LogMachine(RuleBasedStateMachine):
         return self.driver.acked
 
     def _writes(self, shape: list[tuple[int, int, int, bool]]) -> list[LogWrite]:
-        """Writes that a Raft node could ask for: each keeps what is committed, and raises the term where it overwrites."""
+        """Writes that a Raft node could ask for: each keeps what is committed, and raises the term where it
+        overwrites."""
         ahead = copy.deepcopy(self.model)
         writes = []
         for number, (back, count, size, vote) in enumerate(shape):

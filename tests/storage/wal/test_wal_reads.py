@@ -1,4 +1,4 @@
-"""Reads of the log that take long: they keep nobody waiting, and nobody takes away what they read."""
+"""Slow WAL reads block no other operation, and their segments stay open until they finish."""
 
 from __future__ import annotations
 
@@ -110,7 +110,8 @@ class Bench:
 
 
 def test_a_read_that_hangs_keeps_nobody_waiting() -> None:
-    """The questions that the event loop asks are answered, and what it wants written is written, whatever the disk does with a read."""
+    """The questions that the event loop asks are answered, and what it wants written is written, whatever the disk does
+    with a read."""
     bench = Bench()
     wal = bench.wal
     size = bench.does(lambda: wal.size_bytes)
@@ -147,7 +148,8 @@ def _compact(bench: Bench) -> Callable[[], object]:
 
 
 def test_what_is_being_read_is_not_removed() -> None:
-    """A compaction waits for reads of the segments that it removes: they find what they were promised, and the files go afterwards."""
+    """A compaction waits for reads of the segments that it removes: they find what they were promised, and the files go
+    afterwards."""
     bench = Bench()
     ended = _compact(bench)
     assert bench.ends() == list(entries(1, 5, 1, 1000))

@@ -1,4 +1,4 @@
-"""The thread that writes the log: order, grouping, sealing, a full disk, errors. Nothing here sleeps; every wait has a deadline."""
+"""The WAL writer thread: ordering, group commit, sealing, a full disk and errors. Every wait has a deadline."""
 
 from __future__ import annotations
 
@@ -192,7 +192,7 @@ def test_a_backlog_beyond_its_bound_is_refused() -> None:
     bench.submit(LogWrite(1, entries=entries(1, 1)))
     bench.gate.wait_until_held()
     bench.submit(LogWrite(2, entries=(entry(2, 1, 600),)))
-    with pytest.raises(Busy, match="bytes wait"):
+    with pytest.raises(Busy, match="bytes are already waiting"):
         bench.submit(LogWrite(3, entries=(entry(3, 1, 600),)))
     bench.gate.open()
     bench.heard.wait_for(lambda events: 2 in events)
@@ -361,7 +361,8 @@ def _told(bench: Bench) -> list[object]:
 
 
 def test_a_filling_disk_is_told_while_there_is_room_for_what_is_under_way(bench: Bench) -> None:
-    """When the space of the segment after the next is not to be had, writes go on, and whoever takes new ones in knows."""
+    """When the space of the segment after the next is not to be had, writes go on, and whoever takes new ones in
+    knows."""
     _fill(bench)
     bench.submit(LogWrite(2, entries=(entry(2, 1, 3000),)))
     bench.heard.wait_for(lambda events: "full" in events)
