@@ -211,7 +211,7 @@ def _still_needed(disk: SimDisk, machine: KvMachine, fenced: str | None = None) 
 
 
 @pytest.mark.parametrize("states_terms", [(1, 1, 1, 1, 1, 1), (1, 1, 2), (1, 1, 1, 1, 2)])
-@pytest.mark.parametrize("rotten", [(2,), (4,), (2, 3, 4)])
+@pytest.mark.parametrize("corrupt", [(2,), (4,), (2, 3, 4)])
 def test_a_rotten_log_that_gives_way_to_the_state_waits_for_nobody(
     states_terms: tuple[int, ...], corrupt: tuple[int, ...]
 ) -> None:

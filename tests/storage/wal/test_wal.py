@@ -353,7 +353,7 @@ def test_a_full_disk_does_not_keep_a_node_from_starting(spare: int) -> None:
     continue_and_check(driver)
 
 
-@pytest.mark.parametrize("groups", [1, 2])
+@pytest.mark.parametrize("batches", [1, 2])
 def test_a_disk_without_space_at_any_moment_of_a_start_is_survived(batches: int) -> None:
     """Some file systems need space to give space back: whatever step of a start is refused it, what is written later is
     found again."""
