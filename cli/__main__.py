@@ -16,7 +16,7 @@ from raftkv.server.process.signals import block_stop_signals
 
 def main() -> None:
     """Run the `raftkv` command."""
-    _open_what_is_closed()
+    _reopen_closed_streams()
     if sys.argv[1:2] == ["node"]:
         block_stop_signals()
         gc.disable()
@@ -31,7 +31,7 @@ def main() -> None:
     commands()
 
 
-def _open_what_is_closed() -> None:
+def _reopen_closed_streams() -> None:
     """Open /dev/null on any of the standard input, output and error descriptors that is closed.
 
     A node that is detached from its session may start with these closed. The next files that it opens, such as its WAL,

@@ -47,7 +47,7 @@ class OutcomeUnknown(click.ClickException):
     exit_code = 3
 
 
-class Loaded(MutableMapping[str, click.Command]):
+class LazyCommands(MutableMapping[str, click.Command]):
     """A mapping of command names to commands that imports each command on first access.
 
     Args:
@@ -78,7 +78,7 @@ class Loaded(MutableMapping[str, click.Command]):
         return len(self._commands)
 
 
-class Commands(click.Group):
+class RootGroup(click.Group):
     """A command group that reports raftkv's errors as messages with the documented exit codes."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -87,15 +87,15 @@ class Commands(click.Group):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the subcommand, and report any expected error in one line instead of a traceback."""
-        from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
-
         try:
             return super().invoke(ctx)
         except click.NoSuchOption as error:
-            takes_more = error.ctx is not None and any(
+            has_arguments = error.ctx is not None and any(
                 isinstance(one, click.Argument) for one in error.ctx.command.params
             )
-            if takes_more and not error.option_name.startswith("--"):  # probably an argument such as a negative number
+            if has_arguments and not error.option_name.startswith(
+                "--"
+            ):  # probably an argument such as a negative number
                 text = f"{error.format_message().rstrip('.')}. If it is an argument, write -- before it."
                 raise click.UsageError(text, error.ctx) from error
             raise
@@ -103,7 +103,7 @@ class Commands(click.Group):
             raise click.UsageError(str(error)) from error
         except Uncertain as error:
             raise OutcomeUnknown(f"the outcome is unknown: {error}. Look before you ask for it again") from error
-        except (RaftkvError, ErrorReply, Unreachable) as error:
+        except RaftkvError as error:
             raise click.ClickException(str(error)) from error
         except OSError as error:
             if error.errno == errno.EPIPE:  # the reader closed the pipe; click handles that
@@ -112,8 +112,8 @@ class Commands(click.Group):
 
 
 @click.group(
-    cls=Commands,
-    commands=Loaded(COMMANDS),
+    cls=RootGroup,
+    commands=LazyCommands(COMMANDS),
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120},
 )
 @click.version_option(raftkv.__version__, prog_name="raftkv")

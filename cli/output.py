@@ -10,7 +10,7 @@ import click
 import msgspec
 
 
-class Untold(click.ClickException):
+class OutputFailed(click.ClickException):
     """The request took effect, but its result could not be written.
 
     Uses the exit code for an unknown outcome, so that a script does not retry and apply the request twice.
@@ -19,7 +19,7 @@ class Untold(click.ClickException):
     exit_code = 3
 
 
-def tell(output: bytes, *, to_the_end: bool = True) -> None:
+def write_result(output: bytes, *, report_broken_pipe: bool = True) -> None:
     """Write the result of a request that has taken effect.
 
     Args:
@@ -35,9 +35,9 @@ def tell(output: bytes, *, to_the_end: bool = True) -> None:
     except OSError as error:
         with open(os.devnull, "wb") as nowhere:  # otherwise the flush at exit would fail again and change the exit code
             os.dup2(nowhere.fileno(), sys.stdout.fileno())
-        if isinstance(error, BrokenPipeError) and not to_the_end:
-            sys.exit(Untold.exit_code)
-        raise Untold(f"it was done, and the answer could not be written: {error}") from error
+        if isinstance(error, BrokenPipeError) and not report_broken_pipe:
+            sys.exit(OutputFailed.exit_code)
+        raise OutputFailed(f"it was done, and the answer could not be written: {error}") from error
 
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")

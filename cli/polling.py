@@ -6,15 +6,15 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-Found = TypeVar("Found")
+Result = TypeVar("Result")
 POLL_SECONDS = 0.02
 
 
-class WaitedInVain(Exception):
+class WaitTimeout(Exception):
     """A wait timed out. The message names the condition and the timeout."""
 
 
-def wait_until(what: str, probe: Callable[[], Found | None], timeout_s: float) -> Found:
+def wait_until(what: str, probe: Callable[[], Result | None], timeout_s: float) -> Result:
     """Call `probe` repeatedly and return its first truthy result.
 
     Args:
@@ -31,5 +31,5 @@ def wait_until(what: str, probe: Callable[[], Found | None], timeout_s: float) -
         if found:
             return found
         if time.monotonic() > deadline:
-            raise WaitedInVain(f"waited {timeout_s:g} s in vain for {what}")
+            raise WaitTimeout(f"waited {timeout_s:g} s in vain for {what}")
         time.sleep(POLL_SECONDS)

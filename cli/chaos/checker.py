@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from raftkv.sim.checkers.linearizability import Call, Verdict
 from raftkv_cli.chaos.corruption import Flip
-from raftkv_cli.chaos.history import judge
+from raftkv_cli.chaos.history import check_keys
 
 ERROR_LEVELS = ("error", "critical")
 STUCK_SHOWN = 12
@@ -29,7 +29,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     seconds: float
     min_rate: float
     history: list[Call]
-    surprises: list[str]
+    unexpected_replies: list[str]
     acknowledged: dict[str, str]
     """The unique keys whose writes were acknowledged, with their values."""
     found: dict[str, list[bytes | None]]
@@ -38,33 +38,39 @@ class Evidence(Struct, frozen=True, kw_only=True):
     """Findings about the nodes, such as unexpected exits, logged errors and timeouts."""
 
 
-class Judgement(Struct, frozen=True, kw_only=True):
+class CheckResult(Struct, frozen=True, kw_only=True):
     """The findings of a run (none if it passed), and the operations that could not be linearized."""
 
     findings: list[str]
     stuck: list[str]
 
 
-def judged(evidence: Evidence) -> Judgement:
+def check_evidence(evidence: Evidence) -> CheckResult:
     """Run all checks on `evidence`."""
-    history, stuck = judged_history(evidence.history)
-    return Judgement(
-        findings=[*_too_little(evidence), *history, *evidence.surprises, *_lost(evidence), *evidence.nodes],
+    history, stuck = check_history(evidence.history)
+    return CheckResult(
+        findings=[
+            *_too_few_operations(evidence),
+            *history,
+            *evidence.unexpected_replies,
+            *_lost(evidence),
+            *evidence.nodes,
+        ],
         stuck=stuck,
     )
 
 
-def judged_history(history: Iterable[Call]) -> tuple[list[str], list[str]]:
+def check_history(history: Iterable[Call]) -> tuple[list[str], list[str]]:
     """Check `history` for linearizability. Return the findings and the operations that could not be linearized."""
     findings, stuck = [], []
-    for key, finding in judge(history).items():
+    for key, finding in check_keys(history).items():
         if finding.verdict is not Verdict.LINEARIZABLE:
             findings.append(f"the history of {key} is {finding.verdict.value} ({finding.visited} states visited)")
             stuck += [str(call) for call in finding.stuck[:STUCK_SHOWN]]
     return findings, stuck
 
 
-def _too_little(evidence: Evidence) -> list[str]:
+def _too_few_operations(evidence: Evidence) -> list[str]:
     rate = evidence.answered / evidence.seconds
     if rate >= evidence.min_rate and evidence.acknowledged:
         return []
@@ -97,11 +103,11 @@ class LogEvent(Struct, frozen=True):
     what: str = ""
 
 
-class Rotted(Struct, frozen=True):
+class InjectedCorruption(Struct, frozen=True):
     """A byte that was corrupted in a stopped node's WAL. `log_offset` is the size of the node's event log at that time."""
 
     flip: Flip
-    said_bytes: int
+    log_offset: int
 
 
 def read_log(log: Path, begin: int = 0, end: int | None = None) -> list[tuple[bytes, LogEvent | None]]:
@@ -144,7 +150,7 @@ def recoveries(log: Path) -> Counter[str]:
     return found
 
 
-def misjudged_rot(name: str, log: Path, rotted: Sequence[Rotted]) -> list[str]:
+def misreported_corruption(name: str, log: Path, corruptions: Sequence[InjectedCorruption]) -> list[str]:
     """Return findings for injected corruption that a node did not report, and for corruption that it reported falsely.
 
     A node detects a corrupt byte at startup and names the record, again at every start until the log is repaired. The
@@ -152,18 +158,18 @@ def misjudged_rot(name: str, log: Path, rotted: Sequence[Rotted]) -> list[str]:
     and nothing else.
     """
     findings = []
-    begins = [0, *(each.said_bytes for each in rotted)]
+    begins = [0, *(each.log_offset for each in corruptions)]
     ends = [*begins[1:], None]
-    for begin, end, each in zip(begins, ends, [None, *rotted], strict=True):
-        said = [
+    for begin, end, each in zip(begins, ends, [None, *corruptions], strict=True):
+        reported = [
             event.what for _, event in read_log(log, begin, end) if event is not None and event.event == "rot_found"
         ]
         if each is not None:
             place = f"{each.flip.file} at offset {each.flip.offset}: "
-            if not any(what.startswith(place) for what in said):
+            if not any(what.startswith(place) for what in reported):
                 findings.append(
                     f"the log of {name} rotted in {place}entry {each.flip.index}, and the node did not notice"
                 )
-            said = [what for what in said if not what.startswith(place)]
-        findings += [f"{name} found rot that is not the last that there was: {what}" for what in said]
+            reported = [what for what in reported if not what.startswith(place)]
+        findings += [f"{name} found rot that is not the last that there was: {what}" for what in reported]
     return findings

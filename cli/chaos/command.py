@@ -14,7 +14,7 @@ from msgspec import Struct
 from raftkv.errors import InvalidSettings
 from raftkv.server.process.signals import interrupt_on_termination
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
-from raftkv_cli.chaos.checker import judged_history
+from raftkv_cli.chaos.checker import check_history
 from raftkv_cli.chaos.history import read_history
 from raftkv_cli.chaos.run import HISTORY_FILE, Report, Run, Settings
 from raftkv_cli.output import json_option, print_json
@@ -116,7 +116,7 @@ def check(file: Path, as_json: bool) -> None:
     history = read_history(file)
     if not history:
         raise InvalidSettings(f"{file} holds no operation: there is nothing to judge")
-    findings, stuck = judged_history(history)
+    findings, stuck = check_history(history)
     if as_json:
         print_json(CheckedHistory(not findings, len(history), findings, stuck))
     else:

@@ -25,7 +25,7 @@ from raftkv.storage.wal.replay import MANIFEST_PATH, Survey, WalSettings, survey
 from raftkv.storage.wal.segment import SegmentScan, read_header
 
 
-def may_rot(directory: Path) -> bool:
+def can_corrupt(directory: Path) -> bool:
     """Return whether the log in the data directory `directory` has an entry to corrupt. The node may be running.
 
     Raises:
@@ -46,7 +46,7 @@ class Flip(Struct, frozen=True):
     index: Index
 
 
-def rot(directory: Path, rng: random.Random) -> Flip | None:
+def corrupt(directory: Path, rng: random.Random) -> Flip | None:
     """Flip one bit in the middle of a record. Return its location, or None if no record is suitable.
 
     Raises:
@@ -55,7 +55,7 @@ def rot(directory: Path, rng: random.Random) -> Flip | None:
     with _surveyed(OsDisk(directory)) as survey:
         places = _places(survey)
         rng.shuffle(places)
-        place = next((place for place in places if _is_in_sound_group(survey, place)), None)
+        place = next((place for place in places if _is_in_intact_batch(survey, place)), None)
         if place is None:
             return None
         file = survey.files[place.segment]
@@ -68,7 +68,7 @@ def rot(directory: Path, rng: random.Random) -> Flip | None:
         return Flip(file.path, place.offset, place.index)
 
 
-def is_suspect(directory: Path) -> bool:
+def has_uncertain_tail(directory: Path) -> bool:
     """Return whether the node's log tail is uncertain, so that it may lack entries that it acknowledged.
 
     Raises:
@@ -95,7 +95,7 @@ def _surveyed(disk: OsDisk) -> Iterator[Survey]:
             file.close()
 
 
-def _is_in_sound_group(survey: Survey, place: _Place) -> bool:
+def _is_in_intact_batch(survey: Survey, place: _Place) -> bool:
     """Return whether the WAL batch that contains `place` is still intact."""
     file = survey.files[place.segment]
     listed = next(segment for segment in survey.manifest.segments if segment.id == place.segment)

@@ -13,7 +13,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from raftkv_cli.polling import WaitedInVain, wait_until
+from raftkv_cli.polling import WaitTimeout, wait_until
 
 END_SECONDS = 10.0
 _CALLS = "fsync,fdatasync"
@@ -65,7 +65,7 @@ class FailingFsync:
         self._strace.wait(END_SECONDS)
 
 
-def why_not() -> str | None:
+def unsupported_reason() -> str | None:
     """Try the injection on a test process. Return why it does not work on this machine, or None if it does."""
     if sys.platform != "linux":
         return "only on Linux can strace fail the fsyncs of a process"
@@ -77,7 +77,7 @@ def why_not() -> str | None:
         try:
             return (
                 None
-                if _is_told(process, fault)
+                if _gets_error(process, fault)
                 else "strace may not stop another process here (ptrace is not permitted)"
             )
         finally:
@@ -86,7 +86,7 @@ def why_not() -> str | None:
             fault.end()
 
 
-def _is_told(process: subprocess.Popen[bytes], fault: FailingFsync) -> bool:
+def _gets_error(process: subprocess.Popen[bytes], fault: FailingFsync) -> bool:
     """Return whether the test process, which only calls fsync, gets an injected error."""
 
     def told() -> bool:
@@ -100,6 +100,6 @@ def _is_told(process: subprocess.Popen[bytes], fault: FailingFsync) -> bool:
 
     try:
         wait_until("a failed fsync", told, END_SECONDS)
-    except WaitedInVain:
+    except WaitTimeout:
         return False
     return fault.failed

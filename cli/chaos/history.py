@@ -28,13 +28,14 @@ from types import TracebackType
 import msgspec
 from msgspec import Struct
 
-from raftkv.errors import InvalidSettings
+from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.client.replies import Answer
+from raftkv.errors import InvalidSettings, ReplyError
 from raftkv.sim.checkers.linearizability import UNKNOWN, Call, Finding, StringKey, check_by_key
-from raftkv_cli.devcluster.connection import Answer, Connection, ErrorReply, Unreachable
 
 Operation = tuple[str, ...]
 
-SURELY_NOT = ("CLUSTERDOWN", "OVERLOADED")
+DEFINITE_ERRORS = ("CLUSTERDOWN", "OVERLOADED")
 TIMEOUT_SECONDS = 1.5
 """How long a client waits for a reply before it moves to another node, so that a hung node does not stall the clients.
 """
@@ -44,11 +45,11 @@ END_SECONDS = 30.0
 PIPELINE = 4
 MAX_VISITED = 1_000_000
 """The checker's limit on states per key. A key that exceeds it has too many unknown outcomes to be checked."""
-LEAVES = 0.03
+SWITCH_PROBABILITY = 0.03
 """The probability that a client switches to another node before a request, without any error."""
 
 
-def judge(history: Iterable[Call]) -> dict[Hashable, Finding]:
+def check_keys(history: Iterable[Call]) -> dict[Hashable, Finding]:
     """Check the history of each key for linearizability."""
     return check_by_key(history, StringKey(), lambda operation: operation[1], MAX_VISITED)
 
@@ -144,7 +145,7 @@ class RecordingClient:
         self.calls: list[Call] = []
         self.counts: Counter[str] = Counter()
         """The number of successful operations by command name, and of "refused" and "unknown" ones."""
-        self.surprises: list[str] = []
+        self.unexpected_replies: list[str] = []
         self._addresses = addresses
         self._next_address = number
         self._keys = keys
@@ -152,7 +153,7 @@ class RecordingClient:
         # spaced so that increments do not reach the next value
         self._values = itertools.count(number * 1_000_000_000, 1_000)
         self._clock = clock
-        self._connection: Connection | None = None
+        self._connection: DirectConnection | None = None
 
     @property
     def succeeded(self) -> int:
@@ -161,7 +162,7 @@ class RecordingClient:
 
     def work(self) -> bool:
         """Send one random operation or a short pipeline. Return False if no connection could be made."""
-        if self._rng.random() < LEAVES:
+        if self._rng.random() < SWITCH_PROBABILITY:
             self.close()
         return self.perform([self._choose() for _ in range(self._rng.choice((1, 1, self._rng.randint(2, PIPELINE))))])
 
@@ -177,25 +178,25 @@ class RecordingClient:
         except Unreachable:
             return False
         begin = self._clock()
-        answers: Sequence[Answer | ErrorReply]
+        answers: Sequence[Answer]
         try:
             answers = connection.pipeline([*operations])
         except Unreachable as error:
             self.close()
-            answers = [ErrorReply(f"UNCERTAIN {error}")] * len(operations)
+            answers = [ReplyError(f"UNCERTAIN {error}")] * len(operations)
         end = self._clock()
         for operation, answer in zip(operations, answers, strict=True):
             self._record(begin, end, operation, answer)
         return True
 
-    def _record(self, begin: float, end: float, operation: Operation, answer: Answer | ErrorReply) -> None:
+    def _record(self, begin: float, end: float, operation: Operation, answer: Answer) -> None:
         name = operation[0]
-        if not isinstance(answer, ErrorReply):
+        if not isinstance(answer, ReplyError):
             self.counts[name] += 1
             self.calls.append(
                 Call(begin, end, operation, True if name == "SET" and answer == b"OK" else answer, self.name)
             )
-        elif answer.code in SURELY_NOT:
+        elif answer.code in DEFINITE_ERRORS:
             self.counts["refused"] += 1
             self.close()
         elif answer.code == "UNCERTAIN":
@@ -203,13 +204,13 @@ class RecordingClient:
             if name != "GET":
                 self.calls.append(Call(begin, None, operation, client=self.name))
         else:
-            self.surprises.append(f"{self.name}: {operation} was answered {answer}")
+            self.unexpected_replies.append(f"{self.name}: {operation} was answered {answer}")
 
-    def _connected(self, timeout_s: float) -> Connection:
+    def _connected(self, timeout_s: float) -> DirectConnection:
         if self._connection is None:
             address = self._addresses[self._next_address % len(self._addresses)]
             self._next_address += 1
-            self._connection = Connection(address, timeout_s=timeout_s)
+            self._connection = DirectConnection(address, timeout_s=timeout_s)
         return self._connection
 
     def close(self) -> None:
@@ -246,7 +247,7 @@ class RecordingClients:
             thread.join(END_SECONDS)
 
     def _run(self, client: RecordingClient) -> None:
-        while not self._end.is_set() and not client.surprises:
+        while not self._end.is_set() and not client.unexpected_replies:
             if not client.work():
                 self._end.wait(PAUSE_SECONDS)
         client.close()
@@ -262,9 +263,9 @@ class RecordingClients:
         return sum((client.counts for client in self.clients), Counter())
 
     @property
-    def surprises(self) -> list[str]:
+    def unexpected_replies(self) -> list[str]:
         """The unexpected error replies of all clients."""
-        return [surprise for client in self.clients for surprise in client.surprises]
+        return [surprise for client in self.clients for surprise in client.unexpected_replies]
 
     def history(self) -> list[Call]:
         """Return the combined history of all clients."""

@@ -26,20 +26,20 @@ from collections.abc import Callable, Iterable, Iterator
 
 from msgspec import Struct
 
-from raftkv.errors import StorageError
+from raftkv.client.direct import Unreachable
+from raftkv.errors import ReplyError, StorageError
 from raftkv.testing.fault_proxy import Impairment, Links, Pair
-from raftkv_cli.chaos.checker import Rotted
+from raftkv_cli.chaos.checker import InjectedCorruption
 from raftkv_cli.chaos.disk_full import SmallDisk
 from raftkv_cli.chaos.nodes import Members
-from raftkv_cli.commands.status import ask
-from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
+from raftkv_cli.queries import ask
 
 POLL_SECONDS = 0.05
 HEAL_SECONDS = 60.0
 """The time limit for `Nemesis.heal`."""
-VICTIM_SECONDS = 5.0
+TARGET_SECONDS = 5.0
 """How long an action waits for a target, such as a leader during an election, before it is skipped."""
-STORM_RESETS = 10
+RESET_COUNT = 10
 MAX_LEFT_BYTES = 4 << 20
 
 
@@ -64,7 +64,7 @@ class Kind(enum.StrEnum):
     TRANSFER = "transfer leadership"
     LOSE_STATE = "lose state"
     FILL_DISK = "fill disk"
-    ROT = "rot log"
+    CORRUPT_LOG = "rot log"
     FAIL_FSYNC = "fail fsync"
 
 
@@ -110,7 +110,7 @@ class Nemesis:
         """The actions that found no target."""
         self.skipped: Counter[str] = Counter()
         """The reasons why actions found no target, where known."""
-        self.rotted: dict[str, list[Rotted]] = {}
+        self.corruptions: dict[str, list[InjectedCorruption]] = {}
         """The corruptions injected into each node's log, in order."""
         self._members = members
         self._links = links
@@ -119,8 +119,8 @@ class Nemesis:
         self._full = False
         self._damaged: set[str] = set()
         """The nodes that lost data and may not have recovered it yet."""
-        self._rotten: str | None = None
-        self._why_not: str | None = None
+        self._corrupt_node: str | None = None
+        self._skip_reason: str | None = None
         """Why the latest action found no target."""
         self._undo: list[tuple[float, Undo]] = []
         leading, following = True, False
@@ -145,7 +145,7 @@ class Nemesis:
             Kind.TRANSFER: self._transfer,
             Kind.LOSE_STATE: self._lose_state,
             Kind.FILL_DISK: self._fill_disk,
-            Kind.ROT: self._rot,
+            Kind.CORRUPT_LOG: self._corrupt,
             Kind.FAIL_FSYNC: self._fail_fsync,
         }
 
@@ -156,13 +156,13 @@ class Nemesis:
         ones."""
         end = time.monotonic() + seconds
         for action in actions:
-            patience = min(time.monotonic() + VICTIM_SECONDS, end)
-            while not (done := self.act(action)) and time.monotonic() < patience:
+            deadline = min(time.monotonic() + TARGET_SECONDS, end)
+            while not (done := self.act(action)) and time.monotonic() < deadline:
                 self._wait(time.monotonic() + POLL_SECONDS)
             if not done:
                 self.in_vain[action.kind] += 1
-                if self._why_not is not None:
-                    self.skipped[f"{action.kind}: {self._why_not}"] += 1
+                if self._skip_reason is not None:
+                    self.skipped[f"{action.kind}: {self._skip_reason}"] += 1
             self._wait(min(time.monotonic() + action.pause_s, end))
             if time.monotonic() >= end:
                 return
@@ -171,7 +171,7 @@ class Nemesis:
 
     def act(self, action: Action) -> bool:
         """Inject one fault, which `run` or `heal` undoes later. Return False if it has no target right now."""
-        self._why_not = None
+        self._skip_reason = None
         undo = self._acts[action.kind](random.Random(action.choice))
         if undo is not None:
             self.counts[action.kind] += 1
@@ -194,14 +194,14 @@ class Nemesis:
             due = [each for each in self._undo if each[0] <= now]
             self._undo = [each for each in self._undo if each[0] > now]
             self._undo += [(when, undo) for when, undo in due if not undo()]
-            self._members.look()
+            self._members.check_exits()
             if now >= until:
                 return
             time.sleep(min(POLL_SECONDS, until - now))
 
     # Choosing targets.
 
-    def _victim(self, rng: random.Random, leading: bool) -> str | None:
+    def _target(self, rng: random.Random, leading: bool) -> str | None:
         leader = self._members.leader()
         if leader is None:
             return None
@@ -225,7 +225,7 @@ class Nemesis:
     # Processes.
 
     def _kill(self, rng: random.Random, leading: bool) -> Undo | None:
-        name = self._victim(rng, leading)
+        name = self._target(rng, leading)
         if name is None:
             return None
         self._members.kill(name)
@@ -244,7 +244,7 @@ class Nemesis:
         return True
 
     def _pause(self, rng: random.Random, leading: bool) -> Undo | None:
-        name = self._victim(rng, leading)
+        name = self._target(rng, leading)
         if name is None:
             return None
         self._members.pause(name)
@@ -256,7 +256,7 @@ class Nemesis:
         return resume
 
     def _stop(self, rng: random.Random, leading: bool) -> Undo | None:
-        name = self._victim(rng, leading)
+        name = self._target(rng, leading)
         if name is None:
             return None
         self._members.ask_to_stop(name)
@@ -270,7 +270,7 @@ class Nemesis:
         try:
             ask(self._members.nodes.spec(leader).client, "RAFTKV.TRANSFER", *to, timeout_s=1.0)
         except (
-            ErrorReply,
+            ReplyError,
             Unreachable,
         ):  # the node is no longer the leader, or no other node can take over
             return None
@@ -309,7 +309,7 @@ class Nemesis:
         return self._impair(Impairment(cut=True), self._between(others[:half], others[half:]))
 
     def _resets(self, rng: random.Random) -> Undo:
-        pairs, left = self._some_pairs(rng), STORM_RESETS
+        pairs, left = self._some_pairs(rng), RESET_COUNT
 
         def reset() -> bool:
             nonlocal left
@@ -325,9 +325,9 @@ class Nemesis:
     def _may_lose(self) -> list[str]:
         """Return the nodes that can lose data now without exceeding a minority of damaged nodes."""
         members = self._members
-        self._damaged = {name for name in self._damaged if not members.is_whole(name)}
-        if self._rotten not in self._damaged:
-            self._rotten = None
+        self._damaged = {name for name in self._damaged if not members.is_intact(name)}
+        if self._corrupt_node not in self._damaged:
+            self._corrupt_node = None
         names = [name for name in members.up if not self._spared(name)]
         if len(self._damaged) >= (len(members.names) - 1) // 2:
             names = [name for name in names if name in self._damaged]
@@ -343,35 +343,35 @@ class Nemesis:
         self._damaged.add(name)
         return lambda: self._start(name)
 
-    def _rot(self, rng: random.Random) -> Undo | None:
+    def _corrupt(self, rng: random.Random) -> Undo | None:
         members = self._members
         may_lose = self._may_lose()
-        if self._rotten is not None:
-            self._why_not = f"the log of {self._rotten} was not whole again yet"
+        if self._corrupt_node is not None:
+            self._skip_reason = f"the log of {self._corrupt_node} was not whole again yet"
             return None
-        names = [name for name in may_lose if members.may_rot(name)]
+        names = [name for name in may_lose if members.can_corrupt(name)]
         if not names:
             what = (
                 "no node that might had a closed segment with entries that count"
                 if may_lose
                 else "too many nodes lacked something"
             )
-            self._why_not = what
+            self._skip_reason = what
             return None
         name = rng.choice(names)
         members.kill(name)
         try:
-            flip = members.rot(name, rng)
+            flip = members.corrupt(name, rng)
         except StorageError as error:
-            flip, self._why_not = None, f"the log of {name} could not be read: {error}"
+            flip, self._skip_reason = None, f"the log of {name} could not be read: {error}"
         else:
-            self._why_not = f"the log of {name} had been cut before it could rot"
+            self._skip_reason = f"the log of {name} had been cut before it could rot"
         if flip is None:
             members.start(name)
             return None
         self._damaged.add(name)
-        self._rotten = name
-        self.rotted.setdefault(name, []).append(Rotted(flip, members.said_bytes(name)))
+        self._corrupt_node = name
+        self.corruptions.setdefault(name, []).append(InjectedCorruption(flip, members.log_offset(name)))
         return lambda: self._start(name)
 
     def _fail_fsync(self, rng: random.Random) -> Undo | None:

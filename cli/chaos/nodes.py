@@ -16,12 +16,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from raftkv.errors import InvalidSettings, StorageError
-from raftkv_cli.chaos.corruption import Flip, is_suspect, may_rot, rot
+from raftkv.client.direct import Unreachable
+from raftkv.codec.status import ClusterStatus
+from raftkv.errors import InvalidSettings, ReplyError, StorageError
+from raftkv_cli.chaos.corruption import Flip, can_corrupt, corrupt, has_uncertain_tail
 from raftkv_cli.chaos.fsync_fault import FailingFsync
-from raftkv_cli.commands.status import ClusterStatus, cluster_status
-from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
 from raftkv_cli.devcluster.processes import STOP_SECONDS, NodeProcess, Nodes
+from raftkv_cli.queries import cluster_status
 
 STATUS_SECONDS = 0.5
 """How long to wait for a node's status before asking another node."""
@@ -46,7 +47,7 @@ class Members:
         self.unharmed: set[str] = set()
         """The nodes that made no fsync call during their latest fsync fault."""
 
-    def look(self) -> None:
+    def check_exits(self) -> None:
         """Record any processes that have exited unexpectedly."""
         for name, process in self.nodes.running.items():
             if process.exit_code is not None and not (
@@ -58,7 +59,7 @@ class Members:
     @property
     def up(self) -> list[str]:
         """The running nodes that have no active process fault."""
-        self.look()
+        self.check_exits()
         hit = self.down | self._paused.keys() | self._stopping.keys() | self._failing.keys()
         return [name for name in self.names if name not in hit]
 
@@ -70,7 +71,7 @@ class Members:
 
     def kill(self, *names: str) -> None:
         """Send SIGKILL to all the nodes `names`, then wait until they are gone."""
-        self.look()
+        self.check_exits()
         alive = [name for name in names if name not in self.down]
         for name in alive:
             self.nodes.running[name].signal(signal.SIGKILL)
@@ -79,7 +80,7 @@ class Members:
             self.down.add(name)
             self._paused.pop(name, None)
             self._stopping.pop(name, None)
-            self._let_go(name)
+            self._end_fsync_fault(name)
 
     @contextmanager
     def killed_if_interrupted(self) -> Iterator[None]:
@@ -152,7 +153,7 @@ class Members:
         code = process.exit_code
         if code is None and not fault.failed:
             self.unharmed.add(name)
-            self._let_go(name)
+            self._end_fsync_fault(name)
             return True
         deadline = self._must_end.setdefault(name, time.monotonic() + STOP_SECONDS)
         if code is None and time.monotonic() < deadline:
@@ -167,23 +168,23 @@ class Members:
                 f"{name} (pid {process.pid}), whose fsyncs were to fail, ended with exit code {code}: see {fault.record}"
             )
         self.down.add(name)
-        self._let_go(name)
+        self._end_fsync_fault(name)
         return True
 
-    def _let_go(self, name: str) -> None:
+    def _end_fsync_fault(self, name: str) -> None:
         fault = self._failing.pop(name, None)
         if fault is not None:
             fault.end()
         self._must_end.pop(name, None)
 
-    def may_rot(self, name: str) -> bool:
+    def can_corrupt(self, name: str) -> bool:
         """Return whether the node's log has an entry that can be corrupted."""
         try:
-            return may_rot(Path(self.nodes.spec(name).data_dir))
+            return can_corrupt(Path(self.nodes.spec(name).data_dir))
         except StorageError:  # the log changed while it was being read; the caller retries
             return False
 
-    def rot(self, name: str, rng: random.Random) -> Flip | None:
+    def corrupt(self, name: str, rng: random.Random) -> Flip | None:
         """Corrupt one byte in the log of a stopped node. Return its location, or None if no entry is suitable.
 
         Raises:
@@ -191,11 +192,11 @@ class Members:
         """
         if name not in self.down:
             raise ValueError(f"{name} is not down")
-        return rot(Path(self.nodes.spec(name).data_dir), rng)
+        return corrupt(Path(self.nodes.spec(name).data_dir), rng)
 
     # Observation.
 
-    def said_bytes(self, name: str) -> int:
+    def log_offset(self, name: str) -> int:
         """Return the size in bytes of the node's event log, over all of its restarts."""
         return self.nodes.log_path(name).stat().st_size
 
@@ -203,7 +204,7 @@ class Members:
         """Return the status from the current process of `name`, or None if it does not answer."""
         try:
             status = cluster_status(self.nodes.spec(name).client, timeout_s=timeout_s)
-        except (Unreachable, ErrorReply):
+        except (Unreachable, ReplyError):
             return None
         return status if status.node(name).pid == self.nodes.running[name].pid else None
 
@@ -217,9 +218,9 @@ class Members:
         status = self.status(name)
         return status is not None and status.node(name).role in ("leader", "follower")
 
-    def is_whole(self, name: str) -> bool:
+    def is_intact(self, name: str) -> bool:
         """Return whether a node is serving and has every entry that it may have acknowledged."""
         try:
-            return self.serves(name) and not is_suspect(Path(self.nodes.spec(name).data_dir))
+            return self.serves(name) and not has_uncertain_tail(Path(self.nodes.spec(name).data_dir))
         except StorageError:  # the manifest was being replaced
             return False

@@ -18,18 +18,27 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.errors import ReplyError
 from raftkv.sim.checkers.linearizability import Call
 from raftkv.testing.fault_proxy import Links
 from raftkv_cli.chaos import fsync_fault
-from raftkv_cli.chaos.checker import FAILED_FSYNC, Evidence, LogEvent, errors_in_log, judged, misjudged_rot, recoveries
+from raftkv_cli.chaos.checker import (
+    FAILED_FSYNC,
+    Evidence,
+    LogEvent,
+    check_evidence,
+    errors_in_log,
+    misreported_corruption,
+    recoveries,
+)
 from raftkv_cli.chaos.disk_full import SmallDisk
 from raftkv_cli.chaos.history import Keys, RecordingClient, RecordingClients, write_history
 from raftkv_cli.chaos.nemesis import Action, Kind, Nemesis, draw
 from raftkv_cli.chaos.nodes import Members
-from raftkv_cli.commands.demo_writers import Writers
-from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
 from raftkv_cli.devcluster.processes import HOST, Nodes, Ports, plan
-from raftkv_cli.polling import WaitedInVain, wait_until
+from raftkv_cli.devcluster.writers import Writers
+from raftkv_cli.polling import WaitTimeout, wait_until
 
 START_SECONDS = 60.0
 SETTLE_SECONDS = 45.0
@@ -103,7 +112,7 @@ class Run:
         self._clients: RecordingClients | None = None
         self._writers: Writers | None = None
         self._nemesis: Nemesis | None = None
-        self._tortured_s = 0.0
+        self._fault_seconds = 0.0
         self._answered = 0
         self._found: dict[str, list[bytes | None]] = {}
         self._settled_ms: float | None = None
@@ -129,19 +138,19 @@ class Run:
         with Nodes(specs) as nodes:
             members = Members(nodes)
             try:
-                self._torture(members)
+                self._inject_faults(members)
                 self._settle(members)
                 self._stop(members)
-            except (WaitedInVain, Unreachable, ErrorReply) as error:
+            except (WaitTimeout, Unreachable, ReplyError) as error:
                 self.nodes_findings.append(f"the run did not come to its end: {error}")
             finally:  # also on an interrupt
-                members.look()
+                members.check_exits()
                 self.nodes_findings += members.deaths
             self._read_logs(nodes)
 
     # The phases.
 
-    def _torture(self, members: Members) -> None:
+    def _inject_faults(self, members: Members) -> None:
         """Start the nodes and clients, inject faults, and heal."""
         settings = self.settings
         for name in members.names:
@@ -155,14 +164,14 @@ class Run:
         if self._disk.problem is not None:
             kinds.remove(Kind.FILL_DISK)
             self._skipped.append(f"{Kind.FILL_DISK}: {self._disk.problem}")
-        no_strace = fsync_fault.why_not()
+        no_strace = fsync_fault.unsupported_reason()
         if no_strace is not None:
             kinds.remove(Kind.FAIL_FSYNC)
             self._skipped.append(f"{Kind.FAIL_FSYNC}: {no_strace}")
         with self._clients as clients, self._writers, members.killed_if_interrupted():
             began = time.monotonic()
             nemesis.run(draw(settings.seed, kinds) if self._actions is None else self._actions, settings.seconds)
-            self._answered, self._tortured_s = clients.succeeded, time.monotonic() - began
+            self._answered, self._fault_seconds = clients.succeeded, time.monotonic() - began
             nemesis.heal()
             self.nodes_findings += [
                 f"the link from {one} to {other} was not healed" for one, other in self._links.impaired
@@ -190,7 +199,7 @@ class Run:
             self.history += _read_all(spec.name, spec.client, keys)
             for start in range(0, len(unique), READ_BATCH):
                 part = unique[start : start + READ_BATCH]
-                with Connection(spec.client, timeout_s=SETTLE_SECONDS) as connection:
+                with DirectConnection(spec.client, timeout_s=SETTLE_SECONDS) as connection:
                     answers = connection.pipeline([("GET", key) for key in part])
                 for key, answer in zip(part, answers, strict=True):
                     self._found.setdefault(key, []).append(answer if isinstance(answer, bytes) else None)
@@ -202,11 +211,13 @@ class Run:
             wait_until(f"{name} to stop", partial(members.has_stopped, name), SETTLE_SECONDS)
 
     def _read_logs(self, nodes: Nodes) -> None:
-        done, rotted = (Counter[Kind](), {}) if self._nemesis is None else (self._nemesis.counts, self._nemesis.rotted)
+        done, corruptions = (
+            (Counter[Kind](), {}) if self._nemesis is None else (self._nemesis.counts, self._nemesis.corruptions)
+        )
         for spec in nodes.specs:
             log = nodes.log_path(spec.name)
             self.nodes_findings += errors_in_log(spec.name, log, lambda event: is_provoked(event, done))
-            self.nodes_findings += misjudged_rot(spec.name, log, rotted.get(spec.name, []))
+            self.nodes_findings += misreported_corruption(spec.name, log, corruptions.get(spec.name, []))
             self._recoveries += recoveries(log)
 
     # The report.
@@ -216,26 +227,26 @@ class Run:
         if clients is not None and not self.history:
             self.history = clients.history()
         acknowledged = {} if writers is None else writers.acknowledged()
-        seconds = max(self._tortured_s, 0.001)
-        judgement = judged(
+        seconds = max(self._fault_seconds, 0.001)
+        result = check_evidence(
             Evidence(
                 answered=self._answered,
                 seconds=seconds,
                 min_rate=self.settings.min_rate,
                 history=self.history,
-                surprises=[] if clients is None else clients.surprises,
+                unexpected_replies=[] if clients is None else clients.unexpected_replies,
                 acknowledged=acknowledged,
                 found=self._found,
                 nodes=self.nodes_findings + ([] if writers is None else writers.failures()),
             )
         )
-        ok = not judgement.findings
+        ok = not result.findings
         if not ok:
             write_history(self.directory / HISTORY_FILE, self.history)
         return Report(
             seed=self.settings.seed,
             ok=ok,
-            seconds=round(self._tortured_s, 1),
+            seconds=round(self._fault_seconds, 1),
             actions=_by_name(nemesis.counts if nemesis else {}),
             recoveries=dict(sorted(self._recoveries.items())),
             in_vain=_by_name(nemesis.in_vain if nemesis else {}),
@@ -246,8 +257,8 @@ class Run:
             unique_writes=len(acknowledged),
             longest_gap_ms=round(self._longest_gap_ms()),
             settled_ms=None if self._settled_ms is None else round(self._settled_ms),
-            findings=judgement.findings,
-            stuck=judgement.stuck,
+            findings=result.findings,
+            stuck=result.stuck,
             directory=None if ok else str(self.directory),
         )
 
@@ -265,7 +276,7 @@ def is_provoked(event: LogEvent, done: Counter[Kind]) -> bool:
         case "store_disk_full":
             return done[Kind.FILL_DISK] > 0
         case "log_rotten":
-            return done[Kind.ROT] > 0
+            return done[Kind.CORRUPT_LOG] > 0
         case "node_failed":
             return done[Kind.FAIL_FSYNC] > 0 and event.kind == "StorageError" and FAILED_FSYNC in event.reason
     return False
@@ -277,10 +288,10 @@ def _by_name(counts: Counter[Kind] | dict[Kind, int]) -> dict[str, int]:
 
 def _answers(members: Members, name: str) -> bool:
     try:
-        with Connection(members.nodes.spec(name).client, timeout_s=5.0) as connection:
+        with DirectConnection(members.nodes.spec(name).client, timeout_s=5.0) as connection:
             key, value = f"settled:{name}", str(time.monotonic_ns())
             return connection.call("SET", key, value) == b"OK" and connection.call("GET", key) == value.encode()
-    except (Unreachable, ErrorReply):
+    except (Unreachable, ReplyError):
         return False
 
 

@@ -8,12 +8,13 @@ from datetime import timedelta
 import click
 from msgspec import Struct
 
-from raftkv.errors import Unavailable
-from raftkv_cli.commands.member import carry_out, leaders_view
-from raftkv_cli.commands.status import ClusterStatus, Done, Step, cluster_status
+from raftkv.client.direct import Unreachable
+from raftkv.codec.status import ClusterStatus, Done, Step
+from raftkv.errors import ReplyError, Unavailable
+from raftkv_cli.commands.member import carry_out
 from raftkv_cli.config.server_option import server_option
-from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
 from raftkv_cli.output import json_option, print_json, print_table
+from raftkv_cli.queries import cluster_status, leader_status
 
 
 class Report(Struct, frozen=True):
@@ -44,7 +45,7 @@ def status(server: str, as_json: bool) -> None:
     DUE IN is the time until the action is taken if nothing changes. A dash means that the action is blocked, and REASON
     says why. No action is taken while the autopilot is paused.
     """
-    report = _report(leaders_view(server))
+    report = _report(leader_status(server))
     if as_json:
         print_json(report)
         return
@@ -82,17 +83,17 @@ def _report(seen: ClusterStatus) -> Report:
     done = []
     for name, address in [(node.name, node.client) for node in seen.nodes if node.client is not None]:
         try:
-            told = cluster_status(address, timeout_s=2.0)
-        except (Unreachable, ErrorReply):
+            status_of_node = cluster_status(address, timeout_s=2.0)
+        except (Unreachable, ReplyError):
             continue
-        if told.autopilot is not None and told.autopilot.last is not None:
-            done.append((told.autopilot.last.wall_ms, name, told.autopilot.last))
+        if status_of_node.autopilot is not None and status_of_node.autopilot.last is not None:
+            done.append((status_of_node.autopilot.last.wall_ms, name, status_of_node.autopilot.last))
     _, last_by, last = max(done, key=lambda one: one[:2], default=(0, None, None))
     return Report(seen.leader, seen.autopilot.paused, seen.autopilot.steps, last, last_by)
 
 
 def _switch(server: str, to: str) -> None:
-    carry_out(leaders_view(server), [("autopilot", to)], quiet=True)
+    carry_out(leader_status(server), [("autopilot", to)], quiet=True)
     click.echo("the autopilot is " + ("on" if to == "on" else "paused"))
 
 

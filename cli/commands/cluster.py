@@ -17,27 +17,26 @@ import msgspec
 from click.core import ParameterSource
 from msgspec import Struct
 
-from raftkv.errors import InvalidSettings, Unavailable, Uncertain
+from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.errors import InvalidSettings, ReplyError, Unavailable, Uncertain
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
-from raftkv_cli.commands.member import leaders_view
 from raftkv_cli.commands.node import node_options
-from raftkv_cli.commands.status import cluster_status
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import Setting, SettingsCommand, found_in, settings_of
-from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
 from raftkv_cli.devcluster.processes import STOP_SECONDS, NodeProcess, Nodes, Ports, plan
 from raftkv_cli.devcluster.registry import (
     STATE_FILE,
     RunningNode,
-    check_free,
-    check_goes_on,
-    held,
-    is_to_restart,
+    check_not_running,
+    check_same_cluster,
+    cluster_lock,
     read_state,
+    take_restart_request,
     write_state,
 )
 from raftkv_cli.devcluster.restart import Restart
 from raftkv_cli.output import json_option, print_json, print_table
+from raftkv_cli.queries import cluster_status, leader_status
 
 
 class NodeRow(Struct, frozen=True):
@@ -107,16 +106,16 @@ def start(ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, **g
     found_in(ctx).raise_problems()
     ports = Ports.from_base(base_port, nodes)
     specs = plan(
-        data_dir.absolute(), ports, tuple(_for_each_node(ctx))
+        data_dir.absolute(), ports, tuple(_node_arguments(ctx))
     )  # absolute, so that the printed restart command works from any directory
-    check_goes_on(data_dir, specs)
-    check_free(data_dir, specs)
+    check_same_cluster(data_dir, specs)
+    check_not_running(data_dir, specs)
     if taken := ports.taken():
         listed = ", ".join(map(str, taken))
-        way_out = "stop what does" if (data_dir / STATE_FILE).exists() else "--base-port takes other ports"
-        raise InvalidSettings(f"something listens on port {listed} already: {way_out}")
+        hint = "stop what does" if (data_dir / STATE_FILE).exists() else "--base-port takes other ports"
+        raise InvalidSettings(f"something listens on port {listed} already: {hint}")
     data_dir.mkdir(parents=True, exist_ok=True)
-    with held(data_dir), stop_requested() as events, Nodes(specs) as running:
+    with cluster_lock(data_dir), stop_requested() as events, Nodes(specs) as running:
         for spec in specs:
             _start(running, spec.name, events)
         write_state(data_dir, running)
@@ -125,11 +124,11 @@ def start(ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, **g
     sys.exit(code)
 
 
-def _for_each_node(ctx: click.Context) -> Iterator[str]:
+def _node_arguments(ctx: click.Context) -> Iterator[str]:
     """Yield the command-line options that pass this command's node settings, whatever their source, to a node."""
     for setting in settings_of(ctx.command).values():
-        said = ctx.get_parameter_source(str(setting.name)) is not ParameterSource.DEFAULT
-        if said and not setting.key.startswith(f"{DEVELOPMENT}."):
+        explicit = ctx.get_parameter_source(str(setting.name)) is not ParameterSource.DEFAULT
+        if explicit and not setting.key.startswith(f"{DEVELOPMENT}."):
             value = ctx.params[str(setting.name)]
             yield from setting.as_options(value.absolute() if isinstance(value, Path) else value)
 
@@ -215,20 +214,20 @@ def _supervise(nodes: Nodes, events: queue.SimpleQueue[Event], data_dir: Path) -
             continue
         if line is not None:
             _print_line(name, line)
-        elif name and is_to_restart(data_dir, name, nodes.running[name].pid):
+        elif name and take_restart_request(data_dir, name, nodes.running[name].pid):
             nodes.running[name].wait(STOP_SECONDS)
             _start(nodes, name, events)
             try:
                 write_state(data_dir, nodes)
             except OSError as error:  # a full disk, for example, is no reason to stop the nodes
-                _say(f"{data_dir} does not tell that {name} was started again: {error}", err=True)
+                _echo(f"{data_dir} does not tell that {name} was started again: {error}", err=True)
         elif name:
             ended += 1
             _report_end(nodes, name)
         else:
-            _say("stopping")
+            _echo("stopping")
             return _stop(nodes, events)
-    _say("no node is left")
+    _echo("no node is left")
     return 1
 
 
@@ -238,7 +237,7 @@ def _stop(nodes: Nodes, events: queue.SimpleQueue[Event]) -> int:
     codes = nodes.stop()
     for name, code in codes.items():
         if code:
-            _say(f"{name} had to be killed" if code < 0 else f"{name} ended with exit code {code}", err=True)
+            _echo(f"{name} had to be killed" if code < 0 else f"{name} ended with exit code {code}", err=True)
     return 1 if any(codes.values()) else 0
 
 
@@ -250,10 +249,10 @@ def _print_rest(events: queue.SimpleQueue[Event]) -> None:
 
 
 def _print_line(name: str, line: bytes) -> None:
-    _say(f"{name} | {line.decode(errors='replace').rstrip()}")
+    _echo(f"{name} | {line.decode(errors='replace').rstrip()}")
 
 
-def _say(text: str, *, err: bool = False) -> None:
+def _echo(text: str, *, err: bool = False) -> None:
     """Print `text` and ignore write errors: a full disk or a closed pipe must not disturb the nodes or their shutdown."""
     encoding = (sys.stderr if err else sys.stdout).encoding or "utf-8"
     with suppress(OSError):
@@ -266,14 +265,14 @@ def _report_end(nodes: Nodes, name: str) -> None:
     how = f"was ended by signal {-code}" if code < 0 else f"ended with exit code {code}"
     if code == 0 and (leader := _leader_without(nodes, name)) is not None:
         joining = msgspec.structs.replace(process.spec, joins=leader)
-        _say(
+        _echo(
             f"{name} (pid {process.pid}) {how}: it is no member of the cluster any more. To have it join again, empty "
             f"{process.spec.data_dir}, then: {shlex.join(joining.command(nodes.specs))}",
             err=True,
         )
         return
     again = shlex.join(process.spec.command(nodes.specs))
-    _say(f"{name} (pid {process.pid}) {how}; the others go on. To start it again: {again}", err=True)
+    _echo(f"{name} (pid {process.pid}) {how}; the others go on. To start it again: {again}", err=True)
 
 
 def _leader_without(nodes: Nodes, name: str) -> str | None:
@@ -282,26 +281,26 @@ def _leader_without(nodes: Nodes, name: str) -> str | None:
     if not others:
         return None
     try:
-        seen = leaders_view(",".join(others))
-    except (Unavailable, Unreachable, ErrorReply):
+        seen = leader_status(",".join(others))
+    except (Unavailable, Unreachable, ReplyError):
         return None
     return None if any(node.name == name for node in seen.nodes) else seen.node(seen.leader or "").peer
 
 
 def _row(node: RunningNode) -> NodeRow:
     """Return the current state of `node`. Its pid may have changed if it was restarted by hand."""
-    alive, pid = _answers(node.client), node.pid
+    alive, pid = _responds(node.client), node.pid
     if alive:
-        with suppress(Unreachable, ErrorReply):
+        with suppress(Unreachable, ReplyError):
             pid = next(
                 (seen.pid for seen in cluster_status(node.client).nodes if seen.name == node.name and seen.pid), pid
             )
     return NodeRow(node.name, pid, alive, node.client, node.peer, node.admin)
 
 
-def _answers(address: str) -> bool:
+def _responds(address: str) -> bool:
     try:
-        with Connection(address, timeout_s=1.0) as connection:
+        with DirectConnection(address, timeout_s=1.0) as connection:
             return connection.call("PING") == b"PONG"
-    except (Unreachable, ErrorReply):
+    except (Unreachable, ReplyError):
         return False

@@ -47,9 +47,10 @@ def check(ctx: click.Context, /, **given: object) -> None:
     data directory usable. Changes nothing, and does not check whether the ports are free. Exits with 1 if there is a
     problem.
     """
-    for variable, meant in unknown_variables(ctx):
+    for variable, suggestion in unknown_variables(ctx):
         click.echo(
-            f"warning: the environment variable {variable} is not a setting" + (f"; is {meant} meant?" if meant else "")
+            f"warning: the environment variable {variable} is not a setting"
+            + (f"; is {suggestion} meant?" if suggestion else "")
         )
     try:
         settings = settings_from(ctx)

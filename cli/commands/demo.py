@@ -17,12 +17,14 @@ import msgspec
 from rich.console import Console
 from rich.table import Table
 
-from raftkv_cli.commands.demo_writers import Writers
-from raftkv_cli.commands.status import ClusterStatus, cluster_status
-from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
+from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.codec.status import ClusterStatus
+from raftkv.errors import ReplyError
 from raftkv_cli.devcluster.processes import Nodes, Ports, plan
+from raftkv_cli.devcluster.writers import Writers
 from raftkv_cli.output import json_option, print_json
-from raftkv_cli.polling import WaitedInVain, wait_until
+from raftkv_cli.polling import WaitTimeout, wait_until
+from raftkv_cli.queries import cluster_status
 
 WRITERS = 6
 LOAD_SECONDS = 2.0
@@ -44,7 +46,7 @@ class Finding:
 
 
 @dataclass
-class Story:
+class Demo:
     """The state of a running demo: its nodes and the results so far."""
 
     nodes: Nodes
@@ -57,7 +59,7 @@ class Story:
         running = [name for name, process in self.nodes.running.items() if process.exit_code is None]
         return ",".join(self.nodes.spec(name).client for name in running)
 
-    def tell(self, text: str) -> None:
+    def announce(self, text: str) -> None:
         """Print a progress message, unless quiet."""
         if not self.quiet:
             click.echo(text)
@@ -65,7 +67,7 @@ class Story:
     def found(self, what: str, result: str, ok: bool) -> None:
         """Record and print a result."""
         self.findings.append(Finding(what, result, ok))
-        self.tell(f"  {what}: {result}")
+        self.announce(f"  {what}: {result}")
 
 
 @click.command()
@@ -78,21 +80,21 @@ def demo(as_json: bool) -> None:
     """
     directory = Path(tempfile.mkdtemp(prefix="raftkv-demo-"))
     nodes = Nodes(plan(directory, Ports.free(3), NODE_OPTIONS))
-    story = Story(nodes, quiet=as_json)
+    state = Demo(nodes, quiet=as_json)
     began = time.monotonic()
     try:
         with nodes:
-            run_story(story)
-    except (WaitedInVain, Unreachable, ErrorReply) as error:
-        story.found("the demonstration", f"did not come to its end: {error}", False)
+            run_demo(state)
+    except (WaitTimeout, Unreachable, ReplyError) as error:
+        state.found("the demonstration", f"did not come to its end: {error}", False)
     except KeyboardInterrupt:
         shutil.rmtree(directory)
         raise
-    ok = all(finding.ok for finding in story.findings)
+    ok = all(finding.ok for finding in state.findings)
     if as_json:
-        print_json({"ok": ok, "seconds": round(time.monotonic() - began, 1), "findings": story.findings})
+        print_json({"ok": ok, "seconds": round(time.monotonic() - began, 1), "findings": state.findings})
     else:
-        _print_findings(story.findings, ok, time.monotonic() - began)
+        _print_findings(state.findings, ok, time.monotonic() - began)
     if ok:
         shutil.rmtree(directory)
     else:
@@ -100,123 +102,123 @@ def demo(as_json: bool) -> None:
     sys.exit(0 if ok else 1)
 
 
-def run_story(story: Story) -> None:
+def run_demo(state: Demo) -> None:
     """Run all steps, then stop the nodes gracefully."""
-    story.tell("three nodes start in a temporary directory")
-    for spec in story.nodes.specs:
-        story.nodes.start(spec.name)
-    leader = _wait_for_leader(story, but_not=None)
-    story.tell(f"  {leader} leads")
-    addresses = [spec.client for spec in story.nodes.specs]
+    state.announce("three nodes start in a temporary directory")
+    for spec in state.nodes.specs:
+        state.nodes.start(spec.name)
+    leader = _wait_for_leader(state, but_not=None)
+    state.announce(f"  {leader} leads")
+    addresses = [spec.client for spec in state.nodes.specs]
     with Writers(addresses, WRITERS) as writers:
-        _let_them_write(story, writers)
-        _kill_the_leader(story, writers, leader)
-        _let_them_write(story, writers)
-        _restart_the_dead(story, writers, leader)
-        _lose_a_state_store(story, writers)
-        _let_them_write(story, writers)
-    story.found("writers that gave up", "; ".join(writers.failures()) or "none", not writers.failures())
-    _check_every_write(story, writers)
-    codes = story.nodes.stop()
+        _run_load(state, writers)
+        _kill_leader(state, writers, leader)
+        _run_load(state, writers)
+        _restart_killed_node(state, writers, leader)
+        _delete_state_store(state, writers)
+        _run_load(state, writers)
+    state.found("writers that gave up", "; ".join(writers.failures()) or "none", not writers.failures())
+    _check_every_write(state, writers)
+    codes = state.nodes.stop()
     ended = ", ".join(f"{name} exit code {code}" for name, code in codes.items())
-    story.found("nodes asked to stop", ended, not any(codes.values()))
+    state.found("nodes asked to stop", ended, not any(codes.values()))
 
 
-def _status(story: Story) -> ClusterStatus | None:
+def _status(state: Demo) -> ClusterStatus | None:
     """Return the cluster status, or None if no node answers."""
     try:
-        return cluster_status(story.servers, timeout_s=5.0)
-    except (Unreachable, ErrorReply):
+        return cluster_status(state.servers, timeout_s=5.0)
+    except (Unreachable, ReplyError):
         return None
 
 
-def _wait_for_leader(story: Story, but_not: str | None) -> str:
+def _wait_for_leader(state: Demo, but_not: str | None) -> str:
     def probe() -> str | None:
-        status = _status(story)
+        status = _status(state)
         return status.leader if status is not None and status.leader != but_not else None
 
     return wait_until("a leader", probe, STEP_SECONDS)
 
 
-def _let_them_write(story: Story, writers: Writers) -> None:
+def _run_load(state: Demo, writers: Writers) -> None:
     """Let the writers run for `LOAD_SECONDS`, or until one of them fails."""
     began, before = time.monotonic(), writers.count()
     while time.monotonic() < began + LOAD_SECONDS and not writers.failures():
         time.sleep(0.05)
     rate = (writers.count() - before) / (time.monotonic() - began)
-    story.tell(f"{WRITERS} clients write, one at a time each: {rate:,.0f} acknowledged writes/s")
+    state.announce(f"{WRITERS} clients write, one at a time each: {rate:,.0f} acknowledged writes/s")
 
 
-def _kill_the_leader(story: Story, writers: Writers, leader: str) -> None:
-    story.tell(f"{leader}, the leader, is killed with SIGKILL while the clients write")
+def _kill_leader(state: Demo, writers: Writers, leader: str) -> None:
+    state.announce(f"{leader}, the leader, is killed with SIGKILL while the clients write")
     killed = time.monotonic()
-    story.nodes.running[leader].kill()
-    successor = _wait_for_leader(story, but_not=leader)
+    state.nodes.running[leader].kill()
+    successor = _wait_for_leader(state, but_not=leader)
     count = writers.count()
     wait_until(
         "writes to be acknowledged by the new leader", lambda: writers.count() > count + 10 * WRITERS, STEP_SECONDS
     )
     gap = f"longest time without an acknowledged write {writers.longest_gap_ms(killed):.0f} ms"
-    story.found("leader killed", f"{successor} leads instead of {leader}; {gap}", True)
+    state.found("leader killed", f"{successor} leads instead of {leader}; {gap}", True)
 
 
-def _restart_the_dead(story: Story, writers: Writers, name: str) -> None:
-    story.tell(f"{name} is started again while the clients write")
+def _restart_killed_node(state: Demo, writers: Writers, name: str) -> None:
+    state.announce(f"{name} is started again while the clients write")
     before = time.monotonic()
-    story.nodes.start(name)
-    _wait_until_near(story, name)
+    state.nodes.start(name)
+    _wait_until_near(state, name)
     seconds = time.monotonic() - before
     with writers.paused():
-        index, digest = _wait_for_equal_digests(story)
-    story.found(
+        index, digest = _wait_for_equal_digests(state)
+    state.found(
         "dead node restarted",
         f"{name} caught up in {seconds:.1f} s; all three hold digest {digest[:16]} at {index}",
         True,
     )
 
 
-def _lose_a_state_store(story: Story, writers: Writers) -> None:
-    status = wait_until("the status", lambda: _status(story), STEP_SECONDS)
-    name = next(spec.name for spec in story.nodes.specs if spec.name != status.leader)
-    story.tell(f"{name}, a follower, is killed and its state store deleted while the clients write")
-    story.nodes.running[name].kill()
-    shutil.rmtree(Path(story.nodes.spec(name).data_dir) / "state")
-    log = story.nodes.log_path(name)
+def _delete_state_store(state: Demo, writers: Writers) -> None:
+    status = wait_until("the status", lambda: _status(state), STEP_SECONDS)
+    name = next(spec.name for spec in state.nodes.specs if spec.name != status.leader)
+    state.announce(f"{name}, a follower, is killed and its state store deleted while the clients write")
+    state.nodes.running[name].kill()
+    shutil.rmtree(Path(state.nodes.spec(name).data_dir) / "state")
+    log = state.nodes.log_path(name)
     log_begin = log.stat().st_size
     before = time.monotonic()
-    story.nodes.start(name)
-    _wait_until_near(story, name)
+    state.nodes.start(name)
+    _wait_until_near(state, name)
     seconds = time.monotonic() - before
     with writers.paused():
-        index, digest = _wait_for_equal_digests(story)
+        index, digest = _wait_for_equal_digests(state)
     installed = _snapshot_installed(log, log_begin)
     origin = "the log, not from a snapshot" if installed is None else f"a snapshot at {installed}"
-    story.found(
+    state.found(
         "state store deleted",
         f"{name} restored in {seconds:.1f} s from {origin}; all three hold digest {digest[:16]} at {index}",
         installed is not None,
     )
 
 
-def _wait_until_near(story: Story, name: str) -> None:
+def _wait_until_near(state: Demo, name: str) -> None:
     """Wait until the node `name` has nearly caught up, while the writes continue."""
 
     def near() -> bool:
-        status = _status(story)
+        status = _status(state)
         if status is None:
             return False
         node = status.node(name)
-        current = node.pid == story.nodes.running[name].pid  # not stale data about its previous process
+        current = node.pid == state.nodes.running[name].pid  # not stale data about its previous process
         return current and node.role in ("leader", "follower") and node.lag is not None and node.lag <= 2 * WRITERS
 
     wait_until(f"{name} to catch up", near, STEP_SECONDS)
 
 
-def _wait_for_equal_digests(story: Story) -> tuple[int, str]:
+def _wait_for_equal_digests(state: Demo) -> tuple[int, str]:
     """Wait until all nodes report the same applied index and digest, and return both."""
 
     def equal() -> tuple[int, str] | None:
-        status = _status(story)
+        status = _status(state)
         if status is None:
             return None
         [(index, digest), *others] = {(node.applied, node.digest) for node in status.nodes}
@@ -240,14 +242,14 @@ def _snapshot_installed(log: Path, begin: int) -> int | None:
     return None
 
 
-def _check_every_write(story: Story, writers: Writers) -> None:
+def _check_every_write(state: Demo, writers: Writers) -> None:
     """Read back every acknowledged write, spreading the reads over the nodes."""
     expected = list(writers.acknowledged().items())
     missing = wrong = 0
     for start in range(0, len(expected), VERIFY_BATCH):
         part = expected[start : start + VERIFY_BATCH]
-        spec = story.nodes.specs[start // VERIFY_BATCH % len(story.nodes.specs)]
-        with Connection(spec.client, timeout_s=STEP_SECONDS) as connection:
+        spec = state.nodes.specs[start // VERIFY_BATCH % len(state.nodes.specs)]
+        with DirectConnection(spec.client, timeout_s=STEP_SECONDS) as connection:
             answers = connection.pipeline([("GET", key) for key, _ in part])
         missing += sum(answer is None for answer in answers)
         wrong += sum(
@@ -255,7 +257,7 @@ def _check_every_write(story: Story, writers: Writers) -> None:
         )
     retries = sum(writer.retries for writer in writers.writers)
     result = f"{len(expected):,} checked ({retries} needed another try): {missing} lost, {wrong} wrong"
-    story.found("acknowledged writes", result, bool(expected) and not missing and not wrong)
+    state.found("acknowledged writes", result, bool(expected) and not missing and not wrong)
 
 
 def _print_findings(findings: list[Finding], ok: bool, seconds: float) -> None:

@@ -6,7 +6,6 @@ is safe to retry, so a leader failure is not an error.
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterator
 from typing import Final
@@ -14,12 +13,12 @@ from typing import Final
 import click
 
 from raftkv.errors import RaftkvError
-from raftkv_cli.config.server_option import client_of, server_option, timeout_option
-from raftkv_cli.output import tell
-from raftkv_cli.shell.quoting import BadQuotes, is_plain, key_of, line_of, quoted
+from raftkv_cli.config.server_option import open_client, server_option, timeout_option
+from raftkv_cli.output import write_result
+from raftkv_cli.shell.quoting import BYTES, BadQuotes, is_plain, key_of, line_of, quoted
 
 STANDARD_INPUT: Final = b"-"
-KEYS_TOGETHER: Final = 500
+DELETE_BATCH_KEYS: Final = 500
 """The number of keys from standard input that are deleted with one DEL."""
 MAX_VALUE_BYTES: Final = 9 << 20
 """No write can be larger than this, so no more is read from standard input."""
@@ -30,7 +29,7 @@ class BadLine(click.ClickException):
     """A line of standard input is invalid. Earlier lines have taken effect, so this is a failure and not a usage error."""
 
 
-class No(click.ClickException):
+class NegativeResult(click.ClickException):
     """The key does not exist, or a condition was not met."""
 
     exit_code = 4
@@ -38,18 +37,6 @@ class No(click.ClickException):
     def show(self, file: object = None) -> None:
         """Print the message without the "Error:" prefix."""
         click.echo(self.format_message(), err=True)
-
-
-class _Bytes(click.ParamType[bytes]):
-    """An argument as the raw bytes that the shell passed."""
-
-    name = "bytes"
-
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> bytes:
-        return value if isinstance(value, bytes) else os.fsencode(str(value))
-
-
-BYTES: Final = _Bytes()
 
 
 @click.command()
@@ -62,10 +49,10 @@ def get(key: bytes, server: str, timeout: float | None) -> None:
     The value is written byte for byte. On a terminal, a newline is added and binary data is quoted. Exits with 4 if the
     key does not exist.
     """
-    with client_of(server, timeout) as client:
+    with open_client(server, timeout) as client:
         value = client.get(key)
     if value is None:
-        raise No(f"there is no key {_shown(key)}")
+        raise NegativeResult(f"there is no key {_shown(key)}")
     output = sys.stdout.buffer
     if is_terminal():
         value = (value if is_plain(value.replace(b"\n", b"").replace(b"\t", b"")) else quoted(value)) + b"\n"
@@ -109,11 +96,11 @@ def set_value(
             raise click.UsageError(
                 f"standard input has more than {MAX_VALUE_BYTES} bytes, which is more than a value may have"
             )
-    with client_of(server, timeout) as client:
+    with open_client(server, timeout) as client:
         stored = client.set(key, value, ex=ex, px=px, keep_ttl=keepttl, nx=nx, xx=xx)
     if not stored:
-        raise No(f"nothing was stored: there is {'a' if nx else 'no'} key {_shown(key)}")
-    tell(b"OK\n")
+        raise NegativeResult(f"nothing was stored: there is {'a' if nx else 'no'} key {_shown(key)}")
+    write_result(b"OK\n")
 
 
 @click.command(name="del")
@@ -127,15 +114,15 @@ def delete(keys: tuple[bytes, ...], server: str, timeout: float | None) -> None:
     batches of 500.
     """
     deleted = 0
-    with client_of(server, timeout) as client:
+    with open_client(server, timeout) as client:
         try:
-            for together in _together(keys):
-                deleted += client.delete(*together)
+            for batch in _batches(keys):
+                deleted += client.delete(*batch)
         except (RaftkvError, KeyboardInterrupt, BadLine):
             if deleted:
                 click.echo(f"{deleted} keys were deleted before this:", err=True)
             raise
-    tell(b"%d\n" % deleted)
+    write_result(b"%d\n" % deleted)
 
 
 @click.command()
@@ -148,8 +135,8 @@ def incr(key: bytes, by: int, server: str, timeout: float | None) -> None:
 
     A key that does not exist counts as 0.
     """
-    with client_of(server, timeout) as client:
-        tell(b"%d\n" % client.incr_by(key, by))
+    with open_client(server, timeout) as client:
+        write_result(b"%d\n" % client.incr_by(key, by))
 
 
 @click.command()
@@ -176,7 +163,7 @@ def scan(match: bytes | None, kind: str | None, count: int | None, server: str, 
     each page.
     """
     output = sys.stdout.buffer
-    with client_of(server, timeout) as client:
+    with open_client(server, timeout) as client:
         for key in client.scan_iter(match=match, count=count, type=kind):
             output.write(line_of(key) + b"\n")
     output.flush()
@@ -191,25 +178,25 @@ def _shown(key: bytes) -> str:
     return line_of(key).decode()
 
 
-def _together(keys: tuple[bytes, ...]) -> Iterator[list[bytes]]:
+def _batches(keys: tuple[bytes, ...]) -> Iterator[list[bytes]]:
     """Yield batches of keys to delete: first all command-line keys, then those from standard input as they arrive."""
     named = [key for key in keys if key != STANDARD_INPUT]
     if named:
         yield named
     if STANDARD_INPUT in keys:
-        together: list[bytes] = []
+        batch: list[bytes] = []
         try:
             for key in _keys_in_input():
-                together.append(key)
-                if len(together) == KEYS_TOGETHER:
-                    yield together
-                    together = []
+                batch.append(key)
+                if len(batch) == DELETE_BATCH_KEYS:
+                    yield batch
+                    batch = []
         except BadLine:
-            if together:
-                yield together
+            if batch:
+                yield batch
             raise
-        if together:
-            yield together
+        if batch:
+            yield batch
 
 
 def _keys_in_input() -> Iterator[bytes]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from raftkv_cli.commands.status import ask
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.output import json_option, print_json
+from raftkv_cli.queries import ask
 
 
 @click.group()

@@ -10,15 +10,16 @@ from typing import Any, Final, TypeVar
 import click
 from msgspec import Struct
 
-from raftkv.errors import InvalidSettings, Unavailable, Uncertain
+from raftkv.client.direct import Unreachable
+from raftkv.codec.status import ClusterStatus
+from raftkv.errors import InvalidSettings, ReplyError, Unavailable, Uncertain
 from raftkv.server.settings import Address, check_name
 from raftkv_cli.commands.member_plan import Plan, make_plan
-from raftkv_cli.commands.status import ClusterStatus, ask, cluster_status
-from raftkv_cli.config.server_option import WHO_IS_MISSING, server_option
-from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
+from raftkv_cli.config.server_option import server_option
 from raftkv_cli.output import json_option, print_json, print_table
+from raftkv_cli.queries import ask, cluster_status, leader_status
 
-PATIENCE_S: Final = 30.0
+CHANGE_TIMEOUT_S: Final = 30.0
 """How long to wait for a change to complete after the leader has accepted it."""
 PAUSE_S: Final = 0.05
 
@@ -156,7 +157,7 @@ def plan(server: str, yes: bool, as_json: bool, **steps: tuple[str, ...]) -> Non
     wanted = [(verb, _new_member(name) if verb == "add" else name) for verb, names in steps.items() for name in names]
     if not wanted:
         raise InvalidSettings("say what is to change: --add, --remove, --replace, --promote, --demote")
-    before = leaders_view(server)
+    before = leader_status(server)
     planned = make_plan(before, wanted)
     if as_json:
         print_json(planned)
@@ -193,28 +194,12 @@ def _print(planned: Plan) -> None:
 
 
 def _change(server: str, steps: Steps, yes: bool) -> None:
-    before = leaders_view(server)
+    before = leader_status(server)
     planned = make_plan(before, steps)
     if not yes and sys.stdin.isatty():
         _print(planned)
         click.confirm("Do it?", abort=True)
     carry_out(before, steps)
-
-
-def leaders_view(server: str) -> ClusterStatus:
-    """The cluster as its leader sees it.
-
-    Raises:
-        Unavailable: there is no leader that can be reached.
-    """
-    status = cluster_status(server)
-    if status.leader is not None:
-        address = status.node(status.leader).client
-        if address is not None:
-            seen = cluster_status(address)
-            if seen.leader == status.leader:
-                return seen
-    raise Unavailable(f"the cluster has no leader at present; {WHO_IS_MISSING}")
 
 
 def carry_out(before: ClusterStatus, steps: Steps, *, quiet: bool = False) -> None:
@@ -229,7 +214,7 @@ def carry_out(before: ClusterStatus, steps: Steps, *, quiet: bool = False) -> No
     try:
         begun = ask(leader, "RAFTKV.CHANGE", str(before.configuration), *words)
         if not isinstance(begun, int):
-            raise ErrorReply(f"the leader's answer is not the number of an entry: {begun!r}")
+            raise ReplyError(f"the leader's answer is not the number of an entry: {begun!r}")
         after = _await(before, begun, steps)
     except Unreachable as error:
         raise Uncertain(f"the leader did not answer: {error}") from error
@@ -238,7 +223,7 @@ def carry_out(before: ClusterStatus, steps: Steps, *, quiet: bool = False) -> No
             "you interrupted this command, and the cluster goes on with the change if it has begun"
         ) from error
     if not quiet:
-        click.echo(f"done; {_sentence(after)}")
+        click.echo(f"done; {_summary(after)}")
 
 
 def _await(before: ClusterStatus, begun: int, steps: Steps) -> ClusterStatus:
@@ -249,29 +234,29 @@ def _await(before: ClusterStatus, begun: int, steps: Steps) -> ClusterStatus:
         Uncertain: The change did not complete in time, or a concurrent change affected the same members.
     """
     addresses = ",".join(node.client for node in before.nodes if node.client is not None)
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + CHANGE_TIMEOUT_S
     while time.monotonic() < deadline:
         try:
-            status = leaders_view(addresses)
-        except (Unavailable, Unreachable, ErrorReply):
+            status = leader_status(addresses)
+        except (Unavailable, Unreachable, ReplyError):
             pass  # a new leader may be elected soon
         else:
             committed = status.node(status.leader or "").committed or 0
             if not status.changing and max(status.configuration, committed) >= begun:
                 if status.configuration < begun:
                     raise Unavailable("another node leads now, which had not heard of the change: it did not happen")
-                if all(_is_so(status, verb, what) for verb, what in steps):
+                if all(_is_reflected(status, verb, what) for verb, what in steps):
                     return status
                 raise Uncertain(
                     "the members are not as asked for: another change has come after this one, or in its place"
                 )
         time.sleep(PAUSE_S)
     raise Uncertain(
-        f"the change began with entry {begun}, and is not done after {PATIENCE_S:g} s; the cluster goes on with it"
+        f"the change began with entry {begun}, and is not done after {CHANGE_TIMEOUT_S:g} s; the cluster goes on with it"
     )
 
 
-def _is_so(status: ClusterStatus, verb: str, what: str) -> bool:
+def _is_reflected(status: ClusterStatus, verb: str, what: str) -> bool:
     """Return whether `status` reflects the step. Steps that the status does not show count as reflected."""
     roles = {node.name: node.membership for node in status.nodes}
     match verb:
@@ -285,7 +270,7 @@ def _is_so(status: ClusterStatus, verb: str, what: str) -> bool:
             return True
 
 
-def _sentence(status: ClusterStatus) -> str:
+def _summary(status: ClusterStatus) -> str:
     """Return a one-line summary of the voters, learners and standbys."""
     names: dict[str, Sequence[str]] = {
         role: [node.name for node in status.nodes if node.membership == role]
@@ -295,3 +280,6 @@ def _sentence(status: ClusterStatus) -> str:
     if names["learner"]:
         text += f"; catching up, and voting then: {', '.join(names['learner'])}"
     return text + (f"; standbys: {', '.join(names['standby'])}" if names["standby"] else "")
+
+
+leaders_view = leader_status

@@ -7,21 +7,18 @@ I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import Final
 
 from msgspec import Struct
 
+from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidRequest
 from raftkv.raft.changes import Change, begin, end
 from raftkv.raft.quorum import majority
 from raftkv.raft.types import Configuration, Member
-from raftkv_cli.commands.status import ClusterStatus
+from raftkv_cli.queries import MAX_CAUGHT_UP_LAG
 
 _SEEN, _SUCCESSOR = 1, 2
 """Placeholder incarnations for current members and for their replacements. The real values do not matter here."""
-
-LONGEST_LAG: Final = 1_000
-"""A node that lags by more entries than this is not considered caught up."""
 
 
 class Phase(Struct, frozen=True):
@@ -139,7 +136,7 @@ def _warnings(
             f"{len(last.voters)} voters survive no more failures than {len(last.voters) - 1}, and each write needs one more"
         )
     for verb, name in steps:
-        if verb == "promote" and name in nodes and (nodes[name].lag or 0) > LONGEST_LAG:
+        if verb == "promote" and name in nodes and (nodes[name].lag or 0) > MAX_CAUGHT_UP_LAG:
             warnings.append(f"{name} is {nodes[name].lag} entries behind: it has to catch up first")
         if verb in ("remove", "demote") and name == status.leader:
             warnings.append(

@@ -24,8 +24,8 @@ from raftkv_cli.config.options import (
     NameType,
     Setting,
     SettingsCommand,
-    called,
     found_in,
+    source_name,
     unknown_variables,
 )
 
@@ -116,7 +116,7 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
     options = {one.name: one for one in ctx.command.params}
 
     def call(name: str) -> str:
-        return called(ctx, options[name])
+        return source_name(ctx, options[name])
 
     def given(owner: type) -> dict[str, Any]:
         values = {field.name: ctx.params[_given_as(field)] for field in user_fields(owner)}
@@ -128,7 +128,7 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
         limits=Limits(**given(Limits)),
         tuning=Tuning(**given(Tuning)),
         stop_at_end_of_input=stop_at_end_of_input,
-        called=call,
+        source_name=call,
     )
 
 

@@ -123,7 +123,7 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
         rotten.close()
         if rotten.needed:
             # the original message assumes that the other nodes are intact
-            raise Corrupt(_described_rot(rotten.needed[0])) from None
+            raise Corrupt(_describe_corruption(rotten.needed[0])) from None
         wal = open_log(disk, WAL_SETTINGS, events)
     try:
         state, machine = state_of(only_copy=wal.recovered.snapshot.index > 0)  # the other nodes may be lost
@@ -136,7 +136,7 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
         wal.close()
 
 
-def _described_rot(rotten: CorruptEntry) -> str:
+def _describe_corruption(rotten: CorruptEntry) -> str:
     """Return the error message for a corrupt entry that the state store does not cover."""
     return (
         f"{rotten.file} at offset {rotten.offset}: entry {rotten.index} has rotted, and the state here does not hold it. Recover from "

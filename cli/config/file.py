@@ -21,9 +21,9 @@ from raftkv_cli.config.options import (
     MAX_PROBLEMS,
     PREFIX,
     AddressType,
-    Found,
     MembersType,
     Setting,
+    SettingsProblems,
     described,
     found_in,
     nearest,
@@ -128,12 +128,12 @@ def checked(document: Mapping[str, object], known: Mapping[str, Setting], ctx: c
         reading.set_parameter_source(str(known[key].name), ParameterSource.DEFAULT_MAP)
         try:
             values[key] = _value(known[key], value, found, reading)
-            problems += _swallowed(
+            problems += _misplaced_settings(
                 key, value, addresses, found
             )  # an address setting would pass as a member, and the cluster would wait for it
         except (click.BadParameter, InvalidSettings) as error:
             found.unusable.add(key)
-            problems += [described(error, known[key], reading), *_swallowed(key, value, known, found)]
+            problems += [described(error, known[key], reading), *_misplaced_settings(key, value, known, found)]
     if len(problems) > MAX_PROBLEMS:
         problems[MAX_PROBLEMS:] = [f"{found.file} has {len(problems) - MAX_PROBLEMS} more problems"]
     if problems:
@@ -142,7 +142,7 @@ def checked(document: Mapping[str, object], known: Mapping[str, Setting], ctx: c
 
 
 def _flat(
-    document: Mapping[str, object], known: Mapping[str, Setting], found: Found, problems: list[str]
+    document: Mapping[str, object], known: Mapping[str, Setting], found: SettingsProblems, problems: list[str]
 ) -> list[tuple[str, object]]:
     """Return the known settings in `document` as (``table.key``, value) pairs. Add unknown keys to `problems`."""
     tables = {key.partition(".")[0] for key in known if "." in key}
@@ -169,7 +169,7 @@ def _flat(
     return flat
 
 
-def _unknown(name: str, table: str, known: Mapping[str, Setting], found: Found, before: int) -> str:
+def _unknown(name: str, table: str, known: Mapping[str, Setting], found: SettingsProblems, before: int) -> str:
     """Return the message for an unknown key. Skip the search for a suggestion if `before` problems already fill the
     report."""
     place = f"[{table}] of {found.file}" if table else str(found.file)
@@ -180,11 +180,11 @@ def _unknown(name: str, table: str, known: Mapping[str, Setting], found: Found, 
         return f"{problem} of this table; write it above the first table"
     prefix = f"{table}." if table else ""
     names = {key.removeprefix(prefix).partition(".")[0] for key in known if key.startswith(prefix)}
-    meant = nearest(name, names)
-    return problem + (f"; is {meant} meant?" if meant else "; `raftkv config show` lists the settings")
+    suggestion = nearest(name, names)
+    return problem + (f"; is {suggestion} meant?" if suggestion else "; `raftkv config show` lists the settings")
 
 
-def _value(setting: Setting, value: object, found: Found, reading: click.Context) -> object:
+def _value(setting: Setting, value: object, found: SettingsProblems, reading: click.Context) -> object:
     """Convert `value` to the setting's type.
 
     Raises:
@@ -204,7 +204,7 @@ def _value(setting: Setting, value: object, found: Found, reading: click.Context
     return setting.type(value, setting, reading)
 
 
-def _swallowed(key: str, value: object, known: Mapping[str, Setting], found: Found) -> list[str]:
+def _misplaced_settings(key: str, value: object, known: Mapping[str, Setting], found: SettingsProblems) -> list[str]:
     """Report top-level settings that were written below the table `key`, and so were parsed as part of it."""
     inside = [name for name in value if name in known] if isinstance(value, Mapping) else []
     return (

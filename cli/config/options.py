@@ -28,16 +28,16 @@ from raftkv.server.settings import Address, check_name, flag, initial_members, p
 
 PREFIX = "RAFTKV_"
 MAX_PROBLEMS = 50
-_FOUND = "raftkv.settings"
+_PROBLEMS_KEY = "raftkv.settings"
 _COMPARED_LETTERS = 64
-_OF_A_SERVICE = re.compile(
+_CONTAINER_VARIABLE = re.compile(
     r"(.+_)?(SERVICE_(HOST|PORT(_.+)?)|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)|(.+_)?ENV_.+"
 )
 """Matches the variables that Kubernetes and Docker set for a service named raftkv or raftkv-something."""
 
 
 @dataclass
-class Found:
+class SettingsProblems:
     """The problems found while reading a command's settings.
 
     Attributes:
@@ -74,11 +74,11 @@ class Found:
             raise InvalidSettings("\n".join(problems))
 
 
-def found_in(ctx: click.Context) -> Found:
+def found_in(ctx: click.Context) -> SettingsProblems:
     """Return the problems recorded for the command of `ctx`."""
-    found = ctx.meta.setdefault(_FOUND, Found())
-    if not isinstance(found, Found):
-        raise TypeError(f"{_FOUND} is {found!r}")
+    found = ctx.meta.setdefault(_PROBLEMS_KEY, SettingsProblems())
+    if not isinstance(found, SettingsProblems):
+        raise TypeError(f"{_PROBLEMS_KEY} is {found!r}")
     return found
 
 
@@ -87,7 +87,7 @@ class SettingsCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the options, collecting problems instead of raising them."""
-        ctx.meta[_FOUND] = Found(collects=True)
+        ctx.meta[_PROBLEMS_KEY] = SettingsProblems(collects=True)
         return super().parse_args(ctx, args)
 
 
@@ -134,7 +134,7 @@ def described(error: click.BadParameter | InvalidSettings, setting: click.Parame
     """Return the message for an invalid value of `setting`, naming the source of the value."""
     if isinstance(error, InvalidSettings):  # its message already names the source
         return str(error)
-    return f"{called(ctx, setting)}: {error.message.rstrip('.')}"
+    return f"{source_name(ctx, setting)}: {error.message.rstrip('.')}"
 
 
 def as_text(value: object) -> str:
@@ -144,7 +144,7 @@ def as_text(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def called(ctx: click.Context | None, setting: click.Parameter | None) -> str:
+def source_name(ctx: click.Context | None, setting: click.Parameter | None) -> str:
     """Return the name for `setting` in an error message: the option, variable or file key that supplied its value."""
     if ctx is None or setting is None or setting.name is None:
         return "the value"
@@ -197,7 +197,7 @@ def unknown_variables(ctx: click.Context) -> list[tuple[str, str | None]]:
     """Return the RAFTKV_* variables that are not settings, each with a suggested correction or None."""
     own = set(_variables_of(ctx.command))
     others = sorted(name for name in os.environ if name.startswith(PREFIX) and name not in own)
-    unsure = [name for name in others if not _OF_A_SERVICE.fullmatch(name.removeprefix(PREFIX))]
+    unsure = [name for name in others if not _CONTAINER_VARIABLE.fullmatch(name.removeprefix(PREFIX))]
     if not unsure:
         return []
     known = set(_variables_of(ctx.find_root().command))  # imports every command
@@ -206,8 +206,8 @@ def unknown_variables(ctx: click.Context) -> list[tuple[str, str | None]]:
     unknown = []
     for name in unsure:
         if name not in known:
-            meant = nearest(name.removeprefix(PREFIX), lower)
-            unknown.append((name, None if meant is None else lower[meant]))
+            suggestion = nearest(name.removeprefix(PREFIX), lower)
+            unknown.append((name, None if suggestion is None else lower[suggestion]))
     return unknown
 
 
@@ -217,7 +217,7 @@ class AddressType(click.ParamType[Address]):
     name = "host:port"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Address:
-        return value if isinstance(value, Address) else Address.parse(str(value), what=called(ctx, param))
+        return value if isinstance(value, Address) else Address.parse(str(value), what=source_name(ctx, param))
 
 
 class NameType(click.ParamType[str]):
@@ -226,7 +226,7 @@ class NameType(click.ParamType[str]):
     name = "name"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        check_name(str(value), what=called(ctx, param))
+        check_name(str(value), what=source_name(ctx, param))
         return str(value)
 
 
@@ -236,7 +236,7 @@ class MembersType(click.ParamType[dict[str, Address]]):
     name = "name=host:port,…"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> dict[str, Address]:
-        what = called(ctx, param)
+        what = source_name(ctx, param)
         if not isinstance(value, Mapping):
             return parse_cluster(str(value), what=what)
         addresses: dict[str, str] = {}

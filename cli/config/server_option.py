@@ -11,18 +11,18 @@ import click
 
 from raftkv import Unavailable, Uncertain, connect
 from raftkv.client import Client
+from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.url import DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S, Address, Settings, parse_url
 from raftkv.errors import InvalidSettings
 from raftkv.net.addresses import is_numeric
 from raftkv.net.resolver import GRACE_SECONDS, RESOLVER
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import Setting
-from raftkv_cli.devcluster.connection import Connection, Unreachable
 
 DEFAULT_SERVER = "127.0.0.1:7001"
-WHERE_TO_ASK = "is a node running there? --server and RAFTKV_SERVER say where to ask"
-WHO_IS_MISSING = "`raftkv status` shows which nodes are missing"
-PATIENCE_S = DEFAULT_TIMEOUT_S + 1
+SERVER_HINT = "is a node running there? --server and RAFTKV_SERVER say where to ask"
+STATUS_HINT = "`raftkv status` shows which nodes are missing"
+CALL_TIMEOUT_S = DEFAULT_TIMEOUT_S + 1
 """The default timeout of a call. It is longer than a node's own timeout, so that the node's error arrives first."""
 LOOKUP_S = 30.0
 """How long a command waits for slow name lookups. It runs once, so it has no cached addresses to fall back on."""
@@ -62,7 +62,7 @@ timeout_option = click.option(
     "--timeout",
     type=click.FloatRange(0, LONGEST_TIMEOUT_S, min_open=True),
     metavar="SECONDS",
-    help=f"How long a call may take, with all that is tried again.  [default: {PATIENCE_S:g}, or as the URL says]",
+    help=f"How long a call may take, with all that is tried again.  [default: {CALL_TIMEOUT_S:g}, or as the URL says]",
 )
 
 
@@ -72,7 +72,7 @@ def url_of(servers: str) -> str:
     Discovery is off unless the URL enables it, because a command ends before its client could use other nodes.
     """
     url = servers if "://" in servers else "raftkv://" + ",".join(place.strip() for place in servers.split(","))
-    for option, value in (("discover", "no"), ("timeout", f"{PATIENCE_S:g}")):
+    for option, value in (("discover", "no"), ("timeout", f"{CALL_TIMEOUT_S:g}")):
         if f"{option}=" not in url:
             url += f"{'&' if '?' in url else '?'}{option}={value}"
     return url
@@ -87,7 +87,7 @@ def client_settings(servers: str, timeout_s: float | None = None) -> Settings:
     return parse_url(url_of(servers), timeout_s=timeout_s)
 
 
-def as_resolved(addresses: Sequence[Address]) -> Iterator[Address]:
+def in_resolution_order(addresses: Sequence[Address]) -> Iterator[Address]:
     """Yield `addresses` in order, but postpone those whose names are slow to resolve until their lookups finish."""
     lookups = {address.host: RESOLVER.look_up(address.host) for address in addresses if not is_numeric(address.host)}
     waiting, started_s = list(addresses), time.monotonic()
@@ -103,23 +103,23 @@ def as_resolved(addresses: Sequence[Address]) -> Iterator[Address]:
 
 
 @contextmanager
-def with_advice(servers: str) -> Iterator[None]:
+def with_hint(servers: str) -> Iterator[None]:
     """Add a hint to an `Unavailable` error, depending on whether any node is listening at `servers`."""
     try:
         yield
     except Unavailable as error:
-        raise Unavailable(f"{error}; {WHO_IS_MISSING if _anybody_listens(servers) else WHERE_TO_ASK}") from error
+        raise Unavailable(f"{error}; {STATUS_HINT if _any_node_listens(servers) else SERVER_HINT}") from error
 
 
-def _anybody_listens(servers: str) -> bool:
+def _any_node_listens(servers: str) -> bool:
     for address in client_settings(servers).addresses:
-        with suppress(Unreachable), Connection(str(address), timeout_s=1.0):
+        with suppress(Unreachable), DirectConnection(str(address), timeout_s=1.0):
             return True
     return False
 
 
 @contextmanager
-def client_of(servers: str, timeout_s: float | None) -> Iterator[Client[bytes]]:
+def open_client(servers: str, timeout_s: float | None) -> Iterator[Client[bytes]]:
     """Open a client of `servers` for the duration of one command.
 
     Raises:
@@ -127,8 +127,8 @@ def client_of(servers: str, timeout_s: float | None) -> Iterator[Client[bytes]]:
         Uncertain: The user interrupted the command, so its outcome is unknown.
     """
     if timeout_s is None and "timeout=" not in servers:  # the default timeout starts once one name has been resolved
-        next(as_resolved(client_settings(servers).addresses))
-    with with_advice(servers), connect(url_of(servers), timeout=timeout_s) as client:
+        next(in_resolution_order(client_settings(servers).addresses))
+    with with_hint(servers), connect(url_of(servers), timeout=timeout_s) as client:
         try:
             yield client
         except KeyboardInterrupt as error:

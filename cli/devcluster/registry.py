@@ -63,7 +63,7 @@ def read_state(data_dir: Path) -> list[RunningNode]:
         raise InvalidSettings(f"{path} cannot be read as the list of a cluster's nodes: {error}") from error
 
 
-def check_goes_on(data_dir: Path, specs: list[NodeSpec]) -> None:
+def check_same_cluster(data_dir: Path, specs: list[NodeSpec]) -> None:
     """Check that `specs` has the same nodes and ports as any existing cluster under `data_dir`.
 
     Raises:
@@ -92,7 +92,7 @@ def check_goes_on(data_dir: Path, specs: list[NodeSpec]) -> None:
         )
 
 
-def check_free(data_dir: Path, specs: list[NodeSpec]) -> None:
+def check_not_running(data_dir: Path, specs: list[NodeSpec]) -> None:
     """Check that none of the nodes is running already.
 
     Raises:
@@ -108,7 +108,7 @@ def check_free(data_dir: Path, specs: list[NodeSpec]) -> None:
 
 
 @contextmanager
-def held(data_dir: Path) -> Iterator[None]:
+def cluster_lock(data_dir: Path) -> Iterator[None]:
     """Hold the lock on `data_dir`, which excludes a second `cluster start` that passed its checks at the same time.
 
     Raises:
@@ -152,7 +152,7 @@ def ask_to_restart(data_dir: Path, name: str, pid: int) -> None:
         raise Unavailable(f"{name} does not run any more") from error
 
 
-def is_to_restart(data_dir: Path, name: str, pid: int) -> bool:
+def take_restart_request(data_dir: Path, name: str, pid: int) -> bool:
     """Consume any restart request for the node `name`, and return whether it was for the exited process `pid`."""
     request = _request(data_dir, name)
     try:

@@ -10,13 +10,12 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
-from raftkv.errors import Refused, Unavailable, Uncertain
-from raftkv_cli.commands.member import leaders_view
-from raftkv_cli.commands.member_plan import LONGEST_LAG
-from raftkv_cli.commands.status import ClusterStatus, ask
-from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
+from raftkv.client.direct import Unreachable
+from raftkv.codec.status import ClusterStatus
+from raftkv.errors import Refused, ReplyError, Unavailable, Uncertain
 from raftkv_cli.devcluster.registry import ask_to_restart, read_state
-from raftkv_cli.polling import Found, WaitedInVain, wait_until
+from raftkv_cli.polling import Result, WaitTimeout, wait_until
+from raftkv_cli.queries import MAX_CAUGHT_UP_LAG, ask, leader_status
 
 STEP_SECONDS: Final = 60.0
 """How long a restarted node may take to catch up."""
@@ -35,9 +34,9 @@ class Restart:
         InvalidSettings: No cluster was started in `data_dir`.
     """
 
-    def __init__(self, data_dir: Path, tell: Callable[[str], None]) -> None:
+    def __init__(self, data_dir: Path, report: Callable[[str], None]) -> None:
         self._data_dir = data_dir
-        self._tell = tell
+        self._report = report
         self._nodes = {node.name for node in read_state(data_dir)}
         self._servers = ",".join(node.client for node in read_state(data_dir))
         self._begun = False
@@ -49,17 +48,17 @@ class Restart:
             Refused: A node is down; nothing was restarted.
             Uncertain: A node did not come back in time. The remaining nodes were not restarted.
         """
-        seen = self._wait("all nodes to be up", self._complete)
+        seen = self._wait("all nodes to be up", self._healthy_status)
         left = self._members(seen)
         self._processes(seen, left)
         while left:
-            seen = self._wait("all nodes to be up", self._complete)
+            seen = self._wait("all nodes to be up", self._healthy_status)
             followers = sorted(left - {seen.leader})
             if followers:
                 self._restart(seen, followers[:1])
                 left.remove(followers[0])
             else:
-                self._hand_over(seen)
+                self._transfer_leadership(seen)
 
     def at_once(self) -> None:
         """Restart all nodes at once. The cluster is unavailable until a majority is back.
@@ -68,7 +67,7 @@ class Restart:
             Refused: A node is down; nothing was restarted.
             Uncertain: The nodes did not come back in time.
         """
-        seen = self._wait("all nodes to be up", self._complete)
+        seen = self._wait("all nodes to be up", self._healthy_status)
         self._restart(seen, sorted(self._members(seen)))
 
     def _members(self, seen: ClusterStatus) -> set[str]:
@@ -83,15 +82,15 @@ class Restart:
         """
         pids = {name: seen.node(name).pid or 0 for name in names}
         ours = {node.name: node.pid for node in read_state(self._data_dir)}
-        strangers = [f"{name} (pid {pid})" for name, pid in sorted(pids.items()) if ours[name] != pid]
-        if len(strangers) == len(self._nodes):
+        unmanaged = [f"{name} (pid {pid})" for name, pid in sorted(pids.items()) if ours[name] != pid]
+        if len(unmanaged) == len(self._nodes):
             raise Refused(
                 f"what runs at {self._servers} is not what `raftkv cluster start` runs below {self._data_dir}: is that another cluster, on "
                 "the same ports?"
             )
-        if strangers:
+        if unmanaged:
             raise Refused(
-                f"{', '.join(strangers)} was started by hand, so `raftkv cluster start` would not start it again: stop it, then that "
+                f"{', '.join(unmanaged)} was started by hand, so `raftkv cluster start` would not start it again: stop it, then that "
                 "command too, and start the cluster anew"
             )
         return pids
@@ -106,46 +105,50 @@ class Restart:
         listed = ", ".join(names)
 
         def back() -> int | None:
-            seen = self._complete()
+            seen = self._healthy_status()
             if seen is None or any(seen.node(name).pid == pid for name, pid in pids.items()):
                 return None
             return seen.node(seen.leader or "").committed
 
         def caught_up() -> bool:
-            seen = self._complete()
+            seen = self._healthy_status()
             return seen is not None and all((seen.node(name).applied or 0) >= target for name in names)
 
         target = self._wait(f"{listed} to be back", back)
         self._wait(f"{listed} to catch up", caught_up)
-        self._tell(f"restarted: {listed}; up to date after {time.monotonic() - begun:.1f} s")
+        self._report(f"restarted: {listed}; up to date after {time.monotonic() - begun:.1f} s")
 
-    def _hand_over(self, seen: ClusterStatus) -> None:
+    def _transfer_leadership(self, seen: ClusterStatus) -> None:
         leader = seen.node(seen.leader or "")
 
         def other() -> str | None:
-            now = self._complete()
+            now = self._healthy_status()
             return now.leader if now is not None and now.leader != leader.name else None
 
         ask(leader.client or "", "RAFTKV.TRANSFER")
-        self._tell(f"{leader.name} has handed over to {self._wait(f'another node than {leader.name} to lead', other)}")
+        self._report(
+            f"{leader.name} has handed over to {self._wait(f'another node than {leader.name} to lead', other)}"
+        )
 
-    def _complete(self) -> ClusterStatus | None:
+    def _healthy_status(self) -> ClusterStatus | None:
         """Return the leader's status if there is a leader and all nodes are healthy and caught up; otherwise None."""
         try:
-            seen = leaders_view(self._servers)
-        except (Unavailable, Unreachable, ErrorReply):
+            seen = leader_status(self._servers)
+        except (Unavailable, Unreachable, ReplyError):
             return None
-        well = {
-            node.name for node in seen.nodes if node.role in ("leader", "follower") and (node.lag or 0) <= LONGEST_LAG
+        healthy = {
+            node.name
+            for node in seen.nodes
+            if node.role in ("leader", "follower") and (node.lag or 0) <= MAX_CAUGHT_UP_LAG
         }
         voters = {
             node.name for node in seen.nodes if node.membership == "voter"
         }  # includes voters on other machines, which the quorum needs too
-        return seen if well >= self._members(seen) | voters else None
+        return seen if healthy >= self._members(seen) | voters else None
 
-    def _wait(self, what: str, probe: Callable[[], Found | None]) -> Found:
+    def _wait(self, what: str, probe: Callable[[], Result | None]) -> Result:
         try:
             return wait_until(what, probe, STEP_SECONDS if self._begun else READY_SECONDS)
-        except WaitedInVain as error:
+        except WaitTimeout as error:
             text = f"{error}; `raftkv status --server {self._servers}` shows how they are"
             raise (Uncertain if self._begun else Refused)(text) from error

@@ -16,12 +16,11 @@ from raftkv.client import Dedicated
 from raftkv.client.dedicated_protocol import subscribed
 from raftkv.client.replies import Answer
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
-from raftkv_cli.commands.keys import BYTES
-from raftkv_cli.config.server_option import WHERE_TO_ASK, client_settings, server_option, timeout_option, with_advice
-from raftkv_cli.output import tell
+from raftkv_cli.config.server_option import SERVER_HINT, client_settings, server_option, timeout_option, with_hint
+from raftkv_cli.output import write_result
 from raftkv_cli.shell.history import History, history_path, is_secret
 from raftkv_cli.shell.prompt import Prompt, accept_any_bytes
-from raftkv_cli.shell.quoting import BadQuotes, words_of
+from raftkv_cli.shell.quoting import BYTES, BadQuotes, words_of
 from raftkv_cli.shell.render import for_people, plain, refused
 
 HELP = """\
@@ -41,7 +40,7 @@ class Shell:
 
     def __init__(self, connection: Dedicated, *, people: bool) -> None:
         self.connection = connection
-        self._people = people
+        self._pretty = people
         self._at = connection.address
 
     @property
@@ -64,7 +63,7 @@ class Shell:
         except InvalidRequest as error:
             answer = error if isinstance(error, ReplyError) else ReplyError(str(error))
         finally:
-            self._tell_where()
+            self._note_reconnection()
         if subscribed(answer):
             answer = self._listen(args, answer)
         else:
@@ -73,7 +72,7 @@ class Shell:
 
     def _listen(self, args: Sequence[bytes], message: Answer) -> Answer:
         """Print `message` and the following ones until Ctrl-C or until resubscribing fails. Return the last one."""
-        if self._people:
+        if self._pretty:
             self._note("Reading messages… (Ctrl-C ends this)")
         try:
             while True:
@@ -85,20 +84,20 @@ class Shell:
                 except Unavailable as error:
                     self._note(f"(the connection broke: {error}; messages from now until it is there again are lost)")
                     message = self.connection.say(*args)
-                    self._tell_where()
+                    self._note_reconnection()
         except KeyboardInterrupt:
             self.connection.close()
-            if self._people:
+            if self._pretty:
                 click.echo()
             return message
 
     def _print(self, args: Sequence[bytes], answer: Answer, where: str = "") -> None:
-        if isinstance(answer, ReplyError) and not self._people:
+        if isinstance(answer, ReplyError) and not self._pretty:
             self._note(f"{where}(error) {answer}")
             return
-        tell(for_people(args, answer) if self._people else plain(answer) + b"\n", to_the_end=False)
+        write_result(for_people(args, answer) if self._pretty else plain(answer) + b"\n", report_broken_pipe=False)
 
-    def _tell_where(self) -> None:
+    def _note_reconnection(self) -> None:
         """Print a note if the connection has moved to another node."""
         address = self.connection.address
         if address is not None and address != self._at:
@@ -143,7 +142,7 @@ def interact(shell: Shell, prompt: Prompt) -> None:
     try:
         shell.connection.reach()
     except RaftkvError as error:
-        click.echo(f"(error) {error}; {WHERE_TO_ASK}")
+        click.echo(f"(error) {error}; {SERVER_HINT}")
     while True:
         try:
             line = prompt.read(shell.prompt)
@@ -170,10 +169,10 @@ def interact(shell: Shell, prompt: Prompt) -> None:
             case [b"help"]:
                 click.echo(HELP)
             case _:
-                _try(shell, words)
+                _run_interactive(shell, words)
 
 
-def _try(shell: Shell, words: list[bytes]) -> None:
+def _run_interactive(shell: Shell, words: list[bytes]) -> None:
     """Run an interactive command, printing any error instead of raising it."""
     in_transaction = shell.connection.in_transaction
     try:
@@ -211,21 +210,21 @@ def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float
     come before COMMAND.
     """
     connection = Dedicated(client_settings(server, timeout))
-    talk = Shell(connection, people=sys.stdout.isatty())
+    session = Shell(connection, people=sys.stdout.isatty())
     try:
-        with with_advice(server):
+        with with_hint(server):
             if command:
-                sys.exit(0 if _say_one(talk, command) else 1)
+                sys.exit(0 if _run_one(session, command) else 1)
             if not (sys.stdin.isatty() and sys.stdout.isatty()):
-                sys.exit(run_lines(talk, sys.stdin.buffer))
+                sys.exit(run_lines(session, sys.stdin.buffer))
         accept_any_bytes()
-        interact(talk, Prompt(lambda: connection.commands, History(history_path()) if history else None))
+        interact(session, Prompt(lambda: connection.commands, History(history_path()) if history else None))
     finally:
         connection.close()
 
 
-def _say_one(talk: Shell, command: tuple[bytes, ...]) -> bool:
+def _run_one(session: Shell, command: tuple[bytes, ...]) -> bool:
     try:
-        return talk.say(command)
+        return session.say(command)
     except KeyboardInterrupt as error:
         raise Uncertain("it was interrupted") from error

@@ -35,7 +35,7 @@ class History:
         self._path = path
 
     def load(self) -> list[str]:
-        """Return the newest `MAX_LINES` lines, and trim the file to them if it has more than twice as many.
+        """Return the newest `MOST_LINES` lines, and trim the file to them if it has more than twice as many.
 
         Raises:
             OSError: The file cannot be read.

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
 from typing import Final
+
+import click
 
 _SPACE: Final = b" \t\n\v\f\r"
 _ESCAPED: Final = {
@@ -14,12 +17,24 @@ _ESCAPED: Final = {
     b"\\": b"\\\\",
     b'"': b'\\"',
 }
-_MEANT: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"a": b"\a", b"b": b"\b"}
+_UNESCAPED: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"a": b"\a", b"b": b"\b"}
 _HEXADECIMAL: Final = b"0123456789abcdefABCDEF"
 
 
 class BadQuotes(ValueError):
     """A quote is not closed, or its closing quote is not followed by a space."""
+
+
+class _Bytes(click.ParamType[bytes]):
+    """An argument as the raw bytes that the shell passed."""
+
+    name = "bytes"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> bytes:
+        return value if isinstance(value, bytes) else os.fsencode(str(value))
+
+
+BYTES: Final = _Bytes()
 
 
 def quoted(data: bytes) -> bytes:
@@ -85,7 +100,7 @@ def _until_quote(line: bytes, at: int, quote: bytes) -> tuple[bytes, int]:
             parts.append(bytes.fromhex(code.decode()))
             at += 4
         else:
-            parts.append(_MEANT.get(after, after) if quote == b'"' else after)
+            parts.append(_UNESCAPED.get(after, after) if quote == b'"' else after)
             at += 2
     raise BadQuotes("a quote is not closed")
 

@@ -47,11 +47,11 @@ def pretty(answer: Answer, margin: bytes = b"") -> bytes:
         case bytes():
             return quoted(answer) + b"\n"
         case list():
-            return _listed(answer, margin)
+            return _format_list(answer, margin)
     return plain(answer) + b"\n"
 
 
-def _listed(items: list[Answer], margin: bytes) -> bytes:
+def _format_list(items: list[Answer], margin: bytes) -> bytes:
     if not items:
         return _EMPTY.get(type(items), b"(empty array)") + b"\n"
     step = 2 if isinstance(items, Map) else 1

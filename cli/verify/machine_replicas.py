@@ -57,7 +57,7 @@ class Restore(Struct, frozen=True, array_like=True, tag="restore"):
 Step = Call | Restore
 
 
-class Seen(Struct, frozen=True, array_like=True):
+class Observation(Struct, frozen=True, array_like=True):
     """A replica's result and state after a step. If `broken` is set, it says why the replica cannot continue."""
 
     outcome: bytes
@@ -69,7 +69,7 @@ class Seen(Struct, frozen=True, array_like=True):
 
 
 _steps: Final[msgspec.msgpack.Decoder[list[Step]]] = msgspec.msgpack.Decoder(list[Step])
-_seen: Final[msgspec.msgpack.Decoder[list[Seen]]] = msgspec.msgpack.Decoder(list[Seen])
+_seen: Final[msgspec.msgpack.Decoder[list[Observation]]] = msgspec.msgpack.Decoder(list[Observation])
 
 
 def load(place: str) -> type[Machine]:
@@ -97,7 +97,7 @@ class Replicas:
     def __init__(self, connections: list[Connection]) -> None:
         self._connections = connections
 
-    def run(self, steps: Sequence[Step]) -> list[list[Seen]]:
+    def run(self, steps: Sequence[Step]) -> list[list[Observation]]:
         """Run `steps` and return each replica's results: the initial state, then one per step until it breaks.
 
         Raises:
@@ -108,7 +108,7 @@ class Replicas:
             connection.send_bytes(request)
         return [self._answer(connection) for connection in self._connections]
 
-    def _answer(self, connection: Connection) -> list[Seen]:
+    def _answer(self, connection: Connection) -> list[Observation]:
         try:
             if connection.poll(_ANSWER_SECONDS):
                 return _seen.decode(connection.recv_bytes())
@@ -167,29 +167,29 @@ def _work(place: str, number: int, connection: Connection) -> None:
             connection.send_bytes(msgspec.msgpack.encode(list(_run(kind, number, steps))))
 
 
-def _run(kind: type[Machine], number: int, steps: list[Step]) -> Iterator[Seen]:
+def _run(kind: type[Machine], number: int, steps: list[Step]) -> Iterator[Observation]:
     state = MachineState(kind)
     time_ms = _BEGIN_MS
     state.apply(
         state.activation_record({name: min(known) for name, known in definition_of(kind).commands.items()}), time_ms
     )
     try:
-        yield _seen_of(state, None)
+        yield _observe(state, None)
         for step in steps:
             if isinstance(step, Call):
                 time_ms += step.after_ms
-                yield _seen_of(state, _call(state, kind, step, time_ms))
+                yield _observe(state, _call(state, kind, step, time_ms))
                 continue
             if step.replica == number:
                 saved = state.snapshot()
                 state = MachineState(kind)
                 state.restore(saved)
                 reorder_sets(state.machine)
-            yield _seen_of(state, None)
+            yield _observe(state, None)
     except RaftkvError as error:
-        yield Seen(b"", "", b"", "", broken=str(error))
+        yield Observation(b"", "", b"", "", broken=str(error))
     except COMMAND_ERRORS as error:
-        yield Seen(b"", "", b"", "", broken=f"the state cannot be saved: {error!r}")
+        yield Observation(b"", "", b"", "", broken=f"the state cannot be saved: {error!r}")
 
 
 def _call(state: MachineState, kind: type[Machine], step: Call, time_ms: int) -> object:
@@ -204,14 +204,14 @@ def _call(state: MachineState, kind: type[Machine], step: Call, time_ms: int) ->
     return state.apply(msgspec.msgpack.encode(Record(step.name, step.version, step.arguments)), time_ms)
 
 
-def _seen_of(state: MachineState, outcome: object) -> Seen:
+def _observe(state: MachineState, outcome: object) -> Observation:
     if isinstance(outcome, Returned):
-        told, shown = comparable(outcome.value), f"returned {outcome.value!r}"
+        encoded, shown = comparable(outcome.value), f"returned {outcome.value!r}"
     elif isinstance(outcome, Raised):
         shown = f"raised {outcome.error!r}"
-        told = shown.encode(errors="replace")
+        encoded = shown.encode(errors="replace")
     else:
-        told, shown = b"", "did nothing"
-    return Seen(
-        told, shown[:_SHOWN], fingerprint(state.machine), repr(state.machine)[:_SHOWN], isinstance(outcome, Returned)
+        encoded, shown = b"", "did nothing"
+    return Observation(
+        encoded, shown[:_SHOWN], fingerprint(state.machine), repr(state.machine)[:_SHOWN], isinstance(outcome, Returned)
     )

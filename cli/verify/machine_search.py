@@ -22,7 +22,7 @@ from msgspec import Struct
 from raftkv.errors import InvariantBroken
 from raftkv.objects import Machine
 from raftkv.objects.machine.definition import Method, definition_of
-from raftkv_cli.verify.machine_replicas import REPLICAS, Call, Replicas, Restore, Seen, Step
+from raftkv_cli.verify.machine_replicas import REPLICAS, Call, Observation, Replicas, Restore, Step
 from raftkv_cli.verify.machine_strategies import Values
 
 
@@ -56,7 +56,7 @@ class _Differs(Exception):
     """Marks a sequence as failing, so that hypothesis shrinks it."""
 
 
-class _Lost(BaseException):
+class _ReplicasGone(BaseException):
     """Aborts hypothesis without shrinking, because the replica processes are gone."""
 
 
@@ -88,20 +88,20 @@ def search(kind: type[Machine], replicas: Replicas, seed: int, count: int) -> Se
             seen = replicas.run(steps)
         except InvariantBroken as error:
             found.append((len(steps), str(error), steps))
-            raise _Lost from error
+            raise _ReplicasGone from error
         if not found:
             tried["sequences"] += 1
             _count(calls, steps, seen[0])
-        judged = judge(steps, seen)
-        if judged is not None:
-            what, last = judged
+        violation = find_violation(steps, seen)
+        if violation is not None:
+            what, last = violation
             found.append((last, what, steps[:last]))
             raise _Differs
 
     with TemporaryDirectory() as directory:
         set_hypothesis_home_dir(directory)
         with suppress(
-            _Differs, _Lost, HypothesisException
+            _Differs, _ReplicasGone, HypothesisException
         ):  # HypothesisException: a failure that depends on randomness may not reproduce
             attempt()
     set_hypothesis_home_dir(None)
@@ -135,9 +135,9 @@ def _arguments(values: Values, method: Method) -> st.SearchStrategy[bytes]:
     return values.of(msgspec.inspect.type_info(method.arguments_type)).map(msgspec.msgpack.encode)
 
 
-def judge(steps: Sequence[Step], seen: Sequence[Sequence[Seen]]) -> tuple[str, int] | None:
+def find_violation(steps: Sequence[Step], seen: Sequence[Sequence[Observation]]) -> tuple[str, int] | None:
     """Return the first violation in the replicas' results and the number of steps that led to it, or None."""
-    before: Sequence[Seen] = ()
+    before: Sequence[Observation] = ()
     for number, rows in enumerate(zip(*seen, strict=False)):
         step = steps[number - 1] if number else None
         for row in rows:
@@ -164,7 +164,7 @@ def judge(steps: Sequence[Step], seen: Sequence[Sequence[Seen]]) -> tuple[str, i
     return None
 
 
-def _count(calls: dict[tuple[str, int], Count], steps: Sequence[Step], seen: Sequence[Seen]) -> None:
+def _count(calls: dict[tuple[str, int], Count], steps: Sequence[Step], seen: Sequence[Observation]) -> None:
     for step, row in zip(steps, seen[1:], strict=False):
         if isinstance(step, Call) and row.outcome:  # empty if the call was skipped because a newer version is active
             count = calls[step.name, step.version]

@@ -16,7 +16,7 @@ from raftkv.errors import InvalidSettings
 
 Strategy = st.SearchStrategy[Any]
 
-_MOST: Final = 10**9
+_MAX_INTEGER: Final = 10**9
 """The default bound on integers, small enough that their sums can still be stored."""
 _NAMES: Final = st.sampled_from(["a", "b", "c"])
 _LETTERS: Final = "abcAB 01ßé€\n\0\N{GRINNING FACE}"
@@ -29,7 +29,9 @@ _PLAIN: Final[dict[type[types.Type], Strategy]] = {
     types.TimeType: st.times(),
     types.TimeDeltaType: st.timedeltas(),
     types.UUIDType: st.uuids(),
-    types.DecimalType: st.decimals(allow_nan=False, allow_infinity=False, min_value=-_MOST, max_value=_MOST, places=2),
+    types.DecimalType: st.decimals(
+        allow_nan=False, allow_infinity=False, min_value=-_MAX_INTEGER, max_value=_MAX_INTEGER, places=2
+    ),
 }
 
 
@@ -76,9 +78,9 @@ class Values:
                 return st.dictionaries(keys, values, min_size=kind.min_length or 0, max_size=kind.max_length)
             case types.CollectionType():
                 unique = isinstance(kind, types.SetType | types.FrozenSetType)
-                least = kind.min_length or 0
-                most = least + 2 if kind.max_length is None and self._inside else kind.max_length
-                return st.lists(self.of(kind.item_type), min_size=least, max_size=most, unique=unique).map(
+                min_size = kind.min_length or 0
+                max_size = min_size + 2 if kind.max_length is None and self._inside else kind.max_length
+                return st.lists(self.of(kind.item_type), min_size=min_size, max_size=max_size, unique=unique).map(
                     tuple
                 )  # a tuple is hashable, so it can be a key
             case types.TypedDictType():
@@ -101,9 +103,9 @@ def _integers(kind: types.IntType) -> Strategy:
     low = kind.ge if kind.gt is None else kind.gt + 1
     high = kind.le if kind.lt is None else kind.lt - 1
     if low is None:
-        low = min(-_MOST, _MOST if high is None else high)
+        low = min(-_MAX_INTEGER, _MAX_INTEGER if high is None else high)
     if high is None:
-        high = max(_MOST, low)
+        high = max(_MAX_INTEGER, low)
     if kind.multiple_of is not None:
         return _multiples(kind.multiple_of, low, high)
     return st.integers(max(low, min(-1, high)), min(high, max(9, low))) | st.integers(low, high)
@@ -113,7 +115,9 @@ def _floats(kind: types.FloatType) -> Strategy:
     low, high = kind.ge if kind.gt is None else kind.gt, kind.le if kind.lt is None else kind.lt
     if kind.multiple_of is None:
         return st.floats(low, high, allow_nan=False, exclude_min=kind.gt is not None, exclude_max=kind.lt is not None)
-    multiples = _multiples(kind.multiple_of, -_MOST if low is None else low, _MOST if high is None else high)
+    multiples = _multiples(
+        kind.multiple_of, -_MAX_INTEGER if low is None else low, _MAX_INTEGER if high is None else high
+    )
     return multiples.filter(lambda number: number not in {kind.gt, kind.lt})
 
 

@@ -189,7 +189,7 @@ class JoinProtocol:
     def _announcement(self) -> Announce:
         """What this node says of itself. What it wanted to be counts until the log knows it by its incarnation."""
         place, raft = self._place, self._replica.raft
-        known = raft.membership.last_naming(raft.node, place.incarnation, raft.committed) > 0
+        known = raft.membership.last_including(raft.node, place.incarnation, raft.committed) > 0
         member = self._last_naming > 0
         joins, standby = place.joins and not known, place.standby and not known
         version = self._replica.versions.supported
@@ -200,7 +200,7 @@ class JoinProtocol:
         """Which committed configuration was the last to name this node, as far as its log tells; 0 if none did. One that operators named
         before it was there has no incarnation at first."""
         raft = self._replica.raft
-        return raft.membership.last_meaning(raft.node, self._place.incarnation, raft.committed)
+        return raft.membership.last_referring_to(raft.node, self._place.incarnation, raft.committed)
 
     def answered(self, sender: NodeId, standing: AnnounceResponse) -> None:
         """A node that this one has announced itself to answers."""
@@ -236,7 +236,7 @@ class JoinProtocol:
             )
         known = raft.view.member(node)
         is_other = known is not None and known.incarnation not in (0, announce.incarnation)
-        named = raft.membership.last_naming(node, announce.incarnation, raft.committed) > 0
+        named = raft.membership.last_including(node, announce.incarnation, raft.committed) > 0
         was_member = announce.member or named
         # Who joins, and says that it was a member, may mean the one that was named before anybody was there.
         was_replaced = is_other and (named or (announce.member and not announce.joins))

@@ -59,7 +59,7 @@ class _Campaign:
     def flush(self) -> None:
         """Do nothing: all messages were queued when the campaign began."""
 
-    def handed_out(self, last: Index) -> None:
+    def entries_emitted(self, last: Index) -> None:
         """Do nothing: a candidate appends no entries."""
 
     def check_invariants(self) -> None:

@@ -79,7 +79,7 @@ def begin(configuration: Configuration, change: Change) -> Configuration:
     learners = ((set(configuration.learners) | joining | standbys) - set(change.removed)) - voters
     if not voters:
         raise InvalidRequest("nobody would be left to vote: keep a voter, or name another that has caught up")
-    return _without_strangers(
+    return _drop_removed_members(
         replace(
             configuration,
             members=tuple(sorted(members.values())),
@@ -104,10 +104,10 @@ def end(configuration: Configuration) -> Configuration:
     """
     if not configuration.outgoing:
         raise InvariantBroken("a configuration that is not joint has no joint phase to leave")
-    return _without_strangers(replace(configuration, outgoing=(), replaced=()))
+    return _drop_removed_members(replace(configuration, outgoing=(), replaced=()))
 
 
-def _without_strangers(configuration: Configuration) -> Configuration:
+def _drop_removed_members(configuration: Configuration) -> Configuration:
     """Return `configuration` without the members that are neither voters nor learners."""
     staying = {*configuration.voters, *configuration.outgoing, *configuration.learners}
     return replace(configuration, members=tuple(member for member in configuration.members if member.id in staying))

@@ -41,7 +41,7 @@ class Follower:
         """The highest commit index that the leader has announced."""
         self._silent_ticks = 0
         self._timeout = raft.rng.randrange(raft.config.election_ticks, 2 * raft.config.election_ticks)
-        self._hurry: int | None = None
+        self._early_campaign_ticks: int | None = None
 
     @property
     def hears_leader(self) -> bool:
@@ -51,10 +51,10 @@ class Follower:
     def tick(self) -> None:
         """Advance the election timer, and campaign when it expires."""
         self._silent_ticks += 1
-        if self._hurry is not None:
-            self._hurry -= 1
-            if self._hurry <= 0:
-                self._hurry = None
+        if self._early_campaign_ticks is not None:
+            self._early_campaign_ticks -= 1
+            if self._early_campaign_ticks <= 0:
+                self._early_campaign_ticks = None
                 self._campaign()
                 return
         if self._silent_ticks >= self._timeout:
@@ -79,21 +79,21 @@ class Follower:
             return
         self.leader = None
         self.lost = True
-        self.keep_hurrying()
+        self.schedule_early_campaign()
 
-    def keep_hurrying(self) -> None:
+    def schedule_early_campaign(self) -> None:
         """Schedule a campaign before the election timeout, delayed by this node's rank so that survivors do not
         collide."""
         raft = self._raft
         survivors = sorted(raft.view.voting)
         rank = survivors.index(raft.node) + 1 if raft.node in survivors else len(survivors) + 1
         self.lost = True
-        self._hurry = raft.config.lost_leader_ticks * rank + raft.listening_ticks
+        self._early_campaign_ticks = raft.config.lost_leader_ticks * rank + raft.listening_ticks
 
     def voted(self) -> None:
         """Reset the election timer after granting a vote, to give the candidate time to win (paper, section 5.2)."""
         self._silent_ticks = 0
-        self._hurry = None
+        self._early_campaign_ticks = None
         self.lost = False
 
     def ask_for_snapshot(self) -> None:
@@ -104,13 +104,13 @@ class Follower:
     def step(self, message: Message) -> None:
         """Handle a message of the current term."""
         if type(message) is Append:
-            self._heard()
+            self._reset_timer()
             self._append(message)
         elif type(message) is Heartbeat:
-            self._heard()
+            self._reset_timer()
             self._heartbeat(message)
         elif type(message) is InstallSnapshot:
-            self._heard()
+            self._reset_timer()
             self._install(message)
         elif type(message) is TimeoutNow:
             if self._raft.may_campaign and message.sender == self.leader:
@@ -118,14 +118,14 @@ class Follower:
         else:
             self._raft.dropped["not for a follower"] += 1
 
-    def _heard(self) -> None:
+    def _reset_timer(self) -> None:
         self._silent_ticks = 0
-        self._hurry = None
+        self._early_campaign_ticks = None
         self.lost = False
 
     def _append(self, message: Append) -> None:
         raft, log = self._raft, self._raft.log
-        if not _is_sound(message):
+        if not _is_well_formed(message):
             raft.dropped["malformed"] += 1
             return
         if message.commit > self.announced_commit:
@@ -144,7 +144,7 @@ class Follower:
         if log.term_at(prev_index) != prev_term:
             self._reject(message)
             return
-        self._take(entries)
+        self._append_entries(entries)
         raft.commit_to(min(message.commit, verified))
         counts = raft.suspect is None and raft.restored is None  # `raft.counts`, inlined for the hot path
         raft.send_after_persist(
@@ -153,7 +153,7 @@ class Follower:
         if raft.suspect is not None:
             raft.clear_suspicion()
 
-    def _take(self, entries: tuple[Entry, ...]) -> None:
+    def _append_entries(self, entries: tuple[Entry, ...]) -> None:
         """Append the entries that are new, truncating the log only at the first conflict."""
         raft, log = self._raft, self._raft.log
         if entries and entries[0].index == log.last + 1:
@@ -172,11 +172,11 @@ class Follower:
             return
 
     def _reject(self, message: Append) -> None:
-        self._refuse(
+        self._send_rejection(
             message.sender, message.prev_index, self._raft.log.newest_not_above(message.prev_index, message.prev_term)
         )
 
-    def _refuse(self, leader: NodeId, index: Index, hint: Index) -> None:
+    def _send_rejection(self, leader: NodeId, index: Index, hint: Index) -> None:
         """Report to the leader that this log does not match at `index`, but may match at `hint`."""
         raft, log = self._raft, self._raft.log
         hint_term = log.term_at(hint) or 0
@@ -194,9 +194,11 @@ class Follower:
             # the real match index.
             raft.dropped["heartbeat beyond the log"] += 1
             if not counts:
-                self._refuse(message.sender, message.commit, raft.log.last)
+                self._send_rejection(message.sender, message.commit, raft.log.last)
         elif raft.restored is not None and not raft.restored.has_target and message.commit:
-            self._refuse(message.sender, message.commit, message.commit)  # makes even an idle leader send an append
+            self._send_rejection(
+                message.sender, message.commit, message.commit
+            )  # makes even an idle leader send an append
         else:
             if counts or raft.log.term_at(message.commit) == raft.term:
                 # If this node may have lost acknowledged entries, older entries that they overwrote may be back at the
@@ -239,7 +241,7 @@ class Follower:
     def flush(self) -> None:
         """Do nothing: a follower only sends replies."""
 
-    def handed_out(self, last: Index) -> None:
+    def entries_emitted(self, last: Index) -> None:
         """Do nothing: the acknowledgements for the entries up to `last` are already queued."""
 
     def check_invariants(self) -> None:
@@ -257,7 +259,7 @@ def _lost_commit(raft: Raft, index: Index) -> InvariantBroken:
     )
 
 
-def _is_sound(message: Append) -> bool:
+def _is_well_formed(message: Append) -> bool:
     """Return whether the entries of an append have consecutive indexes and non-decreasing terms after `prev_index`."""
     if message.prev_index < 0 or message.commit < 0:
         return False

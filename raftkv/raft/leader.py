@@ -40,7 +40,7 @@ from raftkv.raft.messages import (
 )
 from raftkv.raft.progress import PROBE, REPLICATE, SNAPSHOT, Progress
 from raftkv.raft.quorum import majority
-from raftkv.raft.read_index import Reads
+from raftkv.raft.read_index import ReadIndexTracker
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, Incarnation, Index, Member, NodeId
 
@@ -60,19 +60,19 @@ class Leader:
         self.peers: dict[NodeId, Progress] = {}
         self._match: dict[NodeId, Index] = {}
         self._rounds: dict[NodeId, int] = {}
-        self._reads = Reads()
-        self._first: Index = 0
+        self._reads = ReadIndexTracker()
+        self._term_start: Index = 0
         self._uncommitted: deque[tuple[Index, int]] = deque()
         self._uncommitted_bytes = 0
         self._ticks = 0
         self._transfer: NodeId | None = None
         self._transfer_ticks = 0
-        self._successor: NodeId = ""  # the latest target chosen by `give_way`
-        self._stateless: set[NodeId] = set()  # peers that asked this quarantined leader for a snapshot
-        self._heard: set[NodeId] = set()  # peers heard from during the previous election timeout
-        self._lost: set[NodeId] = set()  # peers whose connection broke and that have been silent since
+        self._last_transfer_target: NodeId = ""  # the latest target chosen by `give_way`
+        self._quarantined_peers: set[NodeId] = set()  # peers that asked this quarantined leader for a snapshot
+        self._previously_active: set[NodeId] = set()  # peers heard from during the previous election timeout
+        self._disconnected: set[NodeId] = set()  # peers whose connection broke and that have been silent since
         # A peer has caught up if it has this index: the commit index at the start of the current election timeout.
-        self._lately: Index = 0
+        self._catch_up_index: Index = 0
         self.has_output = True
         """Whether `flush` may have something to send."""
 
@@ -81,22 +81,22 @@ class Leader:
     def start(self, incarnations: dict[NodeId, Incarnation]) -> None:
         """Append the term's first entry: a no-op (paper, section 8), or the configuration that forms the cluster."""
         raft = self._raft
-        self._first = self._lately = raft.log.last + 1
+        self._term_start = self._catch_up_index = raft.log.last + 1
         if raft.view.formed:
             raft.append(EntryKind.NOOP, b"")
         else:
             formed = raft.view.formed_with(incarnations)
             raft.append(EntryKind.CONFIGURATION, encode_configuration(formed))
-        self._match_members()
+        self._sync_peers()
         self._begin_round()
 
-    def _match_members(self) -> None:
+    def _sync_peers(self) -> None:
         """Keep a Progress for exactly the other members of the current configuration."""
         raft = self._raft
         members = [node for node in raft.view.nodes if node != raft.node]
-        self.peers = {node: self.peers.get(node) or Progress(self._first) for node in members}
+        self.peers = {node: self.peers.get(node) or Progress(self._term_start) for node in members}
         # Acknowledgements from a removed or replaced node must not count for a later node with the same name.
-        met = {
+        recognized = {
             raft.node,
             *(
                 peer
@@ -104,10 +104,10 @@ class Leader:
                 if known.incarnation and raft.view.knows(peer, known.incarnation)
             ),
         }
-        self._match = {node: match for node, match in self._match.items() if node in met}
-        self._rounds = {node: round_ for node, round_ in self._rounds.items() if node in met}
+        self._match = {node: match for node, match in self._match.items() if node in recognized}
+        self._rounds = {node: round_ for node, round_ in self._rounds.items() if node in recognized}
         for peer, known in self.peers.items():
-            known.counts = known.counts and (peer in met or not known.incarnation)
+            known.counts = known.counts and (peer in recognized or not known.incarnation)
 
     # Timers.
 
@@ -122,30 +122,30 @@ class Leader:
             raft.become_follower(raft.term, None)
             return
         if self._ticks % raft.config.election_ticks == 0:
-            if not self._hears_quorum():
+            if not self._check_quorum():
                 raft.become_follower(raft.term, None)
                 return
             self._promote_learners()
-            self._go_on_changing()
+            self._advance_change()
         if self._transfer is not None:
             self._transfer_ticks += 1
             if self._transfer_ticks >= raft.config.election_ticks:
                 self._transfer = None
-                if self._is_dismissed:
+                if self._has_lost_vote:
                     raft.become_follower(raft.term, None)
                     return
         if raft.fenced is not None:
-            self.give_way(raft.view.voting - self._stateless)
+            self.give_way(raft.view.voting - self._quarantined_peers)
         if self._ticks % raft.config.heartbeat_ticks == 0:
             self._begin_round()
 
-    def _hears_quorum(self) -> bool:
+    def _check_quorum(self) -> bool:
         raft = self._raft
         # A peer with an uncertain log tail counts here: no other node could be elected without it, and only a leader
         # can catch it up.
         view = raft.view
-        self._heard = {peer for peer, known in self.peers.items() if known.recently_active}
-        active = {peer: 1 for peer in self._heard if view.knows(peer, self.peers[peer].incarnation)}
+        self._previously_active = {peer for peer, known in self.peers.items() if known.recently_active}
+        active = {peer: 1 for peer in self._previously_active if view.knows(peer, self.peers[peer].incarnation)}
         active[raft.node] = 1
         for progress in self.peers.values():
             progress.recently_active = False
@@ -170,7 +170,7 @@ class Leader:
         self.has_output = True
         return entry.id
 
-    def handed_out(self, last: Index) -> None:
+    def entries_emitted(self, last: Index) -> None:
         """Acknowledge this node's own entries up to `last` once they are durable, as a follower would."""
         raft = self._raft
         raft.send_after_persist(AppendResponse(raft.node, raft.node, raft.term, raft.incarnation, last))
@@ -212,11 +212,11 @@ class Leader:
         if not view.knows(raft.node, raft.incarnation):
             raise InvalidRequest(f"{raft.node} leads, and cannot replace itself: hand the leadership over first")
         for voter in sorted({*voters} - {*raft.configuration.voters} | {*voters} & {*view.configuration.replaced}):
-            if not self._keeps_up(voter) or not view.knows(voter, self.peers[voter].incarnation):
+            if not self._is_caught_up(voter) or not view.knows(voter, self.peers[voter].incarnation):
                 raise Busy(f"{voter} has not caught up; let it join, and it votes as soon as it has")
         alive = {
-            peer for peer, known in self.peers.items() if known.recently_active or peer in self._heard
-        } - self._lost
+            peer for peer, known in self.peers.items() if known.recently_active or peer in self._previously_active
+        } - self._disconnected
         alive = {peer for peer in alive if view.knows(peer, self.peers[peer].incarnation)} | {raft.node}
         if view.agreed(dict.fromkeys(alive, 1)) < 1:
             missing = ", ".join(sorted(view.voting - alive)) or ", ".join(view.configuration.replaced)
@@ -225,7 +225,7 @@ class Leader:
                 f"{len(voters) - majority(len(voters))} of them"
             )
 
-    def _keeps_up(self, node: NodeId) -> bool:
+    def _is_caught_up(self, node: NodeId) -> bool:
         """Return whether `node` has the catch-up index and the current configuration.
 
         It needs the configuration to recognize itself. While its log still lists its predecessor's incarnation, it
@@ -237,14 +237,14 @@ class Leader:
             and progress.incarnation > 0
             and raft.view.knows(node, progress.incarnation)
             and progress.state is REPLICATE
-            and progress.match >= max(self._lately, raft.membership.index)
+            and progress.match >= max(self._catch_up_index, raft.membership.index)
         )
 
     def _configure(self, configuration: Configuration) -> EntryId:
         if not configuration.lease_reads:
-            self._reads.forget_leases()
+            self._reads.clear_lease()
         entry = self._raft.append(EntryKind.CONFIGURATION, encode_configuration(configuration))
-        self._match_members()
+        self._sync_peers()
         self.has_output = True
         return entry.id
 
@@ -252,14 +252,17 @@ class Leader:
         """Promote the learners that have kept up for an election timeout (thesis, section 4.2.1), except standbys."""
         raft = self._raft
         configuration = raft.configuration
-        joining = set(configuration.learners).difference(configuration.standbys, configuration.outgoing) & self._heard
-        ready = [Member(node) for node in sorted(joining) if self.peers[node].counts and self._keeps_up(node)]
-        self._lately = max(self._lately, raft.log.committed)
+        joining = (
+            set(configuration.learners).difference(configuration.standbys, configuration.outgoing)
+            & self._previously_active
+        )
+        ready = [Member(node) for node in sorted(joining) if self.peers[node].counts and self._is_caught_up(node)]
+        self._catch_up_index = max(self._catch_up_index, raft.log.committed)
         if ready:
             with suppress(Busy):  # retried after the next election timeout
                 self.propose_change(Change(voters=tuple(ready)))
 
-    def _go_on_changing(self) -> None:
+    def _advance_change(self) -> None:
         """Once the current configuration is committed, leave the joint phase, or transfer leadership if this node lost
         its vote."""
         raft = self._raft
@@ -270,21 +273,21 @@ class Leader:
             return
         if raft.configuration.outgoing:
             self._configure(end(raft.configuration))
-        elif self._is_dismissed:  # thesis, section 4.2.2
+        elif self._has_lost_vote:  # thesis, section 4.2.2
             able = [peer for peer in raft.configuration.voters if peer in self.peers and self.peers[peer].counts]
             if able:
                 self.transfer(
                     max(
                         able,
                         key=lambda peer: (
-                            self.peers[peer].recently_active or peer in self._heard,
+                            self.peers[peer].recently_active or peer in self._previously_active,
                             self.peers[peer].match,
                         ),
                     )
                 )
 
     @property
-    def _is_dismissed(self) -> bool:
+    def _has_lost_vote(self) -> bool:
         """Whether a committed configuration has taken away this node's vote."""
         raft = self._raft
         return raft.node not in raft.view.voting and raft.membership.index <= raft.log.committed
@@ -302,21 +305,21 @@ class Leader:
         if progress is None:
             raft.dropped["not a member"] += 1
             return
-        self._know(progress, message)
+        self._record_sender(progress, message)
         if type(message) is AppendResponse:
-            self._acknowledged(message, progress)
+            self._handle_append_response(message, progress)
         elif type(message) is HeartbeatResponse:
-            self._heartbeat_answered(message, progress)
+            self._handle_heartbeat_response(message, progress)
         elif type(message) is AppendRejected:
-            self._rejected(message, progress)
+            self._handle_append_rejected(message, progress)
         elif type(message) is SnapshotRequest and raft.fenced is not None:
-            self._stateless.add(message.sender)
+            self._quarantined_peers.add(message.sender)
         elif type(message) is SnapshotRequest:
             raft.send(InstallSnapshot(raft.node, message.sender, raft.term, raft.incarnation, raft.log.begin))
         else:
             raft.dropped["not for a leader"] += 1
 
-    def _know(self, progress: Progress, message: Message) -> None:
+    def _record_sender(self, progress: Progress, message: Message) -> None:
         """Record that the sender is active, and whether it counts towards a quorum.
 
         If it is a new incarnation or may have lost entries, its earlier acknowledgements are discarded and it is probed
@@ -327,44 +330,44 @@ class Leader:
             message, "counts", progress.counts
         )
         progress.recently_active = True
-        if self._lost:
-            self._lost.discard(message.sender)
+        if self._disconnected:
+            self._disconnected.discard(message.sender)
         if progress.incarnation == message.incarnation and progress.counts == counts:
             return
         if progress.incarnation not in (0, message.incarnation) or (progress.counts and not counts):
-            progress.forgot(raft.log.last)
+            progress.reset(raft.log.last)
             self._match.pop(message.sender, None)
             self._rounds.pop(message.sender, None)
             self.has_output = True
-        relieved = counts and not progress.counts
+        counts_again = counts and not progress.counts
         progress.incarnation = message.incarnation
         progress.counts = counts
-        if relieved and progress.match:
+        if counts_again and progress.match:
             # Entries that it acknowledged while it did not count are durable too, and it will not acknowledge them
             # again.
             self._match[message.sender] = progress.match
             self._commit()
 
-    def _acknowledged(self, message: AppendResponse, progress: Progress) -> None:
+    def _handle_append_response(self, message: AppendResponse, progress: Progress) -> None:
         raft = self._raft
         if message.match > raft.log.last:
             raft.dropped["acknowledgement beyond the log"] += 1
             return
-        news = progress.acknowledged(message.match)
+        advanced = progress.acknowledged(message.match)
         caught_up = progress.state is SNAPSHOT and message.match >= raft.log.begin.index
         if (caught_up or progress.state is PROBE) and progress.match == message.match:
             progress.replicate()
             progress.awaited = max(progress.awaited, raft.log.committed)  # `has_news` skipped it while it was in PROBE
-        if progress.counts and (news or self._match.get(message.sender, 0) < progress.match):
+        if progress.counts and (advanced or self._match.get(message.sender, 0) < progress.match):
             self._match[message.sender] = progress.match
             if progress.match > raft.log.committed:
                 self._commit()
         if not self.has_output:
-            self.has_output = self._wants_more(progress)
+            self.has_output = self._has_work_for(progress)
         if self._transfer == message.sender:
-            self._hand_over()
+            self._maybe_send_timeout_now()
 
-    def _rejected(self, message: AppendRejected, progress: Progress) -> None:
+    def _handle_append_rejected(self, message: AppendRejected, progress: Progress) -> None:
         log = self._raft.log
         if not 0 <= message.hint_index <= message.rejected_index or message.last_index < 0:
             self._raft.dropped["malformed"] += 1
@@ -375,26 +378,26 @@ class Leader:
             # older entries that they overwrote are back, or it was restored from an old copy. The rejection may also
             # just be stale, so probe at the rejected index again rather than at the hint, which could trigger a
             # needless snapshot.
-            progress.forgot(min(message.rejected_index, log.last))
+            progress.reset(min(message.rejected_index, log.last))
             self._match.pop(message.sender, None)
             self.has_output = True
             return
-        meeting_point = log.newest_not_above(min(message.hint_index, message.last_index), message.hint_term)
+        match_hint = log.newest_not_above(min(message.hint_index, message.last_index), message.hint_term)
         if message.hint_index < log.begin.index:
-            meeting_point = message.hint_index
-        if progress.rejected(message.rejected_index, meeting_point):
+            match_hint = message.hint_index
+        if progress.rejected(message.rejected_index, match_hint):
             self.has_output = True
 
-    def _heartbeat_answered(self, message: HeartbeatResponse, progress: Progress) -> None:
+    def _handle_heartbeat_response(self, message: HeartbeatResponse, progress: Progress) -> None:
         raft = self._raft
         if message.round > self._reads.newest:
             raft.dropped["answer to no round"] += 1
             return
         progress.alive()
         if progress.state is REPLICATE and progress.match < progress.next - 1 and message.round > progress.round:
-            self._append_nothing(message.sender, progress)
+            self._send_empty_append(message.sender, progress)
         if not self.has_output:
-            self.has_output = self._wants_more(progress)
+            self.has_output = self._has_work_for(progress)
         progress.round = max(progress.round, message.round)
         if progress.counts:
             self._rounds[message.sender] = progress.round
@@ -406,19 +409,19 @@ class Leader:
         """Commit the highest entry of the current term that a quorum has stored (paper, sections 5.3 and 5.4.2)."""
         raft = self._raft
         index = raft.membership.view.agreed(self._match)
-        if index <= raft.log.committed or index < self._first:
+        if index <= raft.log.committed or index < self._term_start:
             return
         raft.commit_to(index)
         while self._uncommitted and self._uncommitted[0][0] <= index:
             self._uncommitted_bytes -= self._uncommitted.popleft()[1]
         self.has_output = True
-        self._go_on_changing()
+        self._advance_change()
         if self._reads.waiting and not self._reads.serving:
             self._begin_round()
 
     @property
     def _committed_own_term(self) -> bool:
-        return self._raft.log.committed >= self._first
+        return self._raft.log.committed >= self._term_start
 
     # Reads.
 
@@ -478,9 +481,9 @@ class Leader:
             raise InvalidRequest(f"leadership is being handed to {self._transfer} already")
         self._transfer = to
         self._transfer_ticks = 0
-        self._reads.give_up_lease()
+        self._reads.revoke_lease()
         self.has_output = True
-        self._hand_over()
+        self._maybe_send_timeout_now()
 
     def give_way(self, able: Set[NodeId]) -> NodeId | None:
         """Start a transfer to a caught-up voter in `able`. Return the target, or None if no transfer was started.
@@ -497,11 +500,11 @@ class Leader:
         ]
         if not caught_up:
             return None
-        self._successor = min(caught_up, key=lambda peer: (peer <= self._successor, peer))
-        self.transfer(self._successor)
-        return self._successor
+        self._last_transfer_target = min(caught_up, key=lambda peer: (peer <= self._last_transfer_target, peer))
+        self.transfer(self._last_transfer_target)
+        return self._last_transfer_target
 
-    def _hand_over(self) -> None:
+    def _maybe_send_timeout_now(self) -> None:
         raft = self._raft
         progress = self.peers.get(self._transfer) if self._transfer is not None else None
         if self._transfer is not None and progress is not None and progress.match == raft.log.last:
@@ -517,8 +520,8 @@ class Leader:
     def peer_lost(self, peer: NodeId) -> None:
         """Handle a broken connection: messages in flight are lost, so probe `peer` again and forget its snapshot
         request."""
-        self._stateless.discard(peer)
-        self._lost.add(peer)
+        self._quarantined_peers.discard(peer)
+        self._disconnected.add(peer)
         progress = self.peers.get(peer)
         if progress is not None and progress.state is REPLICATE:
             progress.probe(progress.match + 1)
@@ -537,11 +540,11 @@ class Leader:
         for peer, progress in self.peers.items():
             self._replicate(peer, progress)
 
-    def _wants_more(self, progress: Progress) -> bool:
+    def _has_work_for(self, progress: Progress) -> bool:
         """Return whether there may be something to send to a peer. A cheap filter, because the answer is usually no."""
         if progress.state is REPLICATE:
             log = self._raft.log
-            return progress.next <= log.last or progress.is_owed_news(log.committed)
+            return progress.next <= log.last or progress.needs_commit_notice(log.committed)
         return progress.state is PROBE and not progress.probe_sent
 
     def _replicate(self, peer: NodeId, progress: Progress) -> None:
@@ -559,7 +562,7 @@ class Leader:
                 raft.fetch(peer, progress.next, log.window_first - 1, config.max_append_bytes)
                 return
             self._append(peer, progress, entries)
-        if progress.is_owed_news(log.committed):  # no append carried the commit index; round 0 gets no reply
+        if progress.needs_commit_notice(log.committed):  # no append carried the commit index; round 0 gets no reply
             progress.commit_sent = min(log.committed, progress.match)
             raft.send(Heartbeat(raft.node, peer, raft.term, raft.incarnation, progress.commit_sent, 0))
 
@@ -576,7 +579,7 @@ class Leader:
         for node, progress in self.peers.items():
             if peer in (node, None) and progress.awaited < index:
                 progress.awaited = index
-                self.has_output = self.has_output or self._wants_more(progress)
+                self.has_output = self.has_output or self._has_work_for(progress)
 
     def _append(self, peer: NodeId, progress: Progress, entries: tuple[Entry, ...]) -> None:
         raft, log = self._raft, self._raft.log
@@ -589,7 +592,7 @@ class Leader:
         raft.send(Append(raft.node, peer, raft.term, raft.incarnation, prev_index, prev_term, entries, log.committed))
         progress.sent(prev_index + len(entries), sum([len(entry.payload) for entry in entries]), log.committed)
 
-    def _append_nothing(self, peer: NodeId, progress: Progress) -> None:
+    def _send_empty_append(self, peer: NodeId, progress: Progress) -> None:
         if progress.next > self._raft.log.begin.index:
             self._append(peer, progress, ())
         else:

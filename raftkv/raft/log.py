@@ -51,7 +51,7 @@ class Log:
         self.committed: Index = stored.committed
         self.applied: Index = max(stored.applied, self.begin.index) if stored.fenced is not None else stored.applied
         self.persisted: Index = self.last
-        self.handed: Index = self.last
+        self.emitted: Index = self.last
         """The newest entry that has been emitted in a Ready for writing."""
         self._runs: list[EntryId] = list(stored.term_runs)
         self._run_starts: list[Index] = [run.index for run in self._runs]
@@ -156,7 +156,7 @@ class Log:
             self._run_starts.pop()
         self.last = last
         self.last_term = term
-        self.handed = min(self.handed, last)
+        self.emitted = min(self.emitted, last)
         self.persisted = min(self.persisted, last)
         for write in self._writes:
             write.last = min(write.last, last)
@@ -164,7 +164,7 @@ class Log:
     def reset(self, begin: SnapshotMeta) -> None:
         """Replace the whole log with the snapshot `begin`."""
         self.begin = begin
-        self.last = self.committed = self.applied = self.persisted = self.handed = begin.index
+        self.last = self.committed = self.applied = self.persisted = self.emitted = begin.index
         self.last_term = begin.term
         self._runs.clear()
         self._run_starts.clear()
@@ -174,7 +174,7 @@ class Log:
         for write in self._writes:
             write.last = min(write.last, begin.index)
 
-    def jump(self, state: SnapshotMeta) -> None:
+    def skip_to_snapshot(self, state: SnapshotMeta) -> None:
         """Advance to a snapshot whose last entry is in the log, keeping the log.
 
         If that entry has not been emitted for writing yet, the log on disk will start after the snapshot, so this log
@@ -183,8 +183,8 @@ class Log:
         self.committed = max(self.committed, state.index)
         self.persisted = max(self.persisted, state.index)  # the snapshot itself makes these entries durable
         self.applied = state.index
-        if self.handed < state.index:
-            self.handed = state.index
+        if self.emitted < state.index:
+            self.emitted = state.index
             self.compact(state)
 
     def compact(self, begin: SnapshotMeta) -> None:
@@ -207,10 +207,10 @@ class Log:
 
     # Persistence.
 
-    def hand_out(self, number: int, term: Term, tick: int, must_persist: bool) -> tuple[Entry, ...]:
+    def emit_entries(self, number: int, term: Term, tick: int, must_persist: bool) -> tuple[Entry, ...]:
         """Return the entries that Ready `number` must write, and record the write as pending."""
-        entries = tuple(self._window[self.handed + 1 - self.window_first :]) if self.handed < self.last else ()
-        self.handed = self.last
+        entries = tuple(self._window[self.emitted + 1 - self.window_first :]) if self.emitted < self.last else ()
+        self.emitted = self.last
         if entries or must_persist:
             self._writes.append(_Write(number, self.last, term, tick))
         return entries
@@ -251,14 +251,14 @@ class Log:
             InvariantBroken: An invariant does not hold.
         """
         if not self.begin.index <= self.applied <= self.committed <= self.last:
-            raise InvariantBroken(f"begin <= applied <= committed <= last does not hold: {self._marks()}")
+            raise InvariantBroken(f"begin <= applied <= committed <= last does not hold: {self._describe()}")
         if not self.applied <= self.persisted <= self.last:
-            raise InvariantBroken(f"applied <= persisted <= last does not hold: {self._marks()}")
-        if self.window_first + len(self._window) != self.last + 1 or self.handed + 1 < self.window_first:
-            raise InvariantBroken(f"the window does not reach the end of the log: {self._marks()}")
+            raise InvariantBroken(f"applied <= persisted <= last does not hold: {self._describe()}")
+        if self.window_first + len(self._window) != self.last + 1 or self.emitted + 1 < self.window_first:
+            raise InvariantBroken(f"the window does not reach the end of the log: {self._describe()}")
 
-    def _marks(self) -> str:
+    def _describe(self) -> str:
         return (
             f"begin {self.begin.index}, applied {self.applied}, committed {self.committed}, persisted {self.persisted}, "
-            f"handed {self.handed}, last {self.last}, window from {self.window_first} with {len(self._window)}"
+            f"handed {self.emitted}, last {self.last}, window from {self.window_first} with {len(self._window)}"
         )

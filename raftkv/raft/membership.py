@@ -24,7 +24,7 @@ from raftkv.raft.types import Configuration, Incarnation, Index, Member, NodeId,
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Configuration)
 
-_NOBODY: Final = ""
+_REPLACED_VOTER: Final = ""
 """A placeholder for an outgoing voter that has been replaced. No node has this name."""
 
 
@@ -55,8 +55,8 @@ class View:
         self._members = {member.id: member for member in configuration.members}
         self.nodes: tuple[NodeId, ...] = tuple(sorted(self._members))
         replaced = configuration.replaced
-        self._outgoing = tuple(_NOBODY if voter in replaced else voter for voter in configuration.outgoing)
-        self.voting: frozenset[NodeId] = frozenset((*configuration.voters, *self._outgoing)) - {_NOBODY}
+        self._outgoing = tuple(_REPLACED_VOTER if voter in replaced else voter for voter in configuration.outgoing)
+        self.voting: frozenset[NodeId] = frozenset((*configuration.voters, *self._outgoing)) - {_REPLACED_VOTER}
         self.incarnations: dict[NodeId, Incarnation] = {
             member.id: member.incarnation for member in configuration.members
         }
@@ -119,7 +119,7 @@ class Membership:
                 return configuration
         raise InvariantBroken(f"no configuration is known at index {index}; the oldest is at {self._history[0][0]}")
 
-    def last_naming(self, node: NodeId, incarnation: Incarnation, last: Index) -> Index:
+    def last_including(self, node: NodeId, incarnation: Incarnation, last: Index) -> Index:
         """Return the index of the newest configuration up to `last` that includes this `incarnation` of `node`.
 
         Returns 0 if there is none. The initial configuration, which a node is given before it has any entry, has index
@@ -133,8 +133,8 @@ class Membership:
         )
         return max(naming, default=0)
 
-    def last_meaning(self, node: NodeId, incarnation: Incarnation, last: Index) -> Index:
-        """Like `last_naming`, but also match a configuration that lists `node` without an incarnation.
+    def last_referring_to(self, node: NodeId, incarnation: Incarnation, last: Index) -> Index:
+        """Like `last_including`, but also match a configuration that lists `node` without an incarnation.
 
         Such a configuration was written before the node first connected, and refers to the first node that connected
         under the name. It therefore does not match if a later configuration records another incarnation.
@@ -144,7 +144,7 @@ class Membership:
             named = next((member.incarnation for member in configuration.members if member.id == node), None)
             if start <= last and named is not None:
                 beforehand = 0 if named else start
-        return max(beforehand, self.last_naming(node, incarnation, last))
+        return max(beforehand, self.last_including(node, incarnation, last))
 
     def append(self, index: Index, configuration: Configuration) -> None:
         """Record that the entry at `index` puts `configuration` into effect."""

@@ -35,7 +35,7 @@ from raftkv.raft.messages import (
     Vote,
     VoteResponse,
 )
-from raftkv.raft.ready import Fetch, PeerProgress, ReadPoint, Ready, Role, RoleChange
+from raftkv.raft.ready import Fetch, PeerProgress, ReadIndex, Ready, Role, RoleChange
 from raftkv.raft.restored import POLL_TERM, Restored
 from raftkv.raft.types import (
     Configuration,
@@ -104,15 +104,15 @@ class Raft:
         self._number = 0
         self._messages: list[Message] = []
         self._after_persist: list[Message] = []
-        self._reads: list[ReadPoint] = []
+        self._reads: list[ReadIndex] = []
         self._fetches: list[Fetch] = []
         self._fetching: set[NodeId] = set()
         self.snapshot: SnapshotMeta | None = None
         """The snapshot that the next Ready installs, if any."""
-        self._snapshot_in = 0
+        self._snapshot_ready_number = 0
         """The number of the Ready that carries the newest snapshot, until it is durable; otherwise 0."""
-        self._paged: Index = self.log.applied
-        self._self_page: tuple[Entry, ...] = ()
+        self._emitted_for_apply: Index = self.log.applied
+        self._fetched_page: tuple[Entry, ...] = ()
         self._role: Follower | PreCandidate | Candidate | Leader = Follower(self, None)
         self._reported = RoleChange(Role.FOLLOWER, 0, None)
         self.check_invariants()
@@ -183,7 +183,11 @@ class Raft:
     @property
     def durable_commit(self) -> Index:
         """A committed index that the log will still reach after a crash; 0 while a snapshot is being persisted."""
-        return 0 if self.snapshot is not None or self._snapshot_in else min(self.log.committed, self.log.persisted)
+        return (
+            0
+            if self.snapshot is not None or self._snapshot_ready_number
+            else min(self.log.committed, self.log.persisted)
+        )
 
     @property
     def may_campaign(self) -> bool:
@@ -234,10 +238,10 @@ class Raft:
         elif type(message) is PreVote:
             self._answer_pre_vote(message)
         elif type(message) is PreVoteResponse and message.campaign_term == POLL_TERM:
-            self._hear_poll_answer(message)
-        elif message.term == self.term or self._pass_term_gate(message):
+            self._handle_poll_response(message)
+        elif message.term == self.term or self._check_term(message):
             if type(message) is Append or type(message) is Heartbeat or type(message) is InstallSnapshot:
-                self._hear_leader(message)
+                self._handle_leader_message(message)
             elif type(message) is Vote:
                 self._answer_vote(message)
             else:
@@ -253,7 +257,7 @@ class Raft:
         Raises:
             NotLeader, Busy: No entry was appended.
         """
-        return self._leading().propose(payload)
+        return self._require_leader().propose(payload)
 
     def propose_change(self, change: Change) -> EntryId:
         """Start a membership change. The leader completes it, or its successor does if the leader fails.
@@ -268,7 +272,7 @@ class Raft:
                 changed.
             InvalidRequest: The change is invalid; the message says why.
         """
-        return self._leading().propose_change(change)
+        return self._require_leader().propose_change(change)
 
     def read_index(self, context: int, *, lease: bool = True) -> None:
         """Request a read index. The result arrives in `Ready.reads`, provided that this node stays leader in this term.
@@ -281,7 +285,7 @@ class Raft:
         Raises:
             NotLeader: This node is not the leader.
         """
-        self._leading().read_index(context, lease)
+        self._require_leader().read_index(context, lease)
 
     def has_news(self, committed: Index) -> bool:
         """Return whether some peer has yet to be notified that index `committed` is committed.
@@ -305,7 +309,7 @@ class Raft:
             NotLeader: This node is not the leader.
             InvalidRequest: `to` cannot become the leader, or a transfer is already in progress.
         """
-        self._leading().transfer(to)
+        self._require_leader().transfer(to)
 
     def give_way(self, able: Set[NodeId]) -> NodeId | None:
         """Transfer leadership to a caught-up voter in `able`, the nodes that can do something that this one cannot.
@@ -327,7 +331,7 @@ class Raft:
         disturbed, because its followers ignore the PreVote.
         """
         if isinstance(self._role, Follower) and self._role.leader is None:
-            self._role.keep_hurrying()
+            self._role.schedule_early_campaign()
 
     def peer_lost(self, peer: NodeId) -> None:
         """Report that the connection to `peer` broke. If `peer` is the leader, this node may campaign early."""
@@ -358,8 +362,8 @@ class Raft:
         """Deliver the result of a `Fetch` for `peer`. `entries` is empty if the requested entries have been compacted."""
         self._fetching.discard(peer)
         if peer == self.node:
-            if entries and entries[0].index == self._paged + 1 and self.fenced is None:
-                self._self_page = tuple(entries)
+            if entries and entries[0].index == self._emitted_for_apply + 1 and self.fenced is None:
+                self._fetched_page = tuple(entries)
         elif isinstance(self._role, Leader):
             self._role.fetched(peer, tuple(entries))
 
@@ -371,8 +375,8 @@ class Raft:
         """
         if number > self._number:
             raise InvariantBroken(f"Ready {number} is said to be durable; the newest is {self._number}")
-        if number >= self._snapshot_in:
-            self._snapshot_in = 0
+        if number >= self._snapshot_ready_number:
+            self._snapshot_ready_number = 0
         term = self.log.written(number)
         if term is not None and term > self._durable_term:
             self._durable_term = term
@@ -385,9 +389,9 @@ class Raft:
         Raises:
             InvariantBroken: `index` has not been emitted for applying, or is below the applied index.
         """
-        if not self.log.applied <= index <= self._paged:
+        if not self.log.applied <= index <= self._emitted_for_apply:
             raise InvariantBroken(
-                f"{index} is said to be applied after {self.log.applied}; entries up to {self._paged} were handed out"
+                f"{index} is said to be applied after {self.log.applied}; entries up to {self._emitted_for_apply} were handed out"
             )
         self.log.applied = index
 
@@ -407,7 +411,7 @@ class Raft:
         return bool(
             self._messages
             or self._after_persist
-            or log.last > log.handed
+            or log.last > log.emitted
             or role.has_output
             or self._reads
             or self._fetches
@@ -416,7 +420,7 @@ class Raft:
             or reported.leader != role.leader
             or not (reported.term == hard_state.term == self.term)
             or hard_state.vote != self._vote
-            or (self._paged < log.committed and self._has_page())
+            or (self._emitted_for_apply < log.committed and self._has_page())
         )
 
     def ready(self) -> Ready:
@@ -428,11 +432,13 @@ class Raft:
             hard_state = self._hard_state = HardState(self.term, self._vote)
         snapshot, self.snapshot = self.snapshot, None
         if snapshot is not None:
-            self._snapshot_in = self._number
-        entries = self.log.hand_out(self._number, self.term, self.ticks, hard_state is not None or snapshot is not None)
+            self._snapshot_ready_number = self._number
+        entries = self.log.emit_entries(
+            self._number, self.term, self.ticks, hard_state is not None or snapshot is not None
+        )
         if entries:
-            self._role.handed_out(entries[-1].index)
-        committed = self._take_page() if self._paged < self.log.committed else ()
+            self._role.entries_emitted(entries[-1].index)
+        committed = self._take_page() if self._emitted_for_apply < self.log.committed else ()
         change, reported, role = None, self._reported, self._role
         if reported.role is not role.role or reported.term != self.term or reported.leader != role.leader:
             change = self._reported = RoleChange(role.role, self.term, role.leader)
@@ -457,21 +463,29 @@ class Raft:
 
     def _has_page(self) -> bool:
         log = self.log
-        if self._paged >= min(log.committed, log.persisted) or self._paged != log.applied or self.fenced is not None:
+        if (
+            self._emitted_for_apply >= min(log.committed, log.persisted)
+            or self._emitted_for_apply != log.applied
+            or self.fenced is not None
+        ):
             return False
-        return bool(self._self_page) or self._paged + 1 >= log.window_first or self.node not in self._fetching
+        return (
+            bool(self._fetched_page)
+            or self._emitted_for_apply + 1 >= log.window_first
+            or self.node not in self._fetching
+        )
 
     def _take_page(self) -> tuple[Entry, ...]:
         """Return the next page of committed entries to apply, or request a fetch if they are no longer in memory."""
         if not self._has_page():
             return ()
-        first, last = self._paged + 1, min(self.log.committed, self.log.persisted)
+        first, last = self._emitted_for_apply + 1, min(self.log.committed, self.log.persisted)
         page = self.log.entries(first, last, self.config.max_page_bytes)
         if page is None:
-            fetched, self._self_page = self._self_page, ()
+            fetched, self._fetched_page = self._fetched_page, ()
             page = tuple(entry for entry in fetched if first <= entry.index <= last)
         if page:
-            self._paged = page[-1].index
+            self._emitted_for_apply = page[-1].index
         else:
             self.fetch(self.node, first, min(last, self.log.window_first - 1), self.config.max_page_bytes)
         return page
@@ -488,7 +502,7 @@ class Raft:
 
     def answer_read(self, context: int, index: Index) -> None:
         """Emit `index` as the read index for the request `context`."""
-        self._reads.append(ReadPoint(context, index))
+        self._reads.append(ReadIndex(context, index))
 
     def fetch(self, peer: NodeId, first: Index, last: Index, max_bytes: int) -> None:
         """Ask the runtime for entries that are no longer in memory. At most one fetch per peer is outstanding."""
@@ -522,15 +536,15 @@ class Raft:
     def take_snapshot(self, meta: SnapshotMeta) -> None:
         """Install a received snapshot. It replaces the state, and also the log unless the log holds its last entry."""
         if self.log.holds(meta.index, meta.term) and meta.index >= self.log.begin.index:
-            self.log.jump(meta)
+            self.log.skip_to_snapshot(meta)
             self.membership.compact(self.log.begin.index)
         else:
             if meta.index <= self.log.committed:
                 raise InvariantBroken(f"the snapshot at {meta.index} of term {meta.term} contradicts the committed log")
             self.log.reset(meta)
             self.membership.reset(meta)
-        self._paged = meta.index
-        self._self_page = ()
+        self._emitted_for_apply = meta.index
+        self._fetched_page = ()
         self.snapshot = meta
         self.fenced = None
 
@@ -551,7 +565,7 @@ class Raft:
         if (
             self.suspect is None
             or self.snapshot is not None
-            or self._snapshot_in
+            or self._snapshot_ready_number
             or not isinstance(self._role, Follower)
         ):
             return
@@ -566,14 +580,14 @@ class Raft:
     def _check_caught_up(self) -> None:
         """Clear `restored` once the durable log has everything that the current leader may rely on."""
         restored = self.restored
-        if restored is None or self.snapshot is not None or self._snapshot_in:
+        if restored is None or self.snapshot is not None or self._snapshot_ready_number:
             return
         if restored.has_leaders_log() and restored.is_term_current():
             self.restored = None
 
     # Term checks and voting.
 
-    def _pass_term_gate(self, message: Message) -> bool:
+    def _check_term(self, message: Message) -> bool:
         """Apply the term rules to a message of another term (paper, section 5.1). Return whether to process it further."""
         if message.term < self.term:
             if isinstance(message, PreVoteResponse) and isinstance(self._role, PreCandidate):
@@ -582,7 +596,7 @@ class Raft:
             self._answer_old_term(message)
             return False
         if isinstance(message, Vote):
-            if self._holds_to_leader(message.transfer):
+            if self._sticks_to_leader(message.transfer):
                 self.dropped["vote while a leader is known"] += 1
                 return False
             self.become_follower(message.term, None)
@@ -602,7 +616,7 @@ class Raft:
         else:
             self.dropped["old term"] += 1
 
-    def _holds_to_leader(self, transfer: bool) -> bool:
+    def _sticks_to_leader(self, transfer: bool) -> bool:
         """Return whether to ignore a vote request because of leader stickiness (thesis, section 4.2.3).
 
         A node that hears from a leader does not help to depose it, unless the leader asked for a transfer.
@@ -649,7 +663,7 @@ class Raft:
     def _restore_allows(self, term: Term, request: PreVote | Vote) -> bool:
         return self.restored is None or self.restored.allows_vote(term, request.last_index, request.last_term)
 
-    def _hear_poll_answer(self, message: PreVoteResponse) -> None:
+    def _handle_poll_response(self, message: PreVoteResponse) -> None:
         if message.term > self.term:
             self.become_follower(message.term, None)
         if self.restored is not None:
@@ -666,7 +680,7 @@ class Raft:
             return
         if self.restored is not None:
             self.restored.observe(message)
-        if message.campaign_term > self.term and self._holds_to_leader(False) and message.sender != self.node:
+        if message.campaign_term > self.term and self._sticks_to_leader(False) and message.sender != self.node:
             self.dropped["vote while a leader is known"] += 1
             return
         granted = (
@@ -701,7 +715,7 @@ class Raft:
                 self.become_follower(self.term, None)
         self.send_after_persist(VoteResponse(self.node, message.sender, self.term, self.incarnation, granted))
 
-    def _hear_leader(self, message: Append | Heartbeat | InstallSnapshot) -> None:
+    def _handle_leader_message(self, message: Append | Heartbeat | InstallSnapshot) -> None:
         if self._role.leader != message.sender:
             if self._role.leader is not None:
                 raise InvariantBroken(f"{message.sender} and {self._role.leader} both lead term {self.term}")
@@ -724,7 +738,7 @@ class Raft:
         lost = self._role.lost if isinstance(self._role, Follower) and self._role.leader is None else False
         self._role = Follower(self, leader)
         if lost and leader is None:
-            self._role.keep_hurrying()
+            self._role.schedule_early_campaign()
 
     def become_pre_candidate(self, insistent: bool = False) -> None:
         """Start a PreVote round (thesis, section 9.6). With `insistent`, repeat it every heartbeat interval."""
@@ -750,7 +764,7 @@ class Raft:
         self._role = Leader(self)
         self._role.start(incarnations)
 
-    def _leading(self) -> Leader:
+    def _require_leader(self) -> Leader:
         if not isinstance(self._role, Leader):
             raise NotLeader(self._role.leader)
         return self._role
@@ -767,8 +781,10 @@ class Raft:
             InvariantBroken: An invariant does not hold.
         """
         self.log.check()
-        if self._paged < self.log.applied:
-            raise InvariantBroken(f"{self.log.applied} is applied, entries up to {self._paged} were handed out")
+        if self._emitted_for_apply < self.log.applied:
+            raise InvariantBroken(
+                f"{self.log.applied} is applied, entries up to {self._emitted_for_apply} were handed out"
+            )
         if self._durable_term > self.term:
             raise InvariantBroken(f"term {self._durable_term} is durable, the node is in term {self.term}")
         self._role.check_invariants()

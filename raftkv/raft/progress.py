@@ -93,11 +93,11 @@ class Progress:
             if size > REPEATED_PROBE_BYTES:
                 self._large_probe = self.next
 
-    def is_owed_news(self, committed: Index) -> bool:
+    def needs_commit_notice(self, committed: Index) -> bool:
         """Return whether to send the commit index in a message of its own, because the peer awaits an entry that it
         has."""
-        told = self.commit_sent
-        return told < self.awaited and told < committed and told < self.match and self.state is REPLICATE
+        last_sent = self.commit_sent
+        return last_sent < self.awaited and last_sent < committed and last_sent < self.match and self.state is REPLICATE
 
     def acknowledged(self, index: Index) -> bool:
         """Record that the peer holds everything up to `index`. Return whether `match` advanced."""
@@ -110,8 +110,8 @@ class Progress:
         self.match = index
         return True
 
-    def rejected(self, rejected: Index, meeting_point: Index) -> bool:
-        """Record that the peer lacks the entry at `rejected`, and that the logs may match at `meeting_point`.
+    def rejected(self, rejected: Index, match_hint: Index) -> bool:
+        """Record that the peer lacks the entry at `rejected`, and that the logs may match at `match_hint`.
 
         Returns False, and changes nothing, if the rejection is stale.
         """
@@ -122,7 +122,7 @@ class Progress:
             return True
         if self.state is SNAPSHOT or rejected != self.next - 1 or rejected <= self.match:
             return False
-        self.next = max(self.match + 1, min(rejected, meeting_point + 1))
+        self.next = max(self.match + 1, min(rejected, match_hint + 1))
         self.probe_sent = False
         return True
 
@@ -158,7 +158,7 @@ class Progress:
         self.probe(max(self.match, index) + 1)
         self.probe_sent = True
 
-    def forgot(self, last: Index) -> None:
+    def reset(self, last: Index) -> None:
         """Discard all earlier acknowledgements: the peer is a new incarnation, or may have lost the end of its log."""
         self.match = 0
         self.round = 0

@@ -30,14 +30,14 @@ class Round:
         self.contexts = contexts
 
 
-class Reads:
+class ReadIndexTracker:
     """The pending reads, heartbeat rounds and lease of one leader in one term."""
 
     def __init__(self) -> None:
         self.newest = 0
         """The number of the newest round."""
         self._lease_until = -1
-        self._lease_given_up = False
+        self._lease_revoked = False
         self._waiting: list[int] = []
         self._rounds: deque[Round] = deque()
         self._began: deque[tuple[int, int]] = deque()
@@ -85,15 +85,15 @@ class Reads:
         while self._began and self._began[0][0] <= number:
             self._lease_until = self._began.popleft()[1] + lease_ticks
 
-    def forget_leases(self) -> None:
+    def clear_lease(self) -> None:
         """Drop the lease and pending renewals, because lease reads are being disabled."""
         self._began.clear()
         self._lease_until = -1
 
     def has_lease(self, tick: int) -> bool:
         """Return whether the lease is valid at `tick`."""
-        return not self._lease_given_up and tick < self._lease_until
+        return not self._lease_revoked and tick < self._lease_until
 
-    def give_up_lease(self) -> None:
+    def revoke_lease(self) -> None:
         """Revoke the lease for the rest of the term: in a leadership transfer, nodes vote despite their promise."""
-        self._lease_given_up = True
+        self._lease_revoked = True

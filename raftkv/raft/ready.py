@@ -56,11 +56,15 @@ class Fetch(Struct, frozen=True):
     max_bytes: int
 
 
-class ReadPoint(Struct, frozen=True):
+class ReadIndex(Struct, frozen=True):
     """A confirmed read index: the read identified by `context` is linearizable once `index` has been applied."""
 
     context: int
     index: Index
+
+
+ReadPoint = ReadIndex
+"""The name of `ReadIndex` in release 0.1.0."""
 
 
 class Ready(Struct, frozen=True, gc=False):
@@ -76,7 +80,7 @@ class Ready(Struct, frozen=True, gc=False):
     messages_after_persist: tuple[Message, ...] = ()
     committed: tuple[Entry, ...] = ()
     fetch: tuple[Fetch, ...] = ()
-    reads: tuple[ReadPoint, ...] = ()
+    reads: tuple[ReadIndex, ...] = ()
     role: RoleChange | None = None
 
     @property

@@ -10,7 +10,7 @@ from raftkv.sim.env.store import ModelStore
 
 COMMAND_LINE = "raftkv_cli.main:main"
 JSON_TYPES = {
-    "status": "raftkv_cli.commands.status:ClusterStatus",
+    "status": "raftkv.codec.status:ClusterStatus",
     "autopilot status": "raftkv_cli.commands.autopilot:Report",
     "member plan": "raftkv_cli.commands.member_plan:Plan",
     "cluster ps": "raftkv_cli.commands.cluster:NodeRow",

@@ -16,10 +16,12 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from raftkv_cli.commands.status import ClusterStatus, cluster_status
-from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
+from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.codec.status import ClusterStatus
+from raftkv.errors import ReplyError
 from raftkv_cli.devcluster.processes import NodeProcess, Nodes, Ports, plan
-from raftkv_cli.polling import Found, wait_until
+from raftkv_cli.polling import Result, wait_until
+from raftkv_cli.queries import cluster_status
 
 DEADLINE_SECONDS = 45.0
 """The timeout of every wait. A healthy cluster needs a fraction of it; the rest is for a loaded machine."""
@@ -88,13 +90,13 @@ class Cluster:
             parts += [f"--- {name} ({state})", *self.log(name).splitlines()[-LOG_LINES:]]
         return "\n".join(parts)
 
-    def wait(self, what: str, probe: Callable[[], Found | None], timeout_s: float = DEADLINE_SECONDS) -> Found:
+    def wait(self, what: str, probe: Callable[[], Result | None], timeout_s: float = DEADLINE_SECONDS) -> Result:
         """Return the first truthy result of `probe`. On timeout, fail with a message that names `what`."""
         return wait_until(what, probe, timeout_s)
 
-    def connect(self, name: str, *, timeout_s: float = DEADLINE_SECONDS) -> Connection:
+    def connect(self, name: str, *, timeout_s: float = DEADLINE_SECONDS) -> DirectConnection:
         """Open a direct connection to the node `name`."""
-        return Connection(self.address(name), timeout_s=timeout_s)
+        return DirectConnection(self.address(name), timeout_s=timeout_s)
 
     def redis(self, name: str, *, protocol: int = 2) -> redis.Redis:
         """Return a redis-py client of the node `name`, with retries disabled."""
@@ -114,7 +116,7 @@ class Cluster:
             return cluster_status(
                 self.address(name) if name else ",".join(map(self.address, self.running())), timeout_s=5.0
             )
-        except (Unreachable, ErrorReply):
+        except (Unreachable, ReplyError):
             return None
 
     def wait_for_leader(self, *, but_not: str | None = None) -> str:
@@ -131,7 +133,7 @@ class Cluster:
         try:
             with self.connect(name) as connection:
                 return connection.call("SET", "probe", "1") == b"OK"
-        except (Unreachable, ErrorReply):
+        except (Unreachable, ReplyError):
             return False
 
     def followers(self) -> list[str]:

@@ -10,7 +10,7 @@ import subprocess
 import pytest
 import redis
 
-from raftkv_cli.devcluster.connection import ErrorReply
+from raftkv.errors import ReplyError
 from tests.e2e.cluster import Cluster
 
 pytestmark = pytest.mark.harmless
@@ -52,7 +52,7 @@ def test_an_error_in_a_pipeline_is_answered_in_its_place(cluster: Cluster) -> No
         answers = connection.pipeline([("SET", "a", "1"), ("NOSUCH", "x"), ("INCR", "text"), ("GET",), ("INCR", "a")])
     assert (answers[0], answers[4]) == (b"OK", 2)
     texts = [str(answer) for answer in answers[1:4]]
-    assert all(isinstance(answer, ErrorReply) for answer in answers[1:4])
+    assert all(isinstance(answer, ReplyError) for answer in answers[1:4])
     assert texts[0].startswith("ERR unknown command 'NOSUCH'")
     assert texts[1] == "ERR value is not an integer or out of range"
     assert texts[2] == "ERR wrong number of arguments for 'get' command"

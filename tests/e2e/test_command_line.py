@@ -17,11 +17,11 @@ from pathlib import Path
 import pytest
 
 from raftkv import connect
-from raftkv.errors import RaftkvError
-from raftkv_cli.commands.status import cluster_status
-from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
+from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.errors import RaftkvError, ReplyError
 from raftkv_cli.devcluster.processes import STOP_SECONDS, Ports
 from raftkv_cli.polling import wait_until
+from raftkv_cli.queries import cluster_status
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
 pytestmark = pytest.mark.skipif(
@@ -73,9 +73,9 @@ class DevelopmentCluster:
 
     def _takes_writes(self) -> bool:
         try:
-            with Connection(self.address) as connection:
+            with DirectConnection(self.address) as connection:
                 return connection.call("SET", "probe", "1") == b"OK"
-        except (Unreachable, ErrorReply):
+        except (Unreachable, ReplyError):
             return False
 
     def kill(self) -> None:
@@ -109,7 +109,7 @@ def development(tmp_path: Path) -> Iterator[DevelopmentCluster]:
 def test_a_development_cluster_starts_stops_and_goes_on(development: DevelopmentCluster) -> None:
     """`raftkv cluster start` runs three nodes that `ps` and `status` see, ends with exit code 0 on Ctrl-C, and has its data next time."""
     development.start()
-    with Connection(development.address) as connection:
+    with DirectConnection(development.address) as connection:
         connection.call("SET", "k", "v")
     rows = json.loads(raftkv("cluster", "ps", "--data-dir", str(development.directory), "--json").stdout)
     assert [(row["name"], row["alive"]) for row in rows] == [("n1", True), ("n2", True), ("n3", True)]
@@ -120,7 +120,7 @@ def test_a_development_cluster_starts_stops_and_goes_on(development: Development
         with pytest.raises(ProcessLookupError):
             os.kill(row["pid"], 0)
     development.start()
-    with Connection(development.address) as connection:
+    with DirectConnection(development.address) as connection:
         assert connection.call("GET", "k") == b"v"
     assert development.stop() == 0
     assert "n2 | " in development.output.read_text()
@@ -270,7 +270,7 @@ def test_a_rolling_restart_is_nothing_to_clients(development: DevelopmentCluster
 def test_nodes_do_not_outlive_the_command_that_started_them(development: DevelopmentCluster) -> None:
     """When `raftkv cluster start` is killed with SIGKILL its nodes end by themselves, and started again the cluster has its data."""
     development.start()
-    with Connection(development.address) as connection:
+    with DirectConnection(development.address) as connection:
         connection.call("SET", "k", "v")
     rows = json.loads(raftkv("cluster", "ps", "--data-dir", str(development.directory), "--json").stdout)
     development.kill()
@@ -278,7 +278,7 @@ def test_nodes_do_not_outlive_the_command_that_started_them(development: Develop
     with killed_on_failure([row["pid"] for row in rows]):
         wait_until("the ports of the nodes to be free", lambda: not ports.taken(), DEADLINE_SECONDS)
     development.start()  # each node has its data directory for itself
-    with Connection(development.address) as connection:
+    with DirectConnection(development.address) as connection:
         assert connection.call("GET", "k") == b"v"
     assert development.stop() == 0
 

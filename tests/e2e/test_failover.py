@@ -12,9 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from raftkv_cli.commands.demo_writers import Writers
-from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
+from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.errors import ReplyError
 from raftkv_cli.devcluster.processes import Ports, plan
+from raftkv_cli.devcluster.writers import Writers
 from raftkv_cli.polling import wait_until
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 from tests.e2e.conftest import MakeCluster
@@ -165,7 +166,7 @@ def test_without_a_quorum_requests_are_refused_in_time(cluster: Cluster) -> None
         with cluster.connect(leader) as connection:
             answers = connection.pipeline([("SET", "k", "after"), ("GET", "k")])
         assert time.monotonic() - began < REFUSAL_SECONDS
-        codes |= {answer.code if isinstance(answer, ErrorReply) else answer for answer in answers}
+        codes |= {answer.code if isinstance(answer, ReplyError) else answer for answer in answers}
     assert "CLUSTERDOWN" in codes
     assert codes <= {"CLUSTERDOWN", "UNCERTAIN"}
     assert cluster.read_locally(leader, "k") == b"before"
@@ -208,7 +209,7 @@ def try_set(cluster: Cluster, name: str, key: str, value: str) -> bool:
     try:
         with cluster.connect(name) as connection:
             return connection.call("SET", key, value) == b"OK"
-    except (ErrorReply, Unreachable):
+    except (ReplyError, Unreachable):
         return False
 
 
@@ -255,5 +256,5 @@ def test_a_bad_address_does_not_hang_a_client(cluster: Cluster) -> None:
     cluster.kill(follower)
     began = time.monotonic()
     with pytest.raises(Unreachable):
-        Connection(cluster.address(follower))
+        DirectConnection(cluster.address(follower))
     assert time.monotonic() - began < 2.0

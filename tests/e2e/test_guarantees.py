@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from raftkv_cli.devcluster.connection import ErrorReply
+from raftkv.errors import ReplyError
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import MakeCluster
 
@@ -36,7 +36,7 @@ def test_a_lease_does_not_outlive_a_pause(cluster: Cluster) -> None:
                 try:
                     with cluster.connect(name) as connection:
                         return connection.call("SET", "k", "new") == b"OK"
-                except ErrorReply:
+                except ReplyError:
                     continue
             return False
 
@@ -72,7 +72,7 @@ def test_a_write_that_a_dead_node_lacks_is_told_apart(make_cluster: MakeCluster)
         assert connection.call("RAFTKV.ACK", "all") == b"OK"
         assert connection.call("SET", "k", "v") == b"OK"
         cluster.kill(dead)
-        with pytest.raises(ErrorReply, match=f"UNDERREPLICATED .* {dead}"):
+        with pytest.raises(ReplyError, match=f"UNDERREPLICATED .* {dead}"):
             connection.call("SET", "k", "w")
         assert connection.call("GET", "k") == b"w"
         cluster.start(dead)

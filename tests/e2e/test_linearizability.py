@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from raftkv.sim.checkers.linearizability import Call, Verdict, overall
 from raftkv_cli.chaos import fsync_fault
-from raftkv_cli.chaos.history import judge
+from raftkv_cli.chaos.history import check_keys
 from raftkv_cli.chaos.nemesis import Action, Kind
 from raftkv_cli.chaos.run import HISTORY_FILE, Run, Settings
-from raftkv_cli.commands.demo_writers import PATIENCE_SECONDS
+from raftkv_cli.devcluster.writers import PATIENCE_SECONDS
 from raftkv_cli.polling import wait_until
 
 KINDS = (Kind.KILL_LEADER, Kind.PAUSE_FOLLOWER, Kind.ISOLATE_LEADER, Kind.PAUSE_LEADER, Kind.LOSE_STATE, Kind.KILL_ALL)
@@ -39,7 +39,7 @@ def test_histories_are_linearizable(tmp_path: Path) -> None:
     assert report.actions == {str(kind): 1 for kind in KINDS}
     assert min(report.operations[name] for name in ("GET", "SET", "INCR", "DEL")) > OPERATIONS // 5
     assert sum(report.operations.values()) > OPERATIONS
-    assert overall(judge(with_one_wrong_answer(run.history)).values()) is Verdict.NOT_LINEARIZABLE
+    assert overall(check_keys(with_one_wrong_answer(run.history)).values()) is Verdict.NOT_LINEARIZABLE
 
 
 @pytest.mark.long
@@ -51,17 +51,17 @@ def test_rot_is_repaired_and_noticed(tmp_path: Path) -> None:
     def until_it_rotted_twice() -> Iterator[Action]:
         # How soon nodes are back, and forget a segment, depends on the machine: there is not something that can rot after every kill, and
         # a cluster that is killed before it is back does nothing that could be judged.
-        while made._nemesis is None or made._nemesis.counts[Kind.ROT] < 2:
+        while made._nemesis is None or made._nemesis.counts[Kind.CORRUPT_LOG] < 2:
             clients = made._clients
             assert clients is not None
             before = clients.succeeded
             wait_until("the cluster to serve", lambda: clients.succeeded > before + SERVED, 60.0)  # noqa: B023  # called at once
-            yield from (KILLED, Action(Kind.ROT, 1, 0.5, 3.0))
+            yield from (KILLED, Action(Kind.CORRUPT_LOG, 1, 0.5, 3.0))
 
     made = Run(settings, tmp_path, until_it_rotted_twice())
     report = made.run()
     assert report.findings == []
-    assert report.actions[str(Kind.ROT)] == 2, report.skipped
+    assert report.actions[str(Kind.CORRUPT_LOG)] == 2, report.skipped
     assert report.actions[str(Kind.KILL_ALL)] >= 2
     assert sum(report.recoveries.values()) >= 2
 
@@ -70,7 +70,7 @@ def test_rot_is_repaired_and_noticed(tmp_path: Path) -> None:
 def test_a_node_whose_fsync_fails_stops_and_comes_back(tmp_path: Path) -> None:
     """EIO for every fsync of a node that runs as it is: it ends with exit code 1, says why, acknowledges nothing of it, and starts again;
     nothing is lost."""
-    problem = fsync_fault.why_not()
+    problem = fsync_fault.unsupported_reason()
     if problem is not None:
         pytest.skip(problem)
     actions = [Action(Kind.FAIL_FSYNC, choice, 1.5, 3.0) for choice in (1, 2, 3)]

@@ -16,12 +16,12 @@ from msgspec.structs import replace
 
 from raftkv import connect
 from raftkv.client import Client
+from raftkv.errors import ReplyError
 from raftkv.server.server import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.replay import LOG_DIRECTORY, survey_log
 from raftkv.storage.wal.segment import SegmentScan, read_header, segment_path
 from raftkv_cli.commands.member_plan import make_plan
-from raftkv_cli.devcluster.connection import ErrorReply
 from raftkv_cli.devcluster.processes import Nodes, Ports, plan
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import CLUSTERS
@@ -167,7 +167,7 @@ def test_a_node_without_its_data_is_replaced_by_itself(begin: Begin) -> None:
     cluster = begin(3, 3)
     victim = cluster.followers()[0]
     other = next(name for name in cluster.names if name != victim)
-    with pytest.raises(ErrorReply, match="no other node has come under the name"):
+    with pytest.raises(ReplyError, match="no other node has come under the name"):
         cluster.change("replace", victim)
     cluster.kill(victim)
     shutil.rmtree(cluster.data_dir(victim))
@@ -249,7 +249,7 @@ def test_a_change_that_would_stop_the_cluster_is_refused(begin: Begin) -> None:
     def refused() -> bool:
         try:
             cluster.change("remove", alive[0])
-        except ErrorReply as error:
+        except ReplyError as error:
             return "no quorum would be left" in str(error)
         return False
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raftkv_cli.commands.demo_writers import Writers
 from raftkv_cli.devcluster.processes import NodeSpec
+from raftkv_cli.devcluster.writers import Writers
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 from tests.e2e.conftest import MakeCluster
 from tests.e2e.test_failover import check_all, write_more

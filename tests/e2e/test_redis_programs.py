@@ -13,7 +13,7 @@ import pytest
 import redis
 from redis.cluster import RedisCluster
 
-from raftkv_cli.devcluster.connection import Unreachable
+from raftkv.client.direct import Unreachable
 from tests.e2e.cluster import Cluster
 
 

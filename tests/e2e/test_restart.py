@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from raftkv_cli.commands.demo_writers import Writers
+from raftkv.client.direct import Unreachable
+from raftkv.errors import ReplyError
 from raftkv_cli.commands.wal import inspect_log
-from raftkv_cli.devcluster.connection import ErrorReply, Unreachable
+from raftkv_cli.devcluster.writers import Writers
 from raftkv_cli.main import main
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import MakeCluster
@@ -98,7 +99,7 @@ def holds(cluster: Cluster, name: str, key: str, value: str) -> bool:
     """Whether the node `name` serves, from its own state, `value` for `key`."""
     try:
         return cluster.read_locally(name, key) == value.encode()
-    except (ErrorReply, Unreachable):
+    except (ReplyError, Unreachable):
         return False
 
 
@@ -107,7 +108,7 @@ def refusal(cluster: Cluster, name: str) -> str | None:
     try:
         with cluster.connect(name) as connection:
             connection.call("SET", "refusal", "1")
-    except ErrorReply as error:
+    except ReplyError as error:
         return error.code
     return None
 

@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
+from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.errors import ReplyError
 from raftkv_cli.devcluster.processes import STOP_SECONDS, Ports
 from raftkv_cli.polling import wait_until
 from tests.e2e.cluster import DEADLINE_SECONDS
@@ -44,9 +45,9 @@ def wait_for(directory: Path, address: str) -> None:
 
     def takes_writes() -> bool:
         try:
-            with Connection(address) as connection:
+            with DirectConnection(address) as connection:
                 return connection.call("SET", "probe", "1") == b"OK"
-        except (Unreachable, ErrorReply):
+        except (Unreachable, ReplyError):
             return False
 
     wait_until(f"a write; the log is\n{(directory / 'node.log').read_text()}", takes_writes, DEADLINE_SECONDS)
@@ -79,7 +80,7 @@ n1 = "{peer}"
 """)
     with node(tmp_path, "--config", str(path)) as process:
         wait_for(tmp_path, client)
-        with Connection(client) as connection:
+        with DirectConnection(client) as connection:
             assert connection.call("CONFIG", "GET", "maxclients") == [b"maxclients", b"77"]
             connection.call("SET", "k", "v")
         assert stop(process) == 0
@@ -92,7 +93,7 @@ n1 = "{peer}"
         RAFTKV_PORT="tcp://a",
     ) as process:
         wait_for(tmp_path, client)
-        with Connection(client) as connection:
+        with DirectConnection(client) as connection:
             assert connection.call("CONFIG", "GET", "maxclients") == [b"maxclients", b"78"]
             assert connection.call("GET", "k") == b"v"
         status = subprocess.run(

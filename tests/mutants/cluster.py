@@ -34,7 +34,7 @@ from raftkv.raft.leader import Leader
 from raftkv.raft.membership import View
 from raftkv.raft.messages import AppendResponse, Message
 from raftkv.raft.node import Raft
-from raftkv.raft.read_index import Reads as Rounds
+from raftkv.raft.read_index import ReadIndexTracker as Rounds
 from raftkv.raft.ready import Ready
 from raftkv.raft.types import HardState, Index, SnapshotMeta
 from raftkv.recovery import startup

@@ -38,7 +38,7 @@ from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 from raftkv.kv.types.zset_bounds_cache import Edges, Ends
 from raftkv.membership.autopilot import AutopilotPolicy, AutopilotSettings
 from raftkv.raft import Raft
-from raftkv.raft.read_index import Reads as Rounds
+from raftkv.raft.read_index import ReadIndexTracker as Rounds
 from raftkv.replica.applier import Applier
 from raftkv.replica.log_retention import LogRetention
 from raftkv.replica.snapshot_transfer import SnapshotSender
@@ -230,7 +230,7 @@ def an_entry_outlives_its_state(patch: pytest.MonkeyPatch) -> None:
 @plant("84", by=Checks((test_thesis.test_6_4_1_a_transfer_gives_up_the_lease,), name="checks of the core"))
 def a_lease_outlives_a_transfer(patch: pytest.MonkeyPatch) -> None:
     """A leader that hands over keeps its lease, although the others' promise is void."""
-    patch.setattr(Rounds, "give_up_lease", lambda rounds: None)
+    patch.setattr(Rounds, "revoke_lease", lambda rounds: None)
 
 
 # Transfers and checkpoints.

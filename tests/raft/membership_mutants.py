@@ -21,11 +21,11 @@ def a_new_leader_changes_at_once(patch: pytest.MonkeyPatch) -> None:
     original = Leader.propose_change
 
     def propose(leader: Leader, change: Change) -> EntryId:
-        first, leader._first = leader._first, 0
+        first, leader._term_start = leader._term_start, 0
         try:
             return original(leader, change)
         finally:
-            leader._first = first
+            leader._term_start = first
 
     patch.setattr(Leader, "propose_change", propose)
 

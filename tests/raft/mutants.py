@@ -33,7 +33,7 @@ from raftkv.raft.messages import (
 )
 from raftkv.raft.node import Raft
 from raftkv.raft.progress import Progress
-from raftkv.raft.read_index import Reads
+from raftkv.raft.read_index import ReadIndexTracker
 from raftkv.raft.ready import PeerState, Ready
 from raftkv.raft.types import Configuration, Entry, EntryKind, HardState, Index, NodeId, SnapshotMeta, Term
 from tests.raft import membership_mutants as changes
@@ -99,7 +99,7 @@ def stepping_down_forgets_the_vote(patch: pytest.MonkeyPatch) -> None:
 @fault(5)
 def votes_of_older_terms_count(patch: pytest.MonkeyPatch) -> None:
     """A vote response passes the term gate whatever its term."""
-    _open_gate(patch, lambda raft, message: isinstance(message, VoteResponse))
+    _accept_older_terms(patch, lambda raft, message: isinstance(message, VoteResponse))
 
 
 @fault(6)
@@ -118,7 +118,7 @@ def any_answer_is_a_vote(patch: pytest.MonkeyPatch) -> None:
 @fault(7)
 def own_late_answers_count(patch: pytest.MonkeyPatch) -> None:
     """A node's own vote or acknowledgement of an older term is still its own."""
-    _open_gate(patch, lambda raft, message: message.sender == raft.node)
+    _accept_older_terms(patch, lambda raft, message: message.sender == raft.node)
 
 
 @fault(8)
@@ -142,9 +142,9 @@ def entries_of_earlier_terms_are_counted(patch: pytest.MonkeyPatch) -> None:
     original = Leader._commit
 
     def commit(leader: Any) -> None:
-        first, leader._first = leader._first, 0
+        first, leader._term_start = leader._term_start, 0
         original(leader)
-        leader._first = first
+        leader._term_start = first
 
     patch.setattr(Leader, "_commit", commit)
 
@@ -152,7 +152,7 @@ def entries_of_earlier_terms_are_counted(patch: pytest.MonkeyPatch) -> None:
 @fault(10)
 def an_append_cuts_what_follows_it(patch: pytest.MonkeyPatch) -> None:
     """The log ends where the append ends, although everything matches."""
-    original = Follower._take
+    original = Follower._append_entries
 
     def take(follower: Any, entries: tuple[Entry, ...]) -> None:
         original(follower, entries)
@@ -160,7 +160,7 @@ def an_append_cuts_what_follows_it(patch: pytest.MonkeyPatch) -> None:
         if entries and entries[-1].index >= log.committed:
             follower._raft.truncate(entries[-1].index)
 
-    patch.setattr(Follower, "_take", take)
+    patch.setattr(Follower, "_append_entries", take)
 
 
 @fault(11)
@@ -230,9 +230,9 @@ def an_old_write_completes_a_new_entry(patch: pytest.MonkeyPatch) -> None:
 def an_old_rejection_counts(patch: pytest.MonkeyPatch) -> None:
     """A rejection moves `next` although what it rejects has been acknowledged since."""
 
-    def rejected(progress: Progress, rejected_index: Index, meeting_point: Index) -> bool:
+    def rejected(progress: Progress, rejected_index: Index, match_hint: Index) -> bool:
         progress.state = PeerState.PROBE
-        progress.next = max(1, min(rejected_index, meeting_point + 1))
+        progress.next = max(1, min(rejected_index, match_hint + 1))
         progress.probe_sent = False
         return True
 
@@ -242,26 +242,26 @@ def an_old_rejection_counts(patch: pytest.MonkeyPatch) -> None:
 @fault(109)
 def copies_that_are_gone_count(patch: pytest.MonkeyPatch) -> None:
     """A node refuses what it had acknowledged, and is counted for it all the same."""
-    original = Leader._rejected
+    original = Leader._handle_append_rejected
 
     def rejected(leader: Any, message: AppendRejected, progress: Progress) -> None:
         before = dict(leader._match)
         original(leader, message, progress)
         leader._match = before
 
-    patch.setattr(Leader, "_rejected", rejected)
+    patch.setattr(Leader, "_handle_append_rejected", rejected)
 
 
 @fault(109)
 def what_was_acknowledged_is_never_sent_again(patch: pytest.MonkeyPatch) -> None:
     """Whoever refuses what it had acknowledged is asked for the same again and again."""
-    original = Leader._rejected
+    original = Leader._handle_append_rejected
 
     def rejected(leader: Any, message: AppendRejected, progress: Progress) -> None:
         if message.rejected_index > progress.match or not message.counts:
             original(leader, message, progress)
 
-    patch.setattr(Leader, "_rejected", rejected)
+    patch.setattr(Leader, "_handle_append_rejected", rejected)
 
 
 @fault(17)
@@ -292,17 +292,19 @@ def the_previous_entry_is_made_up(patch: pytest.MonkeyPatch) -> None:
 def a_leader_counts_itself_before_its_disk(patch: pytest.MonkeyPatch) -> None:
     """The leader's own copy counts when it is handed out to be written."""
 
-    def handed_out(leader: Any, last: Index) -> None:
+    def entries_emitted(leader: Any, last: Index) -> None:
         leader._match[leader._raft.node] = last
         leader._commit()
 
-    patch.setattr(Leader, "handed_out", handed_out)
+    patch.setattr(Leader, "entries_emitted", entries_emitted)
 
 
 @fault(19)
 def acknowledgements_of_older_terms_count(patch: pytest.MonkeyPatch) -> None:
     """An acknowledgement passes the term gate whatever its term."""
-    _open_gate(patch, lambda raft, message: isinstance(message, AppendResponse) and message.sender != raft.node)
+    _accept_older_terms(
+        patch, lambda raft, message: isinstance(message, AppendResponse) and message.sender != raft.node
+    )
 
 
 @fault(20)
@@ -338,19 +340,19 @@ def heartbeats_speak_of_the_connection_before(patch: pytest.MonkeyPatch) -> None
 @fault(24)
 def a_lease_has_no_end(patch: pytest.MonkeyPatch) -> None:
     """Once confirmed, the lease holds for as long as the node believes that it leads."""
-    patch.setattr(Reads, "has_lease", lambda reads, tick: reads._lease_until >= 0)
+    patch.setattr(ReadIndexTracker, "has_lease", lambda reads, tick: reads._lease_until >= 0)
 
 
 @fault(25)
 def rounds_have_no_number(patch: pytest.MonkeyPatch) -> None:
     """Every round is round 1, so any old answer confirms it."""
-    original = Reads.begin
+    original = ReadIndexTracker.begin
 
-    def begin(reads: Reads, tick: int, committed: Index, may_serve: bool, leases: bool) -> int:
+    def begin(reads: ReadIndexTracker, tick: int, committed: Index, may_serve: bool, leases: bool) -> int:
         reads.newest = 0
         return original(reads, tick, committed, may_serve, leases)
 
-    patch.setattr(Reads, "begin", begin)
+    patch.setattr(ReadIndexTracker, "begin", begin)
 
 
 @fault(26)
@@ -376,7 +378,7 @@ def a_snapshot_always_replaces_the_log(patch: pytest.MonkeyPatch) -> None:
         raft = follower._raft
         if message.snapshot.index > raft.log.begin.index:
             raft.log.reset(message.snapshot)
-            raft._paged = message.snapshot.index
+            raft._emitted_for_apply = message.snapshot.index
             raft.snapshot = message.snapshot
         raft.send_after_persist(
             AppendResponse(
@@ -480,18 +482,18 @@ def elections_without_pre_vote(patch: pytest.MonkeyPatch) -> None:
 @fault(44)
 def leaders_without_check_quorum(patch: pytest.MonkeyPatch) -> None:
     """A leader that nobody answers goes on."""
-    patch.setattr(Leader, "_hears_quorum", lambda leader: True)
+    patch.setattr(Leader, "_check_quorum", lambda leader: True)
 
 
 @fault(45)
 def pre_votes_of_older_terms_are_dropped(patch: pytest.MonkeyPatch) -> None:
     """The only node that could be elected does not hear that it would be."""
-    original = Raft._pass_term_gate
+    original = Raft._check_term
 
     def gate(raft: Raft, message: Message) -> bool:
         return not (isinstance(message, PreVoteResponse) and message.term < raft.term) and original(raft, message)
 
-    patch.setattr(Raft, "_pass_term_gate", gate)
+    patch.setattr(Raft, "_check_term", gate)
 
 
 @fault(45)
@@ -545,7 +547,7 @@ def a_peer_stays_in_probe(patch: pytest.MonkeyPatch) -> None:
 @fault(49)
 def nobody_holds_to_a_leader(patch: pytest.MonkeyPatch) -> None:
     """A request for votes in a high term deposes a healthy leader."""
-    patch.setattr(Raft, "_holds_to_leader", lambda raft, transfer: False)
+    patch.setattr(Raft, "_sticks_to_leader", lambda raft, transfer: False)
 
 
 @fault(49)
@@ -599,7 +601,7 @@ def a_lost_connection_shortens_the_promise(patch: pytest.MonkeyPatch) -> None:
     def lost(follower: Any, peer: NodeId) -> None:
         if peer == follower.leader:
             follower.leader = None
-            follower.keep_hurrying()
+            follower.schedule_early_campaign()
             follower._raft._promised_until = 0
 
     patch.setattr(Follower, "peer_lost", lost)
@@ -608,13 +610,13 @@ def a_lost_connection_shortens_the_promise(patch: pytest.MonkeyPatch) -> None:
 @fault(53)
 def survivors_hint_at_once(patch: pytest.MonkeyPatch) -> None:
     """Every survivor of a broken connection campaigns after the same delay."""
-    original = Follower.keep_hurrying
+    original = Follower.schedule_early_campaign
 
     def hurry(follower: Any) -> None:
         original(follower)
-        follower._hurry = follower._raft.config.lost_leader_ticks
+        follower._early_campaign_ticks = follower._raft.config.lost_leader_ticks
 
-    patch.setattr(Follower, "keep_hurrying", hurry)
+    patch.setattr(Follower, "schedule_early_campaign", hurry)
 
 
 @fault(54)
@@ -659,9 +661,9 @@ def a_doubt_ends_before_the_snapshot_is_durable(patch: pytest.MonkeyPatch) -> No
 
     def clear(raft: Any) -> None:
         snapshot, raft.snapshot = raft.snapshot, None
-        number, raft._snapshot_in = raft._snapshot_in, 0
+        number, raft._snapshot_ready_number = raft._snapshot_ready_number, 0
         original(raft)
-        raft.snapshot, raft._snapshot_in = snapshot, number
+        raft.snapshot, raft._snapshot_ready_number = snapshot, number
 
     patch.setattr(Raft, "clear_suspicion", clear)
 
@@ -682,14 +684,14 @@ def a_suspect_node_believes_a_heartbeat(patch: pytest.MonkeyPatch) -> None:
 # -- what several share
 
 
-def _open_gate(patch: pytest.MonkeyPatch, lets: Callable[[Raft, Message], bool]) -> None:
+def _accept_older_terms(patch: pytest.MonkeyPatch, lets: Callable[[Raft, Message], bool]) -> None:
     """Let some messages of an older term through the term gate."""
-    original = Raft._pass_term_gate
+    original = Raft._check_term
 
     def gate(raft: Raft, message: Message) -> bool:
         return (message.term < raft.term and lets(raft, message)) or original(raft, message)
 
-    patch.setattr(Raft, "_pass_term_gate", gate)
+    patch.setattr(Raft, "_check_term", gate)
 
 
 def _change_sent(patch: pytest.MonkeyPatch, change: Callable[[Raft, Message], Message]) -> None:

@@ -21,7 +21,7 @@ from raftkv.raft.config import Config
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.messages import InstallSnapshot, Message, PreVote, Vote
 from raftkv.raft.node import Raft
-from raftkv.raft.ready import Fetch, ReadPoint, Ready, Role
+from raftkv.raft.ready import Fetch, ReadIndex, Ready, Role
 from raftkv.raft.types import (
     Configuration,
     Entry,
@@ -183,7 +183,7 @@ class Node:
         self.pages: deque[tuple[Entry, ...]] = deque()
         self.fetches: deque[Fetch] = deque()
         self.staged: dict[Index, MachineState] = {}
-        self.reads: list[ReadPoint] = []
+        self.reads: list[ReadIndex] = []
         self.readies: list[Ready] = []
         """Every Ready since the last start, for tests that compare effects exactly."""
         self.campaigns = 0
@@ -297,9 +297,9 @@ class Node:
 
     def _take_next(self) -> None:
         self.raft.tell_commit()  # nobody here waits for another append to carry the news
-        self._take(self.raft.ready())
+        self._append_entries(self.raft.ready())
 
-    def _take(self, ready: Ready) -> None:
+    def _append_entries(self, ready: Ready) -> None:
         self.readies.append(ready)
         self.network.oracle.took(self, ready)
         self.writing.append(ready)

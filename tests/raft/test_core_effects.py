@@ -28,7 +28,7 @@ from raftkv.raft.messages import (
     VoteResponse,
 )
 from raftkv.raft.node import Raft
-from raftkv.raft.ready import Fetch, ReadPoint, Ready, Role, RoleChange
+from raftkv.raft.ready import Fetch, ReadIndex, Ready, Role, RoleChange
 from raftkv.raft.types import Entry, EntryId, EntryKind, HardState, SnapshotMeta, Stored
 from tests.raft.bare import (
     ELECTION,
@@ -621,7 +621,7 @@ def test_a_read_answered_and_a_role_lost_in_one_ready() -> None:
     raft.step(HeartbeatResponse("n2", "n1", 2, 102, round_number))
     raft.step(HeartbeatResponse("n3", "n1", 5, 103, 0))
     ready = take(raft)
-    assert ready.reads == (ReadPoint(7, 3),)
+    assert ready.reads == (ReadIndex(7, 3),)
     assert ready.role == RoleChange(Role.FOLLOWER, 5, None)
 
 

@@ -101,11 +101,11 @@ def test_an_overwritten_append_is_not_durable() -> None:
     log = log_of(1, 1)
     for index in (3, 4, 5):
         log.append(batch(index, 1))
-    log.hand_out(1, 1, 0, must_persist=False)
+    log.emit_entries(1, 1, 0, must_persist=False)
     log.truncate(3)
     log.append(batch(4, 2))
     log.append(batch(5, 2))
-    log.hand_out(2, 2, 0, must_persist=False)
+    log.emit_entries(2, 2, 0, must_persist=False)
     assert log.written(1) == 1
     assert log.persisted == 3
     assert log.written(2) == 2
@@ -118,7 +118,7 @@ def test_cutting_what_was_durable_lowers_the_mark() -> None:
     log.truncate(1)
     log.append(batch(2, 2))
     assert log.persisted == 1
-    assert log.hand_out(1, 2, 0, must_persist=False) == (batch(2, 2),)
+    assert log.emit_entries(1, 2, 0, must_persist=False) == (batch(2, 2),)
     log.written(1)
     assert log.persisted == 2
 
@@ -128,7 +128,7 @@ def test_a_reset_forgets_what_is_on_its_way() -> None:
     log = log_of(1, 1)
     log.append(batch(3, 1))
     log.append(batch(4, 1))
-    log.hand_out(1, 1, 0, must_persist=False)
+    log.emit_entries(1, 1, 0, must_persist=False)
     log.reset(SnapshotMeta(3, 2, THREE))
     log.append(batch(4, 2))
     log.written(1)
@@ -139,7 +139,7 @@ def test_a_reset_forgets_what_is_on_its_way() -> None:
 def test_a_new_state_within_the_log_keeps_the_log() -> None:
     """When the log holds the entry that a snapshot stands for, entries before and after it stay."""
     log = log_of(1, 1, 1, 1)
-    log.jump(SnapshotMeta(3, 1, THREE))
+    log.skip_to_snapshot(SnapshotMeta(3, 1, THREE))
     assert (log.begin.index, log.applied, log.committed, log.last) == (0, 3, 3, 4)
     log.check()
 
@@ -149,9 +149,9 @@ def test_a_new_state_at_an_entry_that_the_disk_has_not_heard_of() -> None:
     log = log_of(1)
     for index in (2, 3, 4):
         log.append(batch(index, 1))
-    log.jump(SnapshotMeta(3, 1, THREE))
+    log.skip_to_snapshot(SnapshotMeta(3, 1, THREE))
     assert (log.begin.index, log.applied, log.committed, log.last) == (3, 3, 3, 4)
-    assert log.hand_out(1, 1, 0, must_persist=True) == (batch(4, 1),)
+    assert log.emit_entries(1, 1, 0, must_persist=True) == (batch(4, 1),)
     log.check()
 
 
@@ -193,7 +193,7 @@ def test_the_window_is_bounded_by_entries_and_bytes() -> None:
     log = log_of(window_entries=8, window_bytes=10 * (ENTRY_BYTES + 10))
     for index in range(1, 101):
         log.append(batch(index, 1, b"x" * 10))
-        log.hand_out(index, 1, 0, must_persist=False)
+        log.emit_entries(index, 1, 0, must_persist=False)
         log.written(index)
         assert log.last - log.window_first + 1 <= 8
     assert log.term_at(1) == 1
@@ -205,11 +205,11 @@ def test_entries_stay_until_they_are_durable() -> None:
     log = log_of(window_entries=1, window_bytes=1)
     for index in range(1, 6):
         log.append(batch(index, 1))
-    log.hand_out(1, 1, 0, must_persist=False)
+    log.emit_entries(1, 1, 0, must_persist=False)
     log.append(batch(6, 1))
     log.written(1)
     assert log.entries(6, 6, MANY) == (batch(6, 1),)
-    assert log.hand_out(2, 1, 0, must_persist=False) == (batch(6, 1),)
+    assert log.emit_entries(2, 1, 0, must_persist=False) == (batch(6, 1),)
     log.check()
 
 
@@ -232,7 +232,7 @@ class _Model:
         self.terms: list[int] = [0]  # by index, from 0
         self.disk: list[int] = [0]
         self.flights: list[tuple[int, int, list[int]]] = []
-        self.handed = 0
+        self.emitted = 0
         self.term = 1
 
     @property
@@ -265,15 +265,15 @@ def test_the_log_is_a_list_with_marks(steps: list[_Step]) -> None:
                     model.term += 1
                     log.append(batch(last + 1, model.term))
                     model.terms[last + 1 :] = [model.term]
-                    model.handed = min(model.handed, last)
+                    model.emitted = min(model.emitted, last)
             case "ready":
                 number += 1
-                entries = log.hand_out(number, model.term, 0, must_persist=True)
+                entries = log.emit_entries(number, model.term, 0, must_persist=True)
                 assert [(entry.index, entry.term) for entry in entries] == list(enumerate(model.terms))[
-                    model.handed + 1 :
+                    model.emitted + 1 :
                 ]
-                model.flights.append((number, model.handed, model.terms[model.handed + 1 :]))
-                model.handed = log.last
+                model.flights.append((number, model.emitted, model.terms[model.emitted + 1 :]))
+                model.emitted = log.last
             case "written" if model.flights:
                 written, after, terms = model.flights.pop(0)
                 model.disk[after + 1 :] = terms if terms else model.disk[after + 1 :]
@@ -289,7 +289,7 @@ def test_the_log_is_a_list_with_marks(steps: list[_Step]) -> None:
                 pass
         log.check()
         assert log.persisted <= model.durable
-        if not model.flights and model.handed == log.last:
+        if not model.flights and model.emitted == log.last:
             assert log.persisted == log.last
         expected = [None if index < model.begin else term for index, term in enumerate(model.terms)]
         assert [log.term_at(index) for index in range(len(expected))] == expected

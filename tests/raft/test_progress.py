@@ -148,7 +148,7 @@ def test_a_peer_that_forgot_is_met_anew() -> None:
     progress = replicating(9)
     progress.sent(12, 3, commit=9)
     progress.round = 7
-    progress.forgot(12)
+    progress.reset(12)
     assert (progress.match, progress.next, progress.round, progress.state) == (0, 13, 0, PeerState.PROBE)
 
 

@@ -16,17 +16,17 @@ from raftkv.raft.messages import (
     VoteResponse,
 )
 from raftkv.raft.node import Raft
-from raftkv.raft.read_index import Reads
-from raftkv.raft.ready import ReadPoint, Role
+from raftkv.raft.read_index import ReadIndexTracker
+from raftkv.raft.ready import ReadIndex, Role
 from tests.raft.bare import ELECTION, HEARTBEAT, bare, batch, hears, leading, role_of, settle, ticks, wins
 from tests.raft.network import TEST_CONFIG, alone, formed
 
 LEASES = formed("n1", "n2", "n3", lease_reads=True)
 
 
-def points(raft: Raft) -> tuple[list[ReadPoint], list[Message]]:
+def points(raft: Raft) -> tuple[list[ReadIndex], list[Message]]:
     """The reads answered and the messages sent until nothing is left to do."""
-    reads: list[ReadPoint] = []
+    reads: list[ReadIndex] = []
     sent: list[Message] = []
     while raft.has_ready():
         ready = raft.ready()
@@ -58,7 +58,7 @@ def test_a_round_that_is_lost_is_made_up_for_by_the_next_heartbeat() -> None:
     later = newest_round(ticks(raft, HEARTBEAT))
     assert later == lost + 1
     raft.step(HeartbeatResponse("n2", "n1", 2, 102, later))
-    assert points(raft)[0] == [ReadPoint(7, 2)]
+    assert points(raft)[0] == [ReadIndex(7, 2)]
 
 
 def test_late_answers_to_older_rounds_do_no_harm() -> None:
@@ -70,13 +70,13 @@ def test_late_answers_to_older_rounds_do_no_harm() -> None:
     raft.step(HeartbeatResponse("n2", "n1", 2, 102, first))
     raft.read_index(2)
     reads, sent = points(raft)
-    assert reads == [ReadPoint(1, 2)]
+    assert reads == [ReadIndex(1, 2)]
     second = newest_round(sent)
     for _ in range(3):
         raft.step(HeartbeatResponse("n3", "n1", 2, 103, first))
     assert points(raft)[0] == []
     raft.step(HeartbeatResponse("n3", "n1", 2, 103, second))
-    assert points(raft)[0] == [ReadPoint(2, 2)]
+    assert points(raft)[0] == [ReadIndex(2, 2)]
 
 
 def test_a_read_is_answered_with_the_commit_index_of_its_round() -> None:
@@ -89,11 +89,11 @@ def test_a_read_is_answered_with_the_commit_index_of_its_round() -> None:
     number = newest_round(points(raft)[1])
     hears(raft, AppendResponse("n2", "n1", 2, 102, 3))
     raft.step(HeartbeatResponse("n2", "n1", 2, 102, number))
-    assert points(raft)[0] == [ReadPoint(1, 2)]
+    assert points(raft)[0] == [ReadIndex(1, 2)]
     raft.read_index(2)
     number = newest_round(points(raft)[1])
     raft.step(HeartbeatResponse("n2", "n1", 2, 102, number))
-    assert points(raft)[0] == [ReadPoint(2, 3)]
+    assert points(raft)[0] == [ReadIndex(2, 3)]
 
 
 def test_reads_asked_too_early_are_answered_after_the_own_entry() -> None:
@@ -109,7 +109,7 @@ def test_reads_asked_too_early_are_answered_after_the_own_entry() -> None:
     reads, sent = points(raft)
     assert reads == []
     raft.step(HeartbeatResponse("n2", "n1", 2, 102, newest_round(sent)))
-    assert points(raft)[0] == [ReadPoint(1, 2), ReadPoint(2, 2)]
+    assert points(raft)[0] == [ReadIndex(1, 2), ReadIndex(2, 2)]
 
 
 def test_answers_that_do_not_count_confirm_nothing() -> None:
@@ -142,7 +142,7 @@ def test_a_lonely_voter_answers_at_once() -> None:
     node.network.campaign("n1")
     assert role_of(node.raft) is Role.LEADER
     node.raft.read_index(5)
-    assert ReadPoint(5, 1) in node.raft.ready().reads
+    assert ReadIndex(5, 1) in node.raft.ready().reads
 
 
 def test_reads_die_with_the_leadership() -> None:
@@ -177,7 +177,7 @@ def test_many_reads_cost_one_round_at_a_time() -> None:
 
 def test_a_round_serves_what_waited_for_it() -> None:
     """The bookkeeping alone: a round takes the reads that wait, and confirming it confirms those before it."""
-    reads = Reads()
+    reads = ReadIndexTracker()
     reads.ask(1)
     assert reads.begin(10, 5, may_serve=False, leases=True) == 1
     assert reads.waiting
@@ -322,5 +322,5 @@ def test_a_lease_read_sees_every_commit() -> None:
     settle(raft)
     hears(raft, AppendResponse("n3", "n1", 2, 103, 3))
     raft.read_index(1)
-    assert points(raft)[0] == [ReadPoint(1, 3)]
+    assert points(raft)[0] == [ReadIndex(1, 3)]
     assert raft.log.entries(3, 3, 100) == (batch(3, 2, b"a"),)

@@ -21,7 +21,7 @@ from raftkv.raft.messages import (
     Vote,
     VoteResponse,
 )
-from raftkv.raft.ready import PeerState, ReadPoint, Role
+from raftkv.raft.ready import PeerState, ReadIndex, Role
 from raftkv.raft.types import HardState
 from tests.raft.network import TEST_CONFIG, Network, alone, formed, hear, take_sent
 
@@ -38,7 +38,7 @@ def three(*, lease_reads: bool = False) -> Network:
     return network
 
 
-def reads_of(network: Network, name: str) -> list[ReadPoint]:
+def reads_of(network: Network, name: str) -> list[ReadIndex]:
     """The reads that `name` has answered since we looked last."""
     found = list(network[name].reads)
     network[name].reads.clear()
@@ -206,7 +206,7 @@ def test_6_4_a_read_waits_for_a_round() -> None:
     assert reads_of(network, "n1") == []
     assert [type(flight.message) for flight in network.flights] == [Heartbeat, Heartbeat]
     network.stabilize(["n2", "n1"])
-    assert reads_of(network, "n1") == [ReadPoint(7, commit)]
+    assert reads_of(network, "n1") == [ReadIndex(7, commit)]
 
 
 def test_6_4_reads_that_wait_share_one_round() -> None:

@@ -28,7 +28,7 @@ from raftkv.raft.log import Log, _Write
 from raftkv.raft.membership import Membership, View
 from raftkv.raft.node import Raft
 from raftkv.raft.progress import Progress
-from raftkv.raft.read_index import Reads
+from raftkv.raft.read_index import ReadIndexTracker
 from raftkv.raft.ready import RoleChange
 from raftkv.raft.types import Configuration, Entry, EntryId, HardState, SnapshotMeta
 
@@ -62,7 +62,7 @@ _EXCLUDED: dict[type, dict[str, Callable[[], object]]] = {
         "ticks": int,
         "_promised_until": int,
         "_suspect_term": int,
-        "_snapshot_in": int,
+        "_snapshot_ready_number": int,
     },
     Log: {"_window_bytes": lambda: CONFIG.window_bytes, "_window_entries": lambda: CONFIG.window_entries},
     _Write: {"tick": int},
@@ -71,11 +71,11 @@ _EXCLUDED: dict[type, dict[str, Callable[[], object]]] = {
     Candidate: {"_elapsed": int, "_timeout": lambda: ELECTION_TICKS},
     Leader: {"_ticks": int, "_rounds": dict},
     Progress: {"recently_active": lambda: True, "incarnation": lambda: 1},
-    Reads: {"_lease_until": lambda: -1, "_rounds": deque, "_began": deque},
+    ReadIndexTracker: {"_lease_until": lambda: -1, "_rounds": deque, "_began": deque},
 }
 """What is left out, and the constant that takes its place."""
 
-_CLASSES = (Raft, Log, _Write, Membership, Follower, PreCandidate, Candidate, Leader, Progress, Reads)
+_CLASSES = (Raft, Log, _Write, Membership, Follower, PreCandidate, Candidate, Leader, Progress, ReadIndexTracker)
 _ATOMS = (int, str, bytes, type(None), enum.Enum, Struct, tuple)
 _COMMON = frozenset(
     {int, bool, str, bytes, type(None), tuple, HardState, EntryId, Entry, RoleChange, SnapshotMeta, Configuration}

@@ -10,7 +10,7 @@ from raftkv.codec.handshake import PROTOCOL_VERSION, Handshake, Hello
 from raftkv.testing.fault_proxy import Links
 from raftkv_cli.polling import wait_until
 
-PATIENCE_SECONDS = 30.0
+TIMEOUT_SECONDS = 30.0
 SMALL_BUFFER = struct.pack("i", 4096)
 
 
@@ -27,7 +27,7 @@ class Peers:
     def __init__(self) -> None:
         self.listeners = {name: socket.create_server(("127.0.0.1", 0)) for name in ("a", "b", "c")}
         for listener in self.listeners.values():
-            listener.settimeout(PATIENCE_SECONDS)
+            listener.settimeout(TIMEOUT_SECONDS)
         self.links = Links({name: "{}:{}".format(*listener.getsockname()) for name, listener in self.listeners.items()})
         self._sockets: list[socket.socket] = []
 
@@ -45,7 +45,7 @@ class Peers:
     def dial(self, dialer: str, dialed: str) -> socket.socket:
         """Connect through the proxy, send the handshake of `dialer`, and return the connecting end."""
         host, _, port = self.links.addresses[dialed].rpartition(":")
-        near = socket.create_connection((host, int(port)), timeout=PATIENCE_SECONDS)
+        near = socket.create_connection((host, int(port)), timeout=TIMEOUT_SECONDS)
         self._sockets.append(near)
         near.sendall(hello(dialer))
         return near
@@ -54,7 +54,7 @@ class Peers:
         """Accept the connection, check its handshake, and return the accepting end."""
         far, _ = self.listeners[dialed].accept()
         self._sockets.append(far)
-        far.settimeout(PATIENCE_SECONDS)
+        far.settimeout(TIMEOUT_SECONDS)
         assert receive(far, len(hello(dialer))) == hello(dialer)
         return far
 
@@ -65,9 +65,7 @@ class Peers:
 
     def wait_until_held(self, sender: str, receiver: str, size: int) -> None:
         """Wait until the proxy is holding back exactly `size` bytes from `sender` to `receiver`."""
-        wait_until(
-            f"{size} bytes to be held", lambda: self.links.held_bytes(sender, receiver) == size, PATIENCE_SECONDS
-        )
+        wait_until(f"{size} bytes to be held", lambda: self.links.held_bytes(sender, receiver) == size, TIMEOUT_SECONDS)
 
 
 def receive(end: socket.socket, size: int) -> bytes:
@@ -89,5 +87,5 @@ def nothing_came(end: socket.socket) -> bool:
     except BlockingIOError:
         return True
     finally:
-        end.settimeout(PATIENCE_SECONDS)
+        end.settimeout(TIMEOUT_SECONDS)
     return False

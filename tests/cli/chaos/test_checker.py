@@ -13,11 +13,11 @@ from raftkv.errors import InvalidSettings
 from raftkv.sim.checkers.linearizability import UNKNOWN, Call
 from raftkv_cli.chaos.checker import (
     Evidence,
+    InjectedCorruption,
     LogEvent,
-    Rotted,
+    check_evidence,
     errors_in_log,
-    judged,
-    misjudged_rot,
+    misreported_corruption,
     read_log,
     recoveries,
 )
@@ -41,7 +41,7 @@ SOUND = Evidence(
     seconds=10.0,
     min_rate=50.0,
     history=HISTORY,
-    surprises=[],
+    unexpected_replies=[],
     acknowledged={"unique": "v"},
     found={"unique": [b"v", b"v", b"v"]},
     nodes=[],
@@ -50,7 +50,7 @@ SOUND = Evidence(
 
 def test_a_sound_run_has_no_finding() -> None:
     """Nothing is wrong, and nothing is said."""
-    assert judged(SOUND).findings == []
+    assert check_evidence(SOUND).findings == []
 
 
 @pytest.mark.parametrize(
@@ -67,18 +67,18 @@ def test_a_sound_run_has_no_finding() -> None:
         (replace(SOUND, acknowledged={}), "too little was done to judge"),
         (replace(SOUND, answered=0, history=[], acknowledged={}), "too little was done to judge"),
         (replace(SOUND, nodes=["n1 (pid 1) ended by itself with exit code 1"]), "n1 (pid 1) ended by itself"),
-        (replace(SOUND, surprises=["a: GET was answered ERR"]), "a: GET was answered ERR"),
+        (replace(SOUND, unexpected_replies=["a: GET was answered ERR"]), "a: GET was answered ERR"),
     ],
 )
 def test_whatever_is_wrong_is_a_finding(evidence: Evidence, finding: str) -> None:
     """A stale read, a lost write, too little done, a node that died, an answer that nothing explains: each fails the run alone."""
-    [found] = judged(evidence).findings
+    [found] = check_evidence(evidence).findings
     assert found.startswith(finding)
 
 
 def test_the_operations_that_fit_nowhere_are_named() -> None:
     """Who reads the report sees where the history gets stuck."""
-    assert any("('GET', 'k') -> b'1'" in line for line in judged(replace(SOUND, history=STALE)).stuck)
+    assert any("('GET', 'k') -> b'1'" in line for line in check_evidence(replace(SOUND, history=STALE)).stuck)
 
 
 def test_errors_in_a_log_are_findings(tmp_path: Path) -> None:
@@ -104,7 +104,7 @@ def test_errors_in_a_log_are_findings(tmp_path: Path) -> None:
     ("kind", "event"),
     [
         (Kind.FILL_DISK, LogEvent("store_disk_full", "error")),
-        (Kind.ROT, LogEvent("log_rotten", "error")),
+        (Kind.CORRUPT_LOG, LogEvent("log_rotten", "error")),
         (
             Kind.FAIL_FSYNC,
             LogEvent("node_failed", "critical", "StorageError", "cannot sync wal/000000000001.log: Input/output error"),
@@ -154,7 +154,7 @@ def strange(offset: int) -> str:
 
 
 @pytest.mark.parametrize(
-    ("said", "findings"),
+    ("reported", "findings"),
     [
         (["", found(8), found(96)], []),
         (["", found(8) + found(8), found(96)], []),
@@ -168,31 +168,37 @@ def strange(offset: int) -> str:
         ([found(8), found(8), found(96)], [strange(8)]),
     ],
 )
-def test_each_rotten_byte_is_noticed_by_its_place(tmp_path: Path, said: list[str], findings: list[str]) -> None:
+def test_each_rotten_byte_is_noticed_by_its_place(tmp_path: Path, reported: list[str], findings: list[str]) -> None:
     """A node that started over a rotten byte without a word took damage for the truth: what it says before the byte rots, or of another
     one, or twice of the one before, makes up for nothing. Rot that nobody made is a finding as well. Two bytes rot here, and the node
     says things before the first, between them and after the second."""
     log = tmp_path / "n1.log"
-    log.write_text("".join(said))
-    rotted = [Rotted(Flip("wal/1.log", offset, 3), len("".join(said[:number]))) for number, offset in ((1, 8), (2, 96))]
-    assert misjudged_rot("n1", log, rotted) == findings
+    log.write_text("".join(reported))
+    corruptions = [
+        InjectedCorruption(Flip("wal/1.log", offset, 3), len("".join(reported[:number])))
+        for number, offset in ((1, 8), (2, 96))
+    ]
+    assert misreported_corruption("n1", log, corruptions) == findings
 
 
 def test_a_node_whose_log_never_rotted_finds_nothing(tmp_path: Path) -> None:
     """Rot that nobody made is a finding; so is none of a node that never ran."""
     log = tmp_path / "n1.log"
     log.write_text(found(8))
-    assert misjudged_rot("n1", log, []) == [strange(8)]
-    assert misjudged_rot("n2", tmp_path / "n2.log", []) == []
+    assert misreported_corruption("n1", log, []) == [strange(8)]
+    assert misreported_corruption("n2", tmp_path / "n2.log", []) == []
 
 
 def test_planted_counting_hides_what_was_not_noticed(tmp_path: Path) -> None:
     """Who compares only how often a log rotted with how often that was noticed passes a node that noticed one byte twice."""
     log = tmp_path / "n1.log"
     log.write_text(found(8) * 2)
-    rotted = [Rotted(Flip("wal/1.log", 8, 3), 0), Rotted(Flip("wal/1.log", 96, 3), len(found(8)) * 2)]
-    assert sum(event is not None and event.event == "rot_found" for _, event in read_log(log)) == len(rotted)
-    assert misjudged_rot("n1", log, rotted) == [unnoticed(96)]
+    corruptions = [
+        InjectedCorruption(Flip("wal/1.log", 8, 3), 0),
+        InjectedCorruption(Flip("wal/1.log", 96, 3), len(found(8)) * 2),
+    ]
+    assert sum(event is not None and event.event == "rot_found" for _, event in read_log(log)) == len(corruptions)
+    assert misreported_corruption("n1", log, corruptions) == [unnoticed(96)]
 
 
 def test_a_history_survives_its_file(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, cluster_id, create_identity
 from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
-from raftkv_cli.chaos.corruption import is_suspect, may_rot, rot
+from raftkv_cli.chaos.corruption import can_corrupt, corrupt, has_uncertain_tail
 
 SETTINGS = WalSettings(segment_bytes=8192)
 MEMBERS = (Member("n1", 0, "127.0.0.1:7101"), Member("n2", 0, "127.0.0.1:7102"))
@@ -41,7 +41,7 @@ def test_one_byte_of_a_closed_segment_rots_and_is_found(tmp_path: Path, choice: 
     again."""
     written(tmp_path, 60).close()
     before = contents(tmp_path)
-    flip = rot(tmp_path, random.Random(choice))
+    flip = corrupt(tmp_path, random.Random(choice))
     assert flip is not None
     after = contents(tmp_path)
     [name] = [name for name in before if before[name] != after[name]]
@@ -61,15 +61,15 @@ def test_a_log_of_one_segment_is_spared(tmp_path: Path) -> None:
     """There is no closed segment, so nothing may rot, and nothing does."""
     written(tmp_path, 5).close()
     before = contents(tmp_path)
-    assert not may_rot(tmp_path)
-    assert rot(tmp_path, random.Random(1)) is None
+    assert not can_corrupt(tmp_path)
+    assert corrupt(tmp_path, random.Random(1)) is None
     assert contents(tmp_path) == before
 
 
 def test_entries_that_do_not_count_are_spared(tmp_path: Path) -> None:
     """What was forgotten may still stand in a closed segment: its rot would prove nothing."""
     wal = written(tmp_path, 60)
-    assert may_rot(tmp_path)
+    assert can_corrupt(tmp_path)
     wal.compact(SnapshotMeta(40, 1))
     wal.close()
     for choice in range(20):
@@ -77,7 +77,7 @@ def test_entries_that_do_not_count_are_spared(tmp_path: Path) -> None:
         (directory / "wal").mkdir(parents=True)
         for path, data in contents(tmp_path).items():
             (directory / "wal" / path).write_bytes(data)
-        flip = rot(directory, random.Random(choice))
+        flip = corrupt(directory, random.Random(choice))
         assert flip is not None
         assert flip.index > 40
 
@@ -98,7 +98,7 @@ def test_a_group_with_rot_that_no_longer_counts_is_spared(tmp_path: Path) -> Non
     segment.write_bytes(flipped)
     before, indices = contents(tmp_path), set()
     for choice in range(60):
-        flip = rot(tmp_path, random.Random(choice))
+        flip = corrupt(tmp_path, random.Random(choice))
         assert flip is not None
         indices.add(flip.index)
         with pytest.raises(LogCorrupt, match=f"^{flip.file} at offset {flip.offset}: "):
@@ -110,29 +110,29 @@ def test_a_group_with_rot_that_no_longer_counts_is_spared(tmp_path: Path) -> Non
 def test_a_log_that_is_rotten_already_is_spared(tmp_path: Path) -> None:
     """It waits for its repair."""
     written(tmp_path, 60).close()
-    assert rot(tmp_path, random.Random(1)) is not None
+    assert corrupt(tmp_path, random.Random(1)) is not None
     before = contents(tmp_path)
-    assert not may_rot(tmp_path)
-    assert rot(tmp_path, random.Random(2)) is None
+    assert not can_corrupt(tmp_path)
+    assert corrupt(tmp_path, random.Random(2)) is None
     assert contents(tmp_path) == before
 
 
 def test_a_suspect_node_is_known_by_its_manifest(tmp_path: Path) -> None:
     """A node that gave up rotten entries lacks something until it knows again what it may have promised."""
     written(tmp_path, 60).close()
-    assert not is_suspect(tmp_path)
-    rot(tmp_path, random.Random(1))
+    assert not has_uncertain_tail(tmp_path)
+    corrupt(tmp_path, random.Random(1))
     log = CorruptLog.open(OsDisk(tmp_path), SETTINGS)
     log.truncate_at_corruption()
     log.close()
-    assert is_suspect(tmp_path)
+    assert has_uncertain_tail(tmp_path)
     wal = Wal.open(OsDisk(tmp_path), SETTINGS)
     wal.clear_uncertain_tail()
     wal.close()
-    assert not is_suspect(tmp_path)
+    assert not has_uncertain_tail(tmp_path)
 
 
 def test_a_directory_without_a_log_is_an_error(tmp_path: Path) -> None:
     """Nobody mistakes it for a log that has nothing to rot."""
     with pytest.raises(StorageError):
-        may_rot(tmp_path)
+        can_corrupt(tmp_path)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.sim.checkers.linearizability import Call, Finding, Verdict, overall
-from raftkv_cli.chaos.history import Keys, RecordingClient, RecordingClients, judge
+from raftkv_cli.chaos.history import Keys, RecordingClient, RecordingClients, check_keys
 from raftkv_cli.polling import wait_until
 from tests.cli.fake_node import FakeNode, bulk
 
@@ -131,14 +131,14 @@ def verdict(server: Honest) -> Verdict:
     """What the history of eight clients of `server` shows. They have five keys at a time: with two, so many pipelines met at one that the
     judge sometimes came to no verdict."""
     with FakeNode(server.handle) as node, RecordingClients([node.address] * 2, 8, Keys(5, 375)) as clients:
-        wait_until("operations", lambda: clients.succeeded >= OPERATIONS or clients.surprises, 30)
-    assert clients.surprises == []
+        wait_until("operations", lambda: clients.succeeded >= OPERATIONS or clients.unexpected_replies, 30)
+    assert clients.unexpected_replies == []
     parts: dict[str, list[Call]] = {}
     for call in clients.history():
         parts.setdefault(call.operation[1], []).append(call)
     findings: list[Finding] = []
     for part in parts.values():
-        findings += judge(part).values()
+        findings += check_keys(part).values()
         if overall(findings) is Verdict.NOT_LINEARIZABLE:
             break  # one key condemns the whole, and to judge a bad one takes long
     return overall(findings)
@@ -165,7 +165,9 @@ def test_an_error_that_nothing_explains_is_a_surprise() -> None:
         assert client.perform([("INCR", "k")])
         client.close()
     assert (client.calls, client.succeeded) == ([], 0)
-    assert client.surprises == ["client: ('INCR', 'k') was answered ERR value is not an integer or out of range"]
+    assert client.unexpected_replies == [
+        "client: ('INCR', 'k') was answered ERR value is not an integer or out of range"
+    ]
 
 
 def test_what_is_recorded_is_when_it_was_asked_and_answered() -> None:

@@ -10,20 +10,20 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv.testing.fault_proxy import Links
 from raftkv_cli.chaos import fsync_fault
-from raftkv_cli.chaos.checker import Rotted
+from raftkv_cli.chaos.checker import InjectedCorruption
 from raftkv_cli.chaos.corruption import Flip
 from raftkv_cli.chaos.disk_full import SmallDisk
 from raftkv_cli.chaos.nemesis import HOLD_SECONDS, PAUSE_SECONDS, Action, Kind, Nemesis, draw
 from raftkv_cli.chaos.nodes import Members
-from raftkv_cli.commands.status import ClusterStatus, NodeStatus
 from raftkv_cli.devcluster.processes import Nodes, NodeSpec, Ports, plan
 from raftkv_cli.polling import wait_until
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGSTOP")
 
-PATIENCE_SECONDS = 30.0
+TIMEOUT_SECONDS = 30.0
 
 
 class Pretended(Members):
@@ -40,7 +40,7 @@ class Pretended(Members):
         self.done: list[str] = []
         self.paused: set[str] = set()
 
-    def look(self) -> None:
+    def check_exits(self) -> None:
         """No process ends by itself."""
 
     def start(self, name: str) -> None:
@@ -77,20 +77,20 @@ class Pretended(Members):
         self.down.add(name)
         return True
 
-    def may_rot(self, name: str) -> bool:
+    def can_corrupt(self, name: str) -> bool:
         return name in self.closed
 
-    def rot(self, name: str, rng: random.Random) -> Flip | None:
+    def corrupt(self, name: str, rng: random.Random) -> Flip | None:
         assert name in self.down
         self.done.append(f"rot {name}")
         self.rotten.add(name)
         return Flip("wal/1.log", len(self.done), 7)
 
-    def said_bytes(self, name: str) -> int:
+    def log_offset(self, name: str) -> int:
         assert name in self.down
         return 100 * len(self.done)
 
-    def is_whole(self, name: str) -> bool:
+    def is_intact(self, name: str) -> bool:
         return self.serves(name) and name not in self.rotten
 
     def status(self, name: str, timeout_s: float = 0.0) -> ClusterStatus | None:
@@ -233,17 +233,17 @@ def test_no_more_than_a_minority_is_without_its_state(stand: Stand) -> None:
 
 def test_one_log_is_rotten_at_a_time(stand: Stand) -> None:
     """Another log, or the same again, rots only after the one before is whole; until then it is told why nothing is done."""
-    assert stand.act(Kind.ROT)
+    assert stand.act(Kind.CORRUPT_LOG)
     stand.nemesis.heal()
     [name] = stand.members.rotten
     for choice in range(50):
-        assert not stand.act(Kind.ROT, choice)
-    stand.nemesis.run([Action(Kind.ROT, 1, 0.0, 0.0)], 0.0)
+        assert not stand.act(Kind.CORRUPT_LOG, choice)
+    stand.nemesis.run([Action(Kind.CORRUPT_LOG, 1, 0.0, 0.0)], 0.0)
     assert stand.nemesis.skipped == {f"rot log: the log of {name} was not whole again yet": 1}
     stand.members.rotten.clear()
-    assert stand.act(Kind.ROT)
-    assert sum(map(len, stand.nemesis.rotted.values())) == stand.nemesis.counts[Kind.ROT] == 2
-    assert stand.nemesis.rotted[name][0] == Rotted(Flip("wal/1.log", 2, 7), 200)
+    assert stand.act(Kind.CORRUPT_LOG)
+    assert sum(map(len, stand.nemesis.corruptions.values())) == stand.nemesis.counts[Kind.CORRUPT_LOG] == 2
+    assert stand.nemesis.corruptions[name][0] == InjectedCorruption(Flip("wal/1.log", 2, 7), 200)
 
 
 @pytest.mark.sample(2)
@@ -252,7 +252,7 @@ def test_one_log_is_rotten_at_a_time(stand: Stand) -> None:
 def test_lost_states_and_rotten_logs_are_a_minority_together(stand: Stand, choice: int) -> None:
     """Of five nodes two may lack something: with one log rotten, one other node may lose its state; with two states lost only a node of
     these may have its log rot."""
-    first, then = (Kind.ROT, Kind.LOSE_STATE) if choice % 2 else (Kind.LOSE_STATE, Kind.ROT)
+    first, then = (Kind.CORRUPT_LOG, Kind.LOSE_STATE) if choice % 2 else (Kind.LOSE_STATE, Kind.CORRUPT_LOG)
     for kind in (first, then):
         for each in range(50):
             stand.act(kind, choice + each)
@@ -264,15 +264,15 @@ def test_lost_states_and_rotten_logs_are_a_minority_together(stand: Stand, choic
 def test_without_a_closed_segment_nothing_rots(stand: Stand) -> None:
     """The node that has one is found among all; when none has, no node is killed for it, and the report says why."""
     stand.members.closed = {"n4"}
-    assert stand.act(Kind.ROT)
+    assert stand.act(Kind.CORRUPT_LOG)
     assert stand.members.done == ["kill n4", "rot n4"]
     stand.nemesis.heal()
     stand.members.rotten.clear()
     stand.members.closed.clear()
-    stand.nemesis.run([Action(Kind.ROT, 1, 0.0, 0.0)], 0.0)
+    stand.nemesis.run([Action(Kind.CORRUPT_LOG, 1, 0.0, 0.0)], 0.0)
     assert stand.members.done == ["kill n4", "rot n4"]
     assert stand.nemesis.skipped == {"rot log: no node that might had a closed segment with entries that count": 1}
-    assert stand.nemesis.in_vain == {Kind.ROT: 1}
+    assert stand.nemesis.in_vain == {Kind.CORRUPT_LOG: 1}
 
 
 def test_nobody_is_ended_on_a_full_disk(stand: Stand) -> None:
@@ -281,7 +281,7 @@ def test_nobody_is_ended_on_a_full_disk(stand: Stand) -> None:
     assert not stand.act(Kind.FILL_DISK)
     assert not stand.act(Kind.KILL_ALL)
     for choice in range(30):
-        stand.act(Kind.ROT, choice)
+        stand.act(Kind.CORRUPT_LOG, choice)
         stand.act(Kind.FAIL_FSYNC, choice)
         stand.act(Kind.KILL_FOLLOWER, choice)
     assert "n5" not in stand.members.down | stand.members.failing | stand.members.rotten
@@ -326,7 +326,7 @@ def started(directory: Path, code: str) -> Members:
 
 def wait_until_ready(members: Members) -> None:
     """The process does what it shall from now on."""
-    wait_until("the process", lambda: b"ready" in members.nodes.log_path("n1").read_bytes(), PATIENCE_SECONDS)
+    wait_until("the process", lambda: b"ready" in members.nodes.log_path("n1").read_bytes(), TIMEOUT_SECONDS)
 
 
 ENDS = (
@@ -341,8 +341,8 @@ def test_a_process_that_ends_by_itself_is_found(tmp_path: Path) -> None:
     members = started(tmp_path, "")
     with members.nodes:
         pid = members.nodes.running["n1"].pid
-        wait_until("the end of the process", lambda: "n1" not in members.up, PATIENCE_SECONDS)
-        members.look()
+        wait_until("the end of the process", lambda: "n1" not in members.up, TIMEOUT_SECONDS)
+        members.check_exits()
     assert members.deaths == [f"n1 (pid {pid}) ended by itself with exit code 0"]
 
 
@@ -353,7 +353,7 @@ def test_a_process_that_is_ended_is_no_death(tmp_path: Path) -> None:
         members.pause("n1")
         assert members.up == []
         members.kill("n1")
-        members.look()
+        members.check_exits()
         members.resume("n1")
         members.start("n1")
         assert members.up == ["n1"]
@@ -374,7 +374,7 @@ def test_a_polite_stop_has_to_end_in_order(tmp_path: Path, code: str, deaths: li
         wait_until_ready(members)
         members.ask_to_stop("n1")
         assert members.up == []
-        wait_until("the stop", lambda: members.has_stopped("n1"), PATIENCE_SECONDS)
+        wait_until("the stop", lambda: members.has_stopped("n1"), TIMEOUT_SECONDS)
     assert [death.partition(") ")[2] for death in members.deaths] == deaths
     assert members.down == {"n1"}
 
@@ -396,7 +396,7 @@ def test_a_status_of_a_process_before_is_not_believed(tmp_path: Path, monkeypatc
     """What is remembered of an earlier process of a node says nothing of the one that runs."""
     members = started(tmp_path, WAITS)
 
-    def tell(pid: int) -> None:
+    def write_result(pid: int) -> None:
         node = NodeStatus("n1", "leader", pid, None, None, None, None, None, None, None)
         monkeypatch.setattr(
             "raftkv_cli.chaos.nodes.cluster_status", lambda *_, **__: ClusterStatus("c", "n1", 1, [node])
@@ -404,9 +404,9 @@ def test_a_status_of_a_process_before_is_not_believed(tmp_path: Path, monkeypatc
 
     with members.nodes:
         pid = members.nodes.running["n1"].pid
-        tell(pid)
+        write_result(pid)
         assert members.leader() == "n1"
-        tell(pid + 1)
+        write_result(pid + 1)
         assert members.leader() is None
 
 
@@ -417,7 +417,7 @@ GOES_ON = "try: os.fsync(file.fileno())\n    except OSError: open({path!r} + '.f
 @pytest.fixture
 def strace() -> None:
     """The test needs a machine on which fsyncs can be made to fail."""
-    problem = fsync_fault.why_not()
+    problem = fsync_fault.unsupported_reason()
     if problem is not None:
         pytest.skip(problem)
 
@@ -431,7 +431,7 @@ def test_a_process_that_ends_because_its_fsync_failed_is_no_death(tmp_path: Path
         wait_until_ready(members)
         members.fail_fsync("n1")
         assert members.up == []
-        wait_until("the end", lambda: members.nodes.running["n1"].exit_code is not None, PATIENCE_SECONDS)
+        wait_until("the end", lambda: members.nodes.running["n1"].exit_code is not None, TIMEOUT_SECONDS)
         assert members.has_failed("n1")
     assert "Input/output error" in members.nodes.log_path("n1").read_text()
     assert (members.deaths, members.down) == ([], {"n1"})
@@ -446,8 +446,8 @@ def test_a_process_that_goes_on_after_a_failed_fsync_is_found(tmp_path: Path, mo
     with members.nodes:
         wait_until_ready(members)
         members.fail_fsync("n1")
-        wait_until("a failed fsync", (tmp_path / "file.failed").exists, PATIENCE_SECONDS)
-        wait_until("the verdict", lambda: members.has_failed("n1"), PATIENCE_SECONDS)
+        wait_until("a failed fsync", (tmp_path / "file.failed").exists, TIMEOUT_SECONDS)
+        wait_until("the verdict", lambda: members.has_failed("n1"), TIMEOUT_SECONDS)
         assert members.nodes.running["n1"].exit_code is not None
     [death] = members.deaths
     assert "went on for 0.2 s after an fsync had failed" in death
@@ -468,4 +468,4 @@ def test_a_machine_without_strace_says_so(monkeypatch: pytest.MonkeyPatch) -> No
     """What is missing is named, and nothing is tried."""
     monkeypatch.setattr("sys.platform", "linux")
     monkeypatch.setattr("shutil.which", lambda name: None)
-    assert fsync_fault.why_not() == "strace, which would fail the fsyncs of a process, is not installed"
+    assert fsync_fault.unsupported_reason() == "strace, which would fail the fsyncs of a process, is not installed"

@@ -9,7 +9,7 @@ import pytest
 
 from raftkv.testing.fault_proxy import CHUNK_BYTES, HELD_CHUNKS, Impairment
 from raftkv_cli.polling import wait_until
-from tests.cli.chaos.links import PATIENCE_SECONDS, Peers, nothing_came, receive
+from tests.cli.chaos.links import TIMEOUT_SECONDS, Peers, nothing_came, receive
 
 HOUR = 3600.0
 
@@ -128,7 +128,7 @@ def test_what_is_held_is_bounded(peers: Peers) -> None:
             return peers.links.held_bytes("a", "b") >= CHUNK_BYTES
         return False
 
-    wait_until("the sender to be blocked", full, PATIENCE_SECONDS)
+    wait_until("the sender to be blocked", full, TIMEOUT_SECONDS)
     assert peers.links.held_bytes("a", "b") <= (HELD_CHUNKS + 2) * CHUNK_BYTES
     peers.links.lift(stall)
     arrived = receive(far, sent)
@@ -195,7 +195,7 @@ def test_a_node_that_does_not_listen_resets_whoever_dials(peers: Peers) -> None:
 def test_strangers_are_refused(peers: Peers) -> None:
     """Who does not begin with a node's Hello reaches nobody."""
     host, _, port = peers.links.addresses["b"].rpartition(":")
-    with socket.create_connection((host, int(port)), timeout=PATIENCE_SECONDS) as near:
+    with socket.create_connection((host, int(port)), timeout=TIMEOUT_SECONDS) as near:
         near.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
         with pytest.raises(ConnectionResetError):
             near.recv(1)

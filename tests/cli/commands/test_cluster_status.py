@@ -5,12 +5,11 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from raftkv.errors import Unavailable, Uncertain
+from raftkv.codec.status import ClusterStatus, NodeStatus
+from raftkv.errors import ReplyError, Unavailable, Uncertain
 from raftkv_cli.commands import member
 from raftkv_cli.commands import status as module
-from raftkv_cli.commands.member import leaders_view
-from raftkv_cli.commands.status import ClusterStatus, NodeStatus, ask, cluster_status
-from raftkv_cli.devcluster.connection import ErrorReply
+from raftkv_cli.queries import ask, cluster_status, leader_status
 from tests.cli.fake_node import FakeNode, bulk
 
 
@@ -21,7 +20,7 @@ def test_a_leader_that_was_removed_is_none(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(module, "answers", lambda *arguments, timeout_s: iter([answer]))
     assert module.cluster_status("127.0.0.1:1").leader is None
     with pytest.raises(Unavailable, match="no leader at present"):
-        leaders_view("127.0.0.1:1")
+        leader_status("127.0.0.1:1")
 
 
 def test_a_node_that_is_cut_off_is_not_taken_for_all() -> None:
@@ -41,7 +40,7 @@ def test_a_node_that_is_cut_off_is_not_taken_for_all() -> None:
         assert cluster_status(f"{alone.address},{other.address}").leader == "n2"
         assert cluster_status(alone.address).leader is None
         assert ask(f"{alone.address},{other.address}", "RAFTKV.TRANSFER") in ("OK", b"OK")
-        with pytest.raises(ErrorReply, match="no leader"):
+        with pytest.raises(ReplyError, match="no leader"):
             ask(alone.address, "RAFTKV.TRANSFER")
 
 
@@ -62,7 +61,7 @@ def test_a_change_is_told_from_others(
     ]
     after = ClusterStatus("c", "n2", 2, nodes, configuration)
     monkeypatch.setattr(member, "ask", lambda *_: 100)
-    monkeypatch.setattr(member, "leaders_view", lambda _: after)
+    monkeypatch.setattr(member, "leader_status", lambda _: after)
     before = ClusterStatus("c", "n1", 1, nodes, 50)
     if error is None:
         member.carry_out(before, steps)

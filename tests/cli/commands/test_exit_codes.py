@@ -283,7 +283,7 @@ def test_the_command_that_starts_a_node_again_works_anywhere(tmp_path: Path, mon
         planned.extend(specs)
         raise InvalidSettings("that is enough")
 
-    monkeypatch.setattr(cluster, "check_free", look)
+    monkeypatch.setattr(cluster, "check_not_running", look)
     monkeypatch.chdir(tmp_path)
     run("cluster", "start", "--data-dir", "data", "--secret-file", "secret")
     command = planned[0].command(planned)

@@ -124,7 +124,7 @@ def test_del_reads_keys_that_scan_wrote(monkeypatch: pytest.MonkeyPatch) -> None
     result, asked = run(lambda request: page, "scan", "--match", "*", "--type", "string", "--count", "7")
     assert asked == [[b"SCAN", b"0", b"MATCH", b"*", b"COUNT", b"7", b"TYPE", b"string"]]
     assert len(result.stdout_bytes.splitlines()) == len(found)
-    monkeypatch.setattr("raftkv_cli.commands.keys.KEYS_TOGETHER", 5)
+    monkeypatch.setattr("raftkv_cli.commands.keys.DELETE_BATCH_KEYS", 5)
     result, asked = run(
         lambda request: b":%d\r\n" % (len(request) - 1), "del", "-", stdin=result.stdout_bytes.replace(b"\n", b"\r\n")
     )

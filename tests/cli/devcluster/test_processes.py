@@ -11,7 +11,7 @@ import pytest
 
 from raftkv.errors import Unavailable
 from raftkv_cli.devcluster.processes import Nodes, NodeSpec, Ports, plan
-from raftkv_cli.devcluster.registry import ask_to_restart, is_to_restart
+from raftkv_cli.devcluster.registry import ask_to_restart, take_restart_request
 
 
 class Sleeper(NodeSpec, frozen=True, kw_only=True):
@@ -106,12 +106,12 @@ def test_a_request_to_restart_is_for_one_process(tmp_path: Path) -> None:
     with sleepers(tmp_path, POLITE) as nodes:
         process = nodes.start_piped("n1")
         assert process.lines.readline() == b"up\n"
-        assert not is_to_restart(tmp_path, "n1", process.pid)
+        assert not take_restart_request(tmp_path, "n1", process.pid)
         ask_to_restart(tmp_path, "n1", process.pid)
         assert process.wait(20) == 0
-        assert is_to_restart(tmp_path, "n1", process.pid)
-        assert not is_to_restart(tmp_path, "n1", process.pid)
+        assert take_restart_request(tmp_path, "n1", process.pid)
+        assert not take_restart_request(tmp_path, "n1", process.pid)
         with pytest.raises(Unavailable, match="n1 does not run any more"):
             ask_to_restart(tmp_path, "n1", process.pid)
-        assert not is_to_restart(tmp_path, "n1", process.pid + 1)
-        assert not is_to_restart(tmp_path, "n1", process.pid)
+        assert not take_restart_request(tmp_path, "n1", process.pid + 1)
+        assert not take_restart_request(tmp_path, "n1", process.pid)

@@ -28,4 +28,4 @@ def test_a_voter_from_elsewhere_has_to_be_up_too(
     monkeypatch.setattr(
         "raftkv_cli.devcluster.restart.leaders_view", lambda servers: SimpleNamespace(leader="n1", nodes=nodes)
     )
-    assert (Restart(tmp_path, print)._complete() is not None) is complete
+    assert (Restart(tmp_path, print)._healthy_status() is not None) is complete

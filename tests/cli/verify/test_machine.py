@@ -24,9 +24,9 @@ def test_a_machine_that_is_right_stays_the_same() -> None:
     """With all versions of its commands, exceptions among them, and checkpoints; the output says how often each was called."""
     result = run("NewBank", "--sequences", "40", "--json")
     assert result.exit_code == 0, result.output
-    told = json.loads(result.output)
-    assert (told["found"], told["sequences"]) == (None, 40)
-    calls = {(one["name"], one["version"]): one for one in told["calls"]}
+    encoded = json.loads(result.output)
+    assert (encoded["found"], encoded["sequences"]) == (None, 40)
+    calls = {(one["name"], one["version"]): one for one in encoded["calls"]}
     assert set(calls) == {("deposit", 1), ("deposit", 2), ("accounts_of", 1), ("end", 1)}
     assert all(one["called"] >= one["returned"] > 0 for one in calls.values())
     assert calls["accounts_of", 1]["called"] > calls["accounts_of", 1]["returned"], "no call raised anything"

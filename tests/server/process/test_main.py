@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv_cli.devcluster.connection import Connection, Unreachable
+from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.polling import wait_until
 
@@ -65,7 +65,7 @@ def test_a_node_runs_where_its_standard_files_are_closed(tmp_path: Path) -> None
     def answers() -> bool:
         assert process.poll() is None, "the node has ended"
         try:
-            with Connection(client) as connection:
+            with DirectConnection(client) as connection:
                 return connection.call("PING") == b"PONG"
         except Unreachable:
             return False

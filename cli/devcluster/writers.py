@@ -14,10 +14,11 @@ from contextlib import contextmanager
 from itertools import pairwise
 from types import TracebackType
 
-from raftkv_cli.devcluster.connection import Connection, ErrorReply, Unreachable
+from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.errors import ReplyError
 from raftkv_cli.polling import wait_until
 
-PATIENCE_SECONDS = 20.0
+TIMEOUT_SECONDS = 20.0
 """How long a writer retries one key before it gives up, which fails the run."""
 
 
@@ -30,24 +31,24 @@ class Writer:
         self.times: list[float] = []
         self.retries = 0
         self.failure: str | None = None
-        self.at_rest = False
+        self.idle = False
         self.ended = False
         """Set to make the writer abandon its current write."""
         self._addresses = addresses
         self._next_address = number
-        self._connection: Connection | None = None
+        self._connection: DirectConnection | None = None
 
     def write_one(self) -> None:
         """Write the next key, retrying until it is acknowledged or `ended` is set. Set `failure` on timeout."""
         sequence, reason = len(self.acknowledged), "none"
         key, value = f"demo:{self.number}:{sequence}", f"value {sequence} of writer {self.number}"
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while time.monotonic() < deadline:
             if self.ended:
                 return
             try:
                 answer = self._connected().call("SET", key, value)
-            except (Unreachable, ErrorReply) as error:
+            except (Unreachable, ReplyError) as error:
                 reason = str(error)
                 self.retries += 1
                 self.close()
@@ -59,13 +60,13 @@ class Writer:
             else:
                 self.failure = f"SET was answered with {answer!r}"
             return
-        self.failure = f"a write was not acknowledged within {PATIENCE_SECONDS:g} s; the last answer: {reason}"
+        self.failure = f"a write was not acknowledged within {TIMEOUT_SECONDS:g} s; the last answer: {reason}"
 
-    def _connected(self) -> Connection:
+    def _connected(self) -> DirectConnection:
         if self._connection is None:
             address = self._addresses[self._next_address % len(self._addresses)]
             self._next_address += 1
-            self._connection = Connection(address, timeout_s=PATIENCE_SECONDS)
+            self._connection = DirectConnection(address, timeout_s=TIMEOUT_SECONDS)
         return self._connection
 
     def close(self) -> None:
@@ -103,22 +104,22 @@ class Writers:
             writer.ended = True
         self._may_write.set()
         for thread in self._threads:
-            thread.join(PATIENCE_SECONDS)
+            thread.join(TIMEOUT_SECONDS)
 
     def _run(self, writer: Writer) -> None:
         while not self._end.is_set() and writer.failure is None:
-            writer.at_rest = not self._may_write.is_set()
+            writer.idle = not self._may_write.is_set()
             if self._may_write.wait(1.0) and not self._end.is_set():
-                writer.at_rest = False
+                writer.idle = False
                 writer.write_one()
-        writer.at_rest = True
+        writer.idle = True
         writer.close()
 
     @contextmanager
     def paused(self) -> Iterator[None]:
         """Pause the writers. No write is in flight inside the block."""
         self._may_write.clear()
-        wait_until("the writers to pause", lambda: all(writer.at_rest for writer in self.writers), PATIENCE_SECONDS * 2)
+        wait_until("the writers to pause", lambda: all(writer.idle for writer in self.writers), TIMEOUT_SECONDS * 2)
         yield
         self._may_write.set()
 

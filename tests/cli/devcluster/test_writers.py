@@ -6,8 +6,8 @@ import threading
 
 import pytest
 
-from raftkv_cli.commands.demo_writers import Writer, Writers
-from raftkv_cli.polling import WaitedInVain, wait_until
+from raftkv_cli.devcluster.writers import Writer, Writers
+from raftkv_cli.polling import WaitTimeout, wait_until
 from tests.cli.fake_node import FakeNode
 
 
@@ -61,5 +61,5 @@ def test_waiting_in_vain_says_for_what() -> None:
     """Nothing false is what was waited for, and a wait that fails names that and how long it took."""
     falsehoods: tuple[object, ...] = (None, False, [], 0)
     for nothing in falsehoods:
-        with pytest.raises(WaitedInVain, match=r"0\.03 s in vain for the moon"):
+        with pytest.raises(WaitTimeout, match=r"0\.03 s in vain for the moon"):
             wait_until("the moon", lambda: nothing, 0.03)  # noqa: B023 - called before the loop goes on

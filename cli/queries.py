@@ -1,0 +1,110 @@
+"""Sends administrative commands to the nodes of ``--server``, and reads the cluster status from them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.client.replies import Answer
+from raftkv.codec.status import ClusterStatus
+from raftkv.errors import ReplyError, Unavailable
+from raftkv_cli.config.server_option import SERVER_HINT, STATUS_HINT, client_settings, in_resolution_order
+
+MAX_CAUGHT_UP_LAG: Final = 1_000
+"""A node that lags by more entries than this is not considered caught up."""
+
+
+def answers(servers: str, *arguments: str, timeout_s: float = 10.0) -> Iterator[Answer]:
+    """Send a command to each of `servers` (``host:port,…`` or a URL) in turn, and yield the successful replies.
+
+    A node is contacted only when the next reply is requested. Errors are raised only if no node has replied yet.
+
+    Raises:
+        ReplyError: A node replied with an error. After CLUSTERDOWN the remaining nodes are tried first.
+        InvalidSettings: `servers` is malformed.
+        Unreachable: No node was reachable; the message gives the reason for each.
+    """
+    reasons = []
+    refusal: ReplyError | None = None
+    answered = False
+    settings = client_settings(servers)
+    for address in in_resolution_order(settings.addresses):
+        try:
+            with DirectConnection(str(address), timeout_s=timeout_s) as connection:
+                if settings.password is not None:
+                    connection.call("AUTH", settings.username, settings.password)
+                answer = connection.call(*arguments)
+        except ReplyError as error:
+            if answered:
+                continue
+            if "unknown command" in str(error).lower():
+                raise ReplyError(f"the server at {address} is not a raftkv node: {error}") from error
+            if not str(error).startswith("CLUSTERDOWN"):
+                raise
+            refusal = refusal or error
+        except Unreachable as error:
+            reasons.append(str(error))
+        else:
+            answered = True
+            yield answer
+    if refusal is not None and not answered:
+        raise refusal
+    if not answered:
+        raise Unreachable(f"no node answers ({'; '.join(reasons)}); {SERVER_HINT}")
+
+
+def ask(servers: str, *arguments: str, timeout_s: float = 10.0) -> Answer:
+    """Return the first reply from `answers`, and raise the same errors."""
+    return next(answers(servers, *arguments, timeout_s=timeout_s))
+
+
+def cluster_status(servers: str, *, timeout_s: float = 10.0) -> ClusterStatus:
+    """Return the status from the first of `servers` that knows a leader, or else from the first that replies.
+
+    A node that knows a leader is preferred so that a partitioned node is not taken to speak for the cluster.
+
+    Raises:
+        ReplyError: The server replied with an error, or is not a raftkv node.
+        InvalidSettings: `servers` is malformed.
+        Unreachable: No node was reachable.
+    """
+    replies = answers(servers, "RAFTKV.STATUS", timeout_s=timeout_s)
+    first = _decode_status(next(replies))
+    for answer in replies if first.leader is None else ():
+        with suppress(ReplyError):  # the first status is still usable
+            status = _decode_status(answer)
+            if status.leader is not None:
+                return status
+    return first
+
+
+def leader_status(servers: str) -> ClusterStatus:
+    """Return the status as reported by the leader itself.
+
+    Raises:
+        Unavailable: The cluster has no leader.
+        ReplyError, InvalidSettings, Unreachable: As for `cluster_status`.
+    """
+    status = cluster_status(servers)
+    if status.leader is not None:
+        address = status.node(status.leader).client
+        if address is not None:
+            from_leader = cluster_status(address)
+            if from_leader.leader == status.leader:
+                return from_leader
+    raise Unavailable(f"the cluster has no leader at present; {STATUS_HINT}")
+
+
+def _decode_status(answer: Answer) -> ClusterStatus:
+    try:
+        status = msgspec.json.decode(answer if isinstance(answer, bytes) else b"", type=ClusterStatus)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        raise ReplyError(f"the node's reply is not a status: {error}") from error
+    if any(node.name == status.leader for node in status.nodes):
+        return status
+    # A leader that has been removed keeps leading until its successor takes over, but is no longer listed.
+    return msgspec.structs.replace(status, leader=None)
