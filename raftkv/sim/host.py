@@ -28,6 +28,7 @@ class Host:
     def __init__(self, name: NodeId, world: World, rng: random.Random) -> None:
         self.name = name
         self.world = world
+        world.checker.versions.machines[name] = self
         self._rng = rng
         self.disk = self._new_disk()
         self.disk_slowdown = ""

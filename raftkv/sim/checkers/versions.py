@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Protocol
 
 from raftkv.kv.versions import FIRST_VERSION
@@ -21,7 +20,7 @@ class VersionChecker:
     """Is given each committed entry once, in order. Every method raises `Violation` when a rule of `raftkv.membership.upgrade` is broken."""
 
     def __init__(self) -> None:
-        self.machines: Mapping[NodeId, Installation] = {}
+        self.machines: dict[NodeId, Installation] = {}
         self.version = FIRST_VERSION
         """The version of the newest batch."""
         self.members: tuple[Member, ...] = ()

@@ -200,7 +200,6 @@ class Trial:
             node.disk = disk
             node.lost_data = node.torn = True
             self.nodes.append(node)
-        self._world.checker.versions.machines = {node.name: node for node in self.nodes}
 
     @property
     def now_ms(self) -> int:

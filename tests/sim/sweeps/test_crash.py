@@ -175,3 +175,9 @@ def test_all_fates_are_swept() -> None:
     assert report.crash_runs == len(Survival) * report.operations
     assert report.error_runs == report.operations
     assert not outcome.failed
+
+
+def test_the_harness_registers_its_nodes_with_the_version_checker():
+    """The version checker looks up every member when the cluster forms, so an unregistered node fails any sweep."""
+    sweep = swept("elections", every=1_000)
+    assert sweep.runs == sweep.recovered == 1
