@@ -52,7 +52,7 @@ help:
 	@echo "make simulate     simulated clusters under faults; SEEDS=100 FIRST=1 choose the seeds"
 	@echo "make explore      every interleaving of three cores, STATES=1000000 states from each start"
 	@echo "make sweep        a crash and an error in every disk operation of every workload"
-	@echo "make mutants      check that every mutant is caught; MUTANTS_ARGS='--row 9' selects some"
+	@echo "make mutants      check that every mutant is caught; MUTANTS_ARGS='--rule commit-own-term' selects some"
 	@echo "make chaos        clusters of real processes under faults; RUNS=3 sets how many"
 	@echo "make torture      everything that CI only samples, in full; takes hours; TORTURE_FIRST sets the first seed"
 	@echo "make bench        a quick benchmark of raftkv and similar systems on this machine"

@@ -7,6 +7,7 @@ everything is healed, all of them. In the end the state of every node is compare
 from __future__ import annotations
 
 import contextlib
+from collections import Counter
 from collections.abc import Iterator, MutableMapping
 from typing import Any
 
@@ -60,7 +61,7 @@ class Outcome(Struct, frozen=True, kw_only=True, tag="outcome"):
     """Faults by kind."""
     points: dict[str, int]
     """How often a node died at each failure point."""
-    hazards: dict[int, int]
+    hazards: dict[str, int]
     """How often the situation of each hazard arose."""
     state: str
     """The digest of the state at the end, in hexadecimal."""
@@ -128,7 +129,6 @@ class Cluster:
         self.recovery_ms = 0
         self.faults_began_ms = 0
         by_name = {node.name: node for node in self.machines}
-        self.checker.versions.machines = by_name
         probes.is_alive = lambda name: by_name[name].alive
         probes.is_sending = lambda name: by_name[name].replica._sender.floor is not None
         self.checker.median_wall_offset_ms = lambda: sorted(node.wall_offset_ms for node in self.nodes)[
@@ -216,7 +216,7 @@ class Cluster:
     def _outcome(self) -> Outcome:
         model, outcomes, fired = self.checker.model, self.workload.outcomes, self.network.fired
         faults = dict(self.trace.faults) | {kind: fired[kind] for kind in MESSAGE_FAULTS if fired[kind]}
-        counts = self.trace.counts + type(fired)(
+        counts = self.trace.counts + Counter(
             {kind: count for kind, count in fired.items() if kind not in MESSAGE_FAULTS}
         )
         return Outcome(
@@ -235,9 +235,7 @@ class Cluster:
             counts=dict(sorted(counts.items())),
             faults=dict(sorted(faults.items())),
             points=dict(sorted(self.trace.points.items())),
-            hazards=dict(
-                sorted((self.checker.probes.hits + type(self.checker.probes.hits)({23: model.repeated})).items())
-            ),
+            hazards=dict(sorted((self.checker.probes.hits + Counter({"exactly-once": model.repeated})).items())),
             state=self.nodes[0].replica.machine.digest.hex(),
             trace=self.trace.digest(),
         )

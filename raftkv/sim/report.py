@@ -32,6 +32,7 @@ class HazardCoverage(Struct, frozen=True):
     """A hazard, and how often its situation arose."""
 
     number: int
+    name: str
     title: str
     situation: str
     count: int
@@ -77,7 +78,7 @@ class Report(Struct, frozen=True, kw_only=True):
     @property
     def uncovered(self) -> list[HazardCoverage]:
         """The hazards whose situation never arose."""
-        return [row for row in self.hazards if not row.count]
+        return [hazard for hazard in self.hazards if not hazard.count]
 
     def shortfalls(self) -> list[str]:
         """What fell short of what a suite must do."""
@@ -117,7 +118,7 @@ def report(results: Iterable[Result], found: list[FailureReport]) -> Report:
     seeds = [outcome.seed for outcome in outcomes] + [one.seed for one in found]
     faults: Counter[str] = Counter()
     points: Counter[str] = Counter()
-    hazards: Counter[int] = Counter()
+    hazards: Counter[str] = Counter()
     names: Counter[str] = Counter()
     for outcome in outcomes:
         faults.update(outcome.faults)
@@ -142,7 +143,10 @@ def report(results: Iterable[Result], found: list[FailureReport]) -> Report:
         slowest_recovery_seed=slowest.seed if slowest else 0,
         faults={kind: faults[kind] for kind in (*KINDS, *MESSAGE_FAULTS)},
         failure_points={name: points[name] for name in sorted({*POINTS, *points})},
-        hazards=[HazardCoverage(row.number, row.title, row.situation, hazards[row.number]) for row in HAZARDS.values()],
+        hazards=[
+            HazardCoverage(hazard.number, hazard.name, hazard.title, hazard.situation, hazards[hazard.name])
+            for hazard in HAZARDS.values()
+        ],
         events_by_name=dict(sorted(names.items())),
         found=found,
     )
@@ -167,8 +171,8 @@ def text(report: Report) -> Iterator[str]:
     yield from _columns(report.failure_points)
     yield ""
     yield f"hazards: {len(report.hazards) - len(report.uncovered)} of {len(report.hazards)} covered"
-    for row in report.hazards:
-        yield f"  {row.number:>2}  {row.count or 'NOT COVERED':>11}  {row.title}: {row.situation}"
+    for hazard in report.hazards:
+        yield f"  {hazard.name:26}{hazard.count or 'NOT COVERED':>11}  {hazard.situation}"
     for found in report.found:
         yield ""
         yield from _found(found)

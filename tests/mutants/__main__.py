@@ -10,13 +10,14 @@ import sys
 
 import msgspec
 
+from tests.mutants.rule_aliases import ALIASES
 from tests.mutants.rules import RULES, WAITING
 from tests.mutants.runner import Result, Run, chosen, commit_count, detectors_of, results_of, run_detector, run_mutant
 
 
 def show(result: Result) -> str:
     """One line of the table."""
-    if not result.rows:
+    if not result.rules:
         verdict = f"FINDS {result.rule} IN THE PRODUCT" if result.caught else "finds nothing in the product"
         return f"{'-':10}  {result.title}: {verdict}  [{result.detector}, {result.seconds:.1f} s]"
     verdict = "caught" if result.caught else "NOT CAUGHT"
@@ -26,7 +27,7 @@ def show(result: Result) -> str:
         else f"{result.detector}: nothing"
     )
     return (
-        f"{', '.join(result.rows):10}  {RULES[result.rows[0]]}\n{'':12}{result.fault}: {result.title}\n"
+        f"{', '.join(result.rules)}: {RULES[result.rules[0]]}\n{'':12}{result.fault}: {result.title}\n"
         f"{'':12}{verdict}  [{how}; {result.seconds:.1f} s]"
     )
 
@@ -34,33 +35,38 @@ def show(result: Result) -> str:
 def main(arguments: list[str] | None = None) -> int:
     """The program."""
     parser = argparse.ArgumentParser(
-        prog="python -m tests.mutants", description="Plant every fault, and say whether it is caught."
+        prog="python -m tests.mutants", description="Run every mutant and report whether it is caught."
     )
     parser.add_argument(
-        "--row", choices=RULES, metavar="ROW", help="only the faults of this row, such as 9 or 'storage 3'"
+        "--rule",
+        "--row",
+        type=lambda name: ALIASES.get(name, name),
+        choices=RULES,
+        metavar="RULE",
+        help="run only the mutants of this rule, such as commit-own-term (see tests/mutants/rules.py)",
     )
     parser.add_argument("--jobs", type=int, default=2, help="processes (default 2)")
     parser.add_argument("--sample", type=int, help="run only this many of the mutants that need simulated clusters")
     parser.add_argument(
         "--rotation", type=int, help="which sample to take (default: the number of commits, so that each takes another)"
     )
-    parser.add_argument("--json", action="store_true", help="one object a line")
+    parser.add_argument("--json", action="store_true", help="print one JSON object per line")
     options = parser.parse_args(arguments)
     rotation = commit_count() if options.rotation is None else options.rotation
-    mutants = chosen(options.row, options.sample, rotation)
+    mutants = chosen(options.rule, options.sample, rotation)
     if options.sample is not None and not options.json:
         sys.stdout.write(f"Repeat this sample with --sample {options.sample} --rotation {rotation}\n")
     work: list[tuple[Run, str]] = [(run_detector, name) for name in detectors_of(mutants)]
     work += [(run_mutant, mutant.name) for mutant in mutants]
     failures = caught = 0
     for result in results_of(options.jobs, work):
-        failures += result.caught is not bool(result.rows)
-        caught += bool(result.rows) and result.caught
+        failures += result.caught is not bool(result.rules)
+        caught += bool(result.rules) and result.caught
         sys.stdout.write((msgspec.json.encode(result).decode() if options.json else show(result)) + "\n")
         sys.stdout.flush()
     if not options.json:
-        waiting = "; ".join(f"{row} {reason}" for row, reason in WAITING.items() if options.row in (None, row))
-        sys.stdout.write(f"{caught} of {len(mutants)} planted faults are caught. {waiting}\n")
+        waiting = "; ".join(f"{rule} {reason}" for rule, reason in WAITING.items() if options.rule in (None, rule))
+        sys.stdout.write(f"{caught} of {len(mutants)} mutants are caught. {waiting}\n")
     return 1 if failures else 0
 
 

@@ -23,7 +23,7 @@ from tests.mutants import (
 from tests.mutants.mutant import Mutant
 from tests.mutants.rules import RULES
 
-_ORDER = {row: place for place, row in enumerate(RULES)}
+_ORDER = {rule: place for place, rule in enumerate(RULES)}
 
 MUTANTS: list[Mutant] = sorted(
     [
@@ -44,7 +44,7 @@ MUTANTS: list[Mutant] = sorted(
         *transactions.SHELF.mutants,
         *upgrades.SHELF.mutants,
     ],
-    key=lambda mutant: _ORDER[mutant.rows[0]],
+    key=lambda mutant: _ORDER[mutant.rules[0]],
 )
 
 

@@ -110,7 +110,7 @@ def few_elections(outcome: Outcome) -> str | None:
 # Votes, terms and the log: what is on the disk.
 
 
-@plant("3", by=found(scenarios.CRASHES, "durable first", "apply durable"))
+@plant("sync-before-reply", by=found(scenarios.CRASHES, "durable first", "apply durable"))
 def the_log_reports_what_it_has_queued(patch: pytest.MonkeyPatch) -> None:
     """The log says that a write is durable when it is queued."""
     submit = SimWalWriter.submit
@@ -122,13 +122,13 @@ def the_log_reports_what_it_has_queued(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SimWalWriter, "submit", eager)
 
 
-@plant("1", "2", by=found(scenarios.CRASHES, "durable first", "one vote"))
+@plant("atomic-term-and-vote", "durable-vote", by=found(scenarios.CRASHES, "durable first", "one vote"))
 def the_hard_state_is_not_written(patch: pytest.MonkeyPatch) -> None:
     """Term and vote never reach the disk."""
     _change_writes(patch, lambda write: replace(write, hard_state=None))
 
 
-@plant("2", by=found(scenarios.CRASHES, "durable first", "one vote"))
+@plant("durable-vote", by=found(scenarios.CRASHES, "durable first", "one vote"))
 def the_vote_is_not_written(patch: pytest.MonkeyPatch) -> None:
     """The term reaches the disk and the vote does not."""
     _change_writes(
@@ -142,7 +142,7 @@ def _change_writes(patch: pytest.MonkeyPatch, change: Callable[[LogWrite], LogWr
 
 
 @plant(
-    "storage 1",
+    "crash-durability",
     by=found(scenarios.BLACKOUTS, *LOST, "no failure", "acknowledged writes", "restart", "one vote", "equal states"),
 )
 def the_disk_lies(patch: pytest.MonkeyPatch) -> None:
@@ -156,13 +156,17 @@ def the_disk_lies(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SimNode, "start", lying)
 
 
-@plant("35", "storage 1", by=found(scenarios.COMPACTION, "restart", "no failure", "state kept", "kept", "one vote"))
+@plant(
+    "directory-sync",
+    "crash-durability",
+    by=found(scenarios.COMPACTION, "restart", "no failure", "state kept", "kept", "one vote"),
+)
 def directories_are_not_synced(patch: pytest.MonkeyPatch) -> None:
     """Files are created and renamed, and the names never reach the disk."""
     patch.setattr(SimDisk, "sync_directory", lambda disk, path: None)
 
 
-@plant("54", "storage 2", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
+@plant("uncertain-tail", "bad-last-batch", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
 def a_bad_last_group_is_taken_for_torn(patch: pytest.MonkeyPatch) -> None:
     """A node drops a last group that it cannot judge, and thinks nothing of it."""
 
@@ -173,7 +177,7 @@ def a_bad_last_group_is_taken_for_torn(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(replay, "decide_tail", trusting)
 
 
-@plant("54", "68", by=Storms(("doubt",), scenarios.POWER, scenarios.rotten_tails))
+@plant("uncertain-tail", "uncertain-tail-acks", by=Storms(("doubt",), scenarios.POWER, scenarios.rotten_tails))
 def a_suspect_node_counts(patch: pytest.MonkeyPatch) -> None:
     """A node that doubts its log says of its acknowledgements that they count."""
     original = Raft.send_after_persist
@@ -186,7 +190,7 @@ def a_suspect_node_counts(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "send_after_persist", send)
 
 
-@plant("69", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
+@plant("uncertain-tail-ends", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
 def a_word_of_the_leader_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
     """A suspect node counts again as soon as it hears from a leader, whatever it holds."""
 
@@ -197,7 +201,7 @@ def a_word_of_the_leader_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "clear_suspicion", clear)
 
 
-@plant("70", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
+@plant("uncertain-tail-persists", by=Storms(LOST, scenarios.POWER, scenarios.rotten_tails))
 def a_restart_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
     """That the node is suspect is not written down, so the next start knows nothing of it."""
     patch.setattr(
@@ -210,26 +214,26 @@ def a_restart_ends_the_doubt(patch: pytest.MonkeyPatch) -> None:
 # Elections and commitment.
 
 
-@plant("9", by=found(scenarios.ISOLATIONS, "majority", "log matching", "leader completeness"))
+@plant("commit-own-term", by=found(scenarios.ISOLATIONS, "majority", "log matching", "leader completeness"))
 def the_fastest_node_is_a_quorum(patch: pytest.MonkeyPatch) -> None:
     """An entry is committed when one node has it."""
     patch.setattr(View, "agreed", lambda view, reached: max(reached.values(), default=0))
 
 
-@plant("56", by=found(scenarios.CRASHES, "membership"))
+@plant("membership-from-log", by=found(scenarios.CRASHES, "membership"))
 def the_configuration_is_forgotten_at_a_start(patch: pytest.MonkeyPatch) -> None:
     """Not the log says at the start who decides, but a state that may be older."""
     stored = startup._stored
     patch.setattr(startup, "_stored", lambda *arguments: replace(stored(*arguments), configurations=()))
 
 
-@plant("92", by=found(scenarios.QUIET, "liveness"))
+@plant("leader-after-faults", by=found(scenarios.QUIET, "liveness"))
 def nobody_stands_for_election(patch: pytest.MonkeyPatch) -> None:
     """Whoever could win an election follows nobody instead."""
     patch.setattr(Raft, "become_candidate", lambda raft, transfer=False: raft.become_follower(raft.term, None))
 
 
-@plant("45", by=found(scenarios.LAST_RESORT, "liveness"))
+@plant("electable-node", by=found(scenarios.LAST_RESORT, "liveness"))
 def a_node_without_state_never_leads(patch: pytest.MonkeyPatch) -> None:
     """Of a majority that is up, the node with the only complete log has lost its state, and does not stand for election."""
     patch.setattr(eligibility, "is_last_resort", lambda raft: False)
@@ -239,20 +243,24 @@ def a_node_without_state_never_leads(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "23", by=found(scenarios.ELECTIONS, "acknowledged writes", "linearizable reads", "final state", "counters", "reply")
+    "exactly-once",
+    by=found(scenarios.ELECTIONS, "acknowledged writes", "linearizable reads", "final state", "counters", "reply"),
 )
 def numbers_of_commands_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """A command that is in the log twice takes effect twice."""
     patch.setattr(SessionChanges, "missing", lambda changes, group: 0)
 
 
-@plant("23", by=found(LIBRARIES, "counters", "final state", "blocking pops"))
+@plant("exactly-once", by=found(LIBRARIES, "counters", "final state", "blocking pops"))
 def numbers_of_a_clients_commands_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """What a client library asks another node for, because it heard nothing from the first, takes effect again."""
     patch.setattr(Once, "apply_in", lambda write, sessions, execute: execute(write.command))
 
 
-@plant("57", by=found(scenarios.ELECTIONS, "exactly once", "acknowledged writes", "counters", "linearizable reads"))
+@plant(
+    "resend-keeps-session",
+    by=found(scenarios.ELECTIONS, "exactly once", "acknowledged writes", "counters", "linearizable reads"),
+)
 def a_new_session_for_what_is_sent_again(patch: pytest.MonkeyPatch) -> None:
     """What is sent again after a failover gets another session and other numbers."""
     resend = WriteSession.resend
@@ -264,7 +272,10 @@ def a_new_session_for_what_is_sent_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(WriteSession, "resend", forgetful)
 
 
-@plant("65", by=found(scenarios.ABANDONING, "exactly once", "acknowledged writes", "counters", "linearizable reads"))
+@plant(
+    "abandoned-session",
+    by=found(scenarios.ABANDONING, "exactly once", "acknowledged writes", "counters", "linearizable reads"),
+)
 def a_lost_session_takes_its_window_along(patch: pytest.MonkeyPatch) -> None:
     """When a session cannot go on, what was in flight in it starts anew in the next one, although it may have happened."""
     patch.setattr(WriteSession, "_abandon", _renumber)
@@ -279,13 +290,15 @@ def _renumber(writes: Any) -> None:
     writes._next = 0
 
 
-@plant("81", by=found(scenarios.ELECTIONS, "acknowledged writes", "reply", "no failure", "counters"))
+@plant(
+    "fresh-ids-after-restart", by=found(scenarios.ELECTIONS, "acknowledged writes", "reply", "no failure", "counters")
+)
 def a_process_goes_on_in_the_session_of_the_last(patch: pytest.MonkeyPatch) -> None:
     """A process that starts again uses the session of the one before it, from number 1."""
     patch.setattr(SimNode, "_session", lambda node: node.name.encode().rjust(16))
 
 
-@plant("82", by=found(scenarios.QUIET, "acknowledged writes", "reply", "order of replies"))
+@plant("reply-after-apply", by=found(scenarios.QUIET, "acknowledged writes", "reply", "order of replies"))
 def answers_leave_before_the_entry_is_applied(patch: pytest.MonkeyPatch) -> None:
     """A client is told OK when its write has been sent."""
     transmitted = WriteSession.transmitted
@@ -298,7 +311,7 @@ def answers_leave_before_the_entry_is_applied(patch: pytest.MonkeyPatch) -> None
     patch.setattr(WriteSession, "transmitted", hasty)
 
 
-@plant("83", by=found(scenarios.HURRIED, "definite refusal", "counters"))
+@plant("definite-refusal", by=found(scenarios.HURRIED, "definite refusal", "counters"))
 def no_is_said_of_what_may_have_happened(patch: pytest.MonkeyPatch) -> None:
     """A write that left this node is answered CLUSTERDOWN when its time is over."""
     expire = WriteSession.expire
@@ -312,7 +325,7 @@ def no_is_said_of_what_may_have_happened(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(WriteSession, "expire", certain)
 
 
-@plant("28", by=Storms(("no failure",), scenarios.QUIET, scenarios.broken_clients))
+@plant("client-failure", by=Storms(("no failure",), scenarios.QUIET, scenarios.broken_clients))
 def clients_are_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) -> None:
     """Replies are handed over in the middle of applying, so a client's error reaches the one who applies."""
     applied = Router.applied
@@ -326,7 +339,7 @@ def clients_are_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) ->
     patch.setattr(Router, "applied", hasty)
 
 
-@plant("72", by=Storms(("outcome",), scenarios.MANY_WRITERS, judge=nothing_refused))
+@plant("batching-delay", by=Storms(("outcome",), scenarios.MANY_WRITERS, judge=nothing_refused))
 def what_is_held_back_is_never_flushed(patch: pytest.MonkeyPatch) -> None:
     """Writes that wait for others to join them wait for ever."""
     patch.setattr(WriteSender, "_lingering", lambda dispatch: dispatch._writes.has_concurrent_writers)
@@ -335,7 +348,7 @@ def what_is_held_back_is_never_flushed(patch: pytest.MonkeyPatch) -> None:
 # Reads.
 
 
-@plant("24", by=found(scenarios.PAUSES, "linearizable reads"))
+@plant("stale-leader-read", by=found(scenarios.PAUSES, "linearizable reads"))
 def reads_need_no_round(patch: pytest.MonkeyPatch) -> None:
     """A leader that was paused or cut off believes that it still leads."""
     patch.setattr(
@@ -345,13 +358,13 @@ def reads_need_no_round(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@plant("26", by=found(scenarios.HANDOVERS, "linearizable reads"))
+@plant("read-after-first-commit", by=found(scenarios.HANDOVERS, "linearizable reads"))
 def reads_before_the_first_commit_of_a_term(patch: pytest.MonkeyPatch) -> None:
     """A new leader reads at the commit index that it happens to know."""
     patch.setattr(Leader, "_committed_own_term", property(lambda leader: True))
 
 
-@plant("73", by=found(scenarios.SLOW_DISKS, "linearizable reads"))
+@plant("read-waits-for-apply", by=found(scenarios.SLOW_DISKS, "linearizable reads"))
 def reads_do_not_wait_for_their_index(patch: pytest.MonkeyPatch) -> None:
     """A confirmed read is executed whatever has been applied; entries that are applied in later turns are missing."""
     read_point = ReadScheduler.read_point
@@ -360,7 +373,7 @@ def reads_do_not_wait_for_their_index(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@plant("24", by=found(scenarios.SPLITS, "linearizable reads"))
+@plant("stale-leader-read", by=found(scenarios.SPLITS, "linearizable reads"))
 def a_read_point_needs_no_round(patch: pytest.MonkeyPatch) -> None:
     """A leader that was paused or cut off tells other nodes at once what it believes to be committed."""
 
@@ -370,7 +383,7 @@ def a_read_point_needs_no_round(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ReadScheduler, "asked_by", asked_by)
 
 
-@plant("24", by=Storms(("linearizable reads",), scenarios.LEASES, scenarios.lease_reads))
+@plant("stale-leader-read", by=Storms(("linearizable reads",), scenarios.LEASES, scenarios.lease_reads))
 def a_lease_never_ends(patch: pytest.MonkeyPatch) -> None:
     """Once confirmed, a lease holds for as long as the node believes that it leads."""
     patch.setattr(Rounds, "has_lease", lambda reads, tick: reads._lease_until >= 0)
@@ -380,7 +393,7 @@ def a_lease_never_ends(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "21",
+    "atomic-applied-index",
     by=found(scenarios.CRASHES, "final state", "equal states", "linearizable reads", "healthy replicas", "counters"),
 )
 def the_position_is_written_apart(patch: pytest.MonkeyPatch) -> None:
@@ -394,7 +407,7 @@ def the_position_is_written_apart(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ModelStore, "write", split)
 
 
-@plant("22", by=found(scenarios.QUIET, "equal states", "final state", "log's clock"))
+@plant("deterministic-apply", by=found(scenarios.QUIET, "equal states", "final state", "log's clock"))
 def a_state_depends_on_its_node(patch: pytest.MonkeyPatch) -> None:
     """One node's clock is ahead when it applies."""
     apply = ObservedMachine.apply_in_turns
@@ -407,7 +420,7 @@ def a_state_depends_on_its_node(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ObservedMachine, "apply_in_turns", local)
 
 
-@plant("61", by=found(scenarios.QUIET, "equal states", "healthy replicas"))
+@plant("entry-version", by=found(scenarios.QUIET, "equal states", "healthy replicas"))
 def one_node_follows_newer_rules(patch: pytest.MonkeyPatch) -> None:
     """During a rolling upgrade the new program follows its new rules before the log says so."""
     apply, increment = ObservedMachine.apply_in_turns, IncrementBy.apply
@@ -434,7 +447,7 @@ def one_node_follows_newer_rules(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(IncrementBy, "apply", new_rules)
 
 
-@plant("27", by=found(scenarios.FAILING, "no failure"))
+@plant("failing-command", by=found(scenarios.FAILING, "no failure"))
 def a_command_that_fails_stops_the_machine(patch: pytest.MonkeyPatch) -> None:
     """An error of a command leaves the machine as if it were one of the machine underneath."""
 
@@ -459,13 +472,13 @@ def half_way(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(IncrementBy, "apply", apply)
 
 
-@plant("59", by=Storms(("final state", "linearizable reads"), scenarios.FAILING, half_way))
+@plant("atomic-command", by=Storms(("final state", "linearizable reads"), scenarios.FAILING, half_way))
 def half_of_a_failed_command_stays(patch: pytest.MonkeyPatch) -> None:
     """What a command did before it failed is not taken back."""
     patch.setattr(Changes, "rollback", lambda changes: None)
 
 
-@plant("55", by=found(scenarios.CRASHES, "apply durable", "invariant", "no failure"))
+@plant("state-within-log", by=found(scenarios.CRASHES, "apply durable", "invariant", "no failure"))
 def entries_are_applied_when_they_are_handed_out(patch: pytest.MonkeyPatch) -> None:
     """The state machine runs ahead of the durable log."""
     execute = replica.Replica._execute
@@ -479,7 +492,7 @@ def entries_are_applied_when_they_are_handed_out(patch: pytest.MonkeyPatch) -> N
     patch.setattr(replica.Replica, "_execute", eager)
 
 
-@plant("76", by=found(scenarios.QUIET, "final state", "linearizable reads", "reply"))
+@plant("stale-expiry-row", by=found(scenarios.QUIET, "final state", "linearizable reads", "reply"))
 def an_index_row_deletes_whatever_has_its_key(patch: pytest.MonkeyPatch) -> None:
     """A row of the expiry index that no longer matches the value of its key deletes it all the same."""
 
@@ -491,7 +504,9 @@ def an_index_row_deletes_whatever_has_its_key(patch: pytest.MonkeyPatch) -> None
     patch.setattr(machine_module, "delete_due", delete_due)
 
 
-@plant("93", by=Checks((partial(test_sessions.test_a_jump_of_the_clock_makes_no_session_old, scenarios.YEAR_MS),)))
+@plant(
+    "session-age", by=Checks((partial(test_sessions.test_a_jump_of_the_clock_makes_no_session_old, scenarios.YEAR_MS),))
+)
 def sessions_age_by_the_logs_clock(patch: pytest.MonkeyPatch) -> None:
     """When the log's clock jumps by more than the age of a session, what is sent again opens the session again."""
     patch.setattr(Sessions, "clock_after", lambda sessions, clock_ms, passed_ms: clock_ms + passed_ms)
@@ -500,7 +515,7 @@ def sessions_age_by_the_logs_clock(patch: pytest.MonkeyPatch) -> None:
 # Lists.
 
 
-@plant("lists 2", by=found(scenarios.LISTS, "acknowledged writes", "linearizable reads", "reply"))
+@plant("pop-once", by=found(scenarios.LISTS, "acknowledged writes", "linearizable reads", "reply"))
 def a_pop_takes_nothing(patch: pytest.MonkeyPatch) -> None:
     """On every replica alike, a pop answers the element at the end of a list of several, which stays."""
 
@@ -512,13 +527,16 @@ def a_pop_takes_nothing(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(lists, "pop", keep)
 
 
-@plant("lists 3", by=Checks((client_sessions.test_a_pop_that_finds_nothing_leaves_its_number_free,)))
+@plant("blocking-pop-once", by=Checks((client_sessions.test_a_pop_that_finds_nothing_leaves_its_number_free,)))
 def what_a_pop_took_is_not_kept(patch: pytest.MonkeyPatch) -> None:
     """The number of a blocking pop is free also when it was given an element."""
     patch.setattr(Once, "leaves_free", lambda once, reply: once.waits)
 
 
-@plant("lists 3", by=Checks((partial(waiting.test_the_end_of_a_numbered_pop_uses_its_number_up, "time", NO_ARRAY),)))
+@plant(
+    "blocking-pop-once",
+    by=Checks((partial(waiting.test_the_end_of_a_numbered_pop_uses_its_number_up, "time", NO_ARRAY),)),
+)
 def waiting_ends_without_a_trace(patch: pytest.MonkeyPatch) -> None:
     """A client is told of no element, and an attempt that is under way at another node takes one for him."""
     patch.setattr(Waiter, "may_end", True)
@@ -527,7 +545,7 @@ def waiting_ends_without_a_trace(patch: pytest.MonkeyPatch) -> None:
 # Collections.
 
 
-@plant("sorted sets 1", by=found(scenarios.SORTED_SETS, "linearizable reads"))
+@plant("one-score-per-member", by=found(scenarios.SORTED_SETS, "linearizable reads"))
 def members_are_in_their_old_places_too(patch: pytest.MonkeyPatch) -> None:
     """On every replica alike, a member of a sorted set that gets another score, or is removed, also stays where the old one had put it."""
     patch.setattr(zset, "drop_place", lambda changes, found, member, score: None)
@@ -536,7 +554,7 @@ def members_are_in_their_old_places_too(patch: pytest.MonkeyPatch) -> None:
 # The log's clock.
 
 
-@plant("71", by=Checks((test_state_machine.test_the_clock_follows_the_largest_stamp,)))
+@plant("monotonic-log-clock", by=Checks((test_state_machine.test_the_clock_follows_the_largest_stamp,)))
 def the_machine_follows_a_stamp_that_goes_back(patch: pytest.MonkeyPatch) -> None:
     """The log's clock goes back when a new leader's stamp is older, and what has expired is there again."""
     decode = KvMachine._decode
@@ -553,7 +571,7 @@ def the_machine_follows_a_stamp_that_goes_back(patch: pytest.MonkeyPatch) -> Non
 
 
 @plant(
-    "31",
+    "snapshot-position",
     by=found(
         scenarios.SNAPSHOTS,
         "final state",
@@ -578,7 +596,7 @@ def a_position_without_the_data(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "75",
+    "checkpoint-index",
     by=found(
         scenarios.SNAPSHOTS,
         "final state",
@@ -610,8 +628,8 @@ def a_checkpoint_says_an_older_index(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "32",
-    "55",
+    "crash-before-trim",
+    "state-within-log",
     by=found(
         scenarios.CRASHES_IN_OPERATIONS,
         *("no failure", "invariant", "apply durable", "state machine safety"),
@@ -623,7 +641,7 @@ def log_and_state_are_not_reconciled(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(startup, "reconcile", lambda begin, last, applied, *terms, fenced: lost if applied < begin else fits)
 
 
-@plant("storage 10", by=found(scenarios.SNAPSHOTS, "no failure", "invariant", "apply durable", "liveness"))
+@plant("damaged-state", by=found(scenarios.SNAPSHOTS, "no failure", "invariant", "apply durable", "liveness"))
 def a_lost_state_is_not_asked_for(patch: pytest.MonkeyPatch) -> None:
     """A node whose state is older than its log goes on as if it were whole."""
     reconcile = startup.reconcile
@@ -635,14 +653,14 @@ def a_lost_state_is_not_asked_for(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(startup, "reconcile", hopeful)
 
 
-@plant("36", by=found(scenarios.COMPACTION, "state kept"))
+@plant("flush-before-compaction", by=found(scenarios.COMPACTION, "state kept"))
 def the_log_is_cut_before_the_state_is_flushed(patch: pytest.MonkeyPatch) -> None:
     """The log forgets what the state holds only in memory."""
     patch.setattr(ModelStore, "flush", lambda store: None)
 
 
 @plant(
-    "74",
+    "snapshot-waits-for-reopen",
     by=Storms(
         ("no failure", "invariant", "equal states", "state machine safety"),
         scenarios.REOPENING,
@@ -661,7 +679,7 @@ def a_snapshot_is_installed_while_the_store_opens_again(patch: pytest.MonkeyPatc
     patch.setattr(replica.Replica, "_install", hasty)
 
 
-@plant("storage 7", by=found(scenarios.FULL, "liveness"))
+@plant("full-disk", by=found(scenarios.FULL, "liveness"))
 def space_that_comes_back_is_not_noticed(patch: pytest.MonkeyPatch) -> None:
     """A node whose disk was full stays as it is when there is space again."""
     patch.setattr(replica.Replica, "_reopen", lambda self: None)
@@ -670,7 +688,7 @@ def space_that_comes_back_is_not_noticed(patch: pytest.MonkeyPatch) -> None:
 # Divergence.
 
 
-@plant("50", by=Storms(("fencing",), scenarios.DIVERGENCE))
+@plant("quarantine-minority", by=Storms(("fencing",), scenarios.DIVERGENCE))
 def the_leader_is_right(patch: pytest.MonkeyPatch) -> None:
     """Whoever differs from the leader is rebuilt."""
 
@@ -686,19 +704,19 @@ def the_leader_is_right(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(consistency_check, "verdict", believe)
 
 
-@plant("50", by=Storms(("fencing", "liveness"), scenarios.DIVERGENCE))
+@plant("quarantine-minority", by=Storms(("fencing", "liveness"), scenarios.DIVERGENCE))
 def those_who_report_are_a_majority(patch: pytest.MonkeyPatch) -> None:
     """The largest group among those that report is believed, however few they are."""
     patch.setattr(consistency_check, "verdict", lambda reports, members: verdict(reports, sorted(reports)[:1]))
 
 
-@plant("50", by=Storms(("liveness",), scenarios.DIVERGENCE))
+@plant("quarantine-minority", by=Storms(("liveness",), scenarios.DIVERGENCE))
 def nobody_compares(patch: pytest.MonkeyPatch) -> None:
     """Digests are told, and no leader looks at them."""
     patch.setattr(replica.Replica, "_judge", lambda self: None)
 
 
-@plant("50", by=Storms(("fenced",), scenarios.DIVERGENCE))
+@plant("quarantine-minority", by=Storms(("fenced",), scenarios.DIVERGENCE))
 def a_wrong_state_is_served(patch: pytest.MonkeyPatch) -> None:
     """A node answers from its state until another one arrives, though it knows that it is wrong."""
 
@@ -708,13 +726,13 @@ def a_wrong_state_is_served(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(replica.Replica, "ready_to_serve", property(serves))
 
 
-@plant("78", by=Storms(("liveness",), scenarios.DIVERGENCE))
+@plant("quarantine-recovery", by=Storms(("liveness",), scenarios.DIVERGENCE))
 def a_fenced_node_does_not_ask(patch: pytest.MonkeyPatch) -> None:
     """A node whose state is wrong waits for another one and asks nobody."""
     patch.setattr(Raft, "ask_for_snapshot", lambda raft, leader: None)
 
 
-@plant("66", by=Storms(("fencing",), scenarios.ELECTIONS, scenarios.false_fences))
+@plant("quarantine-from-leader", by=Storms(("fencing",), scenarios.ELECTIONS, scenarios.false_fences))
 def anybodys_fence_is_believed(patch: pytest.MonkeyPatch) -> None:
     """A node rebuilds its state because somebody says so who does not lead."""
     receive = replica.Replica.receive
@@ -728,7 +746,7 @@ def anybodys_fence_is_believed(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(replica.Replica, "receive", believe)
 
 
-@plant("hashes and sets 2", by=Storms(("reply", "linearizable reads", "final state")))
+@plant("collection-count", by=Storms(("reply", "linearizable reads", "final state")))
 def removed_elements_stay(patch: pytest.MonkeyPatch) -> None:
     """HDEL and SREM count what they remove, and leave it there."""
 
@@ -739,7 +757,7 @@ def removed_elements_stay(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(sets, "remove_named", remove)
 
 
-@plant("hashes and sets 4", by=found(scenarios.ELEMENTS, "reply", "linearizable reads", "final state"))
+@plant("field-expiry", by=found(scenarios.ELEMENTS, "reply", "linearizable reads", "final state"))
 def a_field_that_is_stored_again_still_expires(patch: pytest.MonkeyPatch) -> None:
     """HSET gives a field a new value, which goes away when the old one was due."""
     patch.setattr(hashes, "keep_for_ever", lambda changes, collection, fields: None)

@@ -93,63 +93,73 @@ plant = SHELF.plant
 
 _APPLIED = r"was applied|gave|in the end|answered the same"
 _ROUTER: dict[str, tuple[tuple[str, ...], str]] = {
-    "resend_under_another_session": (("23", "57"), _APPLIED),
-    "never_send_again": (("86",), "still waits|" + _APPLIED),
-    "call_what_left_definite": (("83",), r"CLUSTERDOWN|in the end"),
-    "send_what_was_called_definite": (("83",), r"CLUSTERDOWN|in the end"),
-    "give_back_numbers_that_left": (("86",), "was answered|" + _APPLIED),
-    "forget_what_could_not_leave": (("86",), "still waits"),
-    "answer_the_wrong_group": (("82",), _APPLIED),
-    "take_what_a_snapshot_applied_for_new": (("65",), _APPLIED),
-    "read_without_waiting_for_writes": (("58",), "GET gave"),
-    "write_without_waiting_for_reads": (("87",), "gave"),
-    "use_numbers_again": (("25",), "gave|still waits"),
-    "read_without_a_round": (("26",), "GET gave|GET shared gave"),
-    "give_a_read_point_without_a_round": (("24",), "GET gave|GET shared gave"),
-    "let_later_reads_share_a_question": (("96",), "GET gave|GET shared gave"),
-    "read_before_the_point_is_applied": (("73",), "GET gave|GET shared gave"),
-    "take_what_a_client_retries_for_new": (("23", "57"), "on roam|roam:"),
-    "forget_what_came_alone": (("85",), "too many|gave|still waits|answered"),
-    "deliver_replies_as_they_come": (("85",), "too many|gave|still waits|answered"),
+    "resend_under_another_session": (("exactly-once", "resend-keeps-session"), _APPLIED),
+    "never_send_again": (("resend-unchanged",), "still waits|" + _APPLIED),
+    "call_what_left_definite": (("definite-refusal",), r"CLUSTERDOWN|in the end"),
+    "send_what_was_called_definite": (("definite-refusal",), r"CLUSTERDOWN|in the end"),
+    "give_back_numbers_that_left": (("resend-unchanged",), "was answered|" + _APPLIED),
+    "forget_what_could_not_leave": (("resend-unchanged",), "still waits"),
+    "answer_the_wrong_group": (("reply-after-apply",), _APPLIED),
+    "take_what_a_snapshot_applied_for_new": (("abandoned-session",), _APPLIED),
+    "read_without_waiting_for_writes": (("connection-order",), "GET gave"),
+    "write_without_waiting_for_reads": (("write-waits-for-reads",), "gave"),
+    "use_numbers_again": (("unique-read-id",), "gave|still waits"),
+    "read_without_a_round": (("read-after-first-commit",), "GET gave|GET shared gave"),
+    "give_a_read_point_without_a_round": (("stale-leader-read",), "GET gave|GET shared gave"),
+    "let_later_reads_share_a_question": (("read-index-scope",), "GET gave|GET shared gave"),
+    "read_before_the_point_is_applied": (("read-waits-for-apply",), "GET gave|GET shared gave"),
+    "take_what_a_client_retries_for_new": (("exactly-once", "resend-keeps-session"), "on roam|roam:"),
+    "forget_what_came_alone": (("reply-order",), "too many|gave|still waits|answered"),
+    "deliver_replies_as_they_come": (("reply-order",), "too many|gave|still waits|answered"),
 }
 
 _PROOFS: list[tuple[tuple[str, ...], Callable[..., object]]] = [
-    (("1", "storage 1"), storage.test_hazard_1_term_and_vote_written_one_after_the_other),
-    (("2", "storage 1"), storage.test_hazard_2_a_vote_that_is_not_synced),
-    (("2", "88"), storage.test_hazard_2_slots_that_take_turns),
-    (("3", "storage 1"), storage.test_hazard_3_a_write_that_returns_before_its_sync),
-    (("3", "55"), storage.test_hazard_3_and_55_a_report_that_leaves_before_the_sync),
-    (("15",), storage.test_hazard_15_an_overwritten_entry_that_comes_back),
-    (("32",), storage.test_hazard_32_a_crash_between_snapshot_and_trim),
-    (("32",), storage.test_hazard_32_a_beginning_that_is_not_recorded),
-    (("35",), storage.test_hazard_35_a_rename_without_a_directory_sync),
-    (("35",), storage.test_hazard_35_a_rename_before_the_content_is_synced),
-    (("54", "storage 2"), storage.test_hazard_54_a_rotten_last_group_taken_for_torn),
-    (("54", "storage 3"), storage.test_hazard_54_a_seal_that_is_not_heeded),
-    (("54", "70"), storage.test_hazard_54_a_suspicion_that_a_restart_ends),
-    (("90", "storage 8"), storage.test_a_tail_that_is_trusted_in_place_after_a_failed_sync),
-    (("storage 8",), storage.test_a_log_that_goes_on_after_an_error),
-    (("91", "storage 6"), storage.test_creation_that_writes_the_identity_first),
-    (("35",), storage.test_names_that_are_trusted_before_they_are_synced),
-    (("22",), kv.test_22_a_local_clock_is_noticed),
-    (("22",), kv.test_22_a_local_setting_is_noticed),
-    (("23",), kv.test_23_a_retry_that_counts_twice_is_noticed),
-    (("57",), kv.test_57_a_session_that_does_not_survive_the_failover_is_noticed),
-    (("27",), kv.test_27_a_command_that_stops_the_apply_loop_is_noticed),
-    (("28",), kv.test_28_an_entry_applied_twice_is_noticed),
-    (("28",), router.test_a_callback_in_the_middle_of_applying_is_caught),
-    (("51",), kv.test_51_time_that_stands_still_is_noticed),
-    (("61",), kv.test_61_new_rules_before_their_time_are_noticed),
-    (("62",), test_frames.test_a_sender_with_one_queue_is_caught),
+    (("atomic-term-and-vote", "crash-durability"), storage.test_hazard_1_term_and_vote_written_one_after_the_other),
+    (("durable-vote", "crash-durability"), storage.test_hazard_2_a_vote_that_is_not_synced),
+    (("durable-vote", "hard-state-slots"), storage.test_hazard_2_slots_that_take_turns),
+    (("sync-before-reply", "crash-durability"), storage.test_hazard_3_a_write_that_returns_before_its_sync),
+    (("sync-before-reply", "state-within-log"), storage.test_hazard_3_and_55_a_report_that_leaves_before_the_sync),
+    (("overwritten-write",), storage.test_hazard_15_an_overwritten_entry_that_comes_back),
+    (("crash-before-trim",), storage.test_hazard_32_a_crash_between_snapshot_and_trim),
+    (("crash-before-trim",), storage.test_hazard_32_a_beginning_that_is_not_recorded),
+    (("directory-sync",), storage.test_hazard_35_a_rename_without_a_directory_sync),
+    (("directory-sync",), storage.test_hazard_35_a_rename_before_the_content_is_synced),
+    (("uncertain-tail", "bad-last-batch"), storage.test_hazard_54_a_rotten_last_group_taken_for_torn),
+    (("uncertain-tail", "log-corruption"), storage.test_hazard_54_a_seal_that_is_not_heeded),
+    (("uncertain-tail", "uncertain-tail-persists"), storage.test_hazard_54_a_suspicion_that_a_restart_ends),
+    (("failed-sync-tail", "poisoned-file"), storage.test_a_tail_that_is_trusted_in_place_after_a_failed_sync),
+    (("poisoned-file",), storage.test_a_log_that_goes_on_after_an_error),
+    (("identity-last", "missing-file"), storage.test_creation_that_writes_the_identity_first),
+    (("directory-sync",), storage.test_names_that_are_trusted_before_they_are_synced),
+    (("deterministic-apply",), kv.test_22_a_local_clock_is_noticed),
+    (("deterministic-apply",), kv.test_22_a_local_setting_is_noticed),
+    (("exactly-once",), kv.test_23_a_retry_that_counts_twice_is_noticed),
+    (("resend-keeps-session",), kv.test_57_a_session_that_does_not_survive_the_failover_is_noticed),
+    (("failing-command",), kv.test_27_a_command_that_stops_the_apply_loop_is_noticed),
+    (("client-failure",), kv.test_28_an_entry_applied_twice_is_noticed),
+    (("client-failure",), router.test_a_callback_in_the_middle_of_applying_is_caught),
+    (("log-clock-outlier",), kv.test_51_time_that_stands_still_is_noticed),
+    (("entry-version",), kv.test_61_new_rules_before_their_time_are_noticed),
+    (("control-before-bulk",), test_frames.test_a_sender_with_one_queue_is_caught),
 ]
 
 _PROOFS_OF_KINDS: list[tuple[tuple[str, ...], Callable[..., object], str, tuple[Any, ...]]] = [
-    (("21",), kv.test_21_the_applied_index_apart_from_the_data_is_noticed, "kind", (kv.SplitPosition, kv.SplitValues)),
-    (("50",), kv.test_50_fencing_by_the_wrong_side_is_noticed, "judge", (kv.most_votes, kv.believe_the_first)),
-    (("51",), kv.test_51_a_leader_a_year_ahead_is_noticed, "kind", (kv.WallClock, kv.LargestClock)),
-    (("59",), kv.test_59_half_of_a_failed_command_is_noticed, "apply", (kv.buggy, kv.failing)),
     (
-        ("63",),
+        ("atomic-applied-index",),
+        kv.test_21_the_applied_index_apart_from_the_data_is_noticed,
+        "kind",
+        (kv.SplitPosition, kv.SplitValues),
+    ),
+    (
+        ("quarantine-minority",),
+        kv.test_50_fencing_by_the_wrong_side_is_noticed,
+        "judge",
+        (kv.most_votes, kv.believe_the_first),
+    ),
+    (("log-clock-outlier",), kv.test_51_a_leader_a_year_ahead_is_noticed, "kind", (kv.WallClock, kv.LargestClock)),
+    (("atomic-command",), kv.test_59_half_of_a_failed_command_is_noticed, "apply", (kv.buggy, kv.failing)),
+    (
+        ("model-store-fidelity",),
         kv.test_63_a_model_that_is_not_like_rocksdb_is_noticed,
         "kind",
         (kv.NeverLosing, kv.AlwaysLosing, kv.LosingFromTheMiddle, kv.LiveScans),
@@ -161,14 +171,14 @@ def _known() -> list[Mutant]:
     """The mutants of which everything is elsewhere."""
     made: list[Mutant] = []
     for one in router.PLANTS:
-        rows, match = _ROUTER[one.__name__]
-        made.append(Mutant(rows, f"router: {one.__name__}", title_of(one), one, RouterRuns(match)))
-    for rows, test in _PROOFS:
-        made.append(Mutant(rows, test.__name__.removeprefix("test_"), title_of(test), nothing, Proof(test)))
-    for rows, test, argument, kinds in _PROOFS_OF_KINDS:
+        rules, match = _ROUTER[one.__name__]
+        made.append(Mutant(rules, f"router: {one.__name__}", title_of(one), one, RouterRuns(match)))
+    for rules, test in _PROOFS:
+        made.append(Mutant(rules, test.__name__.removeprefix("test_"), title_of(test), nothing, Proof(test)))
+    for rules, test, argument, kinds in _PROOFS_OF_KINDS:
         for kind in kinds:
             name = f"{test.__name__.removeprefix('test_')}: {kind.__name__}"
-            made.append(Mutant(rows, name, title_of(kind), nothing, Proof(partial(test, **{argument: kind}))))
+            made.append(Mutant(rules, name, title_of(kind), nothing, Proof(partial(test, **{argument: kind}))))
     return made
 
 
@@ -178,7 +188,7 @@ _A_JUMP = Checks(
 )
 
 
-@plant("93", by=_A_JUMP)
+@plant("session-age", by=_A_JUMP)
 def sessions_make_up_for_a_jump(patch: pytest.MonkeyPatch) -> None:
     """What a jump has beyond the most that one batch may advance is made up for by the batches that follow."""
     owed: dict[int, int] = {}
@@ -193,7 +203,7 @@ def sessions_make_up_for_a_jump(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "94",
+    "decodable-entries",
     by=Checks((test_proposer.test_what_is_nested_too_deeply_does_not_enter_the_log,), "nested too deeply to be read"),
 )
 def commands_of_any_depth_enter_the_log(patch: pytest.MonkeyPatch) -> None:
@@ -202,7 +212,7 @@ def commands_of_any_depth_enter_the_log(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "94",
+    "decodable-entries",
     by=Checks(
         (partial(test_msgpack_depth.test_what_some_stack_might_not_hold_may_not_enter_the_log, MAX_NESTING + 1),)
     ),
@@ -213,7 +223,7 @@ def the_leaders_stack_decides_what_is_too_deep(patch: pytest.MonkeyPatch) -> Non
 
 
 @plant(
-    "95",
+    "snapshot-discards-apply",
     by=Checks(
         (
             partial(
@@ -227,7 +237,9 @@ def an_entry_outlives_its_state(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Applier, "forget", lambda applier: None)
 
 
-@plant("84", by=Checks((test_thesis.test_6_4_1_a_transfer_gives_up_the_lease,), name="checks of the core"))
+@plant(
+    "transfer-ends-lease", by=Checks((test_thesis.test_6_4_1_a_transfer_gives_up_the_lease,), name="checks of the core")
+)
 def a_lease_outlives_a_transfer(patch: pytest.MonkeyPatch) -> None:
     """A leader that hands over keeps its lease, although the others' promise is void."""
     patch.setattr(Rounds, "revoke_lease", lambda rounds: None)
@@ -236,7 +248,7 @@ def a_lease_outlives_a_transfer(patch: pytest.MonkeyPatch) -> None:
 # Transfers and checkpoints.
 
 
-@plant("34", by=Checks((test_snapshot_transfer.test_a_transfer_brings_all_of_the_state,)))
+@plant("snapshot-transfer-ends", by=Checks((test_snapshot_transfer.test_a_transfer_brings_all_of_the_state,)))
 def the_log_is_cut_under_a_transfer(patch: pytest.MonkeyPatch) -> None:
     """While a snapshot is being sent the log does not wait for it, and when it is there it is too old."""
     patch.setattr(SnapshotSender, "floor", property(lambda sender: None))
@@ -245,7 +257,7 @@ def the_log_is_cut_under_a_transfer(patch: pytest.MonkeyPatch) -> None:
 _GAP = test_log_retention.test_what_is_written_during_a_snapshot_stays_in_the_log_until_its_receiver_has_it
 
 
-@plant("34", by=Checks((_GAP,)))
+@plant("snapshot-transfer-ends", by=Checks((_GAP,)))
 def the_log_is_cut_behind_a_transfer(patch: pytest.MonkeyPatch) -> None:
     """When a snapshot has arrived the log is cut as always, and what was written meanwhile is gone."""
     patch.setattr(LogRetention, "transfer_ended", lambda catching_up, node, ok, log_bytes: None)
@@ -257,19 +269,22 @@ _RESUMED = (
 )
 
 
-@plant("34", by=Checks(_RESUMED))
+@plant("snapshot-transfer-ends", by=Checks(_RESUMED))
 def a_transfer_begins_again_from_nothing(patch: pytest.MonkeyPatch) -> None:
     """What has arrived of a snapshot is forgotten when the transfer is interrupted."""
     patch.setattr(Staging, "_load_progress", lambda staging: setattr(staging, "_progress_bytes", 0))
 
 
-@plant("storage 4", by=Checks((test_directory.test_a_chunk_that_differs_is_found_and_fetched_again,), "DID NOT RAISE"))
+@plant(
+    "snapshot-corruption",
+    by=Checks((test_directory.test_a_chunk_that_differs_is_found_and_fetched_again,), "DID NOT RAISE"),
+)
 def files_of_a_snapshot_are_not_compared(patch: pytest.MonkeyPatch) -> None:
     """The files of a snapshot are taken as they came."""
     patch.setattr(Staging, "_verify", lambda staging, number, info, file: None)
 
 
-@plant("storage 7", by=Checks((test_full_disk.test_a_leader_without_space_hands_over_to_who_has_some,)))
+@plant("full-disk", by=Checks((test_full_disk.test_a_leader_without_space_hands_over_to_who_has_some,)))
 def a_leader_without_space_stays(patch: pytest.MonkeyPatch) -> None:
     """The cluster takes no writes while its leader has no space, although others have."""
     patch.setattr(Raft, "give_way", lambda raft, able: None)
@@ -278,7 +293,7 @@ def a_leader_without_space_stays(patch: pytest.MonkeyPatch) -> None:
 # The log and the small files.
 
 
-@plant("3", by=Checks((test_writer.test_nobody_stays_for_a_disk_that_hangs,)))
+@plant("sync-before-reply", by=Checks((test_writer.test_nobody_stays_for_a_disk_that_hangs,)))
 def a_moment_is_taken_for_an_fsync(patch: pytest.MonkeyPatch) -> None:
     """Whoever has stayed a moment for a write takes it for durable, although the disk is not done with it."""
     submit, stay = WalWriter.submit, WalWriter.stay
@@ -295,7 +310,7 @@ def a_moment_is_taken_for_an_fsync(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(WalWriter, "wait_inline", stayed)
 
 
-@plant("106", by=Checks((test_writer.test_nobody_stays_twice_for_the_same_write,)))
+@plant("inline-wait-once", by=Checks((test_writer.test_nobody_stays_twice_for_the_same_write,)))
 def every_turn_stays_for_the_disk(patch: pytest.MonkeyPatch) -> None:
     """Whoever comes by again while a write is under way stays for it again."""
     stay = WalWriter.stay
@@ -307,7 +322,7 @@ def every_turn_stays_for_the_disk(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(WalWriter, "wait_inline", stayed)
 
 
-@plant("89", by=Checks((partial(storage.sweep, WORKLOADS["appends"]),), "Corrupt"))
+@plant("seal-after-sync", by=Checks((partial(storage.sweep, WORKLOADS["appends"]),), "Corrupt"))
 def a_seal_is_written_before_the_sync(patch: pytest.MonkeyPatch) -> None:
     """A group and the seal that says that it is durable go to the disk together."""
     original = Wal._write_group
@@ -331,7 +346,7 @@ _ROT = (
 )
 
 
-@plant("storage 3", by=Checks(_ROT))
+@plant("log-corruption", by=Checks(_ROT))
 def rot_is_cut_off(patch: pytest.MonkeyPatch) -> None:
     """What is bad before the end of the log is dropped, with all that follows it."""
 
@@ -344,7 +359,10 @@ def rot_is_cut_off(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(replay._Replay, "_check_closed", lambda self, entry, scan: None)
 
 
-@plant("storage 5", by=Checks((test_small_files.test_without_a_sound_copy_the_node_does_not_start,), "DID NOT RAISE"))
+@plant(
+    "metadata-corruption",
+    by=Checks((test_small_files.test_without_a_sound_copy_the_node_does_not_start,), "DID NOT RAISE"),
+)
 def a_rotten_identity_is_taken_for_none(patch: pytest.MonkeyPatch) -> None:
     """A node whose identity cannot be read is a new node."""
 
@@ -355,7 +373,7 @@ def a_rotten_identity_is_taken_for_none(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(identity, "decide_copies", decide)
 
 
-@plant("storage 6", by=Checks((partial(test_corruption.test_a_missing_file_is_named_and_refused, "hard_state"),)))
+@plant("missing-file", by=Checks((partial(test_corruption.test_a_missing_file_is_named_and_refused, "hard_state"),)))
 def a_missing_file_is_made_anew(patch: pytest.MonkeyPatch) -> None:
     """A log of which a file is missing is taken for one that is being created."""
     refused = (DirectoryAction.HARD_STATE_LOST, DirectoryAction.MANIFEST_LOST)
@@ -367,7 +385,9 @@ def a_missing_file_is_made_anew(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(replay, "decide_directory", decide)
 
 
-@plant("63", by=Checks((test_store_conformance.test_a_crash_of_the_model_loses_nothing_or_something,)))
+@plant(
+    "model-store-fidelity", by=Checks((test_store_conformance.test_a_crash_of_the_model_loses_nothing_or_something,))
+)
 def the_model_store_loses_nothing(patch: pytest.MonkeyPatch) -> None:
     """The model of the store keeps in a crash what RocksDB may lose."""
     crash = ModelStore.crash
@@ -382,7 +402,7 @@ def the_model_store_loses_nothing(patch: pytest.MonkeyPatch) -> None:
 # The router's numbers, and SCAN.
 
 
-@plant("81", by=Checks((test_reads.test_two_processes_never_use_the_same_numbers,)))
+@plant("fresh-ids-after-restart", by=Checks((test_reads.test_two_processes_never_use_the_same_numbers,)))
 def numbers_of_reads_begin_at_nothing(patch: pytest.MonkeyPatch) -> None:
     """Each process numbers its reads from 1, so an answer to the one before it fits."""
     original = ReadScheduler.__init__
@@ -393,7 +413,7 @@ def numbers_of_reads_begin_at_nothing(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ReadScheduler, "__init__", init)
 
 
-@plant("77", by=Checks((partial(test_scan.test_a_scan_returns_every_key_once, 3),)))
+@plant("scan-complete", by=Checks((partial(test_scan.test_a_scan_returns_every_key_once, 3),)))
 def a_scan_goes_on_after_the_next_key(patch: pytest.MonkeyPatch) -> None:
     """A cursor names the place after the key that comes next."""
     read = Scan.read
@@ -413,13 +433,13 @@ def a_scan_goes_on_after_the_next_key(patch: pytest.MonkeyPatch) -> None:
 _DISPLACED = partial(test_hashes_and_sets.test_nothing_is_left_of_what_is_gone, "set h v|set s v", False)
 
 
-@plant("hashes and sets 1", by=Checks((_DISPLACED,)))
+@plant("collection-cleanup", by=Checks((_DISPLACED,)))
 def a_value_leaves_elements_behind(patch: pytest.MonkeyPatch) -> None:
     """What takes the place of a collection leaves its elements where they are."""
     patch.setattr(Changes, "drop_elements", lambda changes, collection: None)
 
 
-@plant("hashes and sets 1", by=Checks((_DISPLACED,)))
+@plant("collection-cleanup", by=Checks((_DISPLACED,)))
 def plain_sets_take_the_short_way_over_collections(patch: pytest.MonkeyPatch) -> None:
     """A group of plain SETs is applied as if there were no collections."""
     apply = state_machine._apply_commands
@@ -437,14 +457,14 @@ _BOUNDED = partial(
 )
 
 
-@plant("costs 1", by=Checks((_BOUNDED,)))
+@plant("entry-read-limit", by=Checks((_BOUNDED,)))
 def long_values_are_read_when_no_step_is_left(patch: pytest.MonkeyPatch) -> None:
     """Whoever deletes long values has each of them read, however many there are."""
     patch.setattr(Budget, "look", lambda budget, key: None)
 
 
 @plant(
-    "costs 1",
+    "entry-read-limit",
     by=Checks(
         (partial(test_costs.test_many_long_values_that_are_due_go_in_steps, request_=test_costs.LONG_STRING[0]),)
     ),
@@ -454,7 +474,7 @@ def long_values_expire_all_at_once(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(expiry, "MAX_BYTES", 1 << 40)
 
 
-@plant("costs 2", by=Checks((test_sessions.test_the_replies_of_all_sessions_are_bounded_in_bytes,)))
+@plant("session-reply-limit", by=Checks((test_sessions.test_the_replies_of_all_sessions_are_bounded_in_bytes,)))
 def each_session_keeps_what_it_may(patch: pytest.MonkeyPatch) -> None:
     """However many sessions there are, each keeps its replies."""
     patch.setattr(SessionChanges, "_drop_replies", lambda changes, most: None)
@@ -463,7 +483,7 @@ def each_session_keeps_what_it_may(patch: pytest.MonkeyPatch) -> None:
 _REMOVED = partial(test_hashes_and_sets.test_nothing_is_left_of_what_is_gone, "hdel h f g x|srem s m n x", False)
 
 
-@plant("hashes and sets 2", by=Checks((_REMOVED,)))
+@plant("collection-count", by=Checks((_REMOVED,)))
 def removed_elements_still_count(patch: pytest.MonkeyPatch) -> None:
     """An element is removed, and the collection still counts it."""
     original = hash_set.remove_named
@@ -480,26 +500,30 @@ def removed_elements_still_count(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(sets, "remove_named", remove)
 
 
-@plant("hashes and sets 3", "22", by=Checks((test_hashes_and_sets.test_members_are_popped_until_none_is_left,)))
+@plant(
+    "random-drawn-once",
+    "deterministic-apply",
+    by=Checks((test_hashes_and_sets.test_members_are_popped_until_none_is_left,)),
+)
 def replicas_draw_for_themselves(patch: pytest.MonkeyPatch) -> None:
     """Each node that applies SPOP draws its own random number."""
     own = random.Random(1)
     patch.setattr(sets, "Draws", lambda number: Draws(own.getrandbits(63)))
 
 
-@plant("lists 1", by=Checks((test_lists.test_the_store_holds_the_elements_and_nothing_else,)))
+@plant("list-cleanup", by=Checks((test_lists.test_the_store_holds_the_elements_and_nothing_else,)))
 def what_is_cut_off_a_list_stays(patch: pytest.MonkeyPatch) -> None:
     """Only the value of the key says that a list is shorter; the rows of what was at its ends are left to lie."""
     patch.setattr(list_elements, "_drop", lambda changes, elements, start, stop: None)
 
 
-@plant("sorted sets 1", by=Checks((test_sorted_sets.test_no_row_is_left_behind,)))
+@plant("one-score-per-member", by=Checks((test_sorted_sets.test_no_row_is_left_behind,)))
 def the_place_of_a_changed_member_stays(patch: pytest.MonkeyPatch) -> None:
     """A member of a sorted set that gets another score, or is removed, also stays where the old score had put it."""
     patch.setattr(zset, "drop_place", lambda changes, found, member, score: None)
 
 
-@plant("sorted sets 2", by=Checks((test_sorted_sets.test_no_row_is_left_behind,)))
+@plant("cached-edges", by=Checks((test_sorted_sets.test_no_row_is_left_behind,)))
 def new_members_leave_the_ends_where_they_are(patch: pytest.MonkeyPatch) -> None:
     """A sorted set is taken to begin and end where it did, also when a member has come before the first or behind the last."""
     patch.setattr(Edges, "added", lambda edges, row: None)
@@ -508,7 +532,7 @@ def new_members_leave_the_ends_where_they_are(patch: pytest.MonkeyPatch) -> None
 _ALIKE = partial(test_sorted_sets.test_a_replica_that_remembers_no_edges_answers_the_same, few_steps=True)
 
 
-@plant("22", by=Checks((_ALIKE,)))
+@plant("deterministic-apply", by=Checks((_ALIKE,)))
 def steps_are_saved_by_who_remembers(patch: pytest.MonkeyPatch) -> None:
     """Only a replica that knew the ends of a sorted set before an entry heeds what it learns of them in it. Another one passes deleted rows
     again and again, and refuses commands that the first one does."""
@@ -523,7 +547,7 @@ def steps_are_saved_by_who_remembers(patch: pytest.MonkeyPatch) -> None:
 # The borders.
 
 
-@plant("security 1", by=Checks((test_conventions.test_nothing_is_pickled,), "pickle"))
+@plant("no-unpickling", by=Checks((test_conventions.test_nothing_is_pickled,), "pickle"))
 def a_module_unpickles(patch: pytest.MonkeyPatch) -> None:
     """A module of the product imports pickle."""
     original = test_conventions.imports
@@ -535,7 +559,7 @@ def a_module_unpickles(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(test_conventions, "imports", imports)
 
 
-@plant("security 2", by=Checks((test_resp.test_a_claimed_count_reserves_nothing,)))
+@plant("bounded-input", by=Checks((test_resp.test_a_claimed_count_reserves_nothing,)))
 def a_claimed_count_reserves_memory(patch: pytest.MonkeyPatch) -> None:
     """The parser of requests makes room for as many arguments as are announced."""
     begin = RequestParser._begin
@@ -548,7 +572,7 @@ def a_claimed_count_reserves_memory(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RequestParser, "_begin", reserve)
 
 
-@plant("security 2", by=Checks((test_frames.test_a_payload_beyond_the_bound_is_refused,), "DID NOT RAISE"))
+@plant("bounded-input", by=Checks((test_frames.test_a_payload_beyond_the_bound_is_refused,), "DID NOT RAISE"))
 def payloads_have_no_bound(patch: pytest.MonkeyPatch) -> None:
     """A peer may send a payload of any size."""
     patch.setattr(
@@ -556,13 +580,13 @@ def payloads_have_no_bound(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@plant("security 8", by=Checks((partial(test_fast_path.test_a_part_of_a_request_is_not_one, b"*2\r\n"),)))
+@plant("malformed-input", by=Checks((partial(test_fast_path.test_a_part_of_a_request_is_not_one, b"*2\r\n"),)))
 def lines_of_a_request_are_forgotten(patch: pytest.MonkeyPatch) -> None:
     """A request has begun with lines only, and what comes next is taken for another."""
     patch.setattr(RequestParser, "pending_bytes", property(lambda parser: len(parser._pending)))
 
 
-@plant("security 3", by=Checks((test_client_listener.test_replies_of_one_iteration_are_bounded_too,)))
+@plant("bounded-output", by=Checks((test_client_listener.test_replies_of_one_iteration_are_bounded_too,)))
 def output_has_no_bound(patch: pytest.MonkeyPatch) -> None:
     """Replies to a client that does not read are kept, however many they are."""
     original = ClientServer.__init__
@@ -574,13 +598,13 @@ def output_has_no_bound(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ClientServer, "__init__", init)
 
 
-@plant("security 3", by=Checks((test_backpressure.test_nothing_is_read_for_a_client_who_does_not_read,)))
+@plant("bounded-output", by=Checks((test_backpressure.test_nothing_is_read_for_a_client_who_does_not_read,)))
 def reads_outrun_their_client(patch: pytest.MonkeyPatch) -> None:
     """Reads are executed while the replies to those before them wait for the client."""
     patch.setattr(Router, "full", lambda router, connection_id: None)
 
 
-@plant("security 3", by=Checks((test_backpressure.test_nothing_is_read_for_a_client_who_does_not_read,)))
+@plant("bounded-output", by=Checks((test_backpressure.test_nothing_is_read_for_a_client_who_does_not_read,)))
 def who_reads_again_is_forgotten(patch: pytest.MonkeyPatch) -> None:
     """What waited for a client to read goes on only when something else happens."""
 
@@ -590,19 +614,19 @@ def who_reads_again_is_forgotten(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Router, "drained", drained)
 
 
-@plant("security 4", by=Checks((test_scan.test_the_cost_of_a_pattern_ends_a_call,)))
+@plant("bounded-patterns", by=Checks((test_scan.test_the_cost_of_a_pattern_ends_a_call,)))
 def a_pattern_costs_nothing(patch: pytest.MonkeyPatch) -> None:
     """The steps that matching takes are not counted."""
     patch.setattr(Pattern, "cost", lambda pattern, key: 0)
 
 
-@plant("security 5", by=Checks((test_resp.test_no_text_ends_a_line_early,)))
+@plant("reply-injection", by=Checks((test_resp.test_no_text_ends_a_line_early,)))
 def texts_are_written_as_they_are(patch: pytest.MonkeyPatch) -> None:
     """Line breaks in the text of an error end the line of the reply."""
     patch.setattr(resp, "_LINE_BREAKS", {})
 
 
-@plant("security 6", by=Checks((test_handshake.test_an_acceptor_without_the_secret_is_refused,)))
+@plant("peer-authentication", by=Checks((test_handshake.test_an_acceptor_without_the_secret_is_refused,)))
 def any_proof_is_believed(patch: pytest.MonkeyPatch) -> None:
     """Who says that he knows the secret is believed."""
     patch.setattr(
@@ -611,7 +635,7 @@ def any_proof_is_believed(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "security 8",
+    "malformed-input",
     by=Checks(
         (partial(test_peer_messages.test_a_value_that_is_cut_off_is_refused, *test_peer_messages.VALUES[0]),),
         "DID NOT RAISE",
@@ -630,7 +654,7 @@ def noise_is_taken_for_a_value(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(peer_messages, "_decoder", SimpleNamespace(decode=decode))
 
 
-@plant("62", by=Checks((test_frames.test_control_overtakes_bulk,)))
+@plant("control-before-bulk", by=Checks((test_frames.test_control_overtakes_bulk,)))
 def bulk_goes_first(patch: pytest.MonkeyPatch) -> None:
     """What is large is sent before what is small, if it came before it."""
     take = FrameSender.take
@@ -649,7 +673,7 @@ def bulk_goes_first(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "security 9",
+    "client-quota",
     by=Checks(
         (
             test_quotas.test_a_long_transaction_leaves_room_for_others,
@@ -664,33 +688,36 @@ def who_comes_first_takes_all(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "security 9", by=Checks((partial(test_quotas.test_what_waits_behind_a_wait_leaves_room_for_others, "BLPOP q 0"),))
+    "client-quota", by=Checks((partial(test_quotas.test_what_waits_behind_a_wait_leaves_room_for_others, "BLPOP q 0"),))
 )
 def what_waits_for_ever_is_kept(patch: pytest.MonkeyPatch) -> None:
     """Requests behind a blocking pop are kept though there is no room for those of others."""
     patch.setattr(OverloadControl, "_shed_blocked_backlogs", lambda room: None)
 
 
-@plant("85", by=Checks((test_limits.test_who_wants_no_replies_gets_none_of_refusals_either,)))
+@plant("reply-order", by=Checks((test_limits.test_who_wants_no_replies_gets_none_of_refusals_either,)))
 def silence_is_refused(patch: pytest.MonkeyPatch) -> None:
     """CLIENT REPLY OFF is refused like any request where there is no room, and replies come that nobody reads."""
     patch.setattr(router_module, "place_of", lambda request: REFUSED)
 
 
-@plant("108", by=Checks((partial(test_peer_transport.test_a_copy_of_a_node_does_not_take_its_place, asyncio.run),)))
+@plant(
+    "duplicate-node",
+    by=Checks((partial(test_peer_transport.test_a_copy_of_a_node_does_not_take_its_place, asyncio.run),)),
+)
 def a_later_process_is_always_right(patch: pytest.MonkeyPatch) -> None:
     """A process that was started later takes the place of the node, wherever it is."""
     patch.setattr(peer_transport._Link, "objection", lambda link, hello: None)
 
 
-@plant("autopilot 1", by=Checks((test_autopilot.test_who_must_stay_is_shown_with_the_reason,)))
+@plant("autopilot-min-voters", by=Checks((test_autopilot.test_who_must_stay_is_shown_with_the_reason,)))
 def any_voter_may_go(patch: pytest.MonkeyPatch) -> None:
     """The leader does not count the voters that would be left."""
     _settle(patch, min_voters=0)
 
 
 @plant(
-    "autopilot 2",
+    "autopilot-stable-reason",
     by=Checks((partial(test_autopilot.test_a_reason_that_comes_and_goes_moves_nothing, *test_autopilot.BLINKS[0]),)),
 )
 def any_moment_is_a_reason(patch: pytest.MonkeyPatch) -> None:

@@ -64,24 +64,27 @@ IN_CLUSTERS: dict[str, Storms] = {
 """Not here are faults that a whole node makes harmless: its disk answers in order, so its own late answers come before what they could
 be taken for; and the first append of a leader holds an entry that conflicts with any tail that nobody verified."""
 
-_MORE_ROWS = {"a_new_cluster_elects_by_majority": ("80",), "a_wiped_node_is_taken_for_the_old_one": ("79",)}
-_MORE_ROWS["a_vote_is_repeated_by_name"] = ("79",)
-_MORE_ROWS["a_doubt_ends_before_the_snapshot_is_durable"] = ("69",)
-_MORE_ROWS["the_age_of_a_write_is_ignored"] = ("storage 9",)
+_MORE_RULES = {
+    "a_new_cluster_elects_by_majority": ("bootstrap-needs-all",),
+    "a_wiped_node_is_taken_for_the_old_one": ("incarnation",),
+}
+_MORE_RULES["a_vote_is_repeated_by_name"] = ("incarnation",)
+_MORE_RULES["a_doubt_ends_before_the_snapshot_is_durable"] = ("uncertain-tail-ends",)
+_MORE_RULES["the_age_of_a_write_is_ignored"] = ("hung-disk",)
 
 
 def _mutants() -> list[Mutant]:
     made: list[Mutant] = []
     for fault in FAULTS:
-        rows = (str(fault.hazard), *_MORE_ROWS.get(fault.name, ()))
+        rules = (fault.rule, *_MORE_RULES.get(fault.name, ()))
         title = title_of(fault.plant)
         made.append(
-            Mutant(rows, fault.name, title, fault.plant, Checks(tuple(CHECKS[fault.name]), name="checks of the core"))
+            Mutant(rules, fault.name, title, fault.plant, Checks(tuple(CHECKS[fault.name]), name="checks of the core"))
         )
         if fault.name in STORMY:
             made.append(
                 Mutant(
-                    rows,
+                    rules,
                     f"{fault.name}, in storms",
                     title,
                     fault.plant,
@@ -91,11 +94,11 @@ def _mutants() -> list[Mutant]:
         if fault.name in CHURNED:
             made.append(
                 Mutant(
-                    rows, f"{fault.name}, in churn", title, fault.plant, Checks((churns,), name="storms with changes")
+                    rules, f"{fault.name}, in churn", title, fault.plant, Checks((churns,), name="storms with changes")
                 )
             )
         if fault.name in IN_CLUSTERS:
-            made.append(Mutant(rows, f"{fault.name}, in clusters", title, fault.plant, IN_CLUSTERS[fault.name]))
+            made.append(Mutant(rules, f"{fault.name}, in clusters", title, fault.plant, IN_CLUSTERS[fault.name]))
     return made
 
 

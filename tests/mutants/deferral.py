@@ -27,13 +27,13 @@ _ORDER = ("order on a connection", "linearizable reads")
 _ONCE = ("exactly once", "acknowledged writes", *_ORDER)
 
 
-@plant("deferral 1", by=found(FULL_ENTRIES, *_ORDER))
+@plant("deferral-order", by=found(FULL_ENTRIES, *_ORDER))
 def later_batches_overtake_deferred_commands(patch):
     """The state machine applies session batches that were sent before their node knew of a deferral."""
     patch.setattr(SessionChanges, "must_defer", lambda changes, group: False)
 
 
-@plant("deferral 1", by=found(FULL_ENTRIES, *_ORDER))
+@plant("deferral-order", by=found(FULL_ENTRIES, *_ORDER))
 def deferred_batches_return_in_reverse(patch):
     """Each deferred session batch goes to the very front of the queue."""
     deferred = Resubmission.deferred
@@ -42,7 +42,7 @@ def deferred_batches_return_in_reverse(patch):
     )
 
 
-@plant("deferral 2", by=found(FULL_ENTRIES, *_ONCE))
+@plant("deferral-once", by=found(FULL_ENTRIES, *_ONCE))
 def a_deferred_command_has_been_applied(patch):
     """The command that does not fit keeps its effect, and is submitted again."""
     apply = state_machine._apply_commands
@@ -56,7 +56,7 @@ def a_deferred_command_has_been_applied(patch):
     patch.setattr(state_machine, "_apply_commands", leaky)
 
 
-@plant("deferral 2", by=Checks((test_resubmission.test_a_pipeline_keeps_its_order,)))
+@plant("deferral-once", by=Checks((test_resubmission.test_a_pipeline_keeps_its_order,)))
 def applied_commands_are_resubmitted(patch):
     """The node submits again the last command that did fit, too."""
     requeue = WriteSession._requeue
@@ -67,14 +67,14 @@ def applied_commands_are_resubmitted(patch):
     )
 
 
-@plant("deferral 3", by=Checks((test_resubmission.test_a_session_progresses_in_entries_that_others_fill,)))
+@plant("deferral-progress", by=Checks((test_resubmission.test_a_session_progresses_in_entries_that_others_fill,)))
 def a_full_entry_takes_nothing(patch):
     """Sessions have no share of a full entry."""
     patch.setattr(EntryCapacity, "switch_to", lambda capacity, session: None)
 
 
 @plant(
-    "deferral 4",
+    "deferral-ack",
     by=Checks((test_resubmission.test_a_write_that_may_be_deferred_is_not_acknowledged_by_the_leader_alone,)),
 )
 def the_leader_acknowledges_what_may_be_deferred(patch):

@@ -52,13 +52,13 @@ _ALONE = Somewhere(
 )
 
 
-@plant("storage 11", by=Checks((_ALONE,), "it was set aside"))
+@plant("only-copy", by=Checks((_ALONE,), "it was set aside"))
 def a_lone_node_begins_another_state(patch: pytest.MonkeyPatch) -> None:
     """A node that finds its state damaged sets it aside, as if there were others who have it."""
     patch.setattr(server, "is_only_copy", lambda log, name: False)
 
 
-@plant("storage 11", by=Checks((test_disk_space.test_whether_a_copy_is_the_only_one,)))
+@plant("only-copy", by=Checks((test_disk_space.test_whether_a_copy_is_the_only_one,)))
 def who_follows_is_taken_for_a_copy(patch: pytest.MonkeyPatch) -> None:
     """A node that votes alone relies on members that may have nothing yet, and cannot lead."""
     patch.setattr(
@@ -69,13 +69,13 @@ def who_follows_is_taken_for_a_copy(patch: pytest.MonkeyPatch) -> None:
 _WITHOUT_SPACE = test_wal.test_a_disk_without_space_at_any_moment_of_a_start_is_survived
 
 
-@plant("storage 7", by=Checks((partial(_WITHOUT_SPACE, 1),)))
+@plant("full-disk", by=Checks((partial(_WITHOUT_SPACE, 1),)))
 def a_start_fails_where_it_gives_space_back(patch: pytest.MonkeyPatch) -> None:
     """A log that is changed already, and whole, is given up because what it holds no more cannot be cut off."""
     patch.setattr(replay, "suppress", lambda *errors: nullcontext())
 
 
-@plant("storage 7", by=Checks((test_staging_space.test_an_installation_that_finds_no_space_can_be_made_again,)))
+@plant("full-disk", by=Checks((test_staging_space.test_an_installation_that_finds_no_space_can_be_made_again,)))
 def what_has_arrived_is_given_up_for_want_of_space(patch: pytest.MonkeyPatch) -> None:
     """A snapshot that is all there and finds no space at the last moment is removed, and the core waits for it."""
     install = StateDirectory.install
@@ -96,7 +96,7 @@ def _keeps(place: Path) -> None:
     )
 
 
-@plant("storage 12", by=Checks((Somewhere("work after the log", _keeps),)))
+@plant("directory-lock", by=Checks((Somewhere("work after the log", _keeps),)))
 def a_directory_is_free_when_the_log_is_closed(patch: pytest.MonkeyPatch) -> None:
     """A node that ends lets others have its directory while it still makes a checkpoint there."""
     leave = server.Node._leave_directory
@@ -109,7 +109,7 @@ def a_directory_is_free_when_the_log_is_closed(patch: pytest.MonkeyPatch) -> Non
 
 
 @plant(
-    "storage 12",
+    "directory-lock",
     by=Checks((Somewhere("a lock without its file", test_small_files.test_a_lock_outlives_its_file),), "DID NOT RAISE"),
 )
 def a_lock_is_lost_with_its_file(patch: pytest.MonkeyPatch) -> None:
@@ -122,7 +122,7 @@ def _falls_silent(place: Path) -> None:
         test_status.test_a_node_that_has_fallen_silent_is_not_told_to_be_well(asyncio.run, place, patch)
 
 
-@plant("110", by=Checks((Somewhere("a silent node", _falls_silent),)))
+@plant("silent-node-status", by=Checks((Somewhere("a silent node", _falls_silent),)))
 def what_a_node_said_last_is_told_for_ever(patch: pytest.MonkeyPatch) -> None:
     """A node that is connected is what it said of itself last, however long ago that was."""
     heard = Reporter.heard

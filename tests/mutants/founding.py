@@ -28,14 +28,16 @@ def _on_site(test, *arguments, match="", patches=False):
     return Checks((Somewhere(test.__name__, check),), match)
 
 
-@plant("founding 1", by=_on_site(test_founding.test_a_wiped_founder_joins_the_cluster_that_dials_it, patches=True))
+@plant(
+    "no-second-cluster", by=_on_site(test_founding.test_a_wiped_founder_joins_the_cluster_that_dials_it, patches=True)
+)
 def a_founder_does_not_listen(patch):
     """A founder with an empty directory founds at once."""
     patch.setattr(founding, "listen_seconds", lambda settings: 0.0)
 
 
 @plant(
-    "founding 1",
+    "no-second-cluster",
     by=_on_site(test_founding.test_a_founder_stops_when_another_cluster_dials_it, True, match="goes on serving"),
 )
 def a_restarted_founder_ignores_another_cluster(patch):
@@ -51,7 +53,7 @@ def a_restarted_founder_ignores_another_cluster(patch):
 
 
 @plant(
-    "founding 2",
+    "stray-node",
     by=_on_site(test_founding.test_a_stray_node_does_not_stop_a_cluster_that_has_shrunk_to_one, match="stray node"),
 )
 def former_members_are_forgotten(patch):
@@ -60,7 +62,7 @@ def former_members_are_forgotten(patch):
 
 
 @plant(
-    "founding 2",
+    "stray-node",
     by=_on_site(test_founding.test_a_caller_without_the_secret_or_the_name_stops_nothing, match="stray node"),
 )
 def a_foreign_caller_needs_no_proof(patch):
@@ -74,7 +76,7 @@ def a_foreign_caller_needs_no_proof(patch):
 _RAN_ALONE = test_founding.test_a_directory_that_ran_alone_refuses_other_members_and_keeps_its_data
 
 
-@plant("founding 3", by=_on_site(_RAN_ALONE, True, match="DID NOT RAISE"))
+@plant("unknown-members", by=_on_site(_RAN_ALONE, True, match="DID NOT RAISE"))
 def members_in_the_settings_are_ignored(patch):
     """A directory that ran alone goes on alone whatever its settings name."""
     patch.setattr(FounderGuard, "check_settings", lambda guard, events: None)
@@ -83,14 +85,14 @@ def members_in_the_settings_are_ignored(patch):
 _WAS_DOWN = partial(test_bare_majority.test_the_corrupt_node_was_down_while_the_other_compacted, 3)
 
 
-@plant("repair 1", by=Checks((_WAS_DOWN,), "does not serve", "simulated scenario"))
+@plant("bare-majority-repair", by=Checks((_WAS_DOWN,), "does not serve", "simulated scenario"))
 def a_corrupt_node_waits_for_a_leader(patch):
     """A node with a corrupt entry that the other voter has compacted waits for a leader, which needs its vote."""
     patch.setattr(log_repair.Repair, "_applied_elsewhere", lambda self: None)
 
 
 @plant(
-    "repair 2",
+    "repair-drops-applied-only",
     by=Checks((test_bare_majority.test_entries_that_only_the_corrupt_node_has_survive,), "kept|completeness"),
 )
 def later_entries_are_dropped_with_the_corrupt_one(patch):
@@ -98,7 +100,10 @@ def later_entries_are_dropped_with_the_corrupt_one(patch):
     patch.setattr(log_repair, "skip_to_applied", lambda log, applied: log.reset_to(applied))
 
 
-@plant("repair 2", by=Checks((test_log_repair.test_a_corrupt_entry_after_the_applied_position_is_still_waited_for,)))
+@plant(
+    "repair-drops-applied-only",
+    by=Checks((test_log_repair.test_a_corrupt_entry_after_the_applied_position_is_still_waited_for,)),
+)
 def a_corrupt_entry_is_dropped_without_proof(patch):
     """A node also compacts away corrupt entries that lie after what the other voter has applied."""
     patch.setattr(

@@ -18,7 +18,7 @@ SHELF = Shelf()
 plant = SHELF.plant
 
 
-@plant("97", by=found(scenarios.CHANGES, "membership"))
+@plant("removal-notice", by=found(scenarios.CHANGES, "membership"))
 def who_has_lost_its_data_is_sent_away(patch: pytest.MonkeyPatch) -> None:
     """A leader tells a member that has come back without its data that it was removed, though only its data are gone."""
     judge = JoinProtocol._decide
@@ -32,13 +32,13 @@ def who_has_lost_its_data_is_sent_away(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(JoinProtocol, "_decide", hasty)
 
 
-@plant("98", by=found(scenarios.CHANGES, "liveness"))
+@plant("removed-node-stops", by=found(scenarios.CHANGES, "liveness"))
 def a_removed_node_asks_nobody(patch: pytest.MonkeyPatch) -> None:
     """A node that hears of no leader waits for one, however long."""
     patch.setattr(join, "LEADERLESS_ANNOUNCE_MS", 1 << 40)
 
 
-@plant("99", by=found(scenarios.CHANGES, "liveness"))
+@plant("join-via-any-member", by=found(scenarios.CHANGES, "liveness"))
 def a_joiner_asks_only_whom_it_knows(patch: pytest.MonkeyPatch) -> None:
     """A node that joins does not go on to the leader that it is told of."""
     answered = JoinProtocol.answered
@@ -50,7 +50,7 @@ def a_joiner_asks_only_whom_it_knows(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(JoinProtocol, "answered", deaf)
 
 
-@plant("100", by=found(scenarios.CHANGES, "liveness"))
+@plant("removed-node-connected", by=found(scenarios.CHANGES, "liveness"))
 def who_is_no_member_is_cut_off(patch: pytest.MonkeyPatch) -> None:
     """A node ends the connections to those that its log does not name any more, among them a leader that removes itself."""
     changed = SimNode.members_changed

@@ -233,14 +233,14 @@ class Mutant:
     """One planted fault.
 
     Args:
-        rows: the rows of `rules.RULES` that it breaks.
+        rules: the rules of `rules.RULES` that it breaks.
         name: unique.
         title: what is done wrong.
         plant: does it.
         detector: what has to find it.
     """
 
-    rows: tuple[str, ...]
+    rules: tuple[str, ...]
     name: str
     title: str
     plant: Plant = field(repr=False)
@@ -274,11 +274,11 @@ class Shelf:
     def __init__(self) -> None:
         self.mutants: list[Mutant] = []
 
-    def plant(self, *rows: str, by: Detector) -> Callable[[Plant], Plant]:
+    def plant(self, *rules: str, by: Detector) -> Callable[[Plant], Plant]:
         """Register a plant, whose docstring says what it does wrong."""
 
         def register(plant: Plant) -> Plant:
-            self.mutants.append(Mutant(rows, plant.__name__, title_of(plant), plant, by))
+            self.mutants.append(Mutant(rules, plant.__name__, title_of(plant), plant, by))
             return plant
 
         return register

@@ -26,38 +26,38 @@ BROKEN_CONNECTIONS = replace(swarm_with(Rates(reset=600, partition=900)), subscr
 FULL_QUEUES = replace(swarm_with(Rates(), network=NetworkFaults(refusal=0.05)), subscribers=True)
 
 
-@plant("network 1", by=Storms(("subscribers",), BROKEN_CONNECTIONS))
+@plant("subscriber-gap", by=Storms(("subscribers",), BROKEN_CONNECTIONS))
 def gaps_in_published_messages_are_ignored(patch):
     """A node delivers the messages after a gap as if none were missing."""
     patch.setattr(Broadcast, "_advance", lambda *arguments: None)
 
 
-@plant("network 1", by=Storms(("subscribers",), FULL_QUEUES))
+@plant("subscriber-gap", by=Storms(("subscribers",), FULL_QUEUES))
 def no_marker_follows_a_lost_message(patch):
     """A lost message is noticed only when another one follows it."""
     patch.setattr(Broadcast, "_send_markers", lambda self: None)
 
 
-@plant("network 1", by=Checks((test_pubsub_broadcast.test_a_third_node_reveals_what_a_partial_partition_loses,)))
+@plant("subscriber-gap", by=Checks((test_pubsub_broadcast.test_a_third_node_reveals_what_a_partial_partition_loses,)))
 def reports_of_other_nodes_are_ignored(patch):
     """A node ignores that others received messages from a node that it cannot reach."""
     patch.setattr(Broadcast, "_check_reports", lambda self: None)
 
 
-@plant("network 1", by=Checks((test_pubsub_broadcast.test_a_node_that_restarts_while_cut_off_may_have_published,)))
+@plant("subscriber-gap", by=Checks((test_pubsub_broadcast.test_a_node_that_restarts_while_cut_off_may_have_published,)))
 def a_silent_peer_is_taken_for_stopped(patch):
     """A connection that times out is treated like that of a process that ended."""
     patch.setattr(pubsub_broadcast, "SILENCE_MS", 1 << 60)
 
 
-@plant("network 1", by=Checks((test_pubsub_broadcast.test_a_cut_off_node_keeps_closing_its_subscribers,)))
+@plant("subscriber-gap", by=Checks((test_pubsub_broadcast.test_a_cut_off_node_keeps_closing_its_subscribers,)))
 def a_cut_off_node_keeps_its_subscribers(patch):
     """Subscribers stay at a node that is cut off from the majority."""
     patch.setattr(Broadcast, "_check_majority", lambda *arguments: None)
 
 
 @plant(
-    "network 1",
+    "subscriber-gap",
     by=Checks((partial(test_pubsub_broadcast.test_a_peer_without_markers_is_assumed_to_have_published, False),)),
 )
 def an_older_peer_is_assumed_to_lose_nothing(patch):
@@ -65,19 +65,19 @@ def an_older_peer_is_assumed_to_lose_nothing(patch):
     patch.setattr(Broadcast, "_no_marker", lambda *arguments: None)
 
 
-@plant("network 2", by=Checks((link_checks.test_a_large_forwarded_write_is_sent_once,)))
+@plant("large-payload-once", by=Checks((link_checks.test_a_large_forwarded_write_is_sent_once,)))
 def the_stall_timer_ignores_size(patch):
     """A forwarded write is sent again after a fixed time, however large it is."""
     patch.setattr(session, "_SLOW_BYTES_PER_MS", 1 << 60)
 
 
-@plant("network 2", by=Checks((link_checks.test_a_large_probe_is_repeated_without_its_entries,)))
+@plant("large-payload-once", by=Checks((link_checks.test_a_large_probe_is_repeated_without_its_entries,)))
 def large_probes_are_repeated_whole(patch):
     """Every answered heartbeat sends the entries of a probe again."""
     patch.setattr(progress, "REPEATED_PROBE_BYTES", 1 << 60)
 
 
-@plant("network 2", by=Checks((link_checks.test_slow_snapshot_chunks_are_sent_once,)))
+@plant("large-payload-once", by=Checks((link_checks.test_slow_snapshot_chunks_are_sent_once,)))
 def slow_chunks_are_requested_again(patch):
     """The receiver of a snapshot probes with a request for the whole chunk."""
     tick = SnapshotReceiver.tick
@@ -93,13 +93,16 @@ def slow_chunks_are_requested_again(patch):
     patch.setattr(SnapshotReceiver, "tick", ask_for_all)
 
 
-@plant("network 2", by=Checks((link_checks.test_slow_entries_for_a_repair_are_requested_once,)))
+@plant("large-payload-once", by=Checks((link_checks.test_slow_entries_for_a_repair_are_requested_once,)))
 def slow_entries_are_requested_again(patch):
     """A node that repairs its log repeats its request instead of probing."""
     patch.setattr(Repair, "_probe", lambda repair, peer, member: repair._put(peer, member, member.asked))
 
 
-@plant("network 2", by=Checks((partial(client_checks.test_a_large_uncertain_write_is_settled_by_a_placeholder, True),)))
+@plant(
+    "large-payload-once",
+    by=Checks((partial(client_checks.test_a_large_uncertain_write_is_settled_by_a_placeholder, True),)),
+)
 def the_client_repeats_large_writes(patch):
     """The client sends a large write again after each UNCERTAIN."""
     patch.setattr(Call, "_needs_placeholder", lambda *arguments: False)

@@ -19,7 +19,9 @@ SHELF = Shelf()
 plant = SHELF.plant
 
 
-@plant("60", by=Checks((test_journal_follower.test_what_a_checkpoint_does_not_have_stays,), r"\[b'early'\]"))
+@plant(
+    "journal-retention", by=Checks((test_journal_follower.test_what_a_checkpoint_does_not_have_stays,), r"\[b'early'\]")
+)
 def a_checkpoint_takes_the_newest_records_with_it(patch: pytest.MonkeyPatch) -> None:
     """The journal is cut up to its end, and not up to where the state was that was saved."""
     original = Journal.save
@@ -30,7 +32,7 @@ def _end(journal: Journal, place: EntryId) -> EntryId:
     return max(place, journal.last(10))
 
 
-@plant("security 1", by=Checks((test_admin_protocol.test_only_words_are_read,), "DID NOT RAISE"))
+@plant("no-unpickling", by=Checks((test_admin_protocol.test_only_words_are_read,), "DID NOT RAISE"))
 def what_the_admin_command_sends_is_unpickled(patch: pytest.MonkeyPatch) -> None:
     """A pickle is read as Python reads it."""
 
@@ -42,7 +44,7 @@ def what_the_admin_command_sends_is_unpickled(patch: pytest.MonkeyPatch) -> None
 
 
 @plant(
-    "security 6",
+    "peer-authentication",
     by=Checks((test_admin_protocol.test_a_request_that_was_recorded_is_of_no_use_elsewhere,), "DID NOT RAISE"),
 )
 def every_connection_of_the_admin_command_has_the_same_number(patch: pytest.MonkeyPatch) -> None:
@@ -50,13 +52,13 @@ def every_connection_of_the_admin_command_has_the_same_number(patch: pytest.Monk
     patch.setattr(admin_protocol, "secrets", SimpleNamespace(token_bytes=bytes))
 
 
-@plant("security 1", by=Checks((test_signed_pickle.test_records_that_no_member_wrote_are_passed_over,), "forged"))
+@plant("no-unpickling", by=Checks((test_signed_pickle.test_records_that_no_member_wrote_are_passed_over,), "forged"))
 def records_need_no_proof(patch: pytest.MonkeyPatch) -> None:
     """What comes with a record instead of its proof is not looked at."""
     patch.setattr(Signer, "open", lambda signer, signed: signed[32:])
 
 
-@plant("82", by=Checks((test_write_coalescing.test_what_comes_at_once_goes_at_once,), "told too early"))
+@plant("reply-after-apply", by=Checks((test_write_coalescing.test_what_comes_at_once_goes_at_once,), "told too early"))
 def who_stores_is_told_when_his_command_leaves(patch: pytest.MonkeyPatch) -> None:
     """And not when it is answered."""
     original = WriteCoalescer._take_batch
@@ -70,7 +72,7 @@ def who_stores_is_told_when_his_command_leaves(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(WriteCoalescer, "_take_batch", told)
 
 
-@plant("86", by=Checks((test_write_coalescing.test_what_was_stored_last_stays,), "two at a time"))
+@plant("resend-unchanged", by=Checks((test_write_coalescing.test_what_was_stored_last_stays,), "two at a time"))
 def two_commands_write_a_field(patch: pytest.MonkeyPatch) -> None:
     """At a time, over two connections, so that the older value may come last."""
     original = WriteCoalescer._take_batch
@@ -83,7 +85,8 @@ def two_commands_write_a_field(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "22", by=Checks((test_positions.test_a_checkpoint_within_one_millisecond_keeps_the_position,), "positions differ")
+    "deterministic-apply",
+    by=Checks((test_positions.test_a_checkpoint_within_one_millisecond_keeps_the_position,), "positions differ"),
 )
 def a_checkpoint_omits_the_position(patch: pytest.MonkeyPatch) -> None:
     """A replica that loads a checkpoint gives the next call another position than the others do."""

@@ -16,13 +16,13 @@ plant = SHELF.plant
 _HARM = ("leader completeness", "election safety", "one vote", "log matching", "state machine safety", "no failure")
 
 
-@plant("old copy 1", by=Checks((guard.test_copied_files_mark_the_node,)))
+@plant("old-copy-mark", by=Checks((guard.test_copied_files_mark_the_node,)))
 def copied_files_go_unnoticed(patch):
     """The stamp is not compared."""
     patch.setattr(history, "was_copied", lambda disk, found: False)
 
 
-@plant("old copy 1", by=Checks((guard.test_a_peer_remembers_a_missed_start,)))
+@plant("old-copy-mark", by=Checks((guard.test_a_peer_remembers_a_missed_start,)))
 def a_missed_start_goes_unnoticed(patch):
     """A node takes every start that a peer remembers for one of its own."""
     compare = OldCopyGuard._compare
@@ -34,33 +34,34 @@ def a_missed_start_goes_unnoticed(patch):
 
 
 @plant(
-    "old copy 1", by=Checks((guard.test_a_peer_remembers_a_longer_log, guard.test_a_leader_remembers_acknowledgements))
+    "old-copy-mark",
+    by=Checks((guard.test_a_peer_remembers_a_longer_log, guard.test_a_leader_remembers_acknowledgements)),
 )
 def a_shorter_log_goes_unnoticed(patch):
     """Remembered log positions are not compared."""
     patch.setattr(OldCopyGuard, "_lacks", lambda self, index: False)
 
 
-@plant("old copy 1", by=Checks((guard.test_the_mark_survives_restarts_until_the_node_is_caught_up,)))
+@plant("old-copy-mark", by=Checks((guard.test_the_mark_survives_restarts_until_the_node_is_caught_up,)))
 def a_restart_ends_the_mark(patch):
     """The mark is not saved."""
     patch.setattr(old_copy, "store_history", lambda disk, found: history.store_history(disk, replace(found, mark=None)))
 
 
-@plant("old copy 1", by=Checks((guard.test_an_override_ends_one_alarm_only,)))
+@plant("old-copy-mark", by=Checks((guard.test_an_override_ends_one_alarm_only,)))
 def an_override_ends_every_alarm(patch):
     """All alarms have the same code."""
     patch.setattr(OldCopyGuard, "_new_mark", lambda self, reason: history.Mark("copy", reason))
 
 
-@plant("old copy 2", by=Storms(_HARM, guard.RESTORES))
+@plant("old-copy-vote", by=Storms(_HARM, guard.RESTORES))
 def an_old_copy_votes_as_if_it_were_current(patch):
     """The core ignores the mark."""
     patch.setattr(Raft, "mark_restored", lambda self: None)
 
 
 @plant(
-    "old copy 2",
+    "old-copy-vote",
     by=Checks((core.test_no_vote_until_every_voter_has_answered, core.test_voters_added_since_the_copy_must_answer)),
 )
 def a_copy_does_not_wait_for_all_voters(patch):
@@ -69,7 +70,7 @@ def a_copy_does_not_wait_for_all_voters(patch):
 
 
 @plant(
-    "old copy 2",
+    "old-copy-vote",
     by=Checks((core.test_a_vote_goes_only_to_the_newest_log, core.test_no_campaign_without_the_newest_log)),
 )
 def a_copy_votes_for_an_older_log(patch):
@@ -77,19 +78,19 @@ def a_copy_votes_for_an_older_log(patch):
     patch.setattr(Restored, "newer_than", lambda self, last_index, last_term: [])
 
 
-@plant("old copy 2", by=Checks((core.test_a_vote_needs_a_term_above_all_answers,)))
+@plant("old-copy-vote", by=Checks((core.test_a_vote_needs_a_term_above_all_answers,)))
 def a_copy_votes_twice_in_a_term(patch):
     """It votes in a term in which it may have voted before."""
     patch.setattr(Restored, "is_new_term", lambda self, term: True)
 
 
-@plant("old copy 3", by=Checks((core.test_a_deposed_leader_cannot_count_the_copy,)))
+@plant("old-copy-quorum", by=Checks((core.test_a_deposed_leader_cannot_count_the_copy,)))
 def a_deposed_leader_ends_the_mark(patch):
     """Any leader is taken for the current one."""
     patch.setattr(Restored, "is_term_current", lambda self: True)
 
 
-@plant("old copy 3", by=Checks((core.test_the_mark_lasts_until_the_log_reaches_the_match_index,)))
+@plant("old-copy-quorum", by=Checks((core.test_the_mark_lasts_until_the_log_reaches_the_match_index,)))
 def the_first_append_ends_the_mark(patch):
     """The copy counts before it has what the leader relies on."""
     patch.setattr(Restored, "has_leaders_log", lambda self: self.has_target)

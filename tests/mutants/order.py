@@ -26,13 +26,13 @@ SHELF = Shelf()
 plant = SHELF.plant
 
 
-@plant("58", by=found(scenarios.QUIET, "linearizable reads", "order on a connection"))
+@plant("connection-order", by=found(scenarios.QUIET, "linearizable reads", "order on a connection"))
 def a_read_overtakes_the_writes_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """A read does not wait for the writes before it."""
     patch.setattr(Connection, "may_read", property(lambda connection: True))
 
 
-@plant("58", by=found(scenarios.QUIET, "linearizable reads", "order on a connection"))
+@plant("connection-order", by=found(scenarios.QUIET, "linearizable reads", "order on a connection"))
 def reads_between_writes_come_last(patch: pytest.MonkeyPatch) -> None:
     """What the log reads between the writes of a connection is read when all of them are done."""
     apply = machine_module._apply_commands
@@ -47,7 +47,7 @@ def reads_between_writes_come_last(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(machine_module, "_apply_commands", last)
 
 
-@plant("64", by=found(scenarios.ELECTIONS, "linearizable reads", "order on a connection"))
+@plant("failover-order", by=found(scenarios.ELECTIONS, "linearizable reads", "order on a connection"))
 def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
     """Once the leader has changed, the reads of a connection no longer wait for the writes that are sent again."""
     send_again = Router._send_again
@@ -64,13 +64,13 @@ def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@plant("58", by=Checks((test_huge_writes.test_nothing_passes_a_huge_write_of_its_own_connection,)))
+@plant("connection-order", by=Checks((test_huge_writes.test_nothing_passes_a_huge_write_of_its_own_connection,)))
 def a_write_overtakes_a_huge_one_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """No gate knows of whom it has something."""
     patch.setattr(AdmissionQueue, "holds", lambda gate, sender: False)
 
 
-@plant("58", by=Checks((test_large_writes.test_a_short_write_does_not_pass_bulk_of_its_own_connection,)))
+@plant("connection-order", by=Checks((test_large_writes.test_a_short_write_does_not_pass_bulk_of_its_own_connection,)))
 def a_short_write_overtakes_the_bulk_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     """Each write waits, or does not, as if it were the only one of its connection."""
     holds_back = WriteAdmission.holds_back

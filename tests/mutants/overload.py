@@ -20,14 +20,15 @@ SHELF = Shelf()
 plant = SHELF.plant
 
 
-@plant("costs 3", by=Checks((partial(test_load_shedding.test_who_would_wait_long_is_refused_at_once, {}),)))
+@plant("load-shedding", by=Checks((partial(test_load_shedding.test_who_would_wait_long_is_refused_at_once, {}),)))
 def all_wait_until_it_is_too_late(patch: pytest.MonkeyPatch) -> None:
     """Nobody is refused as he comes."""
     patch.setattr(admission_queue.AdmissionQueue, "sheds", lambda *arguments: False)
 
 
 @plant(
-    "costs 3", by=Checks((partial(test_load_shedding.test_who_could_all_wait_are_not_refused_for_asking_again, False),))
+    "load-shedding",
+    by=Checks((partial(test_load_shedding.test_who_could_all_wait_are_not_refused_for_asking_again, False),)),
 )
 def who_asks_again_counts_again(patch: pytest.MonkeyPatch) -> None:
     """Each refusal counts as another client, so that a few keep up an overload."""
@@ -40,7 +41,7 @@ def who_asks_again_counts_again(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "costs 4",
+    "huge-write-fairness",
     by=Checks((partial(test_huge_writes.test_each_who_waited_has_as_much_time_as_the_huge_write_took, 3, 3),)),
 )
 def huge_writes_follow_each_other(patch: pytest.MonkeyPatch) -> None:
@@ -48,7 +49,7 @@ def huge_writes_follow_each_other(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(large_writes, "OTHERS_COUNTED", 0)
 
 
-@plant("costs 5", by=Checks((test_resp.test_what_is_passed_over_ends_where_it_would_have,)))
+@plant("skipped-request", by=Checks((test_resp.test_what_is_passed_over_ends_where_it_would_have,)))
 def the_rest_of_a_refused_value_is_parsed(patch: pytest.MonkeyPatch) -> None:
     """What has not come yet of an unwanted request is taken for the next."""
     pass_over = RequestParser._pass_over
@@ -62,20 +63,20 @@ def the_rest_of_a_refused_value_is_parsed(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RequestParser, "_pass_over", forget)
 
 
-@plant("transaction 2", by=Checks((test_load_shedding.test_what_was_skipped_is_refused_in_its_place,)))
+@plant("atomic-transaction", by=Checks((test_load_shedding.test_what_was_skipped_is_refused_in_its_place,)))
 def a_transaction_goes_on_without_what_was_skipped(patch: pytest.MonkeyPatch) -> None:
     """What was refused unread does not spoil it."""
     patch.setattr(ClientTransaction, "spoil", lambda transaction: None)
 
 
-@plant("reply window", by=Checks((partial(test_reply_window.test_pops_stop_while_the_client_does_not_read, "plain"),)))
+@plant("reply-window", by=Checks((partial(test_reply_window.test_pops_stop_while_the_client_does_not_read, "plain"),)))
 def pops_ignore_the_reply_window(patch: pytest.MonkeyPatch) -> None:
     """A whole pipeline of pops is issued at once."""
     patch.setattr(ReplyWindow, "add", lambda window: None)
 
 
 @plant(
-    "request nesting",
+    "request-nesting",
     by=Checks((partial(test_request_failures.test_nested_wrappers_are_refused_without_recursion, ["exec"]),)),
 )
 def nested_exec_is_parsed_recursively(patch: pytest.MonkeyPatch) -> None:
@@ -83,7 +84,7 @@ def nested_exec_is_parsed_recursively(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(single_request_transactions, "_WRAPPERS", ())
 
 
-@plant("security 9", by=Checks((test_quotas.test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one,)))
+@plant("client-quota", by=Checks((test_quotas.test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one,)))
 def quotas_have_no_reserve(patch: pytest.MonkeyPatch) -> None:
     """Each client may take half of what is left, and nothing is kept for later ones."""
     patch.setattr(quotas, "_RESERVE_PARTS", 1 << 30)

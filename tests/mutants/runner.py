@@ -18,9 +18,9 @@ Run = Callable[[str], "Result"]
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
-    """What became of one mutant, or, without rows, of one detector on the product as it is."""
+    """What became of one mutant, or, without rules, of one detector on the product as it is."""
 
-    rows: tuple[str, ...]
+    rules: tuple[str, ...]
     fault: str
     title: str
     caught: bool
@@ -36,7 +36,7 @@ def run_mutant(name: str) -> Result:
     begin = time.monotonic()
     found = mutant.search()
     return Result(
-        rows=mutant.rows,
+        rules=mutant.rules,
         fault=name,
         title=mutant.title,
         caught=mutant.caught_by(found),
@@ -53,7 +53,7 @@ def run_detector(name: str) -> Result:
     begin = time.monotonic()
     found = detector.find_in_sound()
     return Result(
-        rows=(),
+        rules=(),
         fault="none",
         title=f"the detector of {name}",
         caught=found is not None,
@@ -75,13 +75,13 @@ def commit_count() -> int:
     return int(done.stdout)
 
 
-def chosen(row: str | None, sample: int | None, rotation: int = 0) -> list[Mutant]:
-    """The mutants of a row, or all of them.
+def chosen(rule: str | None, sample: int | None, rotation: int = 0) -> list[Mutant]:
+    """The mutants of a rule, or all of them.
 
     Mutants that need simulated clusters take most of the time, so only `sample` of those are kept, evenly spaced over the list. Each
     step of `rotation` moves the sample by one place: consecutive rotations cover the whole list.
     """
-    mutants = [mutant for mutant in MUTANTS if row is None or row in mutant.rows]
+    mutants = [mutant for mutant in MUTANTS if rule is None or rule in mutant.rules]
     slow = [mutant for mutant in mutants if isinstance(mutant.detector, Storms)]
     if sample is None or sample >= len(slow):
         return mutants

@@ -8,9 +8,11 @@ import math
 
 import pytest
 
+from raftkv.sim.coverage.hazards import HAZARDS
 from tests.mutants.__main__ import main
 from tests.mutants.catalogue import MUTANTS, named
 from tests.mutants.mutant import Checks, Storms, nothing
+from tests.mutants.rule_aliases import ALIASES
 from tests.mutants.rules import RULES, WAITING
 from tests.mutants.runner import chosen, detectors_of, results_of, run_mutant
 
@@ -44,7 +46,7 @@ SAMPLE = [
 
 def test_every_rule_has_a_planted_fault() -> None:
     """Each rule is broken by some fault, but for those that nothing can break yet; and no fault breaks a rule that is not listed."""
-    broken = {row for mutant in MUTANTS for row in mutant.rows}
+    broken = {rule for mutant in MUTANTS for rule in mutant.rules}
     assert broken == set(RULES) - set(WAITING)
     assert set(WAITING) <= set(RULES)
 
@@ -115,14 +117,14 @@ def test_the_wrong_reason_is_not_caught() -> None:
 
 @pytest.mark.long
 def test_the_program_says_what_is_caught(capsys: pytest.CaptureFixture[str]) -> None:
-    """One row: its detectors find nothing in the product, its faults are caught, and the exit code says so."""
-    assert main(["--row", "85", "--jobs", "1"]) == 0
+    """One rule: its detectors find nothing in the product, its faults are caught, and the exit code says so."""
+    assert main(["--rule", "reply-order", "--jobs", "1"]) == 0
     out = capsys.readouterr().out
     assert "finds nothing in the product" in out
-    assert "3 of 3 planted faults are caught" in out
+    assert "3 of 3 mutants are caught" in out
     assert main(["--row", "77", "--jobs", "1", "--json"]) == 0
     last = json.loads(capsys.readouterr().out.splitlines()[-1])
-    assert (last["rows"], last["caught"], last["examples"]) == (["77"], True, 1)
+    assert (last["rules"], last["caught"], last["examples"]) == (["scan-complete"], True, 1)
 
 
 def test_the_program_fails_when_a_fault_is_not_caught(
@@ -130,7 +132,7 @@ def test_the_program_fails_when_a_fault_is_not_caught(
 ) -> None:
     """The exit code is 1, and the line says which."""
     monkeypatch.setattr("tests.mutants.runner.named", lambda name: dataclasses.replace(named(name), plant=nothing))
-    assert main(["--row", "77", "--jobs", "1"]) == 1
+    assert main(["--rule", "scan-complete", "--jobs", "1"]) == 1
     assert "NOT CAUGHT" in capsys.readouterr().out
 
 
@@ -141,8 +143,20 @@ def test_a_sample_leaves_out_only_what_takes_long() -> None:
     sampled = chosen(None, 7)
     assert len(sampled) == len(MUTANTS) - len(slow) + 7
     assert 0 < sum(mutant in slow[: len(slow) // 2] for mutant in sampled) < 7
-    assert all("9" in mutant.rows for mutant in chosen("9", None))
+    assert all("commit-own-term" in mutant.rules for mutant in chosen("commit-own-term", None))
     assert len(detectors_of(MUTANTS)) < len(MUTANTS)
     assert [result.fault for result in results_of(1, [(run_mutant, "payloads_have_no_bound")])] == [
         "payloads_have_no_bound"
     ]
+
+
+def test_hazards_and_aliases_name_rules():
+    """Every old number selects a rule, and the simulator's hazards have the names of those rules."""
+    assert set(ALIASES.values()) <= set(RULES)
+    assert all(ALIASES[str(hazard.number)] == name for name, hazard in HAZARDS.items())
+
+
+def test_an_old_number_selects_its_rule(capsys):
+    """`--row 77`, as release 0.1.0 spelled it, runs the mutants of scan-complete."""
+    assert main(["--row", "77", "--jobs", "1"]) == 0
+    assert "scan-complete: " in capsys.readouterr().out

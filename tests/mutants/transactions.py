@@ -39,7 +39,7 @@ TRANSFERS = replace(scenarios.QUIET, load=replace(scenarios.QUIET.load, transfer
 """Clients that move money, all at the same accounts."""
 
 
-@plant("transaction 1", by=Storms(("transactions", "linearizable reads"), TRANSFERS))
+@plant("watch-aborts", by=Storms(("transactions", "linearizable reads"), TRANSFERS))
 def what_is_watched_may_change(patch: pytest.MonkeyPatch) -> None:
     """A transaction is applied although a watched key has changed."""
     patch.setattr(Transaction, "apply", lambda command, changes: _apply(Transaction((), command.commands), changes))
@@ -50,14 +50,14 @@ def _blind(keys: Values, key: bytes) -> int:
     return -1 if value is None else value.revision
 
 
-@plant("transaction 1", by=Storms(("transactions", "linearizable reads"), TRANSFERS))
+@plant("watch-aborts", by=Storms(("transactions", "linearizable reads"), TRANSFERS))
 def deletions_are_no_changes(patch: pytest.MonkeyPatch) -> None:
     """A key that was not there, came, and was deleted, is as it was for a transaction that watches it."""
     patch.setattr(Values, "revision", _blind)
 
 
 @plant(
-    "transaction 1",
+    "watch-aborts",
     by=Checks((partial(machine.check_a_key_that_came_and_went_is_noticed, ["set k 1", "flushall"], False),)),
 )
 def deleting_all_keys_leaves_no_trace(patch: pytest.MonkeyPatch) -> None:
@@ -65,25 +65,25 @@ def deleting_all_keys_leaves_no_trace(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Changes, "_is_empty", lambda changes: True)
 
 
-@plant("transaction 1", by=Checks((partial(machine.test_a_key_that_expires_has_changed, False),)))
+@plant("watch-aborts", by=Checks((partial(machine.test_a_key_that_expires_has_changed, False),)))
 def what_expires_leaves_no_trace(patch: pytest.MonkeyPatch) -> None:
     """The row of an expired key goes away, and with it what is known of it."""
     patch.setattr(Changes, "expire", lambda changes, key, row: changes._remove(value_key(key), row[0]))
 
 
-@plant("transaction 1", by=Checks((partial(router.test_a_watch_that_failed_stops_the_transaction, [], UNWATCHED),)))
+@plant("watch-aborts", by=Checks((partial(router.test_a_watch_that_failed_stops_the_transaction, [], UNWATCHED),)))
 def a_watch_that_failed_is_none(patch: pytest.MonkeyPatch) -> None:
     """Who could not be told what a key was is taken for one who watches nothing."""
     patch.setattr(ClientTransaction, "watch_lost", property(lambda transaction: False, lambda transaction, lost: None))
 
 
-@plant("transaction 2", by=Checks((machine.test_what_others_cost_does_not_leave_half_of_a_transaction,)))
+@plant("atomic-transaction", by=Checks((machine.test_what_others_cost_does_not_leave_half_of_a_transaction,)))
 def half_of_a_crowded_transaction_stays(patch: pytest.MonkeyPatch) -> None:
     """A transaction that finds no room for its last command leaves what those before it have done."""
     patch.setattr(Changes, "undo_transaction", Changes.end_transaction)
 
 
-@plant("transaction 2", by=Storms(("transactions", "linearizable reads", "final state"), TRANSFERS))
+@plant("atomic-transaction", by=Storms(("transactions", "linearizable reads", "final state"), TRANSFERS))
 def a_stopped_transaction_is_done_by_half(patch: pytest.MonkeyPatch) -> None:
     """What was watched has changed, which is found when the first command is done, and the rest is not."""
 
@@ -96,13 +96,13 @@ def a_stopped_transaction_is_done_by_half(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Transaction, "apply", apply)
 
 
-@plant("transaction 2", by=Checks((machine.test_a_command_that_fails_leaves_the_others_in_force,)))
+@plant("atomic-transaction", by=Checks((machine.test_a_command_that_fails_leaves_the_others_in_force,)))
 def a_command_that_fails_undoes_the_transaction(patch: pytest.MonkeyPatch) -> None:
     """All commands of a transaction share one savepoint."""
     patch.setattr(transactions, "apply_one", lambda command, changes: command.apply(changes))
 
 
-@plant("transaction 2", by=Checks((router.test_a_transaction_is_one_command_of_the_log,)))
+@plant("atomic-transaction", by=Checks((router.test_a_transaction_is_one_command_of_the_log,)))
 def exec_sends_commands_one_by_one(patch: pytest.MonkeyPatch) -> None:
     """The commands of a transaction are writes of their own, between which others may come."""
 
@@ -117,7 +117,7 @@ def exec_sends_commands_one_by_one(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "transaction 2",
+    "atomic-transaction",
     by=Checks((partial(router.test_what_a_transaction_publishes_is_heard_though_its_client_is_gone, applied=False),)),
 )
 def who_leaves_takes_along_what_he_publishes(patch: pytest.MonkeyPatch) -> None:
@@ -132,7 +132,7 @@ def who_leaves_takes_along_what_he_publishes(patch: pytest.MonkeyPatch) -> None:
 
 
 @plant(
-    "transaction 3",
+    "no-partial-transaction",
     by=Checks((partial(router.test_an_overloaded_node_executes_no_part_of_a_transaction_on_its_own, 3),)),
 )
 def an_overloaded_node_forgets_what_it_refused(patch: pytest.MonkeyPatch) -> None:
@@ -146,21 +146,24 @@ def an_overloaded_node_forgets_what_it_refused(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(Transactions, "_queue", queue)
 
 
-@plant("transaction 3", by=Checks((partial(router.test_replies_are_those_of_redis, "unknown"),)))
+@plant("no-partial-transaction", by=Checks((partial(router.test_replies_are_those_of_redis, "unknown"),)))
 def a_wrong_command_spoils_nothing(patch: pytest.MonkeyPatch) -> None:
     """The rest of a transaction is done although one of its commands was refused."""
     patch.setattr(ClientTransaction, "spoil", lambda transaction: None)
 
 
 @plant(
-    "94", by=Checks((partial(machine.test_what_is_no_list_of_commands_is_refused_by_the_leader_and_harmless, b"junk"),))
+    "decodable-entries",
+    by=Checks((partial(machine.test_what_is_no_list_of_commands_is_refused_by_the_leader_and_harmless, b"junk"),)),
 )
 def anything_is_taken_for_a_transaction(patch: pytest.MonkeyPatch) -> None:
     """A leader does not look at what the transactions of another node are made of."""
     patch.setattr(commands, "_may_be_transaction", lambda data: True)
 
 
-@plant("28", by=Checks((router.test_what_concerns_the_connection_is_not_executed_while_an_entry_is_applied,)))
+@plant(
+    "client-failure", by=Checks((router.test_what_concerns_the_connection_is_not_executed_while_an_entry_is_applied,))
+)
 def exec_is_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) -> None:
     """What concerns the connection is executed as soon as the transaction has been, in the middle of applying."""
     fill = Connection._fill
@@ -172,7 +175,7 @@ def exec_is_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(Connection, "_fill", at_once)
 
 
-@plant("security 2", by=Checks((router.test_a_transaction_is_as_large_as_an_entry_at_most,)))
+@plant("bounded-input", by=Checks((router.test_a_transaction_is_as_large_as_an_entry_at_most,)))
 def a_connection_queues_without_bound(patch: pytest.MonkeyPatch) -> None:
     """What is queued between MULTI and EXEC has no limit."""
     queue = Transactions._queue
@@ -187,7 +190,7 @@ def a_connection_queues_without_bound(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Transactions, "_queue", unbounded)
 
 
-@plant("security 3", by=Checks((machine.test_the_replies_take_a_bounded_amount_of_memory,)))
+@plant("bounded-output", by=Checks((machine.test_the_replies_take_a_bounded_amount_of_memory,)))
 def the_replies_to_a_transaction_have_no_bound(patch: pytest.MonkeyPatch) -> None:
     """A transaction of many reads of a large value makes replies larger than the memory of every node."""
     patch.setattr(transactions, "reply_bytes", lambda reply: 0)
@@ -196,7 +199,7 @@ def the_replies_to_a_transaction_have_no_bound(patch: pytest.MonkeyPatch) -> Non
 # Transactions of client libraries.
 
 
-@plant("transaction 4", by=Storms(("counters", "transactions", "definite refusal"), LIBRARIES))
+@plant("transaction-retry", by=Storms(("counters", "transactions", "definite refusal"), LIBRARIES))
 def what_is_watched_is_read_again(patch: pytest.MonkeyPatch) -> None:
     """A client reads the revisions anew when it commits, as on a new connection, and no change since the beginning stops it."""
     commit = Attempt.commit
@@ -208,7 +211,7 @@ def what_is_watched_is_read_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Attempt, "commit", faulty)
 
 
-@plant("transaction 4", by=Storms(("definite refusal", "transactions"), LIBRARIES))
+@plant("transaction-retry", by=Storms(("definite refusal", "transactions"), LIBRARIES))
 def the_reply_of_a_transaction_is_not_kept(patch: pytest.MonkeyPatch) -> None:
     """One that is asked for again is compared again: it finds that what it watches has changed, by itself."""
     apply = Once.apply_in
@@ -221,7 +224,7 @@ def the_reply_of_a_transaction_is_not_kept(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Once, "apply_in", faulty)
 
 
-@plant("transaction 4", by=Storms(("counters", "transactions"), LIBRARIES))
+@plant("transaction-retry", by=Storms(("counters", "transactions"), LIBRARIES))
 def the_revisions_that_a_client_sends_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """RAFTKV.EXEC happens whatever became of what it watches."""
     patch.setattr(single_request_transactions, "_watches", lambda args: ())

@@ -39,7 +39,7 @@ def _with_newer_commands(test, *arguments):
     return Checks((check,))
 
 
-@plant("upgrade 1", by=found(LAST_NODE, "version supported", "version held"))
+@plant("version-needs-all", by=found(LAST_NODE, "version supported", "version held"))
 def the_version_rises_without_silent_members(patch):
     """The leader ignores members from which it has no report."""
     reports = Versions._member_reports
@@ -48,7 +48,7 @@ def the_version_rises_without_silent_members(patch):
     )
 
 
-@plant("upgrade 1", by=found(LAST_NODE, "version held"))
+@plant("version-needs-all", by=found(LAST_NODE, "version held"))
 def the_version_limit_is_not_reported(patch):
     """A node that holds the version back tells the leader that it allows the newest."""
     add = Versions.add_report
@@ -57,7 +57,7 @@ def the_version_limit_is_not_reported(patch):
     )
 
 
-@plant("upgrade 1", by=Checks((test_upgrade.test_a_standby_counts_from_the_moment_it_is_proposed,)))
+@plant("version-needs-all", by=Checks((test_upgrade.test_a_standby_counts_from_the_moment_it_is_proposed,)))
 def only_voters_count_for_the_version(patch):
     """The version rises although a standby may not support it."""
     patch.setattr(
@@ -67,69 +67,69 @@ def only_voters_count_for_the_version(patch):
     )
 
 
-@plant("upgrade 2", by=Checks((test_upgrade.test_a_report_ends_with_its_connection,)))
+@plant("version-report", by=Checks((test_upgrade.test_a_report_ends_with_its_connection,)))
 def a_version_report_outlives_its_connection(patch):
     """A member that is being rolled back still counts as upgraded."""
     patch.setattr(Versions, "forget", lambda self, node: None)
 
 
-@plant("upgrade 2", by=Checks((test_upgrade.test_a_report_expires,)))
+@plant("version-report", by=Checks((test_upgrade.test_a_report_expires,)))
 def a_version_report_never_expires(patch):
     """A member behind a partition counts as upgraded for ever."""
     patch.setattr("raftkv.membership.upgrade.REPORT_LIFETIME_MS", 1 << 60)
 
 
-@plant("upgrade 2", by=Checks((test_upgrade.test_a_report_of_another_incarnation_does_not_count,)))
+@plant("version-report", by=Checks((test_upgrade.test_a_report_of_another_incarnation_does_not_count,)))
 def any_node_reports_for_a_member(patch):
     """A node that only has a member's name reports the member's version."""
     heard = Versions.heard
     patch.setattr(Versions, "heard", lambda self, node, health: heard(self, node, replace(health, incarnation=0)))
 
 
-@plant("upgrade 3", by=Checks((test_upgrade.test_a_new_leader_waits_until_it_knows_the_version_of_its_log,)))
+@plant("monotonic-version", by=Checks((test_upgrade.test_a_new_leader_waits_until_it_knows_the_version_of_its_log,)))
 def a_new_leader_trusts_its_applied_version(patch):
     """A leader stamps version 1 after a raising entry that it has not applied."""
     patch.setattr(Versions, "log_is_known", True)
 
 
-@plant("upgrade 3", "upgrade 4", by=Checks((test_upgrade.test_a_proposed_raise_binds_the_leader,)))
+@plant("monotonic-version", "version-on-join", by=Checks((test_upgrade.test_a_proposed_raise_binds_the_leader,)))
 def a_leader_forgets_its_proposed_raise(patch):
     """Until the raising entry is applied, the leader acts as if it did not exist."""
     patch.setattr(Versions, "proposed", lambda self, version: None)
 
 
-@plant("upgrade 4", by=found(OLD_JOINERS, "version supported"))
+@plant("version-on-join", by=found(OLD_JOINERS, "version supported"))
 def an_old_node_is_admitted(patch):
     """A leader makes a node a member that cannot apply its log."""
     patch.setattr(JoinProtocol, "_check_version", lambda self, node, announce: None)
 
 
-@plant("upgrade 5", by=Checks((test_version_gate.test_an_idle_leader_raises_the_version,)))
+@plant("version-rises", by=Checks((test_version_gate.test_an_idle_leader_raises_the_version,)))
 def an_idle_cluster_keeps_its_version(patch):
     """Only a client's write raises the version."""
     patch.setattr(Proposer, "raise_version", lambda self, now_ms: None)
 
 
-@plant("upgrade 5", by=Checks((test_upgrade.test_a_new_cluster_delays_its_first_batch_for_missing_reports,)))
+@plant("version-rises", by=Checks((test_upgrade.test_a_new_cluster_delays_its_first_batch_for_missing_reports,)))
 def a_new_cluster_does_not_wait_for_reports(patch):
     """The first request is applied by version 1 because a report was late."""
     patch.setattr(Versions, "_awaits_reports", False)
 
 
-@plant("upgrade 6", by=_with_newer_commands(test_version_gate.test_a_single_newer_command_is_refused, "NEWSET k"))
+@plant("version-gate", by=_with_newer_commands(test_version_gate.test_a_single_newer_command_is_refused, "NEWSET k"))
 def the_fast_path_ignores_the_version(patch):
     """A single request bypasses the version gate."""
     patch.setattr(fast_path, "needed_version", lambda command: 1)
 
 
-@plant("upgrade 6", by=_with_newer_commands(test_version_gate.test_a_newer_command_in_a_pipeline_is_refused_alone))
+@plant("version-gate", by=_with_newer_commands(test_version_gate.test_a_newer_command_in_a_pipeline_is_refused_alone))
 def a_pipeline_ignores_the_version(patch):
     """Only the first command of a run is checked."""
     patch.setattr(pipeline_batching, "needed_version", lambda command: 1)
 
 
 @plant(
-    "upgrade 6",
+    "version-gate",
     by=_with_newer_commands(test_version_gate.test_a_refusal_in_a_session_uses_its_sequence_number, "NEWSET k"),
 )
 def nested_commands_ignore_the_version(patch):
@@ -140,26 +140,28 @@ def nested_commands_ignore_the_version(patch):
 _REJECTS = test_command_versions.test_version_1_rejects_a_newer_command_like_an_unknown_tag
 
 
-@plant("upgrade 7", by=Checks((partial(_REJECTS, "alone"),)))
+@plant("v1-unknown-command", by=Checks((partial(_REJECTS, "alone"),)))
 def version_1_applies_newer_commands(patch):
     """An upgraded node applies a command that release 0.1.0 rejects."""
     patch.setattr(table, "stop_at_unknown", lambda data, classes, version: None)
     patch.setattr(state_machine, "decode_applied", lambda data, version: decode_applied(data, 2))
 
 
-@plant("upgrade 7", by=Checks((partial(_REJECTS, "in a transaction"),)))
+@plant("v1-unknown-command", by=Checks((partial(_REJECTS, "in a transaction"),)))
 def version_1_applies_newer_commands_in_transactions(patch):
     """An upgraded node applies a transaction that release 0.1.0 cannot read."""
     patch.setattr(transactions, "decode_members", lambda data, version: decode_members(data, 2))
 
 
-@plant("upgrade 8", by=Checks((partial(test_command_versions.test_version_2_stops_at_an_unknown_tag, "alone"),)))
+@plant(
+    "v2-unknown-command", by=Checks((partial(test_command_versions.test_version_2_stops_at_an_unknown_tag, "alone"),))
+)
 def version_2_skips_unknown_commands(patch):
     """A node skips a session batch that other replicas may apply."""
     patch.setattr(table, "stop_at_unknown", lambda data, classes, version: None)
 
 
-@plant("upgrade 9", by=Checks((test_command_versions.test_an_empty_store_starts_at_version_1,)))
+@plant("empty-store-version", by=Checks((test_command_versions.test_an_empty_store_starts_at_version_1,)))
 def an_empty_store_starts_at_the_newest_version(patch):
     """A wiped, upgraded node computes other digests than release 0.1.0."""
     patch.setattr(state_machine, "FIRST_VERSION", 2)

@@ -15,7 +15,7 @@ from raftkv.raft.types import Configuration, EntryId, Index, Term
 from tests.raft.fault import fault
 
 
-@fault(37)
+@fault("change-after-first-commit")
 def a_new_leader_changes_at_once(patch: pytest.MonkeyPatch) -> None:
     """A leader begins a change before it has committed an entry of its own term."""
     original = Leader.propose_change
@@ -30,7 +30,7 @@ def a_new_leader_changes_at_once(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "propose_change", propose)
 
 
-@fault(39)
+@fault("removal-under-faults")
 def voters_change_without_a_joint_phase(patch: pytest.MonkeyPatch) -> None:
     """The old voters have no say any more as soon as a change begins."""
 
@@ -41,7 +41,7 @@ def voters_change_without_a_joint_phase(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("raftkv.raft.leader.begin", at_once)
 
 
-@fault(40)
+@fault("learner-votes")
 def learners_refuse_to_vote(patch: pytest.MonkeyPatch) -> None:
     """Who has no vote in its own configuration gives none."""
     original = Raft._would_vote_for
@@ -52,7 +52,7 @@ def learners_refuse_to_vote(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "_would_vote_for", would)
 
 
-@fault(41)
+@fault("campaign-configuration")
 def campaigns_are_counted_by_what_is_applied(patch: pytest.MonkeyPatch) -> None:
     """A candidate counts votes by the configuration that its machine knows, while its log has a newer one."""
     original = _Campaign.count
@@ -69,7 +69,7 @@ def campaigns_are_counted_by_what_is_applied(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(_Campaign, "count", count)
 
 
-@fault(43)
+@fault("one-change-at-a-time")
 def changes_overlap(patch: pytest.MonkeyPatch) -> None:
     """A change begins while another is under way, and takes that for done."""
 

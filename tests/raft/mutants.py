@@ -1,8 +1,7 @@
-"""Planted faults: for each safety rule of HAZARDS that lives in the core, a change that breaks exactly that rule.
+"""Mutants of the Raft core: for each of its safety rules, a patch that breaks exactly that rule for one test.
 
-A fault is a function that patches the core for the length of one test; nothing of it is in the product. Its number is the row of
-HAZARDS whose wrong outcome it brings back. What catches it is named in `test_planted_faults`. Those of membership changes are in
-`planted_changes`.
+`tests.mutants.rules` describes the rules, and `test_mutants` names the checks that catch each mutant. The mutants of
+membership changes are in `membership_mutants`.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ __all__ = ["FAULTS", "Fault", "changes", "named"]
 # -- votes and terms
 
 
-@fault(1)
+@fault("atomic-term-and-vote")
 def vote_written_after_its_term(patch: pytest.MonkeyPatch) -> None:
     """Term and vote reach the disk in two steps, and the answer leaves after the first."""
 
@@ -65,7 +64,7 @@ def vote_written_after_its_term(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "has_ready", lambda raft: raft in owed or original_has(raft))
 
 
-@fault(2)
+@fault("durable-vote")
 def vote_never_written(patch: pytest.MonkeyPatch) -> None:
     """Only the term is durable."""
     original = Raft.ready
@@ -78,13 +77,13 @@ def vote_never_written(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "ready", ready)
 
 
-@fault(3)
+@fault("sync-before-reply")
 def answers_leave_before_they_are_durable(patch: pytest.MonkeyPatch) -> None:
     """Votes and acknowledgements do not wait for the disk."""
     patch.setattr(Raft, "send_after_persist", lambda raft, message: raft._messages.append(message))
 
 
-@fault(4)
+@fault("step-down-keeps-vote")
 def stepping_down_forgets_the_vote(patch: pytest.MonkeyPatch) -> None:
     """Becoming a follower clears the vote, in the same term too."""
     original = Raft.become_follower
@@ -96,13 +95,13 @@ def stepping_down_forgets_the_vote(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "become_follower", become)
 
 
-@fault(5)
+@fault("stale-vote")
 def votes_of_older_terms_count(patch: pytest.MonkeyPatch) -> None:
     """A vote response passes the term gate whatever its term."""
     _accept_older_terms(patch, lambda raft, message: isinstance(message, VoteResponse))
 
 
-@fault(6)
+@fault("rejected-vote")
 def any_answer_is_a_vote(patch: pytest.MonkeyPatch) -> None:
     """An answer to a vote request counts as granted."""
     original = Candidate.step
@@ -115,13 +114,13 @@ def any_answer_is_a_vote(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Candidate, "step", step)
 
 
-@fault(7)
+@fault("stale-self-ack")
 def own_late_answers_count(patch: pytest.MonkeyPatch) -> None:
     """A node's own vote or acknowledgement of an older term is still its own."""
     _accept_older_terms(patch, lambda raft, message: message.sender == raft.node)
 
 
-@fault(8)
+@fault("proposal-term")
 def entries_of_a_leader_carry_an_older_term(patch: pytest.MonkeyPatch) -> None:
     """A proposal is written down with the term that the log ends with, as if the term had not changed since."""
 
@@ -136,7 +135,7 @@ def entries_of_a_leader_carry_an_older_term(patch: pytest.MonkeyPatch) -> None:
 # -- log
 
 
-@fault(9)
+@fault("commit-own-term")
 def entries_of_earlier_terms_are_counted(patch: pytest.MonkeyPatch) -> None:
     """Copies are counted whatever the term of the entry."""
     original = Leader._commit
@@ -149,7 +148,7 @@ def entries_of_earlier_terms_are_counted(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "_commit", commit)
 
 
-@fault(10)
+@fault("late-append")
 def an_append_cuts_what_follows_it(patch: pytest.MonkeyPatch) -> None:
     """The log ends where the append ends, although everything matches."""
     original = Follower._append_entries
@@ -163,7 +162,7 @@ def an_append_cuts_what_follows_it(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Follower, "_append_entries", take)
 
 
-@fault(11)
+@fault("ack-verified-only")
 def acknowledges_its_whole_log(patch: pytest.MonkeyPatch) -> None:
     """An acknowledgement names the end of the log, verified or not."""
     _change_sent(
@@ -176,7 +175,7 @@ def acknowledges_its_whole_log(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@fault(12)
+@fault("rejection-keeps-commit")
 def a_rejection_moves_the_commit_index(patch: pytest.MonkeyPatch) -> None:
     """The leader's commit index is believed before the log was compared."""
     original = Follower._reject
@@ -188,7 +187,7 @@ def a_rejection_moves_the_commit_index(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Follower, "_reject", reject)
 
 
-@fault(13)
+@fault("monotonic-commit")
 def the_commit_index_goes_back(patch: pytest.MonkeyPatch) -> None:
     """The newest message about the commit index wins."""
 
@@ -198,7 +197,7 @@ def the_commit_index_goes_back(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "commit_to", commit_to)
 
 
-@fault(14)
+@fault("monotonic-match")
 def match_goes_back(patch: pytest.MonkeyPatch) -> None:
     """A late acknowledgement takes back what a newer one said."""
     original = Progress.acknowledged
@@ -212,7 +211,7 @@ def match_goes_back(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Progress, "acknowledged", acknowledged)
 
 
-@fault(15)
+@fault("overwritten-write")
 def an_old_write_completes_a_new_entry(patch: pytest.MonkeyPatch) -> None:
     """Cutting the log does not touch what is remembered of the writes under way."""
     original = Log.truncate
@@ -226,7 +225,7 @@ def an_old_write_completes_a_new_entry(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Log, "truncate", truncate)
 
 
-@fault(16)
+@fault("stale-rejection")
 def an_old_rejection_counts(patch: pytest.MonkeyPatch) -> None:
     """A rejection moves `next` although what it rejects has been acknowledged since."""
 
@@ -239,7 +238,7 @@ def an_old_rejection_counts(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Progress, "rejected", rejected)
 
 
-@fault(109)
+@fault("lost-acknowledged-entries")
 def copies_that_are_gone_count(patch: pytest.MonkeyPatch) -> None:
     """A node refuses what it had acknowledged, and is counted for it all the same."""
     original = Leader._handle_append_rejected
@@ -252,7 +251,7 @@ def copies_that_are_gone_count(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "_handle_append_rejected", rejected)
 
 
-@fault(109)
+@fault("lost-acknowledged-entries")
 def what_was_acknowledged_is_never_sent_again(patch: pytest.MonkeyPatch) -> None:
     """Whoever refuses what it had acknowledged is asked for the same again and again."""
     original = Leader._handle_append_rejected
@@ -264,7 +263,7 @@ def what_was_acknowledged_is_never_sent_again(patch: pytest.MonkeyPatch) -> None
     patch.setattr(Leader, "_handle_append_rejected", rejected)
 
 
-@fault(17)
+@fault("real-previous-entry")
 def the_previous_entry_is_made_up(patch: pytest.MonkeyPatch) -> None:
     """Whatever entry an append follows, it is said to be the one that the follower has there."""
     original = Follower._append
@@ -288,7 +287,7 @@ def the_previous_entry_is_made_up(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Follower, "_append", append)
 
 
-@fault(18)
+@fault("leader-self-ack")
 def a_leader_counts_itself_before_its_disk(patch: pytest.MonkeyPatch) -> None:
     """The leader's own copy counts when it is handed out to be written."""
 
@@ -299,7 +298,7 @@ def a_leader_counts_itself_before_its_disk(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "entries_emitted", entries_emitted)
 
 
-@fault(19)
+@fault("stale-ack")
 def acknowledgements_of_older_terms_count(patch: pytest.MonkeyPatch) -> None:
     """An acknowledgement passes the term gate whatever its term."""
     _accept_older_terms(
@@ -307,7 +306,7 @@ def acknowledgements_of_older_terms_count(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@fault(20)
+@fault("commit-verified-only")
 def commits_an_unverified_tail(patch: pytest.MonkeyPatch) -> None:
     """A follower commits up to the leader's commit index as far as its log goes."""
     original = Follower._append
@@ -321,7 +320,7 @@ def commits_an_unverified_tail(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Follower, "_append", append)
 
 
-@fault(20)
+@fault("commit-verified-only")
 def heartbeats_speak_of_the_connection_before(patch: pytest.MonkeyPatch) -> None:
     """A heartbeat names as committed what the process behind an earlier connection had acknowledged."""
     send = Raft.send
@@ -337,13 +336,13 @@ def heartbeats_speak_of_the_connection_before(patch: pytest.MonkeyPatch) -> None
 # -- reads
 
 
-@fault(24)
+@fault("stale-leader-read")
 def a_lease_has_no_end(patch: pytest.MonkeyPatch) -> None:
     """Once confirmed, the lease holds for as long as the node believes that it leads."""
     patch.setattr(ReadIndexTracker, "has_lease", lambda reads, tick: reads._lease_until >= 0)
 
 
-@fault(25)
+@fault("unique-read-id")
 def rounds_have_no_number(patch: pytest.MonkeyPatch) -> None:
     """Every round is round 1, so any old answer confirms it."""
     original = ReadIndexTracker.begin
@@ -355,7 +354,7 @@ def rounds_have_no_number(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ReadIndexTracker, "begin", begin)
 
 
-@fault(26)
+@fault("read-after-first-commit")
 def reads_before_the_first_own_entry(patch: pytest.MonkeyPatch) -> None:
     """A new leader reads at the commit index that it happens to know."""
     patch.setattr(Leader, "_committed_own_term", property(lambda leader: True))
@@ -364,13 +363,13 @@ def reads_before_the_first_own_entry(patch: pytest.MonkeyPatch) -> None:
 # -- snapshots
 
 
-@fault(29)
+@fault("snapshot-conflict")
 def a_conflict_at_the_snapshot_is_kept(patch: pytest.MonkeyPatch) -> None:
     """Whether the log holds the snapshot's entry is judged by its index alone."""
     patch.setattr(Log, "holds", lambda log, index, term: log.term_at(index) is not None)
 
 
-@fault(30)
+@fault("stale-snapshot")
 def a_snapshot_always_replaces_the_log(patch: pytest.MonkeyPatch) -> None:
     """What follows the snapshot in the log is thrown away although it matches."""
 
@@ -389,7 +388,7 @@ def a_snapshot_always_replaces_the_log(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Follower, "_install", install)
 
 
-@fault(31)
+@fault("snapshot-position")
 def the_position_moves_without_the_state(patch: pytest.MonkeyPatch) -> None:
     """The core counts a snapshot as applied and does not tell the shell."""
     original = Raft.take_snapshot
@@ -401,7 +400,7 @@ def the_position_moves_without_the_state(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "take_snapshot", take)
 
 
-@fault(33)
+@fault("snapshot-membership")
 def the_old_membership_survives_a_snapshot(patch: pytest.MonkeyPatch) -> None:
     """The configuration that came with a snapshot is ignored."""
 
@@ -414,7 +413,7 @@ def the_old_membership_survives_a_snapshot(patch: pytest.MonkeyPatch) -> None:
 # -- membership
 
 
-@fault(38)
+@fault("joint-quorum")
 def a_joint_quorum_is_counted_on_the_union(patch: pytest.MonkeyPatch) -> None:
     """While the configuration is joint, a majority of everybody decides."""
     original = View.agreed
@@ -427,13 +426,13 @@ def a_joint_quorum_is_counted_on_the_union(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(View, "agreed", agreed)
 
 
-@fault(42)
+@fault("wiped-node")
 def a_wiped_node_is_taken_for_the_old_one(patch: pytest.MonkeyPatch) -> None:
     """Names count, incarnations do not."""
     patch.setattr(View, "knows", lambda view, node, incarnation: True)
 
 
-@fault(42)
+@fault("wiped-node")
 def a_vote_is_repeated_by_name(patch: pytest.MonkeyPatch) -> None:
     """Who has the name of the node that has the vote is told that it has it, be it another one."""
     original = Raft._answer_vote
@@ -446,7 +445,7 @@ def a_vote_is_repeated_by_name(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "_answer_vote", answer)
 
 
-@fault(42)
+@fault("wiped-node")
 def a_new_cluster_elects_by_majority(patch: pytest.MonkeyPatch) -> None:
     """Before the incarnations are known, a majority decides as it does later."""
     original = View.__init__
@@ -458,13 +457,13 @@ def a_new_cluster_elects_by_majority(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(View, "__init__", init)
 
 
-@fault(42)
+@fault("wiped-node")
 def a_new_cluster_is_begun_at_once(patch: pytest.MonkeyPatch) -> None:
     """Nodes without a log do not listen whether there is a cluster that they have forgotten."""
     patch.setattr(Raft, "listening_ticks", 0)
 
 
-@fault(42)
+@fault("wiped-node")
 def a_cluster_that_is_told_of_is_forgotten(patch: pytest.MonkeyPatch) -> None:
     """Nodes without a log begin a cluster although somebody has told them that there is one."""
     patch.setattr(Raft, "cluster_exists", property(lambda raft: False, lambda raft, exists: None), raising=False)
@@ -473,19 +472,19 @@ def a_cluster_that_is_told_of_is_forgotten(patch: pytest.MonkeyPatch) -> None:
 # -- liveness
 
 
-@fault(44)
+@fault("partial-partition")
 def elections_without_pre_vote(patch: pytest.MonkeyPatch) -> None:
     """A node that hears nothing raises its term at once."""
     patch.setattr(Raft, "become_pre_candidate", lambda raft, insistent=False: raft.become_candidate())
 
 
-@fault(44)
+@fault("partial-partition")
 def leaders_without_check_quorum(patch: pytest.MonkeyPatch) -> None:
     """A leader that nobody answers goes on."""
     patch.setattr(Leader, "_check_quorum", lambda leader: True)
 
 
-@fault(45)
+@fault("electable-node")
 def pre_votes_of_older_terms_are_dropped(patch: pytest.MonkeyPatch) -> None:
     """The only node that could be elected does not hear that it would be."""
     original = Raft._check_term
@@ -496,37 +495,37 @@ def pre_votes_of_older_terms_are_dropped(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "_check_term", gate)
 
 
-@fault(45)
+@fault("electable-node")
 def fenced_nodes_never_campaign(patch: pytest.MonkeyPatch) -> None:
     """The only node with everything that is committed waits for ever, because it has no state."""
     patch.setattr(eligibility, "is_last_resort", lambda raft: False)
 
 
-@fault(45)
+@fault("electable-node")
 def learners_never_campaign(patch: pytest.MonkeyPatch) -> None:
     """The only node that can win waits for ever, because it has no vote itself."""
     patch.setattr(eligibility, "_is_needed", lambda raft: False)
 
 
-@fault(45)
+@fault("electable-node")
 def fenced_leaders_stay(patch: pytest.MonkeyPatch) -> None:
     """A leader that cannot serve does not hand over to one that could."""
     patch.setattr(Leader, "give_way", lambda leader, able: None)
 
 
-@fault(45)
+@fault("electable-node")
 def the_only_voter_votes_again(patch: pytest.MonkeyPatch) -> None:
     """A node that is alone begins a new election while its vote is on its way to a slow disk."""
     patch.setattr(Candidate, "tick", PreCandidate.__base__.tick)  # type: ignore[union-attr]
 
 
-@fault(46)
+@fault("hung-leader-disk")
 def the_age_of_a_write_is_ignored(patch: pytest.MonkeyPatch) -> None:
     """A hung disk is waited for."""
     patch.setattr(Raft, "disk_hangs", property(lambda raft: False))
 
 
-@fault(47)
+@fault("leadership-transfer-ends")
 def a_transfer_never_ends(patch: pytest.MonkeyPatch) -> None:
     """The clock of a transfer stands still."""
     original = Leader.tick
@@ -538,19 +537,19 @@ def a_transfer_never_ends(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "tick", tick)
 
 
-@fault(48)
+@fault("leave-probe")
 def a_peer_stays_in_probe(patch: pytest.MonkeyPatch) -> None:
     """That the logs meet is not acted upon."""
     patch.setattr(Progress, "replicate", lambda progress: None)
 
 
-@fault(49)
+@fault("disruptive-node")
 def nobody_holds_to_a_leader(patch: pytest.MonkeyPatch) -> None:
     """A request for votes in a high term deposes a healthy leader."""
     patch.setattr(Raft, "_sticks_to_leader", lambda raft, transfer: False)
 
 
-@fault(49)
+@fault("disruptive-node")
 def late_answers_count_in_the_next_round(patch: pytest.MonkeyPatch) -> None:
     """An answer to an earlier question is taken for one to the newest."""
     original = PreCandidate.step
@@ -563,7 +562,7 @@ def late_answers_count_in_the_next_round(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(PreCandidate, "step", step)
 
 
-@fault(49)
+@fault("disruptive-node")
 def grants_of_different_rounds_add_up(patch: pytest.MonkeyPatch) -> None:
     """Nodes that were without the leader one after the other count as a majority that is without it."""
     original = PreCandidate.start
@@ -579,7 +578,7 @@ def grants_of_different_rounds_add_up(patch: pytest.MonkeyPatch) -> None:
 # -- of this design's own making
 
 
-@fault(50)
+@fault("quarantine-minority")
 def a_fenced_leader_sends_snapshots(patch: pytest.MonkeyPatch) -> None:
     """Whoever asks gets the state of a leader that has none, or a wrong one."""
     original = Leader.step
@@ -594,7 +593,7 @@ def a_fenced_leader_sends_snapshots(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "step", step)
 
 
-@fault(52)
+@fault("lease-survives-disconnect")
 def a_lost_connection_shortens_the_promise(patch: pytest.MonkeyPatch) -> None:
     """With lease reads on, a broken connection still lets a follower drop its leader."""
 
@@ -607,7 +606,7 @@ def a_lost_connection_shortens_the_promise(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Follower, "peer_lost", lost)
 
 
-@fault(53)
+@fault("split-vote")
 def survivors_hint_at_once(patch: pytest.MonkeyPatch) -> None:
     """Every survivor of a broken connection campaigns after the same delay."""
     original = Follower.schedule_early_campaign
@@ -619,7 +618,7 @@ def survivors_hint_at_once(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Follower, "schedule_early_campaign", hurry)
 
 
-@fault(54)
+@fault("uncertain-tail")
 def a_suspect_node_votes(patch: pytest.MonkeyPatch) -> None:
     """A node that may have forgotten an acknowledgement votes by the log that it has left."""
     original = Raft._would_vote_for
@@ -633,7 +632,7 @@ def a_suspect_node_votes(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "_would_vote_for", would)
 
 
-@fault(54)
+@fault("uncertain-tail")
 def a_suspect_node_campaigns(patch: pytest.MonkeyPatch) -> None:
     """So does one that stands for election."""
 
@@ -643,7 +642,7 @@ def a_suspect_node_campaigns(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "may_campaign", property(may))
 
 
-@fault(54)
+@fault("uncertain-tail")
 def a_last_resort_sets_every_doubt_aside(patch: pytest.MonkeyPatch) -> None:
     """A node that has lost its state campaigns at last, although it may have lost a part of its log, too."""
     original = vars(Raft)["may_campaign"].fget
@@ -654,7 +653,7 @@ def a_last_resort_sets_every_doubt_aside(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "may_campaign", property(may))
 
 
-@fault(54)
+@fault("uncertain-tail")
 def a_doubt_ends_before_the_snapshot_is_durable(patch: pytest.MonkeyPatch) -> None:
     """A snapshot ends the doubt when it has arrived, not when it is on the disk: a crash brings the doubted log back without it."""
     original = Raft.clear_suspicion
@@ -668,7 +667,7 @@ def a_doubt_ends_before_the_snapshot_is_durable(patch: pytest.MonkeyPatch) -> No
     patch.setattr(Raft, "clear_suspicion", clear)
 
 
-@fault(54)
+@fault("uncertain-tail")
 def a_suspect_node_believes_a_heartbeat(patch: pytest.MonkeyPatch) -> None:
     """A suspect node commits up to where its leader believes it to be, whatever it holds there."""
     original = Follower._heartbeat

@@ -23,7 +23,7 @@ PAST = [
     if line[:1].isdigit()
 ]
 STEADY = {seed: draw_steady_swarm(seed, stream(seed, "swarm")) for seed in PAST}
-SHORT = Run(cut=PlanSubset(fault_phase_ms=600))
+SHORT = Run(subset=PlanSubset(fault_phase_ms=600))
 
 
 @pytest.mark.sample(6)
@@ -65,8 +65,8 @@ def test_a_hundred_runs_do_not_depend_on_the_process() -> None:
     drawn = {seed: draw_swarm(seed, stream(seed, "swarm")) for seed in range(43, 243)}
     seeds = [seed for seed, swarm in drawn.items() if swarm.nodes <= 3][:100]
     program = (
-        "from raftkv.sim.runner import run_seeds\nfrom raftkv.sim.faults.plan import Cut\nimport sys\n"
-        f"for result in run_seeds({seeds}, cut=Cut(storm_ms=300), go_on=True):\n"
+        "from raftkv.sim.runner import run_seeds\nfrom raftkv.sim.faults.plan import PlanSubset\nimport sys\n"
+        f"for result in run_seeds({seeds}, subset=PlanSubset(fault_phase_ms=300), go_on=True):\n"
         "    sys.stdout.write(f'{result.seed} {result.trace} {result.state}\\n')\n"
     )
     running = [

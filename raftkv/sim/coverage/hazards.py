@@ -1,7 +1,7 @@
-"""The hazards: what has gone wrong in real Raft systems, by the numbers under which the tests and the comments know them.
+"""Hazards: what has gone wrong in real Raft systems, each named after the rule that prevents it.
 
-A storm proves something about a hazard only if its situation arose. `sim.coverage.probes` counts that from outside of the product; a hazard whose
-count stays at 0 is not covered.
+A simulation says something about a hazard only if the dangerous situation arose in it. `sim.coverage.probes` counts
+these situations from outside the product. A hazard whose count stays at 0 is not covered.
 """
 
 from __future__ import annotations
@@ -12,104 +12,257 @@ from msgspec import Struct
 
 
 class Hazard(Struct, frozen=True):
-    """One row: what is dangerous, and the situation that is counted."""
+    """A hazard (`title`) and the `situation` that is counted for it. `number` identifies it in JSON reports."""
 
     number: int
+    name: str
     title: str
     situation: str
 
 
-_ROWS: Final = (
-    (1, "crash between writing term and vote", "a node dies while it writes its hard state"),
-    (2, "vote never persisted", "a node that voted before its restart is asked by another candidate of that term"),
-    (3, "reply leaves before the fsync that it speaks of", "power fails while messages wait for an fsync"),
-    (4, "step-down in the same term clears the vote", "a candidate or leader steps down within its term"),
-    (5, "vote response of an older term is counted", "one arrives"),
-    (6, "refusal taken for a vote", "a candidate is refused in its term"),
-    (7, "own acknowledgement or vote counted in a later term", "one becomes durable when the term has changed"),
-    (8, "term changed in the middle of a proposal", "a leader steps down with entries that are not committed"),
-    (9, "entry of an earlier term committed by counting", "a leader learns that a majority holds such an entry"),
-    (10, "late append truncates a matching suffix", "an append arrives that ends inside of a log that matches it"),
-    (11, "acknowledging beyond what was verified", "an append verifies less than the log holds"),
-    (12, "rejection moves the commit index", "an append that does not match brings a newer commit index"),
-    (13, "commit index goes backwards", "a leader's message brings an older commit index"),
-    (14, "match index goes backwards", "an acknowledgement arrives after a newer one"),
-    (15, "index overwritten while it is being written", "a conflict below entries that are on their way to the disk"),
-    (16, "delayed rejection read as a log that shrank", "a rejection of what is acknowledged already"),
-    (17, "leader cannot read its log", "what a leader is to send was cut off before it could be read"),
-    (18, "single voter commits before its fsync", "power fails in a cluster of one while an entry is being written"),
-    (19, "acknowledgement counted by a later leadership", "one of an earlier term arrives at a node that leads again"),
+_TABLE: Final = (
+    (1, "atomic-term-and-vote", "crash between writing term and vote", "a node crashes while writing its hard state"),
+    (
+        2,
+        "durable-vote",
+        "vote never persisted",
+        "a node that voted before a restart gets a request from another candidate of that term",
+    ),
+    (3, "sync-before-reply", "reply sent before its fsync", "power fails while messages wait for an fsync"),
+    (
+        4,
+        "step-down-keeps-vote",
+        "step-down in the same term clears the vote",
+        "a candidate or leader steps down within its term",
+    ),
+    (5, "stale-vote", "vote response of an older term is counted", "a vote response of an older term arrives"),
+    (6, "rejected-vote", "rejection counted as a vote", "a candidate is rejected in its term"),
+    (
+        7,
+        "stale-self-ack",
+        "own acknowledgement or vote counted in a later term",
+        "it becomes durable after the term has changed",
+    ),
+    (8, "proposal-term", "term changes during a proposal", "a leader steps down with uncommitted entries"),
+    (
+        9,
+        "commit-own-term",
+        "entry of an earlier term committed by counting",
+        "a leader learns that a majority holds such an entry",
+    ),
+    (10, "late-append", "late append truncates a matching suffix", "an append ends inside a log that matches it"),
+    (11, "ack-verified-only", "acknowledging more than was verified", "an append verifies less than the log holds"),
+    (
+        12,
+        "rejection-keeps-commit",
+        "rejection moves the commit index",
+        "a mismatching append carries a newer commit index",
+    ),
+    (13, "monotonic-commit", "commit index decreases", "a leader's message carries an older commit index"),
+    (14, "monotonic-match", "match index decreases", "an acknowledgement arrives after a newer one"),
+    (
+        15,
+        "overwritten-write",
+        "index overwritten while it is being written",
+        "an append conflicts with entries that are not yet durable",
+    ),
+    (
+        16,
+        "stale-rejection",
+        "delayed rejection mistaken for a shorter log",
+        "a rejection arrives for an acknowledged index",
+    ),
+    (
+        17,
+        "real-previous-entry",
+        "leader cannot read its log",
+        "entries to be sent were compacted before they could be read",
+    ),
+    (
+        18,
+        "leader-self-ack",
+        "single voter commits before its fsync",
+        "power fails in a one-node cluster while an entry is being written",
+    ),
+    (
+        19,
+        "stale-ack",
+        "acknowledgement counted by a later leadership",
+        "an acknowledgement of an earlier term reaches a re-elected leader",
+    ),
     (
         20,
-        "follower commits a tail that nobody verified",
-        "a commit index beyond what the message verified, and a longer log",
+        "commit-verified-only",
+        "follower commits an unverified tail",
+        "the commit index and the log both extend beyond what the append verified",
     ),
-    (21, "applied index apart from the data", "a node starts with a state that is older than it was"),
-    (22, "applying depends on something local", "equal states of nodes whose wall clocks differ by more than a second"),
-    (23, "retry without a session counts twice", "a command is in the log again"),
+    (
+        21,
+        "atomic-applied-index",
+        "applied index stored apart from the data",
+        "a node restarts with an older state than it had",
+    ),
+    (
+        22,
+        "deterministic-apply",
+        "applying depends on something local",
+        "nodes whose wall clocks differ by over 1 s reach the same state",
+    ),
+    (23, "exactly-once", "retry without a session counts twice", "a command is in the log twice"),
     (
         24,
-        "lease holder paused or its clock jumps",
-        "a node that no longer leads, and believes that it does, is asked for a read",
+        "stale-leader-read",
+        "lease holder pauses or its clock jumps",
+        "a deposed leader that still believes that it leads receives a read",
     ),
-    (25, "ReadIndex id used again", "an answer to an earlier round arrives"),
-    (26, "read before the first commit of the term", "a new leader is asked for a read before that"),
-    (27, "command that raises stops the apply loop", "a command fails while it is applied"),
-    (28, "client callback that raises", "a reply for a client that is gone"),
-    (29, "conflicting entry at the snapshot's index is kept", "a snapshot replaces a log that has another entry there"),
-    (30, "old snapshot cuts off a newer suffix", "a snapshot arrives at a node that has more"),
-    (31, "position moves without the data", "a node dies while a snapshot takes the place of its state"),
+    (25, "unique-read-id", "read index ID reused", "a response to an earlier round arrives"),
+    (
+        26,
+        "read-after-first-commit",
+        "read before the first commit of the term",
+        "a new leader receives a read before that commit",
+    ),
+    (27, "failing-command", "command that raises stops the apply loop", "a command fails while it is applied"),
+    (28, "client-failure", "client callback raises", "a reply is sent to a disconnected client"),
+    (
+        29,
+        "snapshot-conflict",
+        "conflicting entry at the snapshot's index is kept",
+        "a snapshot replaces a log that has another entry there",
+    ),
+    (30, "stale-snapshot", "old snapshot truncates a newer suffix", "a snapshot arrives at a node with a longer log"),
+    (31, "snapshot-position", "position moves without the data", "a node crashes while installing a snapshot"),
     (
         32,
+        "crash-before-trim",
         "crash between snapshot and log trim",
-        "a node starts with a state that came from a snapshot and a log that does not know of it",
+        "a node starts with an installed snapshot that is ahead of its log",
     ),
-    (33, "old membership survives a snapshot", "a snapshot brings another configuration"),
-    (34, "log purged during a transfer", "the log is cut while a snapshot is being sent"),
-    (35, "rename without a directory fsync", "power fails while a rename is not durable"),
-    (36, "log cut behind a state in memory", "power fails after the log was cut, with a state that is not flushed"),
+    (33, "snapshot-membership", "old membership survives a snapshot", "a snapshot brings another configuration"),
+    (
+        34,
+        "snapshot-transfer-ends",
+        "log compacted during a transfer",
+        "the log is compacted while a snapshot is being sent",
+    ),
+    (35, "directory-sync", "rename without a directory fsync", "power fails while a rename is not durable"),
+    (
+        36,
+        "flush-before-compaction",
+        "log compacted ahead of the durable state",
+        "power fails after a compaction, with unflushed state",
+    ),
     (
         37,
+        "change-after-first-commit",
         "changes of two leaders without an entry in between",
-        "a leader begins with a change that another has not committed",
+        "a new leader holds an uncommitted change of an earlier term",
     ),
-    (38, "joint quorum counted on the union", "a majority of both halves together holds an entry, and not of each"),
-    (39, "removal, partition and kill together", "a member is removed while nodes are down and links are cut"),
-    (40, "learner refuses a vote that it owes", "a node that is a learner in its own log is asked for its vote"),
+    (
+        38,
+        "joint-quorum",
+        "joint quorum counted on the union",
+        "a majority of the union holds an entry, but not a majority of each half",
+    ),
+    (
+        39,
+        "removal-under-faults",
+        "removal, partition and crash together",
+        "a member is removed while nodes are down and links are cut",
+    ),
+    (
+        40,
+        "learner-votes",
+        "learner refuses a needed vote",
+        "a node that is a learner in its own log is asked for its vote",
+    ),
     (
         41,
-        "campaign under a configuration that is not applied",
+        "campaign-configuration",
+        "campaign under an unapplied configuration",
         "a node campaigns before it has applied the committed configuration",
     ),
-    (42, "wiped node returns under its old id", "a node that has only the name of a member is asked for its vote"),
-    (43, "guard of one change at a time", "a change is asked for while another is under way"),
-    (44, "partial partition", "the leader loses one node that hears the others"),
-    (45, "PreVote rejects the only electable node", "a node that believes in a dead leader is asked"),
-    (46, "disk hangs while heartbeats go on", "a leader's disk hangs for longer than an election"),
-    (47, "transfer flag is never cleared", "a transfer is not over after an election timeout"),
-    (48, "caught-up follower stays in probe", "a follower that is probed acknowledges"),
-    (49, "returning node deposes a healthy leader", "a leader hears of a newer term"),
-    (50, "fencing without a majority", "replicas differ"),
-    (51, "leader a year ahead stamps the log", "a node whose wall clock is off by more than a day begins to lead"),
-    (52, "connections break during a read lease", "a follower loses a live leader while read leases are on"),
-    (53, "two survivors hint at once", "two nodes lose the connection to the leader within 50 ms"),
-    (54, "last group rotten and taken for torn", "a node starts and doubts the end of its log"),
+    (
+        42,
+        "wiped-node",
+        "wiped node returns under its old ID",
+        "a node that has only a member's name is asked for its vote",
+    ),
+    (
+        43,
+        "one-change-at-a-time",
+        "two membership changes at once",
+        "a change is requested while another is in progress",
+    ),
+    (44, "partial-partition", "partial partition", "the leader loses its link to a node that still reaches the others"),
+    (
+        45,
+        "electable-node",
+        "PreVote rejects the only electable node",
+        "a node that still follows a dead leader receives a PreVote",
+    ),
+    (
+        46,
+        "hung-leader-disk",
+        "disk hangs while heartbeats continue",
+        "a leader's disk hangs for longer than an election timeout",
+    ),
+    (
+        47,
+        "leadership-transfer-ends",
+        "transfer flag is never cleared",
+        "a leadership transfer lasts longer than an election timeout",
+    ),
+    (48, "leave-probe", "caught-up follower stays in probe", "a follower in the probe state acknowledges"),
+    (49, "disruptive-node", "returning node deposes a healthy leader", "a leader learns of a newer term"),
+    (50, "quarantine-minority", "quarantine without a majority", "replicas differ"),
+    (
+        51,
+        "log-clock-outlier",
+        "leader a year ahead stamps the log",
+        "a node whose wall clock is off by more than a day becomes leader",
+    ),
+    (
+        52,
+        "lease-survives-disconnect",
+        "connections break during a read lease",
+        "a follower loses its connection to a live leader while leases are on",
+    ),
+    (53, "split-vote", "two followers campaign at once", "two nodes lose their connection to the leader within 50 ms"),
+    (
+        54,
+        "uncertain-tail",
+        "corrupt last WAL batch mistaken for a torn one",
+        "a node starts with an uncertain log tail",
+    ),
     (
         55,
+        "state-within-log",
         "state flushed beyond the durable log",
-        "power fails while the state holds the newest durable entry and more is being written",
+        "power fails during a log write while the state is at the durable end",
     ),
     (
         56,
-        "older state decides membership",
-        "a node starts with a configuration in its log that its state does not know",
+        "membership-from-log",
+        "older state decides the membership",
+        "a node starts with a configuration that is in its log but not in its state",
     ),
-    (57, "command sent again without its session", "a group goes to another leader than before"),
-    (58, "commands of a connection over two paths", "a pipeline of writes and reads at a node that does not lead"),
-    (59, "command fails half-way", "a command fails in the middle of a group"),
-    (62, "large value ahead of a heartbeat", "something small leaves while something large is on its way"),
-    (63, "model store kinder than RocksDB", "a crash loses batches that were not flushed"),
+    (57, "resend-keeps-session", "command resent without its session", "a session batch is resent to another leader"),
+    (
+        58,
+        "connection-order",
+        "commands of a connection take two paths",
+        "a follower receives a pipeline of writes and reads",
+    ),
+    (59, "atomic-command", "command fails halfway", "a command fails in the middle of a session batch"),
+    (
+        62,
+        "control-before-bulk",
+        "large message delays a heartbeat",
+        "a control message is sent while a bulk message is in flight",
+    ),
+    (63, "model-store-fidelity", "model store is more forgiving than RocksDB", "a crash loses unflushed batches"),
 )
 
-HAZARDS: Final[dict[int, Hazard]] = {number: Hazard(number, title, situation) for number, title, situation in _ROWS}
-"""All rows by number."""
+HAZARDS: Final[dict[str, Hazard]] = {fields[1]: Hazard(*fields) for fields in _TABLE}
+"""All hazards by name."""

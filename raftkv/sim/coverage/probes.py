@@ -47,7 +47,7 @@ class Probes:
     """The counts of one cluster, by the numbers of the hazards."""
 
     def __init__(self, schedule: Schedule, leaders: dict[Term, NodeId]) -> None:
-        self.hits: Counter[int] = Counter()
+        self.hits: Counter[str] = Counter()
         self.newest_term: Term = 0
         self.is_alive: Callable[[NodeId], bool] = lambda node: True
         self.is_sending: Callable[[NodeId], bool] = lambda node: False
@@ -68,20 +68,20 @@ class Probes:
         applied = machine.applied_index
         self._compacted.discard(name)
         if applied < self._applied.get(name, 0):
-            self.hits[21] += 1
+            self.hits["atomic-applied-index"] += 1
         if installed is not None and installed.index > log.last.index:
-            self.hits[32] += 1
+            self.hits["crash-before-trim"] += 1
         if log.uncertain_through is not None:
-            self.hits[54] += 1
+            self.hits["uncertain-tail"] += 1
         if any(index > applied for index, _ in log.configurations):
-            self.hits[56] += 1
+            self.hits["membership-from-log"] += 1
 
     def crashes(self, point: str) -> None:
         """A node dies at this failure point."""
         if "hard state slot" in point:
-            self.hits[1] += 1
+            self.hits["atomic-term-and-vote"] += 1
         elif point.endswith(_INSTALLING):
-            self.hits[31] += 1
+            self.hits["snapshot-position"] += 1
 
     def dies(self, replica: Replica) -> None:
         """A node is about to be gone."""
@@ -92,27 +92,27 @@ class Probes:
         raft = replica.raft
         waiting = raft.persisted_index < raft.last_index
         if any(ready.messages_after_persist for ready in replica._unpersisted):
-            self.hits[3] += 1
+            self.hits["sync-before-reply"] += 1
         if waiting and len(raft.configuration.voters) == 1:
-            self.hits[18] += 1
+            self.hits["leader-self-ack"] += 1
         if waiting and replica.applied_index == wal.last_index > 0:
-            self.hits[55] += 1
+            self.hits["state-within-log"] += 1
         if disk.pending_renames:
-            self.hits[35] += 1
+            self.hits["directory-sync"] += 1
         store = replica.machine._store
         if raft.node in self._compacted and isinstance(store, ModelStore) and store.unflushed:
-            self.hits[36] += 1
+            self.hits["flush-before-compaction"] += 1
 
     def store_crashes(self, lost: int) -> None:
         """The state store has lost so many batches in a crash."""
-        self.hits[63] += lost > 0
+        self.hits["model-store-fidelity"] += lost > 0
 
     def persists(self, replica: Replica, number: int) -> None:
         """Everything up to Ready `number` has become durable."""
         for ready in replica._unpersisted:
             if ready.number > number:
                 break
-            self.hits[7] += any(
+            self.hits["stale-self-ack"] += any(
                 message.to == replica.node and message.term < replica.term for message in ready.messages_after_persist
             )
 
@@ -122,60 +122,62 @@ class Probes:
         """A client asks a node."""
         reads = sum(request[0] in _READS for request in requests)
         if raft.role is not Role.LEADER:
-            self.hits[58] += 0 < reads < len(requests)
+            self.hits["connection-order"] += 0 < reads < len(requests)
         elif reads:
-            self.hits[24] += raft.term < self.newest_term
-            self.hits[26] += raft.log.term_at(raft.committed) != raft.term
+            self.hits["stale-leader-read"] += raft.term < self.newest_term
+            self.hits["read-after-first-commit"] += raft.log.term_at(raft.committed) != raft.term
 
     def forwards(self, name: NodeId, to: NodeId, value: ForwardWrites) -> None:
         """A node forwards a group to `to`."""
         key = (name, value.group.session, value.group.first)
-        self.hits[57] += self._forwarded.setdefault(key, to) != to
+        self.hits["resend-keeps-session"] += self._forwarded.setdefault(key, to) != to
         self._forwarded[key] = to
 
     def reply_for_nobody(self) -> None:
         """A reply leaves for a client that is gone."""
-        self.hits[28] += 1
+        self.hits["client-failure"] += 1
 
     def compares(self, apart_ms: int) -> None:
         """Two nodes, whose wall clocks are so far apart, are found in the same state."""
-        self.hits[22] += apart_ms > 1_000
+        self.hits["deterministic-apply"] += apart_ms > 1_000
 
     def command_failed(self, followed: bool) -> None:
         """A command fails while it is applied; `followed` by another of its group."""
-        self.hits[27] += 1
-        self.hits[59] += followed
+        self.hits["failing-command"] += 1
+        self.hits["atomic-command"] += followed
 
     def leads(self, raft: Raft, apart_ms: int) -> None:
         """A node begins to lead; its wall clock is so far from the middle one."""
         self.newest_term = max(self.newest_term, raft.term)
-        self.hits[51] += apart_ms > 86_400_000
+        self.hits["log-clock-outlier"] += apart_ms > 86_400_000
         index = raft.membership.index
-        self.hits[37] += index > max(raft.committed, raft.log.begin.index) and raft.log.term_at(index) != raft.term
+        self.hits["change-after-first-commit"] += (
+            index > max(raft.committed, raft.log.begin.index) and raft.log.term_at(index) != raft.term
+        )
 
     def steps_down(self, raft: Raft, before: Role) -> None:
         """A node follows within its term that was something else `before`."""
-        self.hits[4] += before in (Role.CANDIDATE, Role.LEADER)
+        self.hits["step-down-keeps-vote"] += before in (Role.CANDIDATE, Role.LEADER)
 
     def overtakes(self) -> None:
         """Something small leaves while something large is on its way."""
-        self.hits[62] += 1
+        self.hits["control-before-bulk"] += 1
 
     def replicas_differ(self) -> None:
         """A leader finds that the digests of the others are not all what it has itself."""
-        self.hits[50] += 1
+        self.hits["quarantine-minority"] += 1
 
     def refuses_change(self, raft: Raft) -> None:
         """A leader does not change the membership now."""
-        self.hits[43] += raft.membership.index > raft.committed or bool(raft.configuration.outgoing)
+        self.hits["one-change-at-a-time"] += raft.membership.index > raft.committed or bool(raft.configuration.outgoing)
 
     def removes(self, in_trouble: bool) -> None:
         """A member is removed, while nodes are down and links cut if the cluster is `in_trouble`."""
-        self.hits[39] += in_trouble
+        self.hits["removal-under-faults"] += in_trouble
 
     def loses_one(self, leads: bool) -> None:
         """Two nodes lose each other, and nobody else; one of them `leads`, perhaps."""
-        self.hits[44] += leads
+        self.hits["partial-partition"] += leads
 
     # The core.
 
@@ -183,83 +185,83 @@ class Probes:
         """A follower has lost its leader."""
         name, at_us = self._hinted
         now_us = self._schedule.now_us
-        self.hits[53] += name != raft.node and now_us - at_us < _HINT_US
+        self.hits["split-vote"] += name != raft.node and now_us - at_us < _HINT_US
         self._hinted = (raft.node, now_us)
-        self.hits[52] += raft.configuration.lease_reads and self.is_alive(peer)
+        self.hits["lease-survives-disconnect"] += raft.configuration.lease_reads and self.is_alive(peer)
 
     def compacted(self, name: NodeId) -> None:
         """A log has been cut."""
         self._compacted.add(name)
-        self.hits[34] += self.is_sending(name)
+        self.hits["snapshot-transfer-ends"] += self.is_sending(name)
 
 
-def _vote(raft: ProbedRaft, message: Vote, hits: Counter[int]) -> None:
+def _vote(raft: ProbedRaft, message: Vote, hits: Counter[str]) -> None:
     if message.term == raft.term == raft.started_term and raft.started_vote not in (None, message.sender):
-        hits[2] += 1
-    hits[40] += raft.node in raft.configuration.learners
-    hits[42] += not raft.probes.is_member(raft.node, raft.incarnation)
+        hits["durable-vote"] += 1
+    hits["learner-votes"] += raft.node in raft.configuration.learners
+    hits["wiped-node"] += not raft.probes.is_member(raft.node, raft.incarnation)
 
 
-def _pre_vote(raft: ProbedRaft, message: PreVote, hits: Counter[int]) -> None:
+def _pre_vote(raft: ProbedRaft, message: PreVote, hits: Counter[str]) -> None:
     leader = raft.leader
     if leader is not None and leader != raft.node and not raft.probes.is_alive(leader):
-        hits[45] += 1
+        hits["electable-node"] += 1
 
 
-def _vote_response(raft: ProbedRaft, message: VoteResponse, hits: Counter[int]) -> None:
+def _vote_response(raft: ProbedRaft, message: VoteResponse, hits: Counter[str]) -> None:
     if message.sender == raft.node:
         return
     if message.term < raft.term:
-        hits[5] += 1
+        hits["stale-vote"] += 1
     elif raft.role is Role.CANDIDATE and not message.granted and message.term == raft.term:
-        hits[6] += 1
+        hits["rejected-vote"] += 1
 
 
-def _append(raft: ProbedRaft, message: Append, hits: Counter[int]) -> None:
+def _append(raft: ProbedRaft, message: Append, hits: Counter[str]) -> None:
     log = raft.log
     if message.term < raft.term or message.prev_index < log.begin.index:
         return
     verified = message.prev_index + len(message.entries)
     if message.commit < log.committed:
-        hits[13] += 1
+        hits["monotonic-commit"] += 1
     if log.term_at(message.prev_index) != message.prev_term:
         if message.commit > log.committed:
-            hits[12] += 1
+            hits["rejection-keeps-commit"] += 1
         return
     if verified < log.last:
-        hits[11] += 1
+        hits["ack-verified-only"] += 1
         if message.entries and log.term_at(verified) == message.entries[-1].term:
-            hits[10] += 1
+            hits["late-append"] += 1
         if message.commit > verified:
-            hits[20] += 1
+            hits["commit-verified-only"] += 1
     for entry in message.entries:
         if entry.index > log.last:
             break
         if log.term_at(entry.index) != entry.term:
             if log.persisted < log.last:
-                hits[15] += 1
+                hits["overwritten-write"] += 1
             break
 
 
-def _heartbeat(raft: ProbedRaft, message: Heartbeat, hits: Counter[int]) -> None:
+def _heartbeat(raft: ProbedRaft, message: Heartbeat, hits: Counter[str]) -> None:
     if message.term == raft.term and message.commit < raft.committed:
-        hits[13] += 1
+        hits["monotonic-commit"] += 1
 
 
-def _append_response(raft: ProbedRaft, message: AppendResponse, hits: Counter[int]) -> None:
+def _append_response(raft: ProbedRaft, message: AppendResponse, hits: Counter[str]) -> None:
     leader = raft.leading
     if leader is None or message.sender == raft.node:
         return
     if message.term < raft.term:
-        hits[19] += raft.probes.leaders.get(message.term) == raft.node
+        hits["stale-ack"] += raft.probes.leaders.get(message.term) == raft.node
         return
     progress = leader.peers.get(message.sender)
     if progress is None:
         return
     if message.match < progress.match:
-        hits[14] += 1
+        hits["monotonic-match"] += 1
     if progress.state is PROBE:
-        hits[48] += 1
+        hits["leave-probe"] += 1
     index = message.match
     if index > raft.committed and index > progress.match:
         _count_halves(raft, leader, message, hits)
@@ -270,33 +272,33 @@ def _append_response(raft: ProbedRaft, message: AppendResponse, hits: Counter[in
                 + (index <= raft.persisted_index)
                 + sum(peer.match >= index for name, peer in leader.peers.items() if name != message.sender)
             )
-            hits[9] += 2 * holders > len(leader.peers) + 1
+            hits["commit-own-term"] += 2 * holders > len(leader.peers) + 1
 
 
-def _count_halves(raft: ProbedRaft, leader: Leader, message: AppendResponse, hits: Counter[int]) -> None:
+def _count_halves(raft: ProbedRaft, leader: Leader, message: AppendResponse, hits: Counter[str]) -> None:
     configuration = raft.configuration
     if configuration.outgoing:
         holders = {name for name, peer in leader.peers.items() if peer.match >= message.match} | {message.sender}
         holders |= {raft.node} if message.match <= raft.persisted_index else set()
         union = {*configuration.voters, *configuration.outgoing}
-        hits[38] += 2 * len(holders & union) > len(union) and not is_quorum(holders, configuration)
+        hits["joint-quorum"] += 2 * len(holders & union) > len(union) and not is_quorum(holders, configuration)
 
 
-def _append_rejected(raft: ProbedRaft, message: AppendRejected, hits: Counter[int]) -> None:
+def _append_rejected(raft: ProbedRaft, message: AppendRejected, hits: Counter[str]) -> None:
     leader = raft.leading
     progress = leader.peers.get(message.sender) if leader is not None else None
     if progress is not None and message.term == raft.term and message.rejected_index <= progress.match:
-        hits[16] += 1
+        hits["stale-rejection"] += 1
 
 
-def _heartbeat_response(raft: ProbedRaft, message: HeartbeatResponse, hits: Counter[int]) -> None:
+def _heartbeat_response(raft: ProbedRaft, message: HeartbeatResponse, hits: Counter[str]) -> None:
     if raft.leading is not None and message.term < raft.term and raft.probes.leaders.get(message.term) == raft.node:
-        hits[25] += 1
+        hits["unique-read-id"] += 1
 
 
-def _install(raft: ProbedRaft, message: InstallSnapshot, hits: Counter[int]) -> None:
+def _install(raft: ProbedRaft, message: InstallSnapshot, hits: Counter[str]) -> None:
     if message.term == raft.term and raft.log.last > message.snapshot.index and raft.fenced is None:
-        hits[30] += 1
+        hits["stale-snapshot"] += 1
 
 
 _LOOKS: Final[dict[type, Callable[..., None]]] = {
@@ -332,21 +334,23 @@ class ProbedRaft(Raft):
         if look is not None:
             look(self, message, self.probes.hits)
         if message.term > self.term and self.leading is not None and not isinstance(message, PreVote):
-            self.probes.hits[49] += 1
+            self.probes.hits["disruptive-node"] += 1
         super().step(message)
 
     def tick(self) -> None:
         leader = self.leading
         if leader is not None:
             oldest = self.log.oldest_write_tick
-            self.probes.hits[46] += oldest is not None and self.ticks + 1 - oldest > self.config.election_ticks
-            self.probes.hits[47] += (
+            self.probes.hits["hung-leader-disk"] += (
+                oldest is not None and self.ticks + 1 - oldest > self.config.election_ticks
+            )
+            self.probes.hits["leadership-transfer-ends"] += (
                 leader._transfer is not None and leader._transfer_ticks + 1 >= self.config.election_ticks
             )
         super().tick()
 
     def fetched(self, peer: NodeId, entries: Sequence[Entry]) -> None:
-        self.probes.hits[17] += peer != self.node and not entries and self.leading is not None
+        self.probes.hits["real-previous-entry"] += peer != self.node and not entries and self.leading is not None
         super().fetched(peer, entries)
 
     def compacted(self, index: Index) -> SnapshotMeta:
@@ -363,15 +367,15 @@ class ProbedRaft(Raft):
         if term == self.term and role is not Role.FOLLOWER:
             self.probes.steps_down(self, role)
         if role is Role.LEADER and self.last_index > self.committed:
-            self.probes.hits[8] += 1
+            self.probes.hits["proposal-term"] += 1
         super().become_follower(term, leader)
 
     def become_candidate(self, transfer: bool = False) -> None:
-        self.probes.hits[41] += self.applied_index < self.membership.index <= self.committed
+        self.probes.hits["campaign-configuration"] += self.applied_index < self.membership.index <= self.committed
         super().become_candidate(transfer)
 
     def take_snapshot(self, meta: SnapshotMeta) -> None:
         known = self.log.term_at(meta.index)
-        self.probes.hits[29] += known is not None and known != meta.term
-        self.probes.hits[33] += meta.configuration not in (self.configuration, Configuration())
+        self.probes.hits["snapshot-conflict"] += known is not None and known != meta.term
+        self.probes.hits["snapshot-membership"] += meta.configuration not in (self.configuration, Configuration())
         super().take_snapshot(meta)

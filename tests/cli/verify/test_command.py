@@ -37,7 +37,7 @@ def test_json_says_the_same_and_does_not_depend_on_the_number_of_processes() -> 
     told = json.loads(alone.output)
     assert told["runs"] == 3
     assert told["found"] == []
-    assert set(told["hazards"][0]) == {"number", "title", "situation", "count"}
+    assert set(told["hazards"][0]) == {"number", "name", "title", "situation", "count"}
 
 
 def test_a_broken_promise_is_explained_and_can_be_run_again(monkeypatch: pytest.MonkeyPatch) -> None:

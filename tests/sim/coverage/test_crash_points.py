@@ -83,9 +83,9 @@ def test_every_kind_of_fault_has_a_rate() -> None:
 
 
 def test_every_hazard_has_a_probe() -> None:
-    """Each row of the catalogue but divergence, which no storm brings about, is counted somewhere."""
-    counted = set(map(int, re.findall(r"hits\[(\d+)\]", PROBES)))
-    assert counted | {23, 50} == set(HAZARDS)
+    """The probes count every hazard, except repeated commands, which the model counts."""
+    counted = set(re.findall(r'hits\["([a-z-]+)"\]', PROBES))
+    assert counted | {"exactly-once"} == set(HAZARDS)
 
 
 @pytest.mark.long
