@@ -127,7 +127,7 @@ class RequestParser:
         self._should_skip = should_skip
         self.problem: Failure | None = None
         self.backlog = False
-        self.skips = False
+        self.skipping = False
         self._pending = bytearray()
         self._need = 0  # the length that `_pending` must reach before parsing can advance
         self._scanned = -1  # while waiting for a line end: the bytes of `_pending` already searched; otherwise -1
@@ -145,7 +145,7 @@ class RequestParser:
         """The approximate number of bytes buffered for unfinished requests. 0 only between requests."""
         if not self._pending and not self._missing:
             return 0
-        if self.skips:
+        if self.skipping:
             return max(len(self._pending), 1)
         awaited = self._length + ARGUMENT_OVERHEAD_BYTES if self._length >= 0 else 0
         return max(len(self._pending) + self._size - awaited, 1)
@@ -153,7 +153,7 @@ class RequestParser:
     @property
     def missing_bytes(self) -> int:
         """The bytes still to arrive of the current argument, or 0 if its length is unknown or it is being skipped."""
-        return max(self._need - len(self._pending), 0) if self._length >= 0 and not self.skips else 0
+        return max(self._need - len(self._pending), 0) if self._length >= 0 and not self.skipping else 0
 
     def feed(self, data: bytes, most: int = 1 << 30) -> list[list[bytes]]:
         """Consume `data` and return up to `most` complete requests, each a non-empty list of arguments.
@@ -253,11 +253,11 @@ class RequestParser:
                 else self._parse_arguments(data, position, _FEW)
             )
             if self._missing:
-                return self._pass_over(data, position)
-            requests.append(SKIPPED if self.skips else self._arguments)
+                return self._suspend_request(data, position)
+            requests.append(SKIPPED if self.skipping else self._arguments)
             self._arguments = []
             self._size = 0
-            self.skips, self._skip_check_at = False, _SHORT
+            self.skipping, self._skip_check_at = False, _SHORT
         return position
 
     def _check_skip(self) -> None:
@@ -265,18 +265,18 @@ class RequestParser:
 
         The missing arguments are estimated at the average length of the known ones, excluding the longest.
         """
-        if self.skips or self._size < self._skip_check_at or not self._arguments:
+        if self.skipping or self._size < self._skip_check_at or not self._arguments:
             return
         self._skip_check_at = 2 * self._size
         awaited = [self._length] if self._length >= 0 else []
         sizes = [*map(len, self._arguments), *awaited]
         guessed = (self._missing - len(awaited)) * (sum(sizes) - max(sizes)) // max(len(sizes) - 1, 1)
-        self.skips = self._should_skip(self._arguments[0], min(sum(sizes) + guessed, self.limits.max_request_bytes))
+        self.skipping = self._should_skip(self._arguments[0], min(sum(sizes) + guessed, self.limits.max_request_bytes))
 
-    def _pass_over(self, data: bytes, position: int) -> int:
+    def _suspend_request(self, data: bytes, position: int) -> int:
         """Handle a request that continues beyond `data`, discarding it if it is skipped. Return the new position."""
         self._check_skip()
-        if not self.skips:
+        if not self.skipping:
             return position
         self._arguments.clear()
         skipped = max(
@@ -295,7 +295,7 @@ class RequestParser:
         stride = _BLOCK
         while self._missing:
             if (
-                self.skips
+                self.skipping
                 and self._missing >= _BLOCK
                 and self._length < 0
                 and (skipped := _tiny_block().match(data, position))

@@ -126,7 +126,7 @@ class ClientConnection(asyncio.Protocol):
         if not (self.in_flight or self.arriving_bytes or self._full) and self._ask(data):
             return
         self.alone = False
-        self._passes_over = bool(self._parser.skips)
+        self._passes_over = bool(self._parser.skipping)
         if self._full or self._kept:
             self._keep(data)
             self._server.arriving(self, self.arriving_bytes + len(data))

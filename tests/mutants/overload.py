@@ -52,15 +52,15 @@ def huge_writes_follow_each_other(patch: pytest.MonkeyPatch) -> None:
 @plant("skipped-request", by=Checks((test_resp.test_what_is_passed_over_ends_where_it_would_have,)))
 def the_rest_of_a_refused_value_is_parsed(patch: pytest.MonkeyPatch) -> None:
     """What has not come yet of an unwanted request is taken for the next."""
-    pass_over = RequestParser._pass_over
+    pass_over = RequestParser._suspend_request
 
     def forget(parser: RequestParser, data: bytes, position: int) -> int:
         position = pass_over(parser, data, position)
-        if parser.skips:
-            parser._missing, parser._need, parser.skips = 0, 0, False
+        if parser.skipping:
+            parser._missing, parser._need, parser.skipping = 0, 0, False
         return position
 
-    patch.setattr(RequestParser, "_pass_over", forget)
+    patch.setattr(RequestParser, "_suspend_request", forget)
 
 
 @plant("atomic-transaction", by=Checks((test_load_shedding.test_what_was_skipped_is_refused_in_its_place,)))
