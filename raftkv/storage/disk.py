@@ -365,7 +365,7 @@ if sys.platform == "win32":
     def _lock_file(descriptor: int) -> None:
         msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
 
-    def _take_directory(path: Path) -> tuple[int, ...]:
+    def _lock_directory(path: Path) -> tuple[int, ...]:
         return ()  # Windows does not let anyone delete the open lock file
 
 else:
@@ -374,7 +374,7 @@ else:
     def _lock_file(descriptor: int) -> None:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
-    def _take_directory(path: Path) -> tuple[int, ...]:
+    def _lock_directory(path: Path) -> tuple[int, ...]:
         """Lock the directory itself too, if possible, because operators sometimes delete a lock file as stale."""
         descriptor = os.open(path, os.O_RDONLY)
         try:
@@ -581,7 +581,7 @@ class OsDisk:
             try:
                 with _requiring("locks", self.root):
                     _lock_file(descriptor)
-                    held = (descriptor, *_take_directory(self._resolve(path).parent))
+                    held = (descriptor, *_lock_directory(self._resolve(path).parent))
             except (OSError, StorageError) as error:
                 os.close(descriptor)
                 if isinstance(error, StorageError):

@@ -91,7 +91,7 @@ def test_both_sides_learn_who_the_other_is() -> None:
     assert other.peer == hello("n1", to="n2")
 
 
-def test_nobody_is_believed_before_the_proof() -> None:
+def test_no_peer_is_trusted_before_its_proof() -> None:
     """`peer` stays None at the acceptor until the Proof, and at the dialer until the Welcome."""
     one, other = dialer(), acceptor()
     answer = other.receive(payload(one.begin()))
@@ -119,7 +119,7 @@ def test_nobody_is_believed_before_the_proof() -> None:
         (dialer(admit=lambda peer: f"{peer.node} is unknown"), acceptor(), "n2 is unknown"),
     ],
 )
-def test_refusals_are_told_to_both_sides(one: Handshake, other: Handshake, text: str) -> None:
+def test_refusals_are_reported_to_both_sides(one: Handshake, other: Handshake, text: str) -> None:
     """Whoever objects says why, the other side hears it, and neither believes anything."""
     assert run(one, other)[-1] is Refuse
     assert (one.peer, other.peer) == (None, None)

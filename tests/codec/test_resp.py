@@ -136,7 +136,7 @@ def test_anything_is_parsed_alike_whole_and_in_pieces(data: bytes, places: list[
     st.integers(0, 1100),
     st.sampled_from([None, b"", b"0", b"1", b"\r\n", b"$", b"-"]),
 )
-def test_a_request_is_told_from_all_else_at_a_glance(request: list[bytes], place: int, slip: bytes | None) -> None:
+def test_the_fast_path_accepts_only_whole_requests(request: list[bytes], place: int, slip: bytes | None) -> None:
     """What is taken for one whole request is what the parser finds in it; most short requests are."""
     data = encode(request)
     if slip is not None:

@@ -69,7 +69,7 @@ def _group(written: list[Record], offset: int = DATA_OFFSET) -> tuple[bytes, Bat
 
 @settings(max_examples=scaled(60), deadline=None)
 @given(records, offsets)
-def test_a_group_is_read_back_as_it_was_written(written: list[Record], offset: int) -> None:
+def test_a_batch_is_read_back_as_it_was_written(written: list[Record], offset: int) -> None:
     """Records, their places and the checksum survive, whatever the payloads."""
     group = encode_wal_batch(SEGMENT, offset, HEAD, written)
     head = decode_batch_header(SEGMENT, offset, group.data)
@@ -101,7 +101,7 @@ def test_a_group_is_read_back_as_it_was_written(written: list[Record], offset: i
 
 @settings(max_examples=60, deadline=None)
 @given(records, offsets)
-def test_a_piece_of_zeroes_in_a_group_proves_that_it_was_not_written(written: list[Record], offset: int) -> None:
+def test_a_piece_of_zeroes_in_a_batch_proves_that_it_was_not_written(written: list[Record], offset: int) -> None:
     """No sector's share of a sound group is all zeroes unless the group says that one may be; so zeroing any share is
     noticed."""
     data, head = _group(written, offset)
@@ -114,7 +114,7 @@ def test_a_piece_of_zeroes_in_a_group_proves_that_it_was_not_written(written: li
         begin = end
 
 
-def test_a_group_with_zeroes_in_it_says_so() -> None:
+def test_a_batch_with_zeroes_in_it_says_so() -> None:
     """A payload of zeroes is not evidence of anything."""
     data, head = _group([Record(RecordType.ENTRY, 2, 1, 1, bytes(2000))])
     assert head.sparse
@@ -127,7 +127,7 @@ SMALL = [
 ]
 
 
-def test_every_flipped_bit_of_a_group_is_noticed() -> None:
+def test_every_flipped_bit_of_a_batch_is_noticed() -> None:
     """Whichever bit flips, in payloads, headers, padding or trailer, the group is not sound, and records before it
     are."""
     data, _ = _group(SMALL)
@@ -145,7 +145,7 @@ def test_every_flipped_bit_of_a_group_is_noticed() -> None:
             assert [found.record for found in located] == SMALL[: len(located)]
 
 
-def test_a_rotten_payload_is_named() -> None:
+def test_a_corrupt_payload_is_named() -> None:
     """The header of a record has its own checksum, so the entry whose payload is bad is known by index and term."""
     data, head = _group(SMALL)
     bad = data.replace(b"twelfth", b"twelvth")
@@ -157,7 +157,7 @@ def test_a_rotten_payload_is_named() -> None:
     assert bad[damage.offset - DATA_OFFSET :].startswith(encode_record_header(SEGMENT, damage.offset, SMALL[1]))
 
 
-def test_every_cut_of_a_group_is_noticed() -> None:
+def test_every_cut_of_a_batch_is_noticed() -> None:
     """However short the bytes are, and whether they end or go on as zeroes, the group is not sound."""
     data, head = _group(SMALL)
     for length in range(len(data)):
@@ -214,7 +214,7 @@ def test_a_head_that_lies_about_its_body_is_noticed(written: list[Record], body_
         assert damage is not None or (body_bytes == head.body_bytes and len(located) == count)
 
 
-def test_a_seal_is_a_group_record_of_its_own_type() -> None:
+def test_a_seal_is_a_batch_header_of_its_own_type() -> None:
     """A seal names the group that it seals and is found where groups are looked for."""
     seal = encode_seal(SEGMENT, DATA_OFFSET, BatchHeader(7, 9, 1, EntryId(12, 4), seal=True))
     assert len(seal) == BATCH_HEADER_BYTES
@@ -245,7 +245,7 @@ def test_a_segment_header_of_another_version_is_legible() -> None:
 
 @settings(max_examples=scaled(300), deadline=None)
 @given(st.integers(1, 12), st.integers(1, 9), st.data())
-def test_what_is_known_of_a_damaged_group_is_right(count: int, first: int, data: st.DataObject) -> None:
+def test_what_is_known_of_a_damaged_batch_is_right(count: int, first: int, data: st.DataObject) -> None:
     """In a group with a row of entries, whatever stretches are overwritten: each record is told with its index; what is
     said to be sound is what was written, and a term or header that is told is right. With a sound group record it is
     always told."""
@@ -279,7 +279,7 @@ def test_what_is_known_of_a_damaged_group_is_right(count: int, first: int, data:
 
 @settings(max_examples=scaled(200), deadline=None)
 @given(records, st.data())
-def test_a_damaged_group_of_any_records_is_surveyed_without_an_error(
+def test_a_damaged_batch_of_any_records_is_surveyed_without_an_error(
     written: list[Record], data: st.DataObject
 ) -> None:
     """Entries that jump, as where a group overwrites its own, may leave it open what was lost; a record that is told as
@@ -297,7 +297,7 @@ def test_a_damaged_group_of_any_records_is_surveyed_without_an_error(
 
 @settings(max_examples=scaled(60), deadline=None)
 @given(records, offsets, st.integers(0, 5000))
-def test_the_records_behind_a_lost_group_record_tell_their_indexes(
+def test_the_records_after_a_lost_batch_header_reveal_their_indices(
     written: list[Record], offset: int, behind: int
 ) -> None:
     """Also the last one, whose payload may be zeroes, as is all that follows in a segment."""

@@ -73,7 +73,7 @@ def test_any_bytes_break_nothing(target: Target) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: f"{fault.target}-{fault.name}")
-def test_a_planted_fault_is_found(fault: Fault, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_mutant_is_found(fault: Fault, monkeypatch: pytest.MonkeyPatch) -> None:
     """A parser that lacks one check is caught by its target, from valid encodings alone and within the normal number of
     inputs."""
     target = TARGETS[fault.target]
@@ -83,7 +83,7 @@ def test_a_planted_fault_is_found(fault: Fault, monkeypatch: pytest.MonkeyPatch)
     assert broken is not None, f"{count} inputs found nothing"
 
 
-def test_every_target_has_a_planted_fault() -> None:
+def test_every_target_has_a_mutant() -> None:
     """A target that has never caught anything proves nothing."""
     assert {fault.target for fault in FAULTS} == set(TARGETS)
 

@@ -638,7 +638,9 @@ def a_checkpoint_says_an_older_index(patch: pytest.MonkeyPatch) -> None:
 def log_and_state_are_not_reconciled(patch: pytest.MonkeyPatch) -> None:
     """A state that is newer than the log is taken for one that fits it."""
     lost, fits = startup.Agreement.STATE_LOST, startup.Agreement.REPLAY
-    patch.setattr(startup, "reconcile", lambda begin, last, applied, *terms, fenced: lost if applied < begin else fits)
+    patch.setattr(
+        startup, "reconcile", lambda begin, last, applied, *terms, quarantined: lost if applied < begin else fits
+    )
 
 
 @plant("damaged-state", by=found(scenarios.SNAPSHOTS, "no failure", "invariant", "apply durable", "liveness"))
@@ -646,8 +648,8 @@ def a_lost_state_is_not_asked_for(patch: pytest.MonkeyPatch) -> None:
     """A node whose state is older than its log goes on as if it were whole."""
     reconcile = startup.reconcile
 
-    def hopeful(*arguments: Any, fenced: bool) -> startup.Agreement:
-        agreement = reconcile(*arguments, quarantined=fenced)
+    def hopeful(*arguments: Any, quarantined: bool) -> startup.Agreement:
+        agreement = reconcile(*arguments, quarantined=quarantined)
         return startup.Agreement.REPLAY if agreement is startup.Agreement.STATE_LOST else agreement
 
     patch.setattr(startup, "reconcile", hopeful)

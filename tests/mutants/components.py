@@ -114,19 +114,19 @@ _ROUTER: dict[str, tuple[tuple[str, ...], str]] = {
 }
 
 _PROOFS: list[tuple[tuple[str, ...], Callable[..., object]]] = [
-    (("atomic-term-and-vote", "crash-durability"), storage.test_hazard_1_term_and_vote_written_one_after_the_other),
-    (("durable-vote", "crash-durability"), storage.test_hazard_2_a_vote_that_is_not_synced),
-    (("durable-vote", "hard-state-slots"), storage.test_hazard_2_slots_that_take_turns),
-    (("sync-before-reply", "crash-durability"), storage.test_hazard_3_a_write_that_returns_before_its_sync),
-    (("sync-before-reply", "state-within-log"), storage.test_hazard_3_and_55_a_report_that_leaves_before_the_sync),
-    (("overwritten-write",), storage.test_hazard_15_an_overwritten_entry_that_comes_back),
-    (("crash-before-trim",), storage.test_hazard_32_a_crash_between_snapshot_and_trim),
-    (("crash-before-trim",), storage.test_hazard_32_a_beginning_that_is_not_recorded),
-    (("directory-sync",), storage.test_hazard_35_a_rename_without_a_directory_sync),
-    (("directory-sync",), storage.test_hazard_35_a_rename_before_the_content_is_synced),
-    (("uncertain-tail", "bad-last-batch"), storage.test_hazard_54_a_rotten_last_group_taken_for_torn),
-    (("uncertain-tail", "log-corruption"), storage.test_hazard_54_a_seal_that_is_not_heeded),
-    (("uncertain-tail", "uncertain-tail-persists"), storage.test_hazard_54_a_suspicion_that_a_restart_ends),
+    (("atomic-term-and-vote", "crash-durability"), storage.test_mutant_term_and_vote_written_one_after_the_other),
+    (("durable-vote", "crash-durability"), storage.test_mutant_a_vote_that_is_not_synced),
+    (("durable-vote", "hard-state-slots"), storage.test_mutant_alternating_slots),
+    (("sync-before-reply", "crash-durability"), storage.test_mutant_a_write_that_returns_before_its_sync),
+    (("sync-before-reply", "state-within-log"), storage.test_mutant_a_report_that_leaves_before_the_sync),
+    (("overwritten-write",), storage.test_mutant_an_overwritten_entry_that_comes_back),
+    (("crash-before-trim",), storage.test_mutant_a_crash_between_snapshot_and_trim),
+    (("crash-before-trim",), storage.test_mutant_a_beginning_that_is_not_recorded),
+    (("directory-sync",), storage.test_mutant_a_rename_without_a_directory_sync),
+    (("directory-sync",), storage.test_mutant_a_rename_before_the_content_is_synced),
+    (("uncertain-tail", "bad-last-batch"), storage.test_mutant_a_corrupt_last_batch_taken_for_torn),
+    (("uncertain-tail", "log-corruption"), storage.test_mutant_a_seal_that_is_not_heeded),
+    (("uncertain-tail", "uncertain-tail-persists"), storage.test_mutant_a_restart_clears_the_uncertain_tail),
     (("failed-sync-tail", "poisoned-file"), storage.test_a_tail_that_is_trusted_in_place_after_a_failed_sync),
     (("poisoned-file",), storage.test_a_log_that_goes_on_after_an_error),
     (("identity-last", "missing-file"), storage.test_creation_that_writes_the_identity_first),
@@ -293,7 +293,7 @@ def a_leader_without_space_stays(patch: pytest.MonkeyPatch) -> None:
 # The log and the small files.
 
 
-@plant("sync-before-reply", by=Checks((test_writer.test_nobody_stays_for_a_disk_that_hangs,)))
+@plant("sync-before-reply", by=Checks((test_writer.test_an_inline_wait_times_out_on_a_hung_disk,)))
 def a_moment_is_taken_for_an_fsync(patch: pytest.MonkeyPatch) -> None:
     """Whoever has stayed a moment for a write takes it for durable, although the disk is not done with it."""
     submit, stay = WalWriter.submit, WalWriter.stay
@@ -310,13 +310,13 @@ def a_moment_is_taken_for_an_fsync(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(WalWriter, "wait_inline", stayed)
 
 
-@plant("inline-wait-once", by=Checks((test_writer.test_nobody_stays_twice_for_the_same_write,)))
+@plant("inline-wait-once", by=Checks((test_writer.test_a_write_is_awaited_inline_only_once,)))
 def every_turn_stays_for_the_disk(patch: pytest.MonkeyPatch) -> None:
     """Whoever comes by again while a write is under way stays for it again."""
     stay = WalWriter.stay
 
     def stayed(thread: WalWriter) -> int | None:
-        thread._fresh_bytes = thread._backlog_bytes
+        thread._unawaited_bytes = thread._backlog_bytes
         return stay(thread)
 
     patch.setattr(WalWriter, "wait_inline", stayed)
@@ -325,7 +325,7 @@ def every_turn_stays_for_the_disk(patch: pytest.MonkeyPatch) -> None:
 @plant("seal-after-sync", by=Checks((partial(storage.sweep, WORKLOADS["appends"]),), "Corrupt"))
 def a_seal_is_written_before_the_sync(patch: pytest.MonkeyPatch) -> None:
     """A group and the seal that says that it is durable go to the disk together."""
-    original = Wal._write_group
+    original = Wal._write_batch
 
     def write(wal: Any, plan_: Plan) -> None:
         segment = wal._manifest.segments[-1].id
@@ -337,11 +337,11 @@ def a_seal_is_written_before_the_sync(patch: pytest.MonkeyPatch) -> None:
             wal._files[segment] = file
         wal.seal()
 
-    patch.setattr(Wal, "_write_group", write)
+    patch.setattr(Wal, "_write_batch", write)
 
 
 _ROT = (
-    test_corruption.test_rot_is_named_by_file_offset_and_entry,
+    test_corruption.test_corruption_is_named_by_file_offset_and_entry,
     partial(test_corruption.test_a_flipped_byte_anywhere_in_the_log_is_never_a_silent_loss, sealed=True),
 )
 

@@ -114,7 +114,7 @@ def a_directory_is_free_when_the_log_is_closed(patch: pytest.MonkeyPatch) -> Non
 )
 def a_lock_is_lost_with_its_file(patch: pytest.MonkeyPatch) -> None:
     """Whoever removes the lock file of a node that runs lets another one in."""
-    patch.setattr(disk, "_take_directory", lambda path: ())
+    patch.setattr(disk, "_lock_directory", lambda path: ())
 
 
 def _falls_silent(place: Path) -> None:

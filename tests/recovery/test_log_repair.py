@@ -156,7 +156,7 @@ def party(*corrupt: Sequence[int], batches: Batches = FOUR) -> Party:
     return made
 
 
-def test_rotten_entries_come_from_whoever_has_them() -> None:
+def test_corrupt_entries_come_from_any_member_that_has_them() -> None:
     """Each entry is intact on another node only, and two of the three nodes are in repair themselves."""
     made = party([1, 2], [3], [2, 4])
     made.run(500)
@@ -290,7 +290,7 @@ def test_what_gets_lost_is_asked_for_again() -> None:
     assert made.endings == {"n1": Ending.RESTORED}
 
 
-def test_who_has_nothing_is_asked_again_at_a_bearable_rate() -> None:
+def test_a_member_without_the_entries_is_asked_again_at_a_limited_rate() -> None:
     """Once a second, and the log says once in a while that the node waits."""
     made = party([2], [2])
     made.run(10 * ASK_AGAIN_MS)
@@ -367,7 +367,7 @@ def test_a_member_that_is_away_is_waited_for_a_while() -> None:
     assert made.drivers["n1"].wal.uncertain_through == 4
 
 
-def test_who_was_removed_hears_of_the_leader_from_those_he_knows() -> None:
+def test_a_removed_node_hears_of_the_leader_from_known_members() -> None:
     """All members that its log tells of are gone or follow a node that it has never heard of. It waits longer, and not
     for ever."""
     made = party([2], [], [])
@@ -383,7 +383,7 @@ def test_who_was_removed_hears_of_the_leader_from_those_he_knows() -> None:
 
 
 @pytest.mark.parametrize("forgotten", [False, True])
-def test_who_became_a_member_later_is_asked_too(forgotten: bool) -> None:
+def test_a_member_that_joined_later_is_asked_too(forgotten: bool) -> None:
     """While the node was down, all members that it knew were replaced. The new ones connect to it, and have the entry
     or lead."""
     made = Party()
@@ -426,7 +426,7 @@ def check_without_leader(repair_type: type[Repair], *, compact: bool) -> None:
 
 
 @pytest.mark.parametrize("compact", [False, True])
-def test_without_a_leader_nothing_is_given_up(compact: bool) -> None:
+def test_without_a_leader_nothing_is_truncated(compact: bool) -> None:
     """Who knows no leader does not know what is committed, so nobody is relieved by him."""
     check_without_leader(Repair, compact=compact)
 
@@ -477,7 +477,7 @@ def test_a_leader_that_gives_some_is_waited_for() -> None:
     assert made.endings == {}
 
 
-def test_a_leader_is_asked_for_everything_before_anything_is_given_up() -> None:
+def test_a_leader_is_asked_for_everything_before_anything_is_truncated() -> None:
     """It has forgotten one entry, which another member has given before it answers, and holds the next, which nobody
     else does."""
     made = Party()
@@ -536,7 +536,7 @@ def test_a_damaged_state_that_was_set_aside_makes_room_for_giving_up() -> None:
     assert not disk.exists(ASIDE_PATH)
 
 
-def test_an_open_log_that_has_rotted_stops_its_node_when_it_is_asked() -> None:
+def test_an_open_log_that_is_corrupt_stops_its_node_when_it_is_asked() -> None:
     """A node that finds rot while it runs must not go on: it gets its entries again at its next start."""
     made = party([2], [])
     disk = made.drivers["n2"].disk
@@ -579,7 +579,7 @@ def test_an_open_log_gives_what_it_holds_by_name(want: Want, indices: list[int],
     check_named(answer, want, indices, lack)
 
 
-def test_planted_an_answer_by_index_alone() -> None:
+def test_mutant_an_answer_by_index_alone() -> None:
     """Whoever gives what stands at an index, whatever its term or the anchor, gives other entries than were asked
     for."""
 
@@ -596,7 +596,7 @@ def test_planted_an_answer_by_index_alone() -> None:
     assert caught >= 3
 
 
-def test_planted_a_leader_of_any_term_is_believed() -> None:
+def test_mutant_a_leader_of_any_term_is_believed() -> None:
     """A node relieved by a leader that was deposed forgets what it acknowledged to the next one."""
 
     class Trusting(Repair):
@@ -608,7 +608,7 @@ def test_planted_a_leader_of_any_term_is_believed() -> None:
 
 
 @pytest.mark.parametrize("compact", [False, True])
-def test_planted_what_nobody_has_is_dropped(compact: bool) -> None:
+def test_mutant_entries_that_no_peer_has_are_dropped(compact: bool) -> None:
     """A node that gives up what nobody gave, though nobody leads, may drop what is committed."""
 
     class Impatient(Repair):

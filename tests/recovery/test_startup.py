@@ -119,7 +119,7 @@ def test_a_state_before_the_logs_begin_is_lost() -> None:
     assert stored.last.index == 4
 
 
-def test_a_fenced_state_decides_nothing() -> None:
+def test_a_quarantined_state_decides_nothing() -> None:
     """Wherever a state that is known to be wrong says that it stands, and in whatever configuration: the log stays as
     it is, its configurations count, and nothing is applied to that state."""
     for in_log, in_state in ((3, 2), (2, 3)):
@@ -212,7 +212,7 @@ def _still_needed(disk: SimDisk, machine: KvMachine, fenced: str | None = None) 
 
 @pytest.mark.parametrize("states_terms", [(1, 1, 1, 1, 1, 1), (1, 1, 2), (1, 1, 1, 1, 2)])
 @pytest.mark.parametrize("corrupt", [(2,), (4,), (2, 3, 4)])
-def test_a_rotten_log_that_gives_way_to_the_state_waits_for_nobody(
+def test_a_corrupt_log_that_the_state_supersedes_needs_no_repair(
     states_terms: tuple[int, ...], corrupt: tuple[int, ...]
 ) -> None:
     """It would begin anew after the state if it were whole, so nobody has to be asked for what is rotten in it."""
@@ -229,7 +229,7 @@ def test_a_rotten_log_that_gives_way_to_the_state_waits_for_nobody(
     assert stored.hard_state == HardState(2, None)
 
 
-def test_a_rotten_log_that_goes_on_behind_the_state_keeps_what_it_has() -> None:
+def test_a_corrupt_log_keeps_its_entries_after_the_state() -> None:
     """What the state holds is forgotten, and nothing else."""
     disk, machine = _corrupt_log((1, 1, 1), [2])
     assert _still_needed(disk, machine) == []
@@ -239,13 +239,13 @@ def test_a_rotten_log_that_goes_on_behind_the_state_keeps_what_it_has() -> None:
     assert _still_needed(disk, machine) == [4]
 
 
-def test_a_rotten_log_of_which_nobody_knows_whether_it_gives_way_waits() -> None:
+def test_a_corrupt_log_with_an_unknown_term_at_the_state_is_kept() -> None:
     """Where even the term of the entry at the state's position is rotten, what follows may have been acknowledged."""
     disk, machine = _corrupt_log((1, 1, 2), [3], header=True)
     assert _still_needed(disk, machine) == [3]
 
 
-def test_a_rotten_log_does_not_give_way_to_a_state_that_is_wrong() -> None:
+def test_a_quarantined_state_does_not_supersede_a_corrupt_log() -> None:
     """Nothing that a fenced state says of itself is believed."""
     disk, machine = _corrupt_log((1, 1, 1, 1, 1, 1), [2])
     assert _still_needed(disk, machine, "it differs") == [2]
@@ -267,7 +267,7 @@ def _open_corrupt(disk: SimDisk) -> CorruptLog:
 
 
 @pytest.mark.parametrize("states_terms", [(1,), (1, 1, 1), (1, 1, 2)])
-def test_a_rotten_log_that_cannot_be_opened_is_let_go(states_terms: tuple[int, ...]) -> None:
+def test_a_corrupt_log_that_cannot_be_opened_is_let_go(states_terms: tuple[int, ...]) -> None:
     """Whichever operation of the disk fails, no file stays open and nobody is kept out of the directory: also where the
     log begins after the state, or anew."""
     disk = _corrupt_on_tracking_disk(states_terms)
@@ -291,7 +291,7 @@ def test_a_rotten_log_that_cannot_be_opened_is_let_go(states_terms: tuple[int, .
 @pytest.mark.parametrize(
     "error", [Corrupt("neither copy can be read"), DiskFull("no space left"), StorageError("Input/output error")]
 )
-def test_a_rotten_log_whose_state_cannot_be_opened_is_let_go(error: StorageError) -> None:
+def test_a_corrupt_log_whose_state_cannot_be_opened_is_let_go(error: StorageError) -> None:
     """The state decides what the rot means: without it the log is given back as it was."""
 
     def state_of(log: CorruptLog) -> tuple[StateDirectory, KvMachine]:
@@ -305,13 +305,13 @@ def test_a_rotten_log_whose_state_cannot_be_opened_is_let_go(error: StorageError
         Wal.open(disk, SETTINGS)
 
 
-def test_planted_a_rotten_log_that_gives_way_to_whatever_state(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_any_state_supersedes_a_corrupt_log(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who begins anew wherever the terms are not known to agree drops what may have been acknowledged, or believes a
     wrong state."""
     monkeypatch.setattr("raftkv.recovery.startup.reconcile", lambda *position, quarantined: Agreement.RESET_LOG)
     for test in (
-        test_a_rotten_log_that_goes_on_behind_the_state_keeps_what_it_has,
-        test_a_rotten_log_does_not_give_way_to_a_state_that_is_wrong,
+        test_a_corrupt_log_keeps_its_entries_after_the_state,
+        test_a_quarantined_state_does_not_supersede_a_corrupt_log,
     ):
         with pytest.raises(AssertionError):
             test()

@@ -118,7 +118,7 @@ class UnsyncedFile:
 
 
 @pytest.mark.long
-def test_hazard_1_term_and_vote_written_one_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_term_and_vote_written_one_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
     """A term that is durable before its vote lets a node vote twice in it: the sweep finds a state that nobody asked
     for."""
 
@@ -134,7 +134,7 @@ def test_hazard_1_term_and_vote_written_one_after_the_other(monkeypatch: pytest.
         sweep(steps)
 
 
-def test_hazard_2_a_vote_that_is_not_synced(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_a_vote_that_is_not_synced(monkeypatch: pytest.MonkeyPatch) -> None:
     """A vote that a power loss takes back can be given again."""
 
     def write(self: HardStateFile, state: HardState) -> None:
@@ -149,7 +149,7 @@ def test_hazard_2_a_vote_that_is_not_synced(monkeypatch: pytest.MonkeyPatch) -> 
         sweep(WORKLOADS["hard states"])
 
 
-def test_hazard_2_slots_that_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_alternating_slots(monkeypatch: pytest.MonkeyPatch) -> None:
     """If each change went to one slot only, rot in the newest would bring back the vote before."""
 
     def write(self: HardStateFile, state: HardState) -> None:
@@ -188,7 +188,7 @@ class UnsyncedSegments(View):
         return UnsyncedFile(file) if path.endswith(".log") else file
 
 
-def test_hazard_3_a_write_that_returns_before_its_sync() -> None:
+def test_mutant_a_write_that_returns_before_its_sync() -> None:
     """An acknowledged entry is lost."""
     works_without_a_crash(WORKLOADS["appends"], view=UnsyncedSegments)
     with caught:
@@ -221,7 +221,7 @@ def _applied_beyond_the_log(thread_type: type[WalWriter]) -> bool:
     return applied > Wal.open(disk, driver.settings).last_index
 
 
-def test_hazard_3_and_55_a_report_that_leaves_before_the_sync() -> None:
+def test_mutant_a_report_that_leaves_before_the_sync() -> None:
     """Who applies, and makes durable, what was reported too early has a state beyond the end of the log."""
     assert _applied_beyond_the_log(EagerThread)
     assert not _applied_beyond_the_log(WalWriter)
@@ -236,7 +236,7 @@ class FirstWins(LogIndex):
 
 
 @pytest.mark.long
-def test_hazard_15_an_overwritten_entry_that_comes_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_an_overwritten_entry_that_comes_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """Same index, two terms, one group: the later record counts, or the entry that was acknowledged is not the one in
     the log."""
     monkeypatch.setattr(replay, "LogIndex", FirstWins)
@@ -256,7 +256,7 @@ class TrimsFirst(Wal):
 
 
 @pytest.mark.long
-def test_hazard_32_a_crash_between_snapshot_and_trim() -> None:
+def test_mutant_a_crash_between_snapshot_and_trim() -> None:
     """Segments that are gone while the manifest still lists them keep the node from starting."""
     works_without_a_crash(WORKLOADS["compaction"], TrimsFirst)
     with caught:
@@ -271,13 +271,13 @@ class ForgetsBegin(Wal):
 
 
 @pytest.mark.long
-def test_hazard_32_a_beginning_that_is_not_recorded() -> None:
+def test_mutant_a_beginning_that_is_not_recorded() -> None:
     """A log whose first entries are gone and which claims to begin at 0 cannot be opened."""
     with caught:
         sweep(WORKLOADS["compaction"], ForgetsBegin)
 
 
-def test_hazard_35_a_rename_without_a_directory_sync() -> None:
+def test_mutant_a_rename_without_a_directory_sync() -> None:
     """The new manifest, and the new segment, are gone after a power loss."""
 
     class Forgetful(View):
@@ -291,7 +291,7 @@ def test_hazard_35_a_rename_without_a_directory_sync() -> None:
             sweep(WORKLOADS[name], view=Forgetful)
 
 
-def test_hazard_35_a_rename_before_the_content_is_synced(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_a_rename_before_the_content_is_synced(monkeypatch: pytest.MonkeyPatch) -> None:
     """The other half of the rule: the name is durable and the content is not."""
 
     def replace(disk: Disk, path: str, data: bytes) -> None:
@@ -314,7 +314,7 @@ def _trusting(facts: TailFacts) -> TailAction:
     return TailAction.DROP if found is TailAction.UNCERTAIN else found
 
 
-def test_hazard_54_a_rotten_last_group_taken_for_torn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_a_corrupt_last_batch_taken_for_torn(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that drops an acknowledged group and thinks nothing of it would vote for a leader without it."""
     written = write_log(sealed=False)
     disk = written.fresh_disk()
@@ -327,7 +327,7 @@ def test_hazard_54_a_rotten_last_group_taken_for_torn(monkeypatch: pytest.Monkey
         outcome(disk, written.model, written.before_last)
 
 
-def test_hazard_54_a_seal_that_is_not_heeded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_a_seal_that_is_not_heeded(monkeypatch: pytest.MonkeyPatch) -> None:
     """With a seal behind it a bad group was acknowledged; whoever drops it as suspect throws away what could be
     restored."""
 
@@ -352,7 +352,7 @@ def _corrupt_disk() -> tuple[Written, SimDisk]:
     return written, disk
 
 
-def test_rot_that_counts_and_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_live_corruption_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that opens a log with a hole in it finds out when somebody needs the entry, after it has voted with it."""
     written, disk = _corrupt_disk()
     assert outcome(disk, written.model, written.before_last) == "repaired"
@@ -362,7 +362,7 @@ def test_rot_that_counts_and_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> 
         outcome(disk, written.model, written.before_last)
 
 
-def test_rot_that_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_corruption_is_truncated(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that ends its log before the rot, and thinks nothing of it, forgets what it has acknowledged."""
     monkeypatch.setattr(segment, "decide_corruption", lambda facts: CorruptionAction.CORRUPT)
     monkeypatch.setattr(replay, "decide_tail", lambda facts: TailAction.DROP)
@@ -395,7 +395,7 @@ def test_a_repair_that_does_not_compare_the_checksum(monkeypatch: pytest.MonkeyP
         answered_wrongly()
 
 
-def test_a_log_ended_before_the_rot_without_suspicion(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_truncation_does_not_mark_the_tail_uncertain(monkeypatch: pytest.MonkeyPatch) -> None:
     """What is given up may have been acknowledged: the node must not vote until it knows again what that was."""
 
     def forgetful(disk: Disk, path: str, manifest: Manifest) -> None:
@@ -416,7 +416,7 @@ def test_a_log_ended_before_the_rot_without_suspicion(monkeypatch: pytest.Monkey
         given_up()
 
 
-def test_hazard_54_a_suspicion_that_a_restart_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_a_restart_clears_the_uncertain_tail(monkeypatch: pytest.MonkeyPatch) -> None:
     """Recovery tidies up what made the node suspect, so it must write down that it is."""
 
     def forgetful(disk: Disk, path: str, manifest: Manifest) -> None:

@@ -389,7 +389,7 @@ def _fails(code: int) -> Callable[..., None]:
         ("link", errno.ENOSYS, "hard links"),
     ],
 )
-def test_a_file_system_that_will_not_do_is_told_from_an_error(
+def test_an_unsuitable_file_system_is_distinguished_from_an_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str, code: int, lacks: str
 ) -> None:
     """A node would come to need what it lacks, long after its start. Any other error is the disk's."""
@@ -445,7 +445,7 @@ def test_a_path_never_leaves_the_directory(tmp_path: Path, path: str) -> None:
         OsDisk(tmp_path / "data").open(path)
 
 
-def test_errors_of_the_system_are_told_apart() -> None:
+def test_errors_of_the_system_are_distinguished() -> None:
     """No space is a DiskFull, whose outcome is definite; everything else is not."""
     full = storage_error("write", "a", OSError(errno.ENOSPC, "No space left on device"))
     assert isinstance(full, DiskFull)

@@ -77,10 +77,10 @@ def write_stream(changes: Changes, key: bytes, content: StreamContent) -> None:
     stream.last, stream.deleted, stream.added = content.last, content.deleted, content.added
     save(changes, stream)
     for each in content.groups:
-        _write_group(changes, stream, each)
+        _write_batch(changes, stream, each)
 
 
-def _write_group(changes: Changes, stream: Stream, content: GroupContent) -> None:
+def _write_batch(changes: Changes, stream: Stream, content: GroupContent) -> None:
     read = entries_read(stream, content.last) if content.read is None else content.read
     group = create_group(changes, stream, content.name, content.last, read)
     for member in content.members:

@@ -202,7 +202,7 @@ class Wal:
             if plan.hard_state is not None and plan.hard_state != self._hard_state.current:
                 self._hard_state.write(plan.hard_state)
             if plan.records:
-                self._write_group(plan)
+                self._write_batch(plan)
         except BaseException as error:
             self._poison_with(error, "writing the log")
             raise
@@ -361,7 +361,7 @@ class Wal:
             created=self._created,
         )
 
-    def _write_group(self, plan: Plan) -> None:
+    def _write_batch(self, plan: Plan) -> None:
         position = self._position
         segment = self._manifest.segments[-1].id
         head = BatchHeader(position.number + 1, plan.commit, position.checksum, plan.last)

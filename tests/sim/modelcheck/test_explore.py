@@ -100,7 +100,7 @@ FAULTS: dict[str, tuple[str, Bounds, str]] = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", FAULTS)
-def test_a_planted_fault_is_found(name: str) -> None:
+def test_a_mutant_is_found(name: str) -> None:
     """With the fault, the exploration ends in a violation, and tells the way there."""
     start, bounds, rule = FAULTS[name]
     explorer = Explorer(bounds)

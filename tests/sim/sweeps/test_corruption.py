@@ -197,7 +197,7 @@ class Refusing(GridNode):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("node_class", "verdict"), [(Truncating, "lost"), (Voting, "refused"), (Refusing, "refused")])
-def test_a_planted_fault_is_found(node_class: type[GridNode], verdict: str) -> None:
+def test_a_mutant_is_found(node_class: type[GridNode], verdict: str) -> None:
     """Nodes that forget lose what was committed; nodes that do not ask never recover."""
     report = Grid((2, 2, 2), node_class=node_class).run(range(0, 64, 3))
     assert report.unexpected

@@ -156,7 +156,7 @@ FAULTS: dict[str, tuple[Callable[[pytest.MonkeyPatch], None], str, str]] = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", FAULTS)
-def test_a_planted_fault_is_found(name: str) -> None:
+def test_a_mutant_is_found(name: str) -> None:
     """With the fault, some crash or error of the workload that it concerns ends badly."""
     plant, workload, only = FAULTS[name]
     with pytest.MonkeyPatch.context() as patch:

@@ -48,7 +48,7 @@ def check_corruption_is_never_offered(state: StateDirectory) -> None:
 
 
 @pytest.mark.long
-def test_a_table_that_rots_after_a_checkpoint_is_found_by_the_next(tmp_path: Path) -> None:
+def test_a_table_that_is_corrupted_after_a_checkpoint_is_found_by_the_next(tmp_path: Path) -> None:
     """Wherever it rots: its files would differ from what is offered, for every peer and for ever, so the state is given
     up instead."""
     for _, state in corrupted(tmp_path, before=lambda state: state.checkpoint().discard()):
@@ -56,7 +56,7 @@ def test_a_table_that_rots_after_a_checkpoint_is_found_by_the_next(tmp_path: Pat
 
 
 @pytest.mark.long
-def test_rows_that_have_rotted_are_found_by_the_first_checkpoint(tmp_path: Path) -> None:
+def test_rows_that_are_corrupt_are_found_by_the_first_checkpoint(tmp_path: Path) -> None:
     """Nobody is sent rows that cannot be read: the checksums of a file that has rotted already would vouch for the
     rot."""
     for place, state in corrupted(tmp_path, before=lambda state: None):
@@ -64,7 +64,7 @@ def test_rows_that_have_rotted_are_found_by_the_first_checkpoint(tmp_path: Path)
             check_corruption_is_never_offered(state)
 
 
-def test_a_state_that_was_given_up_by_a_checkpoint_is_begun_anew(tmp_path: Path) -> None:
+def test_a_state_that_a_checkpoint_finds_damaged_is_rebuilt(tmp_path: Path) -> None:
     """The damage is noted as any other is, and the next start sets the state aside: a peer or the log rebuilds it."""
     _, state = next(corrupted(tmp_path, before=lambda state: None))
     with pytest.raises(StateDamaged) as found:
@@ -85,7 +85,7 @@ def test_a_state_that_was_given_up_by_a_checkpoint_is_begun_anew(tmp_path: Path)
 
 
 @pytest.mark.long
-def test_planted_checksums_that_are_remembered_hide_rot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_checksums_that_are_remembered_hide_corruption(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Who takes the checksum of a table from an earlier checkpoint offers what no peer will ever get, as far as reading
     the rows does not show it."""
     monkeypatch.setattr("raftkv.storage.state.rocksdb._verify", lambda iterator, path: None)
@@ -106,8 +106,8 @@ def test_planted_checksums_that_are_remembered_hide_rot(tmp_path: Path, monkeypa
     assert caught
 
 
-def test_planted_a_checkpoint_of_rows_that_nobody_has_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_a_checkpoint_with_unverified_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Who reads only the position inside a checkpoint vouches for whatever else is in it."""
     monkeypatch.setattr("raftkv.storage.state.rocksdb._verify", lambda iterator, path: None)
     with pytest.raises(pytest.fail.Exception):
-        test_rows_that_have_rotted_are_found_by_the_first_checkpoint(tmp_path)
+        test_rows_that_are_corrupt_are_found_by_the_first_checkpoint(tmp_path)

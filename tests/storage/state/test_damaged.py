@@ -101,7 +101,7 @@ def test_what_cannot_be_removed_does_not_protect_the_rest() -> None:
     assert list_set_aside(disk) == [ASIDE_PATH]
 
 
-def test_what_was_set_aside_can_be_given_up() -> None:
+def test_a_state_that_was_set_aside_can_be_discarded() -> None:
     """Its space comes back, and the state that took its place is left alone."""
     disk = SimDisk(random.Random(1))
     assert not discard_set_aside(disk)
@@ -125,7 +125,7 @@ def test_a_damaged_current_is_an_error_of_the_state_and_not_of_the_log() -> None
         StateDirectory(disk, ModelEngine(disk), snapshot_meta_of)
 
 
-def test_what_somebody_else_keeps_beside_it_is_not_ours_to_remove() -> None:
+def test_a_copy_renamed_by_an_operator_is_not_removed() -> None:
     """Whoever renames a state that was set aside, so that it is kept, finds it under that name."""
     disk = SimDisk(random.Random(1))
     kept = [f"{ASIDE_PATH}-of-may", f"{ASIDE_PATH}-", f"{ASIDE_PATH}.tar"]

@@ -556,7 +556,7 @@ def test_a_table_that_cannot_be_read_is_a_damaged_state(monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize("damage", ["flip", "spoil", "short", "missing"])
-def test_a_damaged_current_is_named_with_the_way_back(damage: str) -> None:
+def test_a_damaged_current_is_reported_with_recovery_advice(damage: str) -> None:
     """CURRENT is never guessed: damaged or gone, the start is refused with the file and what to do; without any state
     it is new."""
     disk = prepared(0)

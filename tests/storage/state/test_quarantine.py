@@ -18,7 +18,7 @@ from tests.storage.state.test_directory import crash_points, leader, meta_of, mo
 WRONG = "it differs from the majority's at index 2"
 
 
-def test_a_fence_is_found_by_every_later_start() -> None:
+def test_a_quarantine_is_found_by_every_later_start() -> None:
     """What `quarantine` has returned for survives losses of power, and what the node does with the state otherwise."""
     disk = prepared(0)
     state = model(disk)
@@ -34,7 +34,7 @@ def test_a_fence_is_found_by_every_later_start() -> None:
         assert (state.quarantined, meta_of(state.store).index) == (WRONG, 2)
 
 
-def test_a_fence_ends_with_the_state_that_it_was_put_up_for() -> None:
+def test_a_quarantine_ends_with_its_generation() -> None:
     """The switch to an installed snapshot ends it, and one that is put up late for the old state leaves the new one
     alone."""
     disk = prepared(0)
@@ -50,7 +50,7 @@ def test_a_fence_ends_with_the_state_that_it_was_put_up_for() -> None:
     assert (state.quarantined, meta_of(state.store).index) == (None, 10)
 
 
-def test_a_fence_does_not_wait_for_a_checkpoint(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_quarantine_does_not_wait_for_a_checkpoint(monkeypatch: pytest.MonkeyPatch) -> None:
     """The leader that fences itself may be making a checkpoint of the wrong state at that moment, which takes long."""
     state = model(prepared(0))
     make = type(state.store).checkpoint
@@ -87,13 +87,13 @@ def sweep(directory: type[StateDirectory] = StateDirectory) -> set[tuple[int, st
     return outcomes
 
 
-def test_a_crash_at_any_step_leaves_the_fence_or_the_new_state() -> None:
+def test_a_crash_at_any_step_leaves_the_quarantine_or_the_new_state() -> None:
     """Between the fence and the end of the installation no crash leaves the wrong state without its fence, or the new
     one with it."""
     assert sweep() == {(2, None), (2, WRONG), (10, None)}
 
 
-def test_a_kill_and_a_loss_of_power_later_leave_the_fence_or_the_new_state() -> None:
+def test_a_kill_and_a_loss_of_power_later_leave_the_quarantine_or_the_new_state() -> None:
     """What a killed process left is not all durable; what the next one finds is."""
     for operation in count(1):
         finished = False
@@ -152,7 +152,7 @@ def test_fences_that_fail_are_caught(double: type[StateDirectory]) -> None:
 
 
 @pytest.mark.parametrize("error", [StorageError("Input/output error"), DiskFull("no space left")])
-def test_an_error_at_any_step_of_a_fence_is_told(error: StorageError) -> None:
+def test_an_error_at_any_step_of_a_quarantine_is_reported(error: StorageError) -> None:
     """When `quarantine` returns the fence stands; when it raises, the next start finds it or does not, and the state is
     whole."""
     outcomes = set()
@@ -176,7 +176,7 @@ def test_an_error_at_any_step_of_a_fence_is_told(error: StorageError) -> None:
     assert outcomes == {(None, True), (WRONG, True), (WRONG, False)}
 
 
-def test_a_lack_of_space_leaves_the_fence_to_be_tried_again() -> None:
+def test_a_lack_of_space_leaves_the_quarantine_to_be_tried_again() -> None:
     """A fence that found no space changed nothing, and the same call succeeds later."""
     disk = prepared(0)
     state = model(disk)

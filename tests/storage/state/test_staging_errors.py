@@ -57,7 +57,7 @@ def _sweep(*, restarts: bool) -> set[str]:
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_what_was_staged_when_the_disk_failed_is_fetched_anew(restarts: bool) -> None:
+def test_staged_data_is_fetched_again_after_a_disk_error(restarts: bool) -> None:
     """After an error in any operation of a transfer the next one, in the same process or another, leads to a state that
     survives a loss of power: nothing of it was taken from what only the system's cache still showed."""
     assert _sweep(restarts=restarts) >= {"write", "sync", "sync_directory", "create", "unlink", "mkdir", "rename"}

@@ -24,7 +24,7 @@ def test_a_snapshot_that_does_not_fit_holds_no_more_files_each_time() -> None:
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-def test_a_snapshot_that_the_state_has_overtaken_is_given_up(restarted: bool) -> None:
+def test_a_snapshot_that_the_state_has_overtaken_is_discarded(restarted: bool) -> None:
     """The transfer broke off, and the next leader had the log that was missing: nobody will ever ask for what has
     arrived."""
     checkpoint = leader(10)

@@ -481,7 +481,7 @@ def test_a_store_that_cannot_keep_up_refuses_a_write_and_stays_whole(tmp_path: P
         ("Shutdown in progress: ", StorageError),
     ],
 )
-def test_errors_of_rocksdb_are_told_apart(text: str, expected: type[Exception]) -> None:
+def test_errors_of_rocksdb_are_distinguished(text: str, expected: type[Exception]) -> None:
     """RocksDB's errors have no types; their text decides which of ours they become, and the text is kept."""
     error = storage_error("write", Path("live"), Exception(text))
     assert type(error) is expected
@@ -532,7 +532,7 @@ def test_a_damaged_file_of_the_model_is_noticed() -> None:
         ModelStore(disk, "store")
 
 
-def test_the_model_refuses_writes_when_told() -> None:
+def test_the_model_can_be_made_to_refuse_writes() -> None:
     """The model can say Busy as RocksDB does, and a refused write has no effect."""
     store = ModelStore(SimDisk(random.Random(0)), "store", random.Random(3), refusals=0.5)
     taken: dict[bytes, bytes] = {}

@@ -86,7 +86,7 @@ MANY = (entries(1, 2), entries(3, 8), entries(9, 10))
 
 @pytest.mark.parametrize("index", [1, 2, 3, 4])
 @pytest.mark.parametrize("header", [False, True])
-def test_one_rotten_entry_is_known_and_mended(index: Index, header: bool) -> None:
+def test_one_corrupt_entry_is_known_and_repaired(index: Index, header: bool) -> None:
     """Whether the payload or the header of the record is rotten, it is known which entry it was; with that the log is
     as before."""
     driver = log_of(*FOUR)
@@ -100,7 +100,7 @@ def test_one_rotten_entry_is_known_and_mended(index: Index, header: bool) -> Non
 
 
 @pytest.mark.parametrize("bad", [bad for count in (1, 2, 3) for bad in itertools.combinations(range(3, 9), count)])
-def test_rotten_headers_in_a_group_are_accounted_for(bad: tuple[Index, ...]) -> None:
+def test_corrupt_headers_in_a_batch_are_accounted_for(bad: tuple[Index, ...]) -> None:
     """Whichever headers of a group are lost, the records around them leave only one row of indices."""
     driver = log_of(*MANY)
     whole = but_hard_state(driver.disk)
@@ -112,7 +112,7 @@ def test_rotten_headers_in_a_group_are_accounted_for(bad: tuple[Index, ...]) -> 
     assert but_hard_state(driver.disk) == whole
 
 
-def test_rot_does_not_gather_in_the_hard_state_while_the_log_is_rotten() -> None:
+def test_corruption_does_not_gather_in_the_hard_state_while_the_log_is_corrupt() -> None:
     """Found by a simulated storm: a node in repair was started again and again, and in each life another slot of its
     term rotted."""
     driver = log_of(*FOUR)
@@ -123,7 +123,7 @@ def test_rot_does_not_gather_in_the_hard_state_while_the_log_is_rotten() -> None
         assert len({driver.disk.content(HARD_STATE_PATH)[at : at + SLOT_BYTES] for at in (0, SLOT_BYTES)}) == 1
 
 
-def test_rot_at_the_place_where_the_log_begins_does_not_matter() -> None:
+def test_corruption_at_the_place_where_the_log_begins_does_not_matter() -> None:
     """Found by a simulated storm: of the entry up to which the log was cut nothing counts any more, its term in the log
     included."""
     driver = log_of((entry(1, 1), entry(2, 2), entry(3, 2)))
@@ -137,7 +137,7 @@ def test_rot_at_the_place_where_the_log_begins_does_not_matter() -> None:
     assert (wal.begin.index, wal.begin.term, wal.last_index, wal.term_at(3)) == (2, 2, 3, 2)
 
 
-def test_a_group_of_which_only_its_record_is_left_is_mended() -> None:
+def test_a_batch_of_which_only_its_record_is_left_is_repaired() -> None:
     """Count and last entry of the group say what it held; the terms in between are not known, and are not made up."""
     driver = log_of(entries(1, 2), (entry(3, 1), entry(4, 2), entry(5, 4)), entries(6, 6, 4))
     whole = but_hard_state(driver.disk)
@@ -179,7 +179,7 @@ def test_an_entry_that_is_not_the_one_that_was_written_is_not_taken() -> None:
         assert but_hard_state(driver.disk) == before
 
 
-def test_part_of_a_group_is_not_written() -> None:
+def test_part_of_a_batch_is_not_written() -> None:
     """A group is written when all of its rotten entries are there; other groups do not wait for it."""
     driver = log_of(*MANY)
     for index in (1, 4, 6):
@@ -209,7 +209,7 @@ def test_what_is_intact_can_be_read() -> None:
     log.close()
 
 
-def test_a_rotten_entry_that_was_overwritten_does_not_hide_the_one_that_counts() -> None:
+def test_a_corrupt_entry_that_was_overwritten_does_not_hide_the_one_that_is_live() -> None:
     """Of a group in repair, the entries that no longer count are asked for, and those that took their places are
     given."""
     driver = log_of(entries(1, 2), entries(3, 5), entries(4, 6, 2))
@@ -222,7 +222,7 @@ def test_a_rotten_entry_that_was_overwritten_does_not_hide_the_one_that_counts()
     log.close()
 
 
-def test_rot_in_what_was_overwritten_does_not_stop_the_node() -> None:
+def test_corruption_in_what_was_overwritten_does_not_stop_the_node() -> None:
     """An entry that another leader has overwritten is of no use; its rot is noted, and stays."""
     driver = log_of(entries(1, 2), entries(3, 5), entries(4, 6, 2))
     corrupt_bytes(driver, 4, 1)
@@ -233,7 +233,7 @@ def test_rot_in_what_was_overwritten_does_not_stop_the_node() -> None:
     continue_and_check(driver)
 
 
-def test_rot_before_the_beginning_of_the_log_does_not_stop_the_node() -> None:
+def test_corruption_before_the_beginning_of_the_log_does_not_stop_the_node() -> None:
     """What was compacted away is of no use, though it is still in the file."""
     driver = log_of(*MANY)
     driver.open()
@@ -245,7 +245,7 @@ def test_rot_before_the_beginning_of_the_log_does_not_stop_the_node() -> None:
     continue_and_check(driver)
 
 
-def test_rot_in_a_group_with_dead_and_living_entries_is_mended_with_all_of_them() -> None:
+def test_corruption_in_a_batch_with_dead_and_living_entries_is_repaired_with_all_of_them() -> None:
     """The group is one: also what no longer counts of it must be had again, or the checksum cannot tell."""
     driver = log_of(*MANY)
     whole = copy.deepcopy(driver.acked)
@@ -261,7 +261,7 @@ def test_rot_in_a_group_with_dead_and_living_entries_is_mended_with_all_of_them(
 
 
 @pytest.mark.parametrize("header", [False, True])
-def test_a_rotten_reset_stops_the_node(header: bool) -> None:
+def test_a_corrupt_reset_stops_the_node(header: bool) -> None:
     """No other node has the record of an installed snapshot."""
     driver = Driver(SimDisk(random.Random(1)))
     driver.open()
@@ -275,7 +275,7 @@ def test_a_rotten_reset_stops_the_node(header: bool) -> None:
     assert not isinstance(caught.value, LogCorrupt)
 
 
-def test_rot_without_a_witness_stops_the_node_or_makes_it_suspect() -> None:
+def test_corruption_without_a_known_checksum_stops_the_node_or_makes_the_tail_uncertain() -> None:
     """A bad last group without a seal is not known to have been durable, so it is not repaired but judged as before."""
     driver = log_of(*FOUR, sealed=False)
     corrupt_bytes(driver, 4)
@@ -343,7 +343,7 @@ def crashes(way: Repair, *, little_space: bool = False) -> list[Driver]:
     return found
 
 
-def test_a_crash_while_entries_are_written_again_leaves_rot_or_none() -> None:
+def test_a_crash_while_entries_are_written_again_leaves_corruption_or_none() -> None:
     """At any operation, with every fate of what was not synced: the log is whole, or can be repaired again."""
     for driver in crashes(_repair):
         try:
@@ -373,7 +373,7 @@ def test_a_crash_while_the_log_is_begun_after_the_state_changes_all_or_nothing()
 
 
 @pytest.mark.parametrize("little_space", [False, True])
-def test_a_crash_while_the_log_is_ended_before_the_rot_changes_all_or_nothing(little_space: bool) -> None:
+def test_truncating_at_the_corruption_is_atomic(little_space: bool) -> None:
     """The rot is there, or the log ends before it and the node is suspect up to its old end."""
     for driver in crashes(_truncate, little_space=little_space):
         try:
@@ -392,7 +392,7 @@ def test_a_crash_while_the_log_is_ended_before_the_rot_changes_all_or_nothing(li
 
 
 @pytest.mark.parametrize("little_space", [False, True])
-def test_a_crash_while_the_log_is_begun_anew_changes_all_or_nothing(little_space: bool) -> None:
+def test_a_crash_while_the_log_is_reset_changes_all_or_nothing(little_space: bool) -> None:
     """The rot is there, or an empty log begins where it should; what the node has promised in its hard state stays."""
     for driver in crashes(_reset, little_space=little_space):
         try:
@@ -410,7 +410,7 @@ def test_a_crash_while_the_log_is_begun_anew_changes_all_or_nothing(little_space
         continue_and_check(driver)
 
 
-def test_a_log_that_is_begun_anew_is_as_doubtful_as_it_was() -> None:
+def test_a_reset_keeps_an_uncertain_tail() -> None:
     """A bad last group may have been acknowledged, whatever the state holds."""
     driver = log_of(*FOUR[:3], entries(4, 6), sealed=False)
     path, offset = places(driver)[EntryId(4, 1)]
@@ -464,7 +464,7 @@ def test_a_disk_without_space_for_a_whole_segment_is_enough(way: Repair) -> None
 
 
 @pytest.mark.parametrize("legible", [False, True])
-def test_what_an_ambiguous_last_group_may_have_held_is_suspect_too(legible: bool) -> None:
+def test_what_an_ambiguous_last_batch_may_have_held_is_uncertain_too(legible: bool) -> None:
     """A log with rot in the middle may end in a group that cannot be judged: giving up what is behind the rot gives
     that up as well."""
     driver = log_of(*FOUR[:3], entries(4, 6), sealed=False)
@@ -478,7 +478,7 @@ def test_what_an_ambiguous_last_group_may_have_held_is_suspect_too(legible: bool
     assert driver.open().uncertain_through == 6
 
 
-def test_a_log_that_ends_before_its_beginning_begins_anew() -> None:
+def test_a_log_that_ends_before_its_beginning_is_reset() -> None:
     """When the first rotten group holds the beginning of the log, nothing of it is left but that beginning."""
     driver = log_of(*MANY)
     driver.open()
@@ -494,7 +494,7 @@ def test_a_log_that_ends_before_its_beginning_begins_anew() -> None:
     continue_and_check(driver)
 
 
-def test_a_log_whose_first_group_wrote_over_forgotten_entries_begins_anew() -> None:
+def test_a_log_whose_first_batch_wrote_over_forgotten_entries_is_reset() -> None:
     """The first group that is left is rotten, and took the place of entries that went with the segments before it:
     nothing follows the beginning of the log, whatever was there before that group."""
     driver = Driver(SimDisk(random.Random(1)))
@@ -517,7 +517,7 @@ def test_a_log_whose_first_group_wrote_over_forgotten_entries_begins_anew() -> N
     continue_and_check(driver)
 
 
-def test_what_a_rotten_group_wrote_over_does_not_come_back() -> None:
+def test_what_a_corrupt_batch_wrote_over_does_not_come_back() -> None:
     """The log may begin at an entry of the rotten group: then those that the group has replaced would contradict it."""
     driver = log_of(entries(1, 4), entries(3, 5, 2))
     driver.open()
@@ -545,7 +545,7 @@ def test_a_log_does_not_begin_after_a_state_that_it_contradicts() -> None:
     log.close()
 
 
-def test_a_whole_log_is_not_given_up() -> None:
+def test_an_intact_log_is_not_truncated() -> None:
     """Nothing is ended when there is no rot."""
     driver = log_of(*FOUR)
     log = CorruptLog.open(driver.disk, SMALL)
@@ -557,7 +557,7 @@ def test_a_whole_log_is_not_given_up() -> None:
     assert same_log(observed(driver.open()), driver.acked)
 
 
-def test_a_failed_sync_of_a_mended_group_is_not_taken_for_success() -> None:
+def test_a_failed_sync_of_a_repaired_batch_is_not_taken_for_success() -> None:
     """The error goes up, and the node stops; after the crash of the machine the rot may be back, and is repaired
     again."""
     driver = _corrupt_log()

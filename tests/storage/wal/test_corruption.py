@@ -124,7 +124,7 @@ def test_a_flipped_byte_anywhere_in_the_log_is_never_a_silent_loss(sealed: bool)
 
 
 @pytest.mark.parametrize("sealed", [False, True])
-def test_a_block_that_cannot_be_read_is_rot_like_any_other(sealed: bool) -> None:
+def test_a_block_that_cannot_be_read_is_corruption_like_any_other(sealed: bool) -> None:
     """So do disks tell of most rot. One copy of two is enough then, too. Where several groups were nobody knows which:
     the node stops, and says what can be done."""
     written = write_log(sealed=sealed)
@@ -203,7 +203,7 @@ def test_both_slots_of_the_hard_state_bad_is_never_taken_for_term_zero() -> None
                 Wal.open(disk, SMALL)
 
 
-def test_a_rotten_newest_slot_does_not_bring_back_an_older_vote() -> None:
+def test_a_corrupt_newest_slot_does_not_bring_back_an_older_vote() -> None:
     """Each state is in both slots before it is revealed, so whichever slot rots, the newest revealed state is found."""
     for slot in (0, 4096):
         written = write_log(sealed=True)
@@ -214,7 +214,7 @@ def test_a_rotten_newest_slot_does_not_bring_back_an_older_vote() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("payload_bytes", [40, 700])
-def test_a_last_group_cut_at_any_byte_loses_nothing_acknowledged(payload_bytes: int) -> None:
+def test_a_last_batch_cut_at_any_byte_loses_nothing_acknowledged(payload_bytes: int) -> None:
     """A group under way of which only the first bytes reached the disk: the groups before it are there, and the node is
     suspect unless a whole sector's share of it is missing."""
     written = write_log(sealed=False, payload_bytes=payload_bytes)
@@ -237,7 +237,7 @@ def test_a_last_group_cut_at_any_byte_loses_nothing_acknowledged(payload_bytes: 
     assert verdicts == {True, False}
 
 
-def test_any_lost_sectors_of_a_group_under_way_lose_nothing_acknowledged() -> None:
+def test_any_lost_sectors_of_a_batch_under_way_lose_nothing_acknowledged() -> None:
     """Whichever sectors of the last group did not reach the disk, it is known never to have been acknowledged: nobody
     is suspect."""
     written = write_log(sealed=False, payload_bytes=900)
@@ -255,7 +255,7 @@ def test_any_lost_sectors_of_a_group_under_way_lose_nothing_acknowledged() -> No
         assert wal.recovered.uncertain_through is None
 
 
-def test_a_group_that_may_hold_zeroes_is_not_taken_for_torn() -> None:
+def test_a_batch_that_may_hold_zeroes_is_not_taken_for_torn() -> None:
     """Where zeroes are no evidence, a bad last group makes the node suspect."""
     driver = Driver(SimDisk(random.Random(1)))
     driver.open()
@@ -297,7 +297,7 @@ def test_a_short_segment_is_named_and_refused(path: str) -> None:
             Wal.open(disk, SMALL)
 
 
-def test_rot_is_named_by_file_offset_and_entry() -> None:
+def test_corruption_is_named_by_file_offset_and_entry() -> None:
     """The message is enough to fetch the entry from elsewhere."""
     written = write_log(sealed=True)
     offset = written.disk.content(SECOND).index(b"5/1 5/1")
@@ -306,7 +306,7 @@ def test_rot_is_named_by_file_offset_and_entry() -> None:
         Wal.open(written.disk, SMALL)
 
 
-def test_rot_that_appears_while_the_node_runs_is_found_by_reading() -> None:
+def test_corruption_that_appears_while_the_node_runs_is_found_by_reading() -> None:
     """Every read compares checksums, of the header and of the payload."""
     driver = Driver(SimDisk(random.Random(1)))
     driver.open()
@@ -408,7 +408,7 @@ def test_suspicion_outlives_restarts_until_it_is_cleared() -> None:
     driver.check()
 
 
-def test_a_last_group_without_its_record_makes_all_suspect_that_it_held() -> None:
+def test_a_last_batch_without_its_header_makes_all_its_entries_uncertain() -> None:
     """The records behind it tell how far it went; where those are lost too, at least the next entry may be."""
     written = write_log(sealed=False)
     begin, end = written.last_batch
@@ -424,7 +424,7 @@ def test_a_last_group_without_its_record_makes_all_suspect_that_it_held() -> Non
     assert Wal.open(disk, SMALL).recovered.uncertain_through == written.before_last.last.index + 1
 
 
-def test_a_log_that_was_compacted_beyond_what_is_sound_has_rotted() -> None:
+def test_a_log_compacted_beyond_its_valid_end_is_corrupt() -> None:
     """The manifest says that entries were durable which the bad last group would have held: that group was
     acknowledged."""
     driver = Driver(SimDisk(random.Random(1)))
@@ -454,7 +454,7 @@ def test_a_newer_format_is_refused_as_newer(offset: int, name: str) -> None:
     assert not isinstance(caught.value, Corrupt)
 
 
-def test_the_log_of_another_group_is_refused() -> None:
+def test_the_log_of_another_raft_group_is_refused() -> None:
     """Each Raft group has its own log."""
     written = write_log(sealed=True)
     with pytest.raises(Corrupt, match="group 0, not group 3"):

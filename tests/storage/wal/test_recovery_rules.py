@@ -88,7 +88,7 @@ def test_nothing_is_cut_off_that_has_something_after_it(facts: TailFacts) -> Non
 
 
 @pytest.mark.parametrize("facts", TAIL_FACTS)
-def test_without_proof_a_bad_last_group_makes_the_node_suspect(facts: TailFacts) -> None:
+def test_without_proof_a_bad_last_batch_makes_the_tail_uncertain(facts: TailFacts) -> None:
     """Rule 2: a legible group with a bad body is dropped without suspicion only if a piece of it was never written."""
     if facts.next is Next.BATCH and not facts.unwritten_sector:
         assert decide_tail(facts) in (TailAction.UNCERTAIN, TailAction.CORRUPT)
@@ -112,7 +112,7 @@ CORRUPTION_FACTS = [CorruptionFacts(*facts) for facts in itertools.product(BOOLS
 
 
 @pytest.mark.parametrize("facts", CORRUPTION_FACTS)
-def test_a_rotten_group_is_judged_as_the_table_says(facts: CorruptionFacts) -> None:
+def test_a_corrupt_batch_is_judged_as_the_table_says(facts: CorruptionFacts) -> None:
     """Every combination of facts about a bad group that was durable has the outcome of its row."""
     assert decide_corruption(facts).name == _look_up(
         CORRUPTION, (facts.checksum_known, facts.identified, facts.reset, facts.live)
@@ -120,7 +120,7 @@ def test_a_rotten_group_is_judged_as_the_table_says(facts: CorruptionFacts) -> N
 
 
 @pytest.mark.parametrize("facts", CORRUPTION_FACTS)
-def test_rot_that_counts_is_never_passed_over(facts: CorruptionFacts) -> None:
+def test_live_corruption_is_never_skipped(facts: CorruptionFacts) -> None:
     """Rules 1 and 6: the node goes on only behind what does not count; and whether it can be passed while reading is
     known before it is known whether it counts."""
     if facts.live:

@@ -67,7 +67,7 @@ def test_reads_cross_segments_and_see_overwritten_entries_once() -> None:
     driver.check()
 
 
-def test_configurations_are_told_apart_and_rolled_back_with_their_entries() -> None:
+def test_configurations_are_distinguished_and_rolled_back_with_their_entries() -> None:
     """Recovery names the configuration entries after the beginning, decoded."""
     driver = opened()
     configuration = Configuration((Member("n1", 7, "a:1"),), ("n1",))
@@ -489,7 +489,7 @@ def test_a_killed_process_loses_nothing_that_it_reported(tmp_path: Path) -> None
         wal.close()
 
 
-def test_a_spare_that_somebody_has_removed_is_not_missed() -> None:
+def test_a_deleted_spare_is_harmless() -> None:
     """Who looks for space on a disk that fills up finds a file of zeroes by that name. The log makes itself another."""
     driver = Driver(SimDisk(random.Random(1)))
     driver.open()

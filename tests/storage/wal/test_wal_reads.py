@@ -109,7 +109,7 @@ class Bench:
         return self.read.result(DEADLINE_SECONDS)
 
 
-def test_a_read_that_hangs_keeps_nobody_waiting() -> None:
+def test_a_hung_read_blocks_no_other_operation() -> None:
     """The questions that the event loop asks are answered, and what it wants written is written, whatever the disk does
     with a read."""
     bench = Bench()

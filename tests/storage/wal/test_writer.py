@@ -170,7 +170,7 @@ def test_all_that_arrives_during_a_sync_shares_the_next_one(bench: Bench) -> Non
     assert bench.recovered().last_index == 11
 
 
-def test_a_group_is_bounded_by_bytes() -> None:
+def test_a_batch_is_bounded_by_bytes() -> None:
     """A backlog is written in groups of a bounded size, a single larger write alone."""
     bench = Bench(WriterSettings(idle_seconds=1000, max_batch_bytes=1000))
     bench.gate.close(f"sync {SEGMENT}")
@@ -244,7 +244,7 @@ def test_a_disk_that_hangs_shows_in_the_age_of_its_sync() -> None:
     assert bench.thread.last_fsync_seconds == 2.5
 
 
-def test_whoever_stays_for_a_write_is_not_called_back(bench: Bench) -> None:
+def test_a_write_awaited_inline_gets_no_callback(bench: Bench) -> None:
     """On a quick disk it is durable in a moment; of what takes longer he hears as always."""
     called_back = []
     for number in range(1, 101):
@@ -259,7 +259,7 @@ def test_whoever_stays_for_a_write_is_not_called_back(bench: Bench) -> None:
     assert bench.thread.wait_inline() is None
 
 
-def test_nobody_stays_for_a_disk_that_hangs() -> None:
+def test_an_inline_wait_times_out_on_a_hung_disk() -> None:
     """He who has submitted a write goes on after a moment, does not take it for durable, and hears of it when it is."""
     with benched() as bench:
         bench.gate.close(f"sync {SEGMENT}")
@@ -269,7 +269,7 @@ def test_nobody_stays_for_a_disk_that_hangs() -> None:
         bench.heard.wait_for(lambda events: 1 in events)
 
 
-def test_nobody_stays_twice_for_the_same_write(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_write_is_awaited_inline_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """While a disk hangs, whoever comes by again and again has other things to do."""
     with benched() as bench:
         bench.gate.close(f"sync {SEGMENT}")
@@ -281,7 +281,7 @@ def test_nobody_stays_twice_for_the_same_write(monkeypatch: pytest.MonkeyPatch) 
         bench.heard.wait_for(lambda events: 1 in events)
 
 
-def test_nobody_stays_for_a_slow_disk_or_for_many_writes() -> None:
+def test_there_is_no_inline_wait_on_a_slow_disk_or_for_many_writes() -> None:
     """It is not even tried, for others wait meanwhile."""
     now = [0.0]
     bench = Bench(WriterSettings(idle_seconds=1000), clock=lambda: now[0])
@@ -319,7 +319,7 @@ def test_a_write_that_was_held_up_once_is_not_usual() -> None:
     bench.thread.close(DEADLINE_SECONDS)
 
 
-def test_an_error_ends_the_thread_and_is_told_once(bench: Bench) -> None:
+def test_an_error_ends_the_thread_and_is_reported_once(bench: Bench) -> None:
     """Nothing of the failed group is reported, and later calls are refused with the reason."""
     bench.submit(LogWrite(1, entries=entries(1, 1)))
     bench.heard.wait_for(lambda events: events == [1])
@@ -360,7 +360,7 @@ def _told(bench: Bench) -> list[object]:
     return [event for event in bench.heard.events if isinstance(event, str)]
 
 
-def test_a_filling_disk_is_told_while_there_is_room_for_what_is_under_way(bench: Bench) -> None:
+def test_a_full_disk_is_reported_while_writes_in_flight_still_fit(bench: Bench) -> None:
     """When the space of the segment after the next is not to be had, writes go on, and whoever takes new ones in
     knows."""
     _fill(bench)
@@ -486,7 +486,7 @@ def test_settings_out_of_range_are_named() -> None:
     """With the value and the rule."""
     with pytest.raises(InvalidSettings, match="idle_seconds is 0; it must be above 0"):
         WriterSettings(idle_seconds=0)
-    with pytest.raises(InvalidSettings, match="max_group_bytes is 9; it must be at most max_backlog_bytes"):
+    with pytest.raises(InvalidSettings, match="max_batch_bytes is 9; it must be at most max_backlog_bytes"):
         WriterSettings(max_batch_bytes=9, max_backlog_bytes=8)
 
 
