@@ -16,8 +16,8 @@ from raftkv.codec.wal_record import RecordType, SegmentHeader
 from raftkv.errors import InvalidSettings, StorageError
 from raftkv.raft.types import EntryId, SnapshotMeta
 from raftkv.storage.disk import OsDisk
+from raftkv.storage.recovery_rules import HeaderStatus
 from raftkv.storage.wal.manifest import Manifest, SegmentEntry, load_manifest
-from raftkv.storage.wal.recovery_rules import HeaderStatus
 from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH
 from raftkv.storage.wal.segment import SegmentScan, check_header, read_header, segment_path
 from raftkv_cli.output import json_option, print_json, print_table

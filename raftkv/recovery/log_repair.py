@@ -39,8 +39,8 @@ from raftkv.errors import DiskFull
 from raftkv.raft.membership import View
 from raftkv.raft.types import Entry, EntryId, Incarnation, Index, NodeId, SnapshotMeta, Term
 from raftkv.recovery.startup import retry_with_space
+from raftkv.storage.recovery_rules import RECOVERY_ADVICE
 from raftkv.storage.wal.corrupt_log import CorruptEntry
-from raftkv.storage.wal.recovery_rules import RECOVERY_ADVICE
 
 MAX_REQUEST_ENTRIES = 256
 """The maximum number of entries in one request."""

@@ -28,7 +28,7 @@ from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
 from raftkv.errors import Corrupt, InvariantBroken, StorageError, Unreadable
 from raftkv.raft.types import Incarnation, Member, NodeId
 from raftkv.storage.disk import Disk, read_file, replace_file
-from raftkv.storage.wal.recovery_rules import RECOVERY_ADVICE, CopiesAction, FileStatus, decide_copies
+from raftkv.storage.recovery_rules import RECOVERY_ADVICE, CopiesAction, FileStatus, decide_copies
 
 IDENTITY_PATHS = ("identity.1", "identity.2")
 IDENTITY_MAGIC = b"raftkvID"

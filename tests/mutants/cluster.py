@@ -51,9 +51,9 @@ from raftkv.sim.env.store import ModelStore
 from raftkv.sim.env.wal_writer import SimWalWriter
 from raftkv.sim.node import SimNode
 from raftkv.sim.observed_machine import ObservedMachine
+from raftkv.storage.recovery_rules import TailAction, TailFacts, decide_tail
 from raftkv.storage.wal import replay
 from raftkv.storage.wal.manifest import store_manifest
-from raftkv.storage.wal.recovery_rules import TailAction, TailFacts, decide_tail
 from raftkv.storage.wal.wal import Wal
 from raftkv.storage.wal.write_plan import LogWrite
 from tests.kv import test_sessions, test_state_machine

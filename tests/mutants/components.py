@@ -52,9 +52,7 @@ from raftkv.server import peer_transport
 from raftkv.server.client_listener import ClientServer
 from raftkv.sim.env.store import ModelStore
 from raftkv.storage import identity
-from raftkv.storage.state.snapshot_staging import Staging
-from raftkv.storage.wal import replay, segment
-from raftkv.storage.wal.recovery_rules import (
+from raftkv.storage.recovery_rules import (
     CopiesAction,
     Copy,
     CorruptionAction,
@@ -65,6 +63,8 @@ from raftkv.storage.wal.recovery_rules import (
     decide_directory,
     decide_tail,
 )
+from raftkv.storage.state.snapshot_staging import Staging
+from raftkv.storage.wal import replay, segment
 from raftkv.storage.wal.wal import Wal
 from raftkv.storage.wal.write_plan import LogWrite, Plan
 from raftkv.storage.wal.writer import WalWriter

@@ -17,12 +17,12 @@ from raftkv.raft.types import Entry, EntryKind, HardState, Index, SnapshotMeta, 
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.storage import disk as disk_module
 from raftkv.storage.disk import DirectoryLock, Disk, File
+from raftkv.storage.recovery_rules import CorruptionAction, TailAction, TailFacts, decide_tail
 from raftkv.storage.wal import corrupt_log, replay, segment
 from raftkv.storage.wal.corrupt_log import CorruptEntry, CorruptLog
 from raftkv.storage.wal.hard_state import SLOT_BYTES, HardStateFile, HardStateSlot, encode_slot
 from raftkv.storage.wal.index import LogIndex
 from raftkv.storage.wal.manifest import Manifest, store_manifest
-from raftkv.storage.wal.recovery_rules import CorruptionAction, TailAction, TailFacts, decide_tail
 from raftkv.storage.wal.replay import CorruptBatch
 from raftkv.storage.wal.segment import segment_path
 from raftkv.storage.wal.wal import LogWrite, Wal

@@ -25,7 +25,7 @@ from raftkv.codec.envelope import ENVELOPE_BYTES, Damaged, UnknownVersion, unwra
 from raftkv.errors import Corrupt, InvalidRequest, StorageError
 from raftkv.raft.types import HardState
 from raftkv.storage.disk import Disk, File, TolerantReader
-from raftkv.storage.wal.recovery_rules import RECOVERY_ADVICE, FileStatus, SlotsAction, decide_slots
+from raftkv.storage.recovery_rules import RECOVERY_ADVICE, FileStatus, SlotsAction, decide_slots
 
 HARD_STATE_PATH = "hard_state"
 HARD_STATE_MAGIC = b"raftkvHS"

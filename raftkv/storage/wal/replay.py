@@ -39,17 +39,7 @@ from raftkv.errors import Corrupt, DiskFull, InvalidSettings, LogCorrupt, Storag
 from raftkv.raft.types import Entry, EntryId, EntryKind, HardState, Index, SnapshotMeta, Term
 from raftkv.storage.disk import Disk, File, TolerantReader
 from raftkv.storage.identity import IDENTITY_PATHS, identity_exists
-from raftkv.storage.wal.hard_state import (
-    HARD_STATE_PATH,
-    HardStateFile,
-    HardStateSlot,
-    create_hard_state,
-    inspect_hard_state,
-    open_hard_state,
-)
-from raftkv.storage.wal.index import LogGap, LogIndex
-from raftkv.storage.wal.manifest import Manifest, SegmentEntry, load_manifest, store_manifest
-from raftkv.storage.wal.recovery_rules import (
+from raftkv.storage.recovery_rules import (
     RECOVERY_ADVICE,
     CorruptionAction,
     CorruptionFacts,
@@ -66,6 +56,16 @@ from raftkv.storage.wal.recovery_rules import (
     decide_tail,
     decide_unlisted,
 )
+from raftkv.storage.wal.hard_state import (
+    HARD_STATE_PATH,
+    HardStateFile,
+    HardStateSlot,
+    create_hard_state,
+    inspect_hard_state,
+    open_hard_state,
+)
+from raftkv.storage.wal.index import LogGap, LogIndex
+from raftkv.storage.wal.manifest import Manifest, SegmentEntry, load_manifest, store_manifest
 from raftkv.storage.wal.segment import (
     MIN_SEGMENT_BYTES,
     Corruption,

@@ -5,7 +5,7 @@ are never recycled, so stale bytes cannot reappear as records. (They would also 
 `raftkv.codec.wal_record`.)
 
 A scan holds one batch and one read buffer in memory, never the whole file. It only describes the damage that it finds;
-`raftkv.storage.wal.recovery_rules` decides what to do about it.
+`raftkv.storage.recovery_rules` decides what to do about it.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from raftkv.codec.wal_record import (
 from raftkv.errors import DiskFull
 from raftkv.raft.types import Entry, EntryId, EntryKind, Index
 from raftkv.storage.disk import Disk, File, TolerantReader
-from raftkv.storage.wal.recovery_rules import (
+from raftkv.storage.recovery_rules import (
     Beyond,
     CorruptionAction,
     CorruptionFacts,

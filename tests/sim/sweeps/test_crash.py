@@ -11,9 +11,9 @@ from raftkv.sim.env.disk import SimDisk, SimFile, Survival
 from raftkv.sim.env.store import ModelStore
 from raftkv.sim.sweeps.crash import Sweep, Sweeper, file_class
 from raftkv.sim.sweeps.crash_workloads import WORKLOADS
+from raftkv.storage.recovery_rules import TailAction, TailFacts, decide_tail
 from raftkv.storage.wal import replay
 from raftkv.storage.wal.hard_state import SLOT_BYTES, HardStateFile, HardStateSlot, encode_slot
-from raftkv.storage.wal.recovery_rules import TailAction, TailFacts, decide_tail
 from raftkv.storage.wal.segment import segment_path
 from raftkv.storage.wal.wal import Wal
 

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from raftkv.storage.wal.recovery_rules import (
+from raftkv.storage.recovery_rules import (
     Beyond,
     CopiesAction,
     CorruptionAction,
