@@ -275,7 +275,7 @@ def is_provoked(event: LogEvent, done: Counter[Kind]) -> bool:
     match event.event:
         case "store_disk_full":
             return done[Kind.FILL_DISK] > 0
-        case "log_rotten":
+        case "log_corrupt":
             return done[Kind.CORRUPT_LOG] > 0
         case "node_failed":
             return done[Kind.FAIL_FSYNC] > 0 and event.kind == "StorageError" and FAILED_FSYNC in event.reason

@@ -248,7 +248,7 @@ class Repair:
         self._events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv").bind(node=node)
         first = self._missing[0]
         self._events.error(
-            "log_rotten", entries=len(self._missing), file=first.file, offset=first.offset, first=_name(first)
+            "log_corrupt", entries=len(self._missing), file=first.file, offset=first.offset, first=_name(first)
         )
 
     @property
@@ -419,7 +419,7 @@ class Repair:
                 for member in self._members.values():
                     member.lacks.clear()
                     member.wait_ms = ASK_AGAIN_MS
-            self._events.info("log_mended", entries=len(ready) - len(rejected), missing=len(self._missing))
+            self._events.info("log_entries_restored", entries=len(ready) - len(rejected), missing=len(self._missing))
             if not self._log.needed:
                 self._end(Ending.RESTORED)
             else:
@@ -475,7 +475,7 @@ class Repair:
         return not response.entries and self._missing[0] in member.lacks
 
     def _truncate(self) -> None:
-        self._events.warning("log_given_up", reason=self.describe())
+        self._events.warning("log_truncated", reason=self.describe())
         self._shorten(self._log.truncate_at_corruption, lambda: self._end(Ending.TRUNCATED))
 
     def _shorten(self, change: Callable[[], None], then: Callable[[], None]) -> None:

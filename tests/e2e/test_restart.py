@@ -182,7 +182,7 @@ def wait_for_repair(cluster: Cluster, name: str) -> None:
     """Wait until the node `name`, whose log is rotten, can ask another."""
 
     def asks() -> bool:
-        _, found, after = cluster.log(name).rpartition("log_rotten")
+        _, found, after = cluster.log(name).rpartition("log_corrupt")
         return bool(found) and "peer_connected" in after
 
     cluster.wait(f"{name} to be in repair", asks)
@@ -198,7 +198,7 @@ def test_rot_in_the_log_is_repaired_with_the_other_nodes(cluster: Cluster) -> No
     rotten(cluster, follower, list(written.values())[100])
     cluster.start(follower)
     cluster.wait_until_equal()
-    assert "log_rotten" in cluster.log(follower)
+    assert "log_corrupt" in cluster.log(follower)
     assert "log_repaired" in cluster.log(follower)
     assert "suspect" not in cluster.log(follower)
     cluster.kill(follower)
@@ -300,7 +300,7 @@ def test_a_node_in_repair_ends_when_the_cluster_was_begun_anew_without_it(cluste
     rotten(cluster, "n2", list(written.values())[25])
     cluster.start("n1")
     assert cluster.start("n2").wait(30) == 0
-    assert "log_rotten" in cluster.log("n2")
+    assert "log_corrupt" in cluster.log("n2")
     assert "was begun anew without it, in epoch 1" in cluster.log("n2")
 
 

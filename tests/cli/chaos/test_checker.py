@@ -104,7 +104,7 @@ def test_errors_in_a_log_are_findings(tmp_path: Path) -> None:
     ("kind", "event"),
     [
         (Kind.FILL_DISK, LogEvent("store_disk_full", "error")),
-        (Kind.CORRUPT_LOG, LogEvent("log_rotten", "error")),
+        (Kind.CORRUPT_LOG, LogEvent("log_corrupt", "error")),
         (
             Kind.FAIL_FSYNC,
             LogEvent("node_failed", "critical", "StorageError", "cannot sync wal/000000000001.log: Input/output error"),

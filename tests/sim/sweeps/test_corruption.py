@@ -89,7 +89,7 @@ def test_logs_that_rot_in_a_storm_are_repaired(compacting: bool) -> None:
         )
         counts += Counter(outcome.counts) + Counter(outcome.faults)
     assert counts["rot_log"] > 10
-    assert counts["log_mended"] > 0
+    assert counts["log_entries_restored"] > 0
     if compacting:  # else only what no majority ever had may be given up
         assert counts["corrupt_log_compacted"] > 0
 
