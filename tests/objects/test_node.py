@@ -639,7 +639,7 @@ def test_a_disk_that_hangs_keeps_the_directory_and_nobody_who_closes_the_node(
     with make_node() as node:
         node._live_run()._server.background(answers.wait, lambda result: None)
     assert "disk_hangs" in caplog.text
-    with pytest.raises(raftkv.DirectoryInUse, match="has not ended"):
+    with pytest.raises(raftkv.DirectoryInUse, match="a running node in this process"):
         node.start()
     answers.set()
     for thread in threading.enumerate():

@@ -375,7 +375,7 @@ def test_show_says_where_each_value_comes_from(tmp_path: Path) -> None:
         ({"secret_file": "no-such-file"}, ["secret_file in FILE", "cannot be read"]),
         ({"data_dir": "short/data"}, ["data directory", "short is not a directory"]),
         ({"data_dir": "short"}, ["data_dir in FILE"]),
-        ({"data_dir": "."}, ["holds other files than a node's", "name an empty directory"]),
+        ({"data_dir": "."}, ["holds files that do not belong to a node", "choose an empty directory"]),
     ],
 )
 def test_settings_that_do_not_fit_are_called_by_where_they_came_from(
