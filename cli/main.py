@@ -102,7 +102,9 @@ class RootGroup(click.Group):
         except InvalidSettings as error:
             raise click.UsageError(str(error)) from error
         except Uncertain as error:
-            raise OutcomeUnknown(f"the outcome is unknown: {error}. Look before you ask for it again") from error
+            raise OutcomeUnknown(
+                f"the outcome is unknown: {error}. Check whether it took effect before you retry"
+            ) from error
         except RaftkvError as error:
             raise click.ClickException(str(error)) from error
         except OSError as error:

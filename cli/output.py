@@ -37,10 +37,10 @@ def write_result(output: bytes, *, report_broken_pipe: bool = True) -> None:
             os.dup2(nowhere.fileno(), sys.stdout.fileno())
         if isinstance(error, BrokenPipeError) and not report_broken_pipe:
             sys.exit(OutputFailed.exit_code)
-        raise OutputFailed(f"it was done, and the answer could not be written: {error}") from error
+        raise OutputFailed(f"the request succeeded, but its result could not be written: {error}") from error
 
 
-json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+json_option = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 
 
 def print_json(value: object) -> None:

@@ -31,5 +31,5 @@ def wait_until(what: str, probe: Callable[[], Result | None], timeout_s: float) 
         if found:
             return found
         if time.monotonic() > deadline:
-            raise WaitTimeout(f"waited {timeout_s:g} s in vain for {what}")
+            raise WaitTimeout(f"timed out after {timeout_s:g} s waiting for {what}")
         time.sleep(POLL_SECONDS)

@@ -1,1 +1,14 @@
-"""`raftkv chaos`: a real cluster of processes on this machine, tortured while clients record what they see."""
+"""`raftkv chaos`: injects faults into a cluster of real processes while clients record a history, then checks it.
+
+::
+
+    command      the `chaos` and `chaos check` commands
+    run          the phases of one run, and its report
+    nemesis      chooses, injects and undoes the faults
+    nodes        controls the node processes and detects unexpected exits
+    history      the recording clients and the history file
+    checker      turns the history and the nodes' logs into findings
+    corruption   fault: corrupt a byte of the WAL
+    disk_full    fault: fill a small tmpfs
+    fsync_fault  fault: fail fsync with strace
+"""

@@ -76,7 +76,10 @@ def _too_few_operations(evidence: Evidence) -> list[str]:
         return []
     unique = len(evidence.acknowledged)
     return [
-        f"too little was done to judge: {rate:.1f} operations/s of {evidence.min_rate:g} required, {unique} writes of unique keys"
+        (
+            f"too few operations to check: {rate:.1f} operations/s of {evidence.min_rate:g} required, {unique} writes of "
+            "unique keys"
+        )
     ]
 
 
@@ -144,7 +147,7 @@ def recoveries(log: Path) -> Counter[str]:
             case LogEvent(event="log_repaired"):
                 found[f"log repaired: {event.how}"] += 1
             case LogEvent(event="rot_forgotten"):
-                found["log cut behind the rot: the state held it"] += 1
+                found["corrupt entries compacted: the state store covered them"] += 1
             case LogEvent(event="node_failed") if FAILED_FSYNC in event.reason:
                 found["stopped after a failed fsync"] += 1
     return found
@@ -168,8 +171,8 @@ def misreported_corruption(name: str, log: Path, corruptions: Sequence[InjectedC
             place = f"{each.flip.file} at offset {each.flip.offset}: "
             if not any(what.startswith(place) for what in reported):
                 findings.append(
-                    f"the log of {name} rotted in {place}entry {each.flip.index}, and the node did not notice"
+                    f"the log of {name} was corrupted in {place}entry {each.flip.index}, and the node did not notice"
                 )
             reported = [what for what in reported if not what.startswith(place)]
-        findings += [f"{name} found rot that is not the last that there was: {what}" for what in reported]
+        findings += [f"{name} reported corruption other than the latest injected one: {what}" for what in reported]
     return findings

@@ -30,29 +30,45 @@ class CheckedHistory(Struct, frozen=True):
 
 
 @click.group(invoke_without_command=True)
-@click.option("--runs", type=click.IntRange(min=1), default=1, show_default=True, help="How many, one after the other.")
 @click.option(
-    "--seconds", type=click.FloatRange(min=1), default=20.0, show_default=True, help="How long a run is tortured."
+    "--runs",
+    type=click.IntRange(min=1),
+    default=1,
+    show_default=True,
+    help="Number of runs, performed one after another.",
 )
-@click.option("--nodes", type=click.IntRange(3, MAX_INITIAL_MEMBERS), default=3, show_default=True)
 @click.option(
-    "--clients", type=click.IntRange(1, 64), default=8, show_default=True, help="How many record what they see."
+    "--seconds",
+    type=click.FloatRange(min=1),
+    default=20.0,
+    show_default=True,
+    help="How long to inject faults in each run, in seconds.",
+)
+@click.option(
+    "--nodes", type=click.IntRange(3, MAX_INITIAL_MEMBERS), default=3, show_default=True, help="Number of nodes."
+)
+@click.option(
+    "--clients",
+    type=click.IntRange(1, 64),
+    default=8,
+    show_default=True,
+    help="Number of clients that record their operations.",
 )
 @click.option(
     "--min-rate",
     type=click.FloatRange(min=0, min_open=True),
     default=50.0,
     show_default=True,
-    help="Answered operations per second, on average; a run with fewer has failed.",
+    help="Fail a run that averages fewer answered operations per second than this.",
 )
 @click.option(
-    "--seed", type=click.IntRange(min=0), help="Of the first run; the next ones have the next. Drawn if not given."
+    "--seed", type=click.IntRange(min=0), help="Seed of the first run; each further run adds 1.  [default: random]"
 )
 @click.option(
     "--dir",
     "parent",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Where runs keep their nodes, each in a directory of its own; a temporary one if not given.",
+    help="Directory in which each run creates its own subdirectory.  [default: a temporary directory]",
 )
 @json_option
 @click.pass_context
@@ -115,7 +131,7 @@ def check(file: Path, as_json: bool) -> None:
     """
     history = read_history(file)
     if not history:
-        raise InvalidSettings(f"{file} holds no operation: there is nothing to judge")
+        raise InvalidSettings(f"{file} contains no operations to check")
     findings, stuck = check_history(history)
     if as_json:
         print_json(CheckedHistory(not findings, len(history), findings, stuck))
@@ -137,23 +153,26 @@ def _directory(parent: Path | None, seed: int) -> Path:
         directory.mkdir(parents=True)
     except OSError as error:
         raise InvalidSettings(
-            f"{directory} cannot be made: {error.strerror}; --dir or --seed says another one"
+            f"{directory} cannot be created: {error.strerror}; choose another --dir or --seed"
         ) from error
     return directory
 
 
 def _text(report: Report, number: int, runs: int) -> str:
     lines = [
-        f"run {number} of {runs}: seed {report.seed}, which decides the actions; their timing is this machine's",
-        f"  actions: {_counts(report.actions)}",
+        f"run {number} of {runs}: seed {report.seed} (determines the faults, but not their timing)",
+        f"  faults: {_counts(report.faults)}",
     ]
     if report.recoveries:
         lines.append(f"  recoveries: {_counts(report.recoveries)}")
-    if report.in_vain:
-        lines.append(f"  found no victim: {_counts(report.in_vain)}")
+    if report.no_target:
+        lines.append(f"  found no target: {_counts(report.no_target)}")
     lines += [f"  skipped: {reason}" for reason in report.skipped]
     lines += [
-        f"  operations: {_counts(report.operations)}; {report.operations_per_second:g}/s answered in {report.seconds:g} s",
+        (
+            f"  operations: {_counts(report.operations)}; {report.operations_per_second:g}/s answered in "
+            f"{report.seconds:g} s"
+        ),
         f"  acknowledged writes of unique keys: {report.unique_writes:,}",
         f"  longest time without an acknowledged write: {report.longest_gap_ms / 1000:.1f} s",
         f"  verdict: {'ok' if report.ok else 'FAILED'}",
@@ -162,7 +181,8 @@ def _text(report: Report, number: int, runs: int) -> str:
     ]
     if report.directory is not None:
         lines.append(
-            f"  kept: {report.directory} (the nodes' logs and data; raftkv chaos check {report.directory}/{HISTORY_FILE})"
+            f"  kept: {report.directory} (the nodes' logs and data; raftkv chaos check "
+            f"{report.directory}/{HISTORY_FILE})"
         )
     return "\n".join(lines)
 

@@ -51,7 +51,7 @@ class SmallDisk:
         except FileNotFoundError:
             return "there is no mount command"
         except subprocess.CalledProcessError as error:
-            return f"this machine lets nobody mount a small disk: {error.stderr.decode(errors='replace').strip()}"
+            return f"cannot mount a small disk on this machine: {error.stderr.decode(errors='replace').strip()}"
         return None
 
     def fill(self, leave_bytes: int) -> None:

@@ -68,9 +68,9 @@ class FailingFsync:
 def unsupported_reason() -> str | None:
     """Try the injection on a test process. Return why it does not work on this machine, or None if it does."""
     if sys.platform != "linux":
-        return "only on Linux can strace fail the fsyncs of a process"
+        return "injecting fsync failures needs strace on Linux"
     if shutil.which("strace") is None:
-        return "strace, which would fail the fsyncs of a process, is not installed"
+        return "injecting fsync failures needs strace, which is not installed"
     with tempfile.TemporaryDirectory(prefix="raftkv-chaos-") as directory:
         process = subprocess.Popen([sys.executable, "-S", "-c", _PROBE], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         fault = FailingFsync(process.pid, Path(directory) / "strace")
@@ -78,7 +78,7 @@ def unsupported_reason() -> str | None:
             return (
                 None
                 if _gets_error(process, fault)
-                else "strace may not stop another process here (ptrace is not permitted)"
+                else "strace cannot attach to processes here (ptrace is not permitted)"
             )
         finally:
             process.kill()

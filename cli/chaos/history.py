@@ -91,7 +91,7 @@ def read_history(path: Path) -> list[Call]:
                 try:
                     calls.append(_call(decoder.decode(data)))
                 except (ValueError, RecursionError) as error:  # msgspec's errors are ValueErrors
-                    raise InvalidSettings(f"{path}:{number} is no line of a history: {error}") from error
+                    raise InvalidSettings(f"{path}:{number} is not a valid history line: {error}") from error
     except OSError as error:
         raise InvalidSettings(f"{path} cannot be read: {error.strerror}") from error
     return calls
@@ -100,9 +100,9 @@ def read_history(path: Path) -> list[Call]:
 def _call(line: _Line) -> Call:
     name = line.operation[0] if line.operation else ""
     if _ARGUMENTS.get(name) != len(line.operation) - 1:
-        raise ValueError(f"{list(line.operation)} is no operation that is recorded")
+        raise ValueError(f"{list(line.operation)} is not a supported operation")
     if name == "SET" and not _INTEGER.fullmatch(line.operation[2]):
-        raise ValueError("only integers are written")
+        raise ValueError("the value of a SET must be an integer")
     if line.end is None:
         return Call(line.begin, None, line.operation, client=line.client)
     answer = line.answer.encode("latin-1") if isinstance(line.answer, str) else line.answer

@@ -55,16 +55,16 @@ class Kind(enum.StrEnum):
     STOP_FOLLOWER = "stop follower"
     ISOLATE_LEADER = "isolate leader"
     SPLIT = "split majority from minority"
-    ONE_WAY = "cut one way"
-    BRIDGE = "cut all but a bridge"
+    ONE_WAY = "one-way partition"
+    BRIDGE = "bridge partition"
     DELAY = "delay"
     STALL = "stall"
     THROTTLE = "throttle"
-    RESETS = "reset storm"
+    RESETS = "reset connections"
     TRANSFER = "transfer leadership"
     LOSE_STATE = "lose state"
     FILL_DISK = "fill disk"
-    CORRUPT_LOG = "rot log"
+    CORRUPT_LOG = "corrupt log"
     FAIL_FSYNC = "fail fsync"
 
 
@@ -106,7 +106,7 @@ class Nemesis:
 
     def __init__(self, members: Members, links: Links, disk: SmallDisk, on_disk: str) -> None:
         self.counts: Counter[Kind] = Counter()
-        self.in_vain: Counter[Kind] = Counter()
+        self.no_target: Counter[Kind] = Counter()
         """The actions that found no target."""
         self.skipped: Counter[str] = Counter()
         """The reasons why actions found no target, where known."""
@@ -160,7 +160,7 @@ class Nemesis:
             while not (done := self.act(action)) and time.monotonic() < deadline:
                 self._wait(time.monotonic() + POLL_SECONDS)
             if not done:
-                self.in_vain[action.kind] += 1
+                self.no_target[action.kind] += 1
                 if self._skip_reason is not None:
                     self.skipped[f"{action.kind}: {self._skip_reason}"] += 1
             self._wait(min(time.monotonic() + action.pause_s, end))
@@ -347,14 +347,14 @@ class Nemesis:
         members = self._members
         may_lose = self._may_lose()
         if self._corrupt_node is not None:
-            self._skip_reason = f"the log of {self._corrupt_node} was not whole again yet"
+            self._skip_reason = f"the log of {self._corrupt_node} had not been repaired yet"
             return None
         names = [name for name in may_lose if members.can_corrupt(name)]
         if not names:
             what = (
-                "no node that might had a closed segment with entries that count"
+                "no eligible node had live entries in a closed segment"
                 if may_lose
-                else "too many nodes lacked something"
+                else "too many nodes had already lost data"
             )
             self._skip_reason = what
             return None
@@ -365,7 +365,7 @@ class Nemesis:
         except StorageError as error:
             flip, self._skip_reason = None, f"the log of {name} could not be read: {error}"
         else:
-            self._skip_reason = f"the log of {name} had been cut before it could rot"
+            self._skip_reason = f"the log of {name} was compacted before it could be corrupted"
         if flip is None:
             members.start(name)
             return None
@@ -386,8 +386,8 @@ class Nemesis:
                 return False
             if name in self._members.unharmed:
                 self.counts[Kind.FAIL_FSYNC] -= 1
-                self.in_vain[Kind.FAIL_FSYNC] += 1
-                self.skipped[f"{Kind.FAIL_FSYNC}: {name} made none in that time"] += 1
+                self.no_target[Kind.FAIL_FSYNC] += 1
+                self.skipped[f"{Kind.FAIL_FSYNC}: {name} made no fsync call during the fault"] += 1
             return self._start(name)
 
         return end

@@ -53,7 +53,7 @@ class Members:
             if process.exit_code is not None and not (
                 name in self.down or name in self._stopping or name in self._failing
             ):
-                self.deaths.append(f"{name} (pid {process.pid}) ended by itself with exit code {process.exit_code}")
+                self.deaths.append(f"{name} (pid {process.pid}) exited unexpectedly with exit code {process.exit_code}")
                 self.down.add(name)
 
     @property
@@ -117,7 +117,9 @@ class Members:
         if code is None and time.monotonic() < deadline:
             return False
         if code is None:
-            self.deaths.append(f"{name} (pid {process.pid}) was asked to stop and had not after {STOP_SECONDS:g} s")
+            self.deaths.append(
+                f"{name} (pid {process.pid}) was asked to stop and was still running after {STOP_SECONDS:g} s"
+            )
             process.kill()
         elif code != 0:
             self.deaths.append(f"{name} (pid {process.pid}) was asked to stop and ended with exit code {code}")
@@ -160,12 +162,13 @@ class Members:
             return False
         if code is None:
             self.deaths.append(
-                f"{name} (pid {process.pid}) went on for {STOP_SECONDS:g} s after an fsync had failed: see {fault.record}"
+                f"{name} (pid {process.pid}) kept running for {STOP_SECONDS:g} s after an fsync failed: see "
+                f"{fault.record}"
             )
             process.kill()
         elif code != 1 or not fault.failed:
             self.deaths.append(
-                f"{name} (pid {process.pid}), whose fsyncs were to fail, ended with exit code {code}: see {fault.record}"
+                f"{name} (pid {process.pid}) ended with exit code {code} during an fsync fault: see {fault.record}"
             )
         self.down.add(name)
         self._end_fsync_fault(name)

@@ -48,6 +48,13 @@ READ_BATCH = 200
 NODE_OPTIONS = ("--compact-entries", "3000", "--log-format", "json")
 """Compact often, so that nodes that were down or lost their state need snapshots."""
 HISTORY_FILE = "history.jsonl"
+_OLD_NAMES: dict[str, str] = {
+    Kind.ONE_WAY: "cut one way",
+    Kind.BRIDGE: "cut all but a bridge",
+    Kind.RESETS: "reset storm",
+    Kind.CORRUPT_LOG: "rot log",
+}
+"""The names that these faults had in release 0.1.0, which `Report.actions` and `Report.in_vain` still use."""
 
 
 class Settings(Struct, frozen=True, kw_only=True):
@@ -76,6 +83,8 @@ class Report(Struct, frozen=True, kw_only=True):
     seed: int
     ok: bool
     seconds: float
+    faults: dict[str, int]
+    no_target: dict[str, int]
     actions: dict[str, int]
     recoveries: dict[str, int]
     in_vain: dict[str, int]
@@ -142,7 +151,7 @@ class Run:
                 self._settle(members)
                 self._stop(members)
             except (WaitTimeout, Unreachable, ReplyError) as error:
-                self.nodes_findings.append(f"the run did not come to its end: {error}")
+                self.nodes_findings.append(f"the run did not finish: {error}")
             finally:  # also on an interrupt
                 members.check_exits()
                 self.nodes_findings += members.deaths
@@ -243,13 +252,17 @@ class Run:
         ok = not result.findings
         if not ok:
             write_history(self.directory / HISTORY_FILE, self.history)
+        faults = _by_name(nemesis.counts if nemesis else {})
+        no_target = _by_name(nemesis.no_target if nemesis else {})
         return Report(
             seed=self.settings.seed,
             ok=ok,
             seconds=round(self._fault_seconds, 1),
-            actions=_by_name(nemesis.counts if nemesis else {}),
+            faults=faults,
+            no_target=no_target,
+            actions=_with_old_names(faults),
             recoveries=dict(sorted(self._recoveries.items())),
-            in_vain=_by_name(nemesis.in_vain if nemesis else {}),
+            in_vain=_with_old_names(no_target),
             skipped=self._skipped
             + [f"{reason} ({count})" for reason, count in (nemesis.skipped if nemesis else {}).items()],
             operations=dict(sorted((clients.counts if clients else Counter()).items())),
@@ -286,6 +299,10 @@ def _by_name(counts: Counter[Kind] | dict[Kind, int]) -> dict[str, int]:
     return {str(kind): counts[kind] for kind in Kind if counts.get(kind)}
 
 
+def _with_old_names(counts: dict[str, int]) -> dict[str, int]:
+    return {_OLD_NAMES.get(name, name): count for name, count in counts.items()}
+
+
 def _answers(members: Members, name: str) -> bool:
     try:
         with DirectConnection(members.nodes.spec(name).client, timeout_s=5.0) as connection:
@@ -315,7 +332,7 @@ def _read_all(name: str, address: str, keys: list[str]) -> list[Call]:
         for start in range(0, len(keys), READ_BATCH):
             operations = [("GET", key) for key in keys[start : start + READ_BATCH]]
             if not reader.perform(operations, SETTLE_SECONDS):
-                raise Unreachable(f"{name} cannot be reached for a last read")
+                raise Unreachable(f"{name} cannot be reached for the final reads")
     if len(reader.calls) != len(keys):
-        raise Unreachable(f"{name} did not answer {len(keys) - len(reader.calls)} of {len(keys)} last reads")
+        raise Unreachable(f"{name} did not answer {len(keys) - len(reader.calls)} of {len(keys)} final reads")
     return reader.calls

@@ -1,0 +1,19 @@
+"""The `raftkv` commands that fit in one module each.
+
+::
+
+    node          `node`: run a node
+    config        `config check` and `config show`
+    cluster       `cluster start`, `ps` and `restart`: a local development cluster
+    status        `status`
+    leader        `leader transfer`
+    member        `member`: list and change the members
+    member_plan   the preview of a membership change, for `member`
+    autopilot     `autopilot status`, `pause` and `resume`
+    recover       `recover`: force a new cluster from one node
+    wal           `wal inspect`
+    keys          `get`, `set`, `del`, `incr` and `scan`
+    import_state  `import pysyncobj`
+    completion    `completion`
+    demo          `demo`
+"""

@@ -49,16 +49,16 @@ def status(server: str, as_json: bool) -> None:
     if as_json:
         print_json(report)
         return
-    click.echo(f"the autopilot is {'paused' if report.paused else 'on'}; {report.leader} leads")
+    click.echo(f"the autopilot is {'paused' if report.paused else 'on'}; the leader is {report.leader}")
     if report.steps:
         print_table(
-            ("next", "node", "in", "why"),
+            ("action", "node", "due in", "reason"),
             [(step.action, step.node, _time(step.in_ms), step.reason) for step in report.steps],
         )
     if report.last is not None:
         ago = _time(round(time.time() * 1000) - report.last.wall_ms)
         click.echo(
-            f"last, {ago} ago, by {report.last_by}: {report.last.action} {report.last.node}; {report.last.reason}"
+            f"last action, {ago} ago by {report.last_by}: {report.last.action} {report.last.node}; {report.last.reason}"
         )
 
 
@@ -79,7 +79,7 @@ def resume(server: str) -> None:
 def _report(seen: ClusterStatus) -> Report:
     """Build the report from `seen`, the leader's status, and from the last actions of all reachable nodes."""
     if seen.autopilot is None or seen.leader is None:
-        raise Unavailable("the leader is of a version that does nothing by itself")
+        raise Unavailable("the leader runs a release that has no autopilot")
     done = []
     for name, address in [(node.name, node.client) for node in seen.nodes if node.client is not None]:
         try:

@@ -62,7 +62,7 @@ data_dir_option = click.option(
     default=Path("raftkv-data"),
     show_default=True,
     show_envvar=True,
-    help="Holds one directory a node, and the list of running nodes.",
+    help="Directory of the cluster. It holds each node's data directory and the list of running nodes.",
 )
 
 
@@ -81,7 +81,7 @@ def cluster() -> None:
     default=3,
     show_default=True,
     show_envvar=True,
-    help="How many nodes there are.",
+    help="Number of nodes.",
 )
 @data_dir_option
 @click.option(
@@ -92,7 +92,7 @@ def cluster() -> None:
     default=7001,
     show_default=True,
     show_envvar=True,
-    help="Client port of n1; n2 has the next. Peers listen 100 above, administration 200 above.",
+    help="Client port of n1; n2 uses the next port, and so on. Peer ports are 100 higher and admin ports 200 higher.",
 )
 @node_options(per_node=False)
 @click.pass_context
@@ -112,8 +112,12 @@ def start(ctx: click.Context, /, nodes: int, data_dir: Path, base_port: int, **g
     check_not_running(data_dir, specs)
     if taken := ports.taken():
         listed = ", ".join(map(str, taken))
-        hint = "stop what does" if (data_dir / STATE_FILE).exists() else "--base-port takes other ports"
-        raise InvalidSettings(f"something listens on port {listed} already: {hint}")
+        hint = (
+            "stop the process that uses it"
+            if (data_dir / STATE_FILE).exists()
+            else "choose other ports with --base-port"
+        )
+        raise InvalidSettings(f"port {listed} is already in use: {hint}")
     data_dir.mkdir(parents=True, exist_ok=True)
     with cluster_lock(data_dir), stop_requested() as events, Nodes(specs) as running:
         for spec in specs:
@@ -149,7 +153,7 @@ def ps(data_dir: Path, as_json: bool) -> None:
 @cluster.command()
 @config_option
 @data_dir_option
-@click.option("--rolling", is_flag=True, help="One node after the other, while the others serve.")
+@click.option("--rolling", is_flag=True, help="Restart one node at a time, so that the cluster stays available.")
 def restart(data_dir: Path, rolling: bool) -> None:
     """Restart the nodes of a running development cluster.
 
@@ -164,9 +168,7 @@ def restart(data_dir: Path, rolling: bool) -> None:
         else:
             nodes.at_once()
     except KeyboardInterrupt as error:
-        raise Uncertain(
-            "you interrupted this command; a node that was asked to restart does so all the same"
-        ) from error
+        raise Uncertain("the command was interrupted; a node that was asked to restart will still do so") from error
 
 
 Event = tuple[str, bytes | None]
@@ -220,7 +222,7 @@ def _supervise(nodes: Nodes, events: queue.SimpleQueue[Event], data_dir: Path) -
             try:
                 write_state(data_dir, nodes)
             except OSError as error:  # a full disk, for example, is no reason to stop the nodes
-                _echo(f"{data_dir} does not tell that {name} was started again: {error}", err=True)
+                _echo(f"could not record the restart of {name} in {data_dir}: {error}", err=True)
         elif name:
             ended += 1
             _report_end(nodes, name)
@@ -262,17 +264,17 @@ def _echo(text: str, *, err: bool = False) -> None:
 def _report_end(nodes: Nodes, name: str) -> None:
     process = nodes.running[name]
     code = process.wait(5.0)
-    how = f"was ended by signal {-code}" if code < 0 else f"ended with exit code {code}"
+    how = f"was killed by signal {-code}" if code < 0 else f"ended with exit code {code}"
     if code == 0 and (leader := _leader_without(nodes, name)) is not None:
         joining = msgspec.structs.replace(process.spec, joins=leader)
         _echo(
-            f"{name} (pid {process.pid}) {how}: it is no member of the cluster any more. To have it join again, empty "
-            f"{process.spec.data_dir}, then: {shlex.join(joining.command(nodes.specs))}",
+            f"{name} (pid {process.pid}) {how}: it is no longer a member of the cluster. To rejoin, empty "
+            f"{process.spec.data_dir} and run: {shlex.join(joining.command(nodes.specs))}",
             err=True,
         )
         return
     again = shlex.join(process.spec.command(nodes.specs))
-    _echo(f"{name} (pid {process.pid}) {how}; the others go on. To start it again: {again}", err=True)
+    _echo(f"{name} (pid {process.pid}) {how}; the other nodes keep running. To start it again: {again}", err=True)
 
 
 def _leader_without(nodes: Nodes, name: str) -> str | None:

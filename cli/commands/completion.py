@@ -12,7 +12,7 @@ VARIABLE: Final = "_RAFTKV_COMPLETE"
 """The environment variable through which the script asks click for completions."""
 
 
-@click.command(short_help="Print what makes a shell complete words.")
+@click.command(short_help="Print a shell completion script.")
 @click.argument("name", metavar="SHELL", type=click.Choice(["bash", "zsh", "fish"]))
 @click.pass_context
 def completion(ctx: click.Context, name: str) -> None:
@@ -27,5 +27,5 @@ def completion(ctx: click.Context, name: str) -> None:
     """
     made = get_completion_class(name)
     if made is None:
-        raise click.ClickException(f"the installed click cannot make a script for {name}")
+        raise click.ClickException(f"the installed version of click has no completion script for {name}")
     click.echo(made(ctx.find_root().command, {}, PROGRAM, VARIABLE).source())

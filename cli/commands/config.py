@@ -50,7 +50,7 @@ def check(ctx: click.Context, /, **given: object) -> None:
     for variable, suggestion in unknown_variables(ctx):
         click.echo(
             f"warning: the environment variable {variable} is not a setting"
-            + (f"; is {suggestion} meant?" if suggestion else "")
+            + (f"; did you mean {suggestion}?" if suggestion else "")
         )
     try:
         settings = settings_from(ctx)
@@ -80,12 +80,12 @@ def _check_data_dir(settings: NodeSettings, data_dir: Path) -> None:
     except OSError as error:
         raise InvalidSettings(f"the data directory {data_dir} cannot be used: {error.strerror}") from error
     if not there.is_dir():
-        raise InvalidSettings(f"the data directory {data_dir} cannot be made: {there} is not a directory")
+        raise InvalidSettings(f"the data directory {data_dir} cannot be created: {there} is not a directory")
     check_data_directory(data_dir, names)
     if not names and settings.cluster is None and settings.join is None:
         raise InvalidSettings(
-            f"the data directory {data_dir} is empty: {flag('cluster')} has to say who the initial members are, or {flag('join')} which "
-            "node to ask"
+            f"the data directory {data_dir} is empty: give the initial members with {flag('cluster')}, or a member of "
+            f"an existing cluster with {flag('join')}"
         )
 
 
@@ -93,8 +93,14 @@ def _summary(settings: NodeSettings) -> str:
     """Return a one-line description of a node with `settings`."""
     others = "" if settings.cluster is None else f", one of {len(settings.cluster)} initial members"
     if settings.join is not None:
-        return f"no problem found: {settings.name} joins the cluster of {settings.join}, clients at {settings.client_address}"
-    return f"no problem found: {settings.name} of the cluster {settings.cluster_name}{others}, clients at {settings.client_address}"
+        return (
+            f"no problem found: {settings.name} joins the cluster of {settings.join}, clients at "
+            f"{settings.client_address}"
+        )
+    return (
+        f"no problem found: {settings.name} of the cluster {settings.cluster_name}{others}, clients at "
+        f"{settings.client_address}"
+    )
 
 
 @config.command(cls=SettingsCommand)

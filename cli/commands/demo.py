@@ -86,7 +86,7 @@ def demo(as_json: bool) -> None:
         with nodes:
             run_demo(state)
     except (WaitTimeout, Unreachable, ReplyError) as error:
-        state.found("the demonstration", f"did not come to its end: {error}", False)
+        state.found("the demonstration", f"did not finish: {error}", False)
     except KeyboardInterrupt:
         shutil.rmtree(directory)
         raise
@@ -108,7 +108,7 @@ def run_demo(state: Demo) -> None:
     for spec in state.nodes.specs:
         state.nodes.start(spec.name)
     leader = _wait_for_leader(state, but_not=None)
-    state.announce(f"  {leader} leads")
+    state.announce(f"  {leader} is the leader")
     addresses = [spec.client for spec in state.nodes.specs]
     with Writers(addresses, WRITERS) as writers:
         _run_load(state, writers)
@@ -146,7 +146,7 @@ def _run_load(state: Demo, writers: Writers) -> None:
     while time.monotonic() < began + LOAD_SECONDS and not writers.failures():
         time.sleep(0.05)
     rate = (writers.count() - before) / (time.monotonic() - began)
-    state.announce(f"{WRITERS} clients write, one at a time each: {rate:,.0f} acknowledged writes/s")
+    state.announce(f"{WRITERS} clients write, each with one request in flight: {rate:,.0f} acknowledged writes/s")
 
 
 def _kill_leader(state: Demo, writers: Writers, leader: str) -> None:
@@ -159,7 +159,7 @@ def _kill_leader(state: Demo, writers: Writers, leader: str) -> None:
         "writes to be acknowledged by the new leader", lambda: writers.count() > count + 10 * WRITERS, STEP_SECONDS
     )
     gap = f"longest time without an acknowledged write {writers.longest_gap_ms(killed):.0f} ms"
-    state.found("leader killed", f"{successor} leads instead of {leader}; {gap}", True)
+    state.found("leader killed", f"{successor} replaced {leader} as leader; {gap}", True)
 
 
 def _restart_killed_node(state: Demo, writers: Writers, name: str) -> None:
@@ -256,12 +256,14 @@ def _check_every_write(state: Demo, writers: Writers) -> None:
             answer is not None and answer != value.encode() for answer, (_, value) in zip(answers, part, strict=True)
         )
     retries = sum(writer.retries for writer in writers.writers)
-    result = f"{len(expected):,} checked ({retries} needed another try): {missing} lost, {wrong} wrong"
+    result = f"{len(expected):,} checked ({retries} retries): {missing} lost, {wrong} wrong"
     state.found("acknowledged writes", result, bool(expected) and not missing and not wrong)
 
 
 def _print_findings(findings: list[Finding], ok: bool, seconds: float) -> None:
-    table = Table(title=f"raftkv demo: {'all of it holds' if ok else 'FAILED'} ({seconds:.0f} s)", title_justify="left")
+    table = Table(
+        title=f"raftkv demo: {'all checks passed' if ok else 'FAILED'} ({seconds:.0f} s)", title_justify="left"
+    )
     for column in ("", "what", "result"):
         table.add_column(column)
     for finding in findings:

@@ -25,11 +25,18 @@ def import_() -> None:
     "--factory",
     required=True,
     metavar="MODULE:CALLABLE",
-    help="What returns the object, as the program makes it, without arguments.",
+    help="A callable that takes no arguments and returns the SyncObj, constructed as in your program.",
 )
-@click.option("--journal", type=FILE, help="The journalFile of the node that was furthest along.")
-@click.option("--dump", type=FILE, help="Its fullDumpFile.")
-@click.option("--timeout", type=click.FloatRange(0, min_open=True), default=60.0, show_default=True, metavar="SECONDS")
+@click.option("--journal", type=FILE, help="The journalFile of the most up-to-date PySyncObj node.")
+@click.option("--dump", type=FILE, help="The fullDumpFile of the same node.")
+@click.option(
+    "--timeout",
+    type=click.FloatRange(0, min_open=True),
+    default=60.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="Time limit for the import.",
+)
 def pysyncobj(factory: str, journal: Path | None, dump: Path | None, timeout: float) -> None:
     """Import PySyncObj's journal and dump files into a new SyncObj cluster.
 
@@ -38,13 +45,13 @@ def pysyncobj(factory: str, journal: Path | None, dump: Path | None, timeout: fl
     trust.
     """
     if journal is None and dump is None:
-        raise InvalidSettings("say where the state is: --journal FILE, --dump FILE, or both")
+        raise InvalidSettings("nothing to import: give --journal FILE, --dump FILE, or both")
     from raftkv.objects.syncobj import SyncObj, SyncObjException
 
     made = _factory(factory)()
     if not isinstance(made, SyncObj):
         raise InvalidSettings(
-            f"{factory} made an object of {type(made)}; it is to be one of raftkv.objects.syncobj.SyncObj"
+            f"{factory} returned an object of {type(made)}; it must return a raftkv.objects.syncobj.SyncObj"
         )
     try:
         calls = made.takeOver(journal, dump, timeout)
@@ -52,7 +59,7 @@ def pysyncobj(factory: str, journal: Path | None, dump: Path | None, timeout: fl
         raise click.ClickException(f"{error}; {error.__cause__}" if error.__cause__ else str(error)) from error
     finally:
         made.destroy_synchronous()
-    click.echo(f"taken over, with {calls} calls after the dump" if dump else f"taken over: {calls} calls")
+    click.echo(f"imported the dump and {calls} later calls" if dump else f"imported {calls} calls")
 
 
 def _factory(place: str) -> Any:
@@ -66,4 +73,4 @@ def _factory(place: str) -> Any:
     try:
         return getattr(import_module(module), name)
     except (ImportError, AttributeError, ValueError) as error:
-        raise InvalidSettings(f"--factory is {place!r}; it is MODULE:CALLABLE ({error})") from error
+        raise InvalidSettings(f"--factory is {place!r}; it must be an importable MODULE:CALLABLE ({error})") from error

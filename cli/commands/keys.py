@@ -63,11 +63,11 @@ def get(key: bytes, server: str, timeout: float | None) -> None:
 @click.command(name="set")
 @click.argument("key", type=BYTES)
 @click.argument("value", type=BYTES)
-@click.option("--ex", type=click.IntRange(1), metavar="SECONDS", help="Let it live so long.")
-@click.option("--px", type=click.IntRange(1), metavar="MILLISECONDS", help="Let it live so long.")
-@click.option("--keepttl", is_flag=True, help="Let it live as long as the value that it replaces.")
-@click.option("--nx", is_flag=True, help="Only if there is no such key.")
-@click.option("--xx", is_flag=True, help="Only if there is such a key.")
+@click.option("--ex", type=click.IntRange(1), metavar="SECONDS", help="Expire the key after SECONDS.")
+@click.option("--px", type=click.IntRange(1), metavar="MILLISECONDS", help="Expire the key after MILLISECONDS.")
+@click.option("--keepttl", is_flag=True, help="Keep the key's current expiry.")
+@click.option("--nx", is_flag=True, help="Set the key only if it does not exist.")
+@click.option("--xx", is_flag=True, help="Set the key only if it already exists.")
 @server_option
 @timeout_option
 def set_value(
@@ -87,15 +87,13 @@ def set_value(
     `raftkv set -- KEY -5`. Exits with 4 if --nx or --xx prevented the write.
     """
     if nx and xx:
-        raise click.UsageError("--nx and --xx exclude each other")
+        raise click.UsageError("--nx and --xx are mutually exclusive")
     if (ex is not None) + (px is not None) + keepttl > 1:
-        raise click.UsageError("--ex, --px and --keepttl exclude each other")
+        raise click.UsageError("--ex, --px and --keepttl are mutually exclusive")
     if value == STANDARD_INPUT:
         value = sys.stdin.buffer.read(MAX_VALUE_BYTES + 1)
         if len(value) > MAX_VALUE_BYTES:
-            raise click.UsageError(
-                f"standard input has more than {MAX_VALUE_BYTES} bytes, which is more than a value may have"
-            )
+            raise click.UsageError(f"standard input has more than {MAX_VALUE_BYTES} bytes, the limit for a value")
     with open_client(server, timeout) as client:
         stored = client.set(key, value, ex=ex, px=px, keep_ttl=keepttl, nx=nx, xx=xx)
     if not stored:
@@ -120,14 +118,14 @@ def delete(keys: tuple[bytes, ...], server: str, timeout: float | None) -> None:
                 deleted += client.delete(*batch)
         except (RaftkvError, KeyboardInterrupt, BadLine):
             if deleted:
-                click.echo(f"{deleted} keys were deleted before this:", err=True)
+                click.echo(f"{deleted} keys were deleted before this error:", err=True)
             raise
     write_result(b"%d\n" % deleted)
 
 
 @click.command()
 @click.argument("key", type=BYTES)
-@click.option("--by", type=_INTEGER, default=1, show_default=True, metavar="N", help="What to add; it may be negative.")
+@click.option("--by", type=_INTEGER, default=1, show_default=True, metavar="N", help="Amount to add; may be negative.")
 @server_option
 @timeout_option
 def incr(key: bytes, by: int, server: str, timeout: float | None) -> None:
@@ -140,18 +138,20 @@ def incr(key: bytes, by: int, server: str, timeout: float | None) -> None:
 
 
 @click.command()
-@click.option("--match", type=BYTES, metavar="PATTERN", help="Only keys that fit, for example 'user:*'.")
+@click.option(
+    "--match", type=BYTES, metavar="PATTERN", help="List only keys that match this glob pattern, such as 'user:*'."
+)
 @click.option(
     "--type",
     "kind",
     type=click.Choice(["string", "hash", "list", "set", "zset", "stream"]),
-    help="Only keys with such values.",
+    help="List only keys of this type.",
 )
 @click.option(
     "--count",
     type=click.IntRange(1),
     metavar="N",
-    help="About how many keys a node looks at for each page.  [default: 10]",
+    help="Approximate number of keys to examine per page.  [default: 10]",
 )
 @server_option
 @timeout_option
@@ -208,5 +208,6 @@ def _keys_in_input() -> Iterator[bytes]:
                 yield key_of(text)
         except BadQuotes as error:
             raise BadLine(
-                f"line {number} of standard input is no key: {error}; it and those after it were not deleted"
+                f"line {number} of standard input is not a valid key: {error}; it and the following lines were not "
+                "deleted"
             ) from error

@@ -15,7 +15,7 @@ def leader() -> None:
 
 
 @leader.command()
-@click.option("--to", metavar="NODE", help="Who shall lead; without it the node that is furthest along.")
+@click.option("--to", metavar="NODE", help="The new leader.  [default: the most up-to-date voter]")
 @server_option
 @json_option
 def transfer(to: str | None, server: str, as_json: bool) -> None:

@@ -60,7 +60,7 @@ def list_members(server: str, as_json: bool) -> None:
         print_table(MemberRow.__struct_fields__, [(row.name, row.role, row.client, row.peer, row.lag) for row in rows])
 
 
-yes_option = click.option("--yes", is_flag=True, help="Do it without asking. Without a terminal nothing is asked.")
+yes_option = click.option("--yes", is_flag=True, help="Apply the change without asking for confirmation.")
 
 
 def changes(function: _Function) -> _Function:
@@ -137,14 +137,20 @@ def leases(switch: str, server: str, yes: bool) -> None:
 
 @member.command()
 @click.option(
-    "--add", multiple=True, metavar="NAME=HOST:PORT", help="Add a node; it votes as soon as it has caught up."
+    "--add",
+    multiple=True,
+    metavar="NAME=HOST:PORT",
+    help="Add a node, which becomes a voter once it has caught up. Repeatable.",
 )
-@click.option("--remove", multiple=True, metavar="NAME", help="Remove a node.")
+@click.option("--remove", multiple=True, metavar="NAME", help="Remove a node. Repeatable.")
 @click.option(
-    "--replace", multiple=True, metavar="NAME", help="Replace a node by the one that has come under its name."
+    "--replace",
+    multiple=True,
+    metavar="NAME",
+    help="Replace a node with the one that restarted under its name without data. Repeatable.",
 )
-@click.option("--promote", multiple=True, metavar="NAME", help="Let a standby vote.")
-@click.option("--demote", multiple=True, metavar="NAME", help="Make a node a standby.")
+@click.option("--promote", multiple=True, metavar="NAME", help="Promote a standby to a voter. Repeatable.")
+@click.option("--demote", multiple=True, metavar="NAME", help="Demote a node to a standby. Repeatable.")
 @changes
 @json_option
 def plan(server: str, yes: bool, as_json: bool, **steps: tuple[str, ...]) -> None:
@@ -156,14 +162,14 @@ def plan(server: str, yes: bool, as_json: bool, **steps: tuple[str, ...]) -> Non
     """
     wanted = [(verb, _new_member(name) if verb == "add" else name) for verb, names in steps.items() for name in names]
     if not wanted:
-        raise InvalidSettings("say what is to change: --add, --remove, --replace, --promote, --demote")
+        raise InvalidSettings("nothing to change: give --add, --remove, --replace, --promote or --demote")
     before = leader_status(server)
     planned = make_plan(before, wanted)
     if as_json:
         print_json(planned)
     else:
         _print(planned)
-    if yes or (not as_json and sys.stdin.isatty() and click.confirm("Do it?")):
+    if yes or (not as_json and sys.stdin.isatty() and click.confirm("Apply this change?")):
         carry_out(before, wanted, quiet=as_json)
 
 
@@ -171,7 +177,7 @@ def _new_member(text: str) -> str:
     """Validate that `text` is NAME=HOST:PORT, and return it."""
     name, equals, address = text.partition("=")
     if not equals:
-        raise InvalidSettings(f"a new member is {text!r}; write it as NAME=HOST:PORT, with its peer address")
+        raise InvalidSettings(f"invalid new member {text!r}; write it as NAME=HOST:PORT, with its peer address")
     check_name(name, what="a new member")
     Address.parse(address, what=f"the address of {name}")
     return text
@@ -188,7 +194,7 @@ def _print(planned: Plan) -> None:
         )
         for phase in planned.phases
     ]
-    print_table(("", "voters", "without a vote", "may fail", "of those up now"), rows)
+    print_table(("phase", "voters", "non-voters", "failures tolerated", "given nodes now down"), rows)
     for warning in planned.warnings:
         click.echo(f"note: {warning}")
 
@@ -198,7 +204,7 @@ def _change(server: str, steps: Steps, yes: bool) -> None:
     planned = make_plan(before, steps)
     if not yes and sys.stdin.isatty():
         _print(planned)
-        click.confirm("Do it?", abort=True)
+        click.confirm("Apply this change?", abort=True)
     carry_out(before, steps)
 
 
@@ -214,13 +220,13 @@ def carry_out(before: ClusterStatus, steps: Steps, *, quiet: bool = False) -> No
     try:
         begun = ask(leader, "RAFTKV.CHANGE", str(before.configuration), *words)
         if not isinstance(begun, int):
-            raise ReplyError(f"the leader's answer is not the number of an entry: {begun!r}")
+            raise ReplyError(f"the leader's reply is not a log index: {begun!r}")
         after = _await(before, begun, steps)
     except Unreachable as error:
         raise Uncertain(f"the leader did not answer: {error}") from error
     except KeyboardInterrupt as error:
         raise Uncertain(
-            "you interrupted this command, and the cluster goes on with the change if it has begun"
+            "the command was interrupted; if the change has started, the cluster will complete it"
         ) from error
     if not quiet:
         click.echo(f"done; {_summary(after)}")
@@ -244,15 +250,14 @@ def _await(before: ClusterStatus, begun: int, steps: Steps) -> ClusterStatus:
             committed = status.node(status.leader or "").committed or 0
             if not status.changing and max(status.configuration, committed) >= begun:
                 if status.configuration < begun:
-                    raise Unavailable("another node leads now, which had not heard of the change: it did not happen")
+                    raise Unavailable("the change was not applied: a new leader was elected that had not received it")
                 if all(_is_reflected(status, verb, what) for verb, what in steps):
                     return status
-                raise Uncertain(
-                    "the members are not as asked for: another change has come after this one, or in its place"
-                )
+                raise Uncertain("the membership is not as requested: another change followed or replaced this one")
         time.sleep(PAUSE_S)
     raise Uncertain(
-        f"the change began with entry {begun}, and is not done after {CHANGE_TIMEOUT_S:g} s; the cluster goes on with it"
+        f"the change started at log index {begun} and is not complete after {CHANGE_TIMEOUT_S:g} s; the cluster will "
+        "continue with it"
     )
 
 
@@ -278,7 +283,7 @@ def _summary(status: ClusterStatus) -> str:
     }
     text = f"voters: {', '.join(names['voter'])}"
     if names["learner"]:
-        text += f"; catching up, and voting then: {', '.join(names['learner'])}"
+        text += f"; learners (voters once caught up): {', '.join(names['learner'])}"
     return text + (f"; standbys: {', '.join(names['standby'])}" if names["standby"] else "")
 
 

@@ -84,9 +84,7 @@ def make_plan(status: ClusterStatus, steps: Sequence[tuple[str, str]]) -> Plan:
         name = argument.partition("=")[0]
         known = any(member.id == name for member in now.members)
         if (verb == "add") is known:
-            raise InvalidRequest(
-                f"{name} is {'a member already' if known else 'no member'}: it cannot be {verb.removesuffix('e')}ed"
-            )
+            raise InvalidRequest(f"cannot {verb} {name}: it is {'already' if known else 'not'} a member")
     during = begin(now, change_of(steps, now.standbys))
     after = end(during) if during.outgoing else during
     alive = {node.name for node in status.nodes if node.role not in ("unreachable", "not_admitted")}
@@ -124,22 +122,27 @@ def _warnings(
     nodes = {node.name: node for node in status.nodes}
     dead = [node.name for node in status.nodes if node.role == "unreachable" and node.name in last.voters]
     if dead:
-        warnings.append(f"{', '.join(dead)} cannot be reached now, and would still vote")
+        warnings.append(f"{', '.join(dead)} cannot be reached now, and would remain among the voters")
     if any(phase.may_still_fail < 0 for phase in phases[1:]):
-        warnings.append("too few of the voters are up: the cluster will refuse this")
+        warnings.append("too few voters are up: the cluster will reject this change")
     elif any(phase.may_still_fail == 0 for phase in phases[1:]) and phases[0].may_still_fail > 0:
-        warnings.append("for a time the cluster stops when one more voter fails")
+        warnings.append("during or after the change, one more voter failure would make the cluster unavailable")
     if last.may_fail < phases[0].may_fail:
-        warnings.append(f"afterwards {last.may_fail} voters may fail, and {phases[0].may_fail} now")
+        warnings.append(
+            f"this change lowers the number of failures that the cluster survives from {phases[0].may_fail} to "
+            f"{last.may_fail}"
+        )
     if len(last.voters) % 2 == 0:
         warnings.append(
-            f"{len(last.voters)} voters survive no more failures than {len(last.voters) - 1}, and each write needs one more"
+            f"{len(last.voters)} voters survive no more failures than {len(last.voters) - 1}, and each write needs "
+            "one more acknowledgement"
         )
     for verb, name in steps:
         if verb == "promote" and name in nodes and (nodes[name].lag or 0) > MAX_CAUGHT_UP_LAG:
-            warnings.append(f"{name} is {nodes[name].lag} entries behind: it has to catch up first")
+            warnings.append(f"{name} is {nodes[name].lag} entries behind and must catch up first")
         if verb in ("remove", "demote") and name == status.leader:
             warnings.append(
-                f"{name} leads: it hands over when the change is done, which clients notice as a short delay"
+                f"{name} is the leader: it will transfer leadership after the change, which clients notice as a short "
+                "delay"
             )
     return warnings

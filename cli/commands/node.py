@@ -52,7 +52,9 @@ def read_secret(path: Path | None, *, what: str = "--secret-file") -> bytes | No
     except OSError as error:
         raise InvalidSettings(f"{what} {path} cannot be read: {error.strerror}") from error
     if len(secret) > MAX_SECRET_BYTES:
-        raise InvalidSettings(f"{what} {path} holds more than {MAX_SECRET_BYTES} bytes; a secret is one line")
+        raise InvalidSettings(
+            f"{what} {path} holds more than {MAX_SECRET_BYTES} bytes; a secret must be one short line"
+        )
     return secret
 
 

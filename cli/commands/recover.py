@@ -24,18 +24,19 @@ from raftkv.storage.wal.wal import LOCK_PATH, Wal
 from raftkv_cli.output import json_option, print_json
 
 _TEXT = """\
-{name} belongs to the cluster {cluster}, which {voters} vote in.
+{name} belongs to the cluster {cluster}, whose voters are {voters}.
 Its newest entry is {last.index} of term {last.term}; it knows that entries up to {committed} were committed.
 
-If this node begins the cluster anew:
-  - Every write that was acknowledged and is not among these entries is lost. Nobody can tell how many there are.
-  - Entries after {committed}, of which nobody was told that they happened, take effect.
-  - All other nodes are out of the cluster for good, also those that turn out to be alive: those must not run until they have met this one,
-    for a majority of them would go on as another cluster. Empty their data directories, and start them with --join.
+If you force a new cluster from this node:
+  - Every acknowledged write that is not among these entries is lost. There is no way to know how many there are.
+  - Entries after {committed} take effect, although their clients may never have been told that they succeeded.
+  - All other nodes leave the cluster permanently, even if they turn out to be alive. Do not run them out of
+    reach of this node: a majority of them would continue as a separate cluster. Empty their data directories
+    and start them with --join.
 
-Look at every node that is left with --show first, and take the one whose newest entry has the greatest term, and of those the greatest
-index.
-As long as a majority of {voters} can be started, do that instead: then nothing is lost.
+First run --show on every remaining node, and choose the one whose newest entry has the highest term, and among
+those the highest index.
+If a majority of {voters} can still be started, do that instead: then nothing is lost.
 """
 
 
@@ -44,10 +45,14 @@ As long as a majority of {voters} can be started, do that instead: then nothing 
     "--data-dir",
     required=True,
     type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="The data directory of the node.",
+    help="The data directory of the stopped node.",
 )
-@click.option("--show", is_flag=True, help="Only show what this node holds. So does --json without --cluster-name.")
-@click.option("--cluster-name", help="The cluster's name, instead of being asked for it.")
+@click.option(
+    "--show",
+    is_flag=True,
+    help="Only show what the node holds, and change nothing. Implied by --json without --cluster-name.",
+)
+@click.option("--cluster-name", help="Confirm with the cluster's name instead of typing it at the prompt.")
 @json_option
 def recover(data_dir: Path, show: bool, cluster_name: str | None, as_json: bool) -> None:
     """Force a new cluster from one node after losing a majority.
@@ -66,7 +71,7 @@ def recover(data_dir: Path, show: bool, cluster_name: str | None, as_json: bool)
         typed = (
             cluster_name
             if cluster_name is not None
-            else click.prompt("Type the name of the cluster to go on", type=str)
+            else click.prompt("Type the name of the cluster to continue", type=str)
         )
         if typed != found.cluster:
             raise InvalidSettings(f"the cluster is called {found.cluster}, not {typed}; nothing was changed")
@@ -75,7 +80,7 @@ def recover(data_dir: Path, show: bool, cluster_name: str | None, as_json: bool)
         print_json(structs.replace(found, epoch=begun.epoch, voters=(found.name,)))
     else:
         click.echo(
-            f"done: {found.name} is the only voter of epoch {begun.epoch}. Start it, and let the others join it."
+            f"done: {found.name} is the only voter of epoch {begun.epoch}. Start it, then join the other nodes to it."
         )
 
 
@@ -89,7 +94,10 @@ def _described(found: Survivor) -> str:
     )
     if found.suspect is None:
         return text
-    return f"{text}\nAfter a crash the end of its log was unreadable: it may lack entries up to {found.suspect} that it had acknowledged.\n"
+    return (
+        f"{text}\nThe end of its log was unreadable after a crash: it may lack acknowledged entries up to "
+        f"{found.suspect}.\n"
+    )
 
 
 @contextmanager
@@ -119,11 +127,11 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
     try:
         wal = open_log(disk, WAL_SETTINGS, events)
     except LogCorrupt:
-        rotten = open_corrupt_log(disk, WAL_SETTINGS, lambda log: state_of(only_copy=True), events)
-        rotten.close()
-        if rotten.needed:
+        corrupt = open_corrupt_log(disk, WAL_SETTINGS, lambda log: state_of(only_copy=True), events)
+        corrupt.close()
+        if corrupt.needed:
             # the original message assumes that the other nodes are intact
-            raise Corrupt(_describe_corruption(rotten.needed[0])) from None
+            raise Corrupt(_describe_corruption(corrupt.needed[0])) from None
         wal = open_log(disk, WAL_SETTINGS, events)
     try:
         state, machine = state_of(only_copy=wal.recovered.snapshot.index > 0)  # the other nodes may be lost
@@ -136,12 +144,12 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored]]:
         wal.close()
 
 
-def _describe_corruption(rotten: CorruptEntry) -> str:
+def _describe_corruption(corrupt: CorruptEntry) -> str:
     """Return the error message for a corrupt entry that the state store does not cover."""
     return (
-        f"{rotten.file} at offset {rotten.offset}: entry {rotten.index} has rotted, and the state here does not hold it. Recover from "
-        "another node that is left; or start this one and any other that has the entry, and this one gets it from there. Keep this "
-        "directory: it may be the only one that has the rest"
+        f"{corrupt.file} at offset {corrupt.offset}: entry {corrupt.index} is corrupt, and this node's state store "
+        "does not cover it. Recover from another remaining node, or start this node together with one that has the "
+        "entry so that it can repair its log. Keep this directory: it may hold the only copy of the other entries"
     )
 
 
@@ -163,6 +171,6 @@ def _check_user(data_dir: Path) -> None:
             with suppress(KeyError):
                 user = pwd.getpwuid(owner).pw_name
             raise InvalidRequest(
-                f"the node of {data_dir} runs as the user {user}, and could not open what another one writes there: say this as that "
-                f"user, with sudo -u {user}"
+                f"the node in {data_dir} runs as the user {user} and could not open files written by another user; "
+                f"run this command with sudo -u {user}"
             )

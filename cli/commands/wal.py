@@ -176,14 +176,16 @@ def _report(path: str, entry: SegmentEntry, scan: SegmentScan) -> SegmentReport:
 
 def _print_report(report: LogReport) -> None:
     click.echo(
-        f"log of group {report.group} in {report.directory}: begins after {report.begin.index}, ends at {report.last.index} "
-        f"(term {report.last.term}), knows of commits up to {report.committed}"
+        f"log of Raft group {report.group} in {report.directory}: starts after {report.begin.index}, ends at "
+        f"{report.last.index} (term {report.last.term}), committed up to {report.committed}"
     )
     if report.suspect is not None:
         click.echo(
-            f"suspect: acknowledged entries up to {report.suspect} may be missing; it does not vote until they are back"
+            f"log tail uncertain: acknowledged entries up to {report.suspect} may be missing; the node does not vote "
+            "until it has them again"
         )
-    print_table(SegmentReport.__struct_fields__, [msgspec.structs.astuple(segment) for segment in report.segments])
+    columns = ["batches" if name == "groups" else name for name in SegmentReport.__struct_fields__]
+    print_table(columns, [msgspec.structs.astuple(segment) for segment in report.segments])
     if report.problem is None:
         click.echo("no problem found")
     else:

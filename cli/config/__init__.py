@@ -1,0 +1,8 @@
+"""Where commands get their settings.
+
+::
+
+    options        options that also read an environment variable and a settings file, and their error reporting
+    file           the --config option and the validation of TOML settings files
+    server_option  the --server and --timeout options, and the client that they configure
+"""

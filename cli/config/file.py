@@ -54,7 +54,7 @@ def config_option(function: _Function) -> _Function:
         show_envvar=True,
         callback=_use,
         metavar="FILE",
-        help="Take settings from this TOML file, unless an option or environment variable says otherwise.",
+        help="Read settings from this TOML file. Options and environment variables override it.",
     )(function)
 
 
@@ -66,7 +66,7 @@ def _use(ctx: click.Context, option: click.Parameter, files: tuple[Path, ...]) -
     found.file = files[0]
     try:
         if len(files) > 1:
-            raise InvalidSettings(f"--config is given {len(files)} times; settings come from one file")
+            raise InvalidSettings(f"--config is given {len(files)} times; only one settings file is allowed")
         document = read_toml(files[0])
     except InvalidSettings as error:
         found.file_is_read = False
@@ -100,7 +100,7 @@ def parse_toml(data: bytes, path: Path) -> dict[str, object]:
         InvalidSettings: The data is too large or not valid TOML.
     """
     if len(data) > MAX_FILE_BYTES:
-        raise InvalidSettings(f"{path} has more than {MAX_FILE_BYTES} bytes: it is no settings file")
+        raise InvalidSettings(f"{path} is larger than {MAX_FILE_BYTES} bytes, the limit for a settings file")
     try:
         return tomllib.loads(data.decode("utf-8-sig"))
     except UnicodeDecodeError as error:
@@ -109,12 +109,12 @@ def parse_toml(data: bytes, path: Path) -> dict[str, object]:
     except tomllib.TOMLDecodeError as error:
         where = str(error).replace("at end of document", f"at its end, line {len(data.splitlines())}")
         raise InvalidSettings(
-            f"{path} is not TOML: {where}; a line is KEY = VALUE, and a string is in quotes"
+            f"{path} is not TOML: {where}; each line must be KEY = VALUE, with strings in quotes"
         ) from error
     except ValueError as error:
         raise InvalidSettings(f"{path} has a number that is too long") from error
     except RecursionError as error:
-        raise InvalidSettings(f"{path} has values nested too deep") from error
+        raise InvalidSettings(f"{path} has values nested too deeply") from error
 
 
 def checked(document: Mapping[str, object], known: Mapping[str, Setting], ctx: click.Context) -> dict[str, object]:
@@ -158,7 +158,7 @@ def _flat(
                     problems.append(_unknown(name, key, known, found, len(problems)))
         elif key in tables:
             problems.append(
-                f"{key} in {found.file} is {kind_of(value)}; it is a table, which begins with the line [{key}]"
+                f"{key} in {found.file} is {kind_of(value)}; it must be a table, starting with the line [{key}]"
             )
         else:
             problems.append(_unknown(key, "", known, found, len(problems)))
@@ -181,7 +181,7 @@ def _unknown(name: str, table: str, known: Mapping[str, Setting], found: Setting
     prefix = f"{table}." if table else ""
     names = {key.removeprefix(prefix).partition(".")[0] for key in known if key.startswith(prefix)}
     suggestion = nearest(name, names)
-    return problem + (f"; is {suggestion} meant?" if suggestion else "; `raftkv config show` lists the settings")
+    return problem + (f"; did you mean {suggestion}?" if suggestion else "; `raftkv config show` lists the settings")
 
 
 def _value(setting: Setting, value: object, found: SettingsProblems, reading: click.Context) -> object:
@@ -192,13 +192,13 @@ def _value(setting: Setting, value: object, found: SettingsProblems, reading: cl
     """
     wanted, words = wanted_type(setting)
     if type(value) is not wanted:
-        raise InvalidSettings(f"{setting.key} in {found.file} is {kind_of(value)}; it has to be {words}")
+        raise InvalidSettings(f"{setting.key} in {found.file} is {kind_of(value)}; it must be {words}")
     if type(value) is int and abs(value) >= 1 << 64:  # may be too long to print
         raise InvalidSettings(
-            f"{setting.key} in {found.file} is a number of {value.bit_length()} bits; no setting is so large"
+            f"{setting.key} in {found.file} is too large: it is a number of {value.bit_length()} bits"
         )
     if isinstance(value, str) and "\0" in value:
-        raise InvalidSettings(f"{setting.key} in {found.file} has a zero byte; no setting may have one")
+        raise InvalidSettings(f"{setting.key} in {found.file} contains a NUL byte, which is not allowed")
     if isinstance(setting.type, click.Path) and found.file is not None:
         value = str(found.file.parent / str(value))
     return setting.type(value, setting, reading)
@@ -208,7 +208,12 @@ def _misplaced_settings(key: str, value: object, known: Mapping[str, Setting], f
     """Report top-level settings that were written below the table `key`, and so were parsed as part of it."""
     inside = [name for name in value if name in known] if isinstance(value, Mapping) else []
     return (
-        [f"{', '.join(inside)} in {found.file}: in [{key}] this is a member; write settings above the first table"]
+        [
+            (
+                f"{', '.join(inside)} in {found.file}: below [{key}] this is read as a member; write settings above the "
+                "first table"
+            )
+        ]
         if inside
         else []
     )
@@ -217,7 +222,7 @@ def _misplaced_settings(key: str, value: object, known: Mapping[str, Setting], f
 def wanted_type(setting: Setting) -> tuple[type, str]:
     """Return the Python type of a setting's TOML values, and a description of it."""
     if isinstance(setting.type, click.types.IntParamType):
-        return int, "a whole number, without quotes"
+        return int, "an integer, without quotes"
     if isinstance(setting.type, click.types.BoolParamType):
         return bool, "true or false, without quotes"
     if isinstance(setting.type, MembersType):
@@ -229,8 +234,8 @@ def kind_of(value: object) -> str:
     """Describe the type of a TOML value."""
     words = {
         str: "a string",
-        int: "a whole number",
-        float: "a fraction",
+        int: "an integer",
+        float: "a float",
         bool: "true or false",
         list: "a list",
         dict: "a table",

@@ -114,7 +114,7 @@ class Setting(click.Option):
         except click.MissingParameter:
             if found.file_is_read and self.key not in found.unusable:
                 found.missing.append(
-                    f"{self.opts[0]} is missing; give it, or {self.variable}, or {self.key} in a file (--config)"
+                    f"{self.opts[0]} is missing; set it, {self.variable}, or {self.key} in a settings file (--config)"
                 )
             if not found.collects:
                 found.raise_problems()

@@ -20,8 +20,8 @@ from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import Setting
 
 DEFAULT_SERVER = "127.0.0.1:7001"
-SERVER_HINT = "is a node running there? --server and RAFTKV_SERVER say where to ask"
-STATUS_HINT = "`raftkv status` shows which nodes are missing"
+SERVER_HINT = "is a node running there? Set the address with --server or RAFTKV_SERVER"
+STATUS_HINT = "`raftkv status` shows which nodes are unreachable"
 CALL_TIMEOUT_S = DEFAULT_TIMEOUT_S + 1
 """The default timeout of a call. It is longer than a node's own timeout, so that the node's error arrives first."""
 LOOKUP_S = 30.0
@@ -53,7 +53,7 @@ def server_option(function: _Function) -> _Function:
         show_default=True,
         show_envvar=True,
         metavar="HOST:PORT,…",
-        help="Client addresses of nodes, best of all of them, or a URL raftkv://HOST:PORT,….",
+        help="Client addresses of the nodes (list all of them to allow failover), or a raftkv:// URL.",
     )
     return decorator(config_option(function))
 
@@ -62,7 +62,7 @@ timeout_option = click.option(
     "--timeout",
     type=click.FloatRange(0, LONGEST_TIMEOUT_S, min_open=True),
     metavar="SECONDS",
-    help=f"How long a call may take, with all that is tried again.  [default: {CALL_TIMEOUT_S:g}, or as the URL says]",
+    help=f"Time limit for a request, including retries.  [default: {CALL_TIMEOUT_S:g}, or the URL's timeout]",
 )
 
 
@@ -132,4 +132,4 @@ def open_client(servers: str, timeout_s: float | None) -> Iterator[Client[bytes]
         try:
             yield client
         except KeyboardInterrupt as error:
-            raise Uncertain("it was interrupted") from error
+            raise Uncertain("the command was interrupted") from error

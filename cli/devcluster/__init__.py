@@ -1,0 +1,9 @@
+"""Clusters of node processes on this machine, for `raftkv cluster`, `raftkv demo`, `raftkv chaos` and tests.
+
+::
+
+    processes  starting, signalling and stopping the node processes
+    registry   the files through which other commands find and restart the nodes of `cluster start`
+    restart    rolling and simultaneous restarts
+    writers    background writers that record which writes were acknowledged
+"""

@@ -57,7 +57,7 @@ def read_state(data_dir: Path) -> list[RunningNode]:
         return msgspec.json.decode(path.read_bytes(), type=list[RunningNode])
     except FileNotFoundError as error:
         raise InvalidSettings(
-            f"{path} does not exist: no cluster was started there; --data-dir says where to look"
+            f"{path} does not exist: no cluster was started there; set the directory with --data-dir"
         ) from error
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidSettings(f"{path} cannot be read as the list of a cluster's nodes: {error}") from error
@@ -71,7 +71,7 @@ def check_same_cluster(data_dir: Path, specs: list[NodeSpec]) -> None:
     """
     if (data_dir / LOCK_PATH).exists():
         raise InvalidSettings(
-            f"{data_dir} is the data directory of a node, which `raftkv node` runs: name another one for a cluster"
+            f"{data_dir} is the data directory of a single node (`raftkv node`); choose another directory for a cluster"
         )
     try:
         before = read_state(data_dir)
@@ -81,14 +81,14 @@ def check_same_cluster(data_dir: Path, specs: list[NodeSpec]) -> None:
         return
     if len(before) != len(specs):
         raise InvalidSettings(
-            f"{data_dir} holds a cluster of {len(before)} nodes: say --nodes {len(before)}. Others can join it while it runs, with "
-            f"`raftkv node --join {before[0].peer}`"
+            f"{data_dir} holds a cluster of {len(before)} nodes: use --nodes {len(before)}. To add a node while it "
+            f"runs, use `raftkv node --join {before[0].peer}`"
         )
     if [node.peer for node in before] != [spec.peer for spec in specs]:
         port = before[0].client.rpartition(":")[2]
         raise InvalidSettings(
-            f"{data_dir} holds a cluster whose nodes know each other by their ports: say --base-port {port}, or another --data-dir for "
-            "another cluster"
+            f"{data_dir} holds a cluster that uses other ports: use --base-port {port}, or another --data-dir for a "
+            "new cluster"
         )
 
 
@@ -103,7 +103,8 @@ def check_not_running(data_dir: Path, specs: list[NodeSpec]) -> None:
         raise InvalidSettings(_runs_already(data_dir))
     if running:
         raise InvalidSettings(
-            f"{', '.join(running)} still runs: if it was started by hand, stop it, and it is started with the others"
+            f"{', '.join(running)} is still running; if it was started by hand, stop it so that it can be started "
+            "with the others"
         )
 
 
@@ -125,7 +126,7 @@ def cluster_lock(data_dir: Path) -> Iterator[None]:
 
 
 def _runs_already(data_dir: Path) -> str:
-    return f"the cluster runs already: `raftkv cluster ps --data-dir {data_dir}` shows its processes"
+    return f"the cluster is already running; `raftkv cluster ps --data-dir {data_dir}` lists its processes"
 
 
 def _is_open(directory: Path) -> bool:
@@ -149,7 +150,7 @@ def ask_to_restart(data_dir: Path, name: str, pid: int) -> None:
     try:
         os.kill(pid, signal.SIGTERM)
     except ProcessLookupError as error:
-        raise Unavailable(f"{name} does not run any more") from error
+        raise Unavailable(f"{name} is no longer running") from error
 
 
 def take_restart_request(data_dir: Path, name: str, pid: int) -> bool:

@@ -85,13 +85,13 @@ class Restart:
         unmanaged = [f"{name} (pid {pid})" for name, pid in sorted(pids.items()) if ours[name] != pid]
         if len(unmanaged) == len(self._nodes):
             raise Refused(
-                f"what runs at {self._servers} is not what `raftkv cluster start` runs below {self._data_dir}: is that another cluster, on "
-                "the same ports?"
+                f"the nodes at {self._servers} are not those that `raftkv cluster start` runs in {self._data_dir}; is "
+                "another cluster using the same ports?"
             )
         if unmanaged:
             raise Refused(
-                f"{', '.join(unmanaged)} was started by hand, so `raftkv cluster start` would not start it again: stop it, then that "
-                "command too, and start the cluster anew"
+                f"{', '.join(unmanaged)} was started by hand, so `raftkv cluster start` would not restart it; stop "
+                "it, then restart `raftkv cluster start`"
             )
         return pids
 
@@ -127,7 +127,7 @@ class Restart:
 
         ask(leader.client or "", "RAFTKV.TRANSFER")
         self._report(
-            f"{leader.name} has handed over to {self._wait(f'another node than {leader.name} to lead', other)}"
+            f"{leader.name} transferred leadership to {self._wait(f'a leader other than {leader.name}', other)}"
         )
 
     def _healthy_status(self) -> ClusterStatus | None:
@@ -150,5 +150,5 @@ class Restart:
         try:
             return wait_until(what, probe, STEP_SECONDS if self._begun else READY_SECONDS)
         except WaitTimeout as error:
-            text = f"{error}; `raftkv status --server {self._servers}` shows how they are"
+            text = f"{error}; check the nodes with `raftkv status --server {self._servers}`"
             raise (Uncertain if self._begun else Refused)(text) from error

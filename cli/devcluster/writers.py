@@ -60,7 +60,7 @@ class Writer:
             else:
                 self.failure = f"SET was answered with {answer!r}"
             return
-        self.failure = f"a write was not acknowledged within {TIMEOUT_SECONDS:g} s; the last answer: {reason}"
+        self.failure = f"a write was not acknowledged within {TIMEOUT_SECONDS:g} s; last error: {reason}"
 
     def _connected(self) -> DirectConnection:
         if self._connection is None:

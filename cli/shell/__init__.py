@@ -1,0 +1,10 @@
+"""`raftkv shell`, a command-line client modelled on redis-cli.
+
+::
+
+    command  the command, with its interactive and script modes
+    prompt   line editing and completion
+    history  the history file
+    quoting  parsing and quoting of byte strings; the key commands use it too
+    render   formatting of replies
+"""

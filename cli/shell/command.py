@@ -24,10 +24,10 @@ from raftkv_cli.shell.quoting import BYTES, BadQuotes, words_of
 from raftkv_cli.shell.render import for_people, plain, refused
 
 HELP = """\
-Any command of docs/commands.md, for example: SET greeting "hello\\n"
-Quotes: "a\\x00b" with escapes, 'x y' without. TAB completes names of commands.
-MULTI … EXEC and WATCH hold on this connection; SUBSCRIBE shows messages until Ctrl-C.
-Ctrl-C drops a line. exit, quit or Ctrl-D ends the shell."""
+Type any command from docs/reference/commands.md, for example: SET greeting "hello\\n"
+Double quotes allow escapes ("a\\x00b"); single quotes do not ('x y'). TAB completes command names.
+MULTI, EXEC and WATCH apply to this connection. SUBSCRIBE prints messages until Ctrl-C.
+Ctrl-C discards the current line. exit, quit or Ctrl-D ends the shell."""
 
 
 class Shell:
@@ -38,9 +38,9 @@ class Shell:
         pretty: Whether to format replies for a terminal.
     """
 
-    def __init__(self, connection: Dedicated, *, people: bool) -> None:
+    def __init__(self, connection: Dedicated, *, pretty: bool) -> None:
         self.connection = connection
-        self._pretty = people
+        self._pretty = pretty
         self._at = connection.address
 
     @property
@@ -73,7 +73,7 @@ class Shell:
     def _listen(self, args: Sequence[bytes], message: Answer) -> Answer:
         """Print `message` and the following ones until Ctrl-C or until resubscribing fails. Return the last one."""
         if self._pretty:
-            self._note("Reading messages… (Ctrl-C ends this)")
+            self._note("Reading messages… (press Ctrl-C to stop)")
         try:
             while True:
                 self._print(args, message)
@@ -82,7 +82,7 @@ class Shell:
                 try:
                     message = self.connection.listen()
                 except Unavailable as error:
-                    self._note(f"(the connection broke: {error}; messages from now until it is there again are lost)")
+                    self._note(f"(the connection broke: {error}; messages are lost until it is restored)")
                     message = self.connection.say(*args)
                     self._note_reconnection()
         except KeyboardInterrupt:
@@ -126,7 +126,7 @@ def run_lines(shell: Shell, lines: Iterable[bytes]) -> int:
                 code = 1
         except BadQuotes as error:
             if shell.connection.in_transaction:  # a later EXEC would run the transaction without this command
-                lost = "Nothing of the transaction happened, and the lines after it were not sent"
+                lost = "The transaction was not applied, and the lines after it were not sent"
                 raise InvalidRequest(f"line {number}: {error}. {lost}") from error
             click.echo(f"line {number}: (error) {error}; it was not sent", err=True)
             code = 1
@@ -178,7 +178,7 @@ def _run_interactive(shell: Shell, words: list[bytes]) -> None:
     try:
         shell.say(words)
     except KeyboardInterrupt:
-        lost = "the transaction that was begun is gone" if in_transaction and words[0].upper() != b"EXEC" else None
+        lost = "the open transaction was discarded" if in_transaction and words[0].upper() != b"EXEC" else None
         click.echo(f"(interrupted) {lost or 'if it was sent, it may have happened'}")
     except Uncertain as error:
         click.echo(f"(outcome unknown) {error}")
@@ -186,14 +186,17 @@ def _run_interactive(shell: Shell, words: list[bytes]) -> None:
         click.echo(f"(error) {error}")
 
 
-@click.command(short_help="Say any command, typed or from a file.", context_settings={"allow_interspersed_args": False})
+@click.command(
+    short_help="Run Redis commands, interactively or from a script.",
+    context_settings={"allow_interspersed_args": False},
+)
 @click.argument("command", type=BYTES, nargs=-1, metavar="[COMMAND [ARG…]]")
 @click.option(
     "--history/--no-history",
     default=True,
     envvar="RAFTKV_HISTORY",
     show_envvar=True,
-    help="Remember what is typed in $XDG_STATE_HOME/raftkv/history, or ~/.local/state/raftkv/history.",
+    help="Save typed commands in $XDG_STATE_HOME/raftkv/history (by default ~/.local/state/raftkv/history).",
 )
 @server_option
 @timeout_option
@@ -210,7 +213,7 @@ def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float
     come before COMMAND.
     """
     connection = Dedicated(client_settings(server, timeout))
-    session = Shell(connection, people=sys.stdout.isatty())
+    session = Shell(connection, pretty=sys.stdout.isatty())
     try:
         with with_hint(server):
             if command:
@@ -227,4 +230,4 @@ def _run_one(session: Shell, command: tuple[bytes, ...]) -> bool:
     try:
         return session.say(command)
     except KeyboardInterrupt as error:
-        raise Uncertain("it was interrupted") from error
+        raise Uncertain("the command was interrupted") from error

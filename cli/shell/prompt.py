@@ -87,7 +87,7 @@ class Prompt:
             do(self._history)
         except OSError as error:
             self._history = None
-            click.echo(f"lines are not remembered: {error}", err=True)
+            click.echo(f"the history is not being saved: {error}", err=True)
 
 
 def accept_any_bytes() -> None:

@@ -75,7 +75,7 @@ def _word(line: bytes, at: int) -> tuple[bytes, int]:
             text, at = _until_quote(line, at, byte)
             parts.append(text)
             if at < len(line) and line[at] not in _SPACE:
-                raise BadQuotes("something follows a quote without a space between")
+                raise BadQuotes("a closing quote must be followed by a space")
         else:
             parts.append(byte)
     return b"".join(parts), at
@@ -128,5 +128,5 @@ def key_of(line: bytes) -> bytes:
         return line
     key, end = _until_quote(line, 1, b'"')
     if end != len(line):
-        raise BadQuotes("something follows the quote")
+        raise BadQuotes("there is text after the closing quote")
     return key

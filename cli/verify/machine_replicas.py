@@ -86,7 +86,7 @@ def load(place: str) -> type[Machine]:
     except (ImportError, AttributeError, ValueError) as error:
         raise InvalidSettings(f"{place} is not the MODULE:CLASS of a machine: {error}") from error
     if not (isinstance(found, type) and issubclass(found, Machine)):
-        raise InvalidSettings(f"{place} is no subclass of raftkv.Machine")
+        raise InvalidSettings(f"{place} is not a subclass of raftkv.Machine")
     definition_of(found)
     return found
 
@@ -113,8 +113,8 @@ class Replicas:
             if connection.poll(_ANSWER_SECONDS):
                 return _seen.decode(connection.recv_bytes())
         except (EOFError, OSError) as error:
-            raise InvariantBroken("a process that ran the machine has ended") from error
-        raise InvariantBroken(f"the machine has not come to an end within {_ANSWER_SECONDS:g} s")
+            raise InvariantBroken("a replica process has exited") from error
+        raise InvariantBroken(f"the machine did not finish the calls within {_ANSWER_SECONDS:g} s")
 
 
 @contextmanager
@@ -137,11 +137,11 @@ def replicas(place: str, seed: int) -> Iterator[Replicas]:
         os.environ.update(before)
         for connection in connections:
             if not connection.poll(_LOAD_SECONDS):
-                raise InvariantBroken(f"a process has not loaded {place} within {_LOAD_SECONDS:g} s")
+                raise InvariantBroken(f"a replica process did not load {place} within {_LOAD_SECONDS:g} s")
             connection.recv_bytes()
         yield Replicas(connections)
     except EOFError as error:
-        raise InvariantBroken(f"a process could not load {place}, though another one can") from error
+        raise InvariantBroken(f"a replica process could not load {place}, although the main process could") from error
     finally:
         os.environ.clear()
         os.environ.update(before)

@@ -152,12 +152,15 @@ def find_violation(steps: Sequence[Step], seen: Sequence[Sequence[Observation]])
         if before and before[0].state != rows[0].state:
             if isinstance(step, Restore):
                 return (
-                    f"a checkpoint has changed the state from {before[0].state_shown} to {rows[0].state_shown}",
+                    f"restoring a snapshot changed the state from {before[0].state_shown} to {rows[0].state_shown}",
                     number,
                 )
             if isinstance(step, Call) and (step.version == 0 or not rows[0].returned):
                 return (
-                    f"{'a query' if step.version == 0 else 'an exception'} has changed the state to {rows[0].state_shown}",
+                    (
+                        f"{'a query' if step.version == 0 else 'an exception'} has changed the state to "
+                        f"{rows[0].state_shown}"
+                    ),
                     number,
                 )
         before = rows
@@ -175,7 +178,7 @@ def _count(calls: dict[tuple[str, int], Count], steps: Sequence[Step], seen: Seq
 def _shown(methods: dict[tuple[str, int], Method], step: Step) -> str:
     """Format a step as a Python call."""
     if isinstance(step, Restore):
-        return f"(replica {step.replica + 1} restores its state from a checkpoint)"
+        return f"(replica {step.replica + 1} restores its state from a snapshot)"
     method = methods[step.name, step.version]
     arguments = ", ".join(f"{name}={value!r}" for name, value in method.arguments(step.arguments).items())
     return f"{method.function.__name__}({arguments})"

@@ -87,7 +87,7 @@ class Values:
                 return st.fixed_dictionaries({field.name: self.of(field.type) for field in kind.fields})
             case types.StructType() | types.DataclassType() | types.NamedTupleType():
                 return self._of_class(kind)
-        raise InvalidSettings(f"no values can be made for {kind}")
+        raise InvalidSettings(f"cannot generate values for {kind}")
 
     def _of_class(self, kind: types.StructType | types.DataclassType | types.NamedTupleType) -> Strategy:
         made = self._made

@@ -59,7 +59,7 @@ def begin(configuration: Configuration, change: Change) -> Configuration:
         InvalidRequest: The change contradicts itself or the current membership.
     """
     if configuration.outgoing:
-        raise Busy("another change of the membership is under way; wait until it is done")
+        raise Busy("another membership change is in progress; wait until it is complete")
     named = (*change.voters, *change.joining, *change.standbys)
     _check_names(configuration, change, named)
     members = {member.id: member for member in configuration.members}
@@ -68,7 +68,7 @@ def begin(configuration: Configuration, change: Change) -> Configuration:
         known = members.get(member.id, Member(member.id))
         merged = Member(member.id, member.incarnation or known.incarnation, member.peer_address or known.peer_address)
         if not merged.peer_address:
-            raise InvalidRequest(f"{member.id} is new: say at which address its peers reach it")
+            raise InvalidRequest(f"{member.id} is a new member and needs a peer address")
         if member.id in configuration.voters and merged.incarnation != known.incarnation:
             replaced.add(member.id)
         members[member.id] = merged
@@ -78,7 +78,7 @@ def begin(configuration: Configuration, change: Change) -> Configuration:
     voters = stay | _names(change.voters)
     learners = ((set(configuration.learners) | joining | standbys) - set(change.removed)) - voters
     if not voters:
-        raise InvalidRequest("nobody would be left to vote: keep a voter, or name another that has caught up")
+        raise InvalidRequest("the change would leave no voters; keep one, or promote a node that has caught up")
     return _drop_removed_members(
         replace(
             configuration,
@@ -117,13 +117,11 @@ def _check_names(configuration: Configuration, change: Change, named: tuple[Memb
     counts = Counter([*(member.id for member in named), *change.removed])
     twice = [name for name, count in counts.items() if count > 1]
     if twice:
-        raise InvalidRequest(f"{', '.join(sorted(twice))}: named twice in one change; say once what it is to be")
+        raise InvalidRequest(f"{', '.join(sorted(twice))}: named twice in one change; list each node once")
     unknown = set(change.removed).difference(member.id for member in configuration.members)
     if unknown:
         members = ", ".join(member.id for member in configuration.members)
-        raise InvalidRequest(
-            f"{', '.join(sorted(unknown))}: cannot be removed, for it is no member; the members are {members}"
-        )
+        raise InvalidRequest(f"cannot remove {', '.join(sorted(unknown))}: not a member; the members are {members}")
 
 
 def _names(members: tuple[Member, ...]) -> set[NodeId]:

@@ -48,7 +48,8 @@ class Config(Struct, frozen=True, kw_only=True):
                 raise InvalidSettings(f"{name} is {value}; it must be at least 1")
         if self.heartbeat_ticks * 3 > self.election_ticks:
             raise InvalidSettings(
-                f"heartbeat_ticks is {self.heartbeat_ticks}; it must be at most a third of election_ticks ({self.election_ticks})"
+                f"heartbeat_ticks is {self.heartbeat_ticks}; it must be at most a third of election_ticks "
+                f"({self.election_ticks})"
             )
         if self.lease_ticks >= self.election_ticks:
             raise InvalidSettings(

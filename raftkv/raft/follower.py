@@ -253,9 +253,10 @@ class Follower:
 def _lost_commit(raft: Raft, index: Index) -> InvariantBroken:
     """Return the error for a leader whose log conflicts with the committed entry `index`. The log is still unchanged."""
     return InvariantBroken(
-        f"an append conflicts with the committed entry {index}: the leader {raft.leader} lacks writes that {raft.node} has. A node has "
-        f"probably voted from an old copy of its data directory. {raft.node} stops and keeps its data; save its directory, and see "
-        '"Restoring a node" in docs/operations.md for how to choose between the two histories'
+        f"an append conflicts with the committed entry {index}: the leader {raft.leader} lacks writes that "
+        f"{raft.node} has. A node has probably voted from an old copy of its data directory. {raft.node} stops and "
+        "keeps its data; save its directory, and see 'Restoring a node' in docs/operations/backup.md for how to "
+        "choose between the two histories"
     )
 
 

@@ -157,12 +157,13 @@ class Leader:
         """Append a BATCH entry."""
         raft = self._raft
         if self._transfer is not None:
-            raise Busy(f"leadership is being handed to {self._transfer}")
+            raise Busy(f"leadership is being transferred to {self._transfer}")
         if raft.fenced is not None:
-            raise Busy(f"the leader has no state and hands over as soon as it can: {raft.fenced}")
+            raise Busy(f"the leader is quarantined and will transfer leadership as soon as it can: {raft.fenced}")
         if self._uncommitted_bytes and self._uncommitted_bytes + len(payload) > raft.config.max_uncommitted_bytes:
             raise Busy(
-                f"{self._uncommitted_bytes} bytes wait to be committed; the bound is {raft.config.max_uncommitted_bytes}"
+                f"{self._uncommitted_bytes} bytes are waiting to be committed; the limit is "
+                f"{raft.config.max_uncommitted_bytes}"
             )
         entry = raft.append(EntryKind.BATCH, payload)
         self._uncommitted.append((entry.index, len(payload)))
@@ -181,13 +182,13 @@ class Leader:
         """Append the first configuration of `change`."""
         raft = self._raft
         if self._transfer is not None:
-            raise Busy(f"leadership is being handed to {self._transfer}")
+            raise Busy(f"leadership is being transferred to {self._transfer}")
         if raft.fenced is not None:
-            raise Busy(f"the leader has no state and hands over as soon as it can: {raft.fenced}")
+            raise Busy(f"the leader is quarantined and will transfer leadership as soon as it can: {raft.fenced}")
         if not self._committed_own_term:
-            raise Busy("the leader has committed nothing in its term yet")
+            raise Busy("the leader has not committed an entry in its term yet")
         if raft.membership.index > raft.log.committed:
-            raise Busy("another change of the membership is not committed yet; wait until it is done")
+            raise Busy("another membership change is not committed yet; wait until it is complete")
         configuration = begin(raft.configuration, self._with_incarnations(change))
         if configuration.lease_reads and not raft.configuration.lease_reads:
             configuration = replace(configuration, promise_ticks=raft.config.election_ticks)
@@ -210,10 +211,10 @@ class Leader:
         """Reject a change that would stall the cluster: a new voter is lagging, or the new quorum is unreachable."""
         raft, voters = self._raft, view.configuration.voters
         if not view.knows(raft.node, raft.incarnation):
-            raise InvalidRequest(f"{raft.node} leads, and cannot replace itself: hand the leadership over first")
+            raise InvalidRequest(f"{raft.node} is the leader and cannot replace itself; transfer leadership first")
         for voter in sorted({*voters} - {*raft.configuration.voters} | {*voters} & {*view.configuration.replaced}):
             if not self._is_caught_up(voter) or not view.knows(voter, self.peers[voter].incarnation):
-                raise Busy(f"{voter} has not caught up; let it join, and it votes as soon as it has")
+                raise Busy(f"{voter} has not caught up; add it as a learner, and it becomes a voter once it has")
         alive = {
             peer for peer, known in self.peers.items() if known.recently_active or peer in self._previously_active
         } - self._disconnected
@@ -221,8 +222,8 @@ class Leader:
         if view.agreed(dict.fromkeys(alive, 1)) < 1:
             missing = ", ".join(sorted(view.voting - alive)) or ", ".join(view.configuration.replaced)
             raise Busy(
-                f"no quorum would be left: {missing} cannot be reached, and the {len(voters)} voters {', '.join(voters)} can do without "
-                f"{len(voters) - majority(len(voters))} of them"
+                f"no quorum would be left: {missing} cannot be reached, and the {len(voters)} voters "
+                f"{', '.join(voters)} tolerate the failure of only {len(voters) - majority(len(voters))}"
             )
 
     def _is_caught_up(self, node: NodeId) -> bool:
@@ -470,15 +471,15 @@ class Leader:
         """Catch up `to`, then tell it to campaign (thesis, section 3.10)."""
         raft = self._raft
         if to == raft.node:
-            raise InvalidRequest(f"{to} leads already")
+            raise InvalidRequest(f"{to} is already the leader")
         if to not in raft.view.voting or to not in self.peers:
             raise InvalidRequest(f"{to} is not a voter; the voters are {', '.join(sorted(raft.view.voting))}")
         if not self.peers[to].counts:
             raise InvalidRequest(
-                f"{to} does not count: it has lost what it promised, or has not caught up since it may have"
+                f"{to} does not count towards a quorum: it has lost data, or may have and has not caught up yet"
             )
         if self._transfer is not None:
-            raise InvalidRequest(f"leadership is being handed to {self._transfer} already")
+            raise InvalidRequest(f"a leadership transfer to {self._transfer} is already in progress")
         self._transfer = to
         self._transfer_ticks = 0
         self._reads.revoke_lease()

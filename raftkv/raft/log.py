@@ -141,12 +141,12 @@ class Log:
     def truncate(self, last: Index) -> None:
         """Remove the entries after `last`, which conflict with the leader's (paper, section 5.3)."""
         if last < self.committed:
-            raise InvariantBroken(f"the log would be cut at {last}, below the committed entry {self.committed}")
+            raise InvariantBroken(f"cannot truncate the log at {last}, below the committed entry {self.committed}")
         if last >= self.last:
             return
         term = self.term_at(last)
         if term is None:
-            raise InvariantBroken(f"the log would be cut at {last}, before its begin {self.begin.index}")
+            raise InvariantBroken(f"cannot truncate the log at {last}, before its start at {self.begin.index}")
         keep = max(0, last - self.window_first + 1)
         self._window_size -= sum(len(entry.payload) + ENTRY_BYTES for entry in self._window[keep:])
         del self._window[keep:]
@@ -191,7 +191,8 @@ class Log:
         """Discard the entries up to `begin.index`, which must have been applied."""
         if not self.begin.index <= begin.index <= self.applied:
             raise InvariantBroken(
-                f"the log would begin at {begin.index}: it begins at {self.begin.index}, {self.applied} is applied"
+                f"cannot compact the log to {begin.index}: it starts at {self.begin.index} and {self.applied} is "
+                "applied"
             )
         at = bisect_right(self._run_starts, begin.index + 1) - 1
         if begin.index == self.last:
@@ -259,6 +260,7 @@ class Log:
 
     def _describe(self) -> str:
         return (
-            f"begin {self.begin.index}, applied {self.applied}, committed {self.committed}, persisted {self.persisted}, "
+            f"begin {self.begin.index}, applied {self.applied}, committed {self.committed}, persisted "
+            f"{self.persisted}, "
             f"handed {self.emitted}, last {self.last}, window from {self.window_first} with {len(self._window)}"
         )

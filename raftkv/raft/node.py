@@ -374,7 +374,7 @@ class Raft:
             InvariantBroken: No such Ready has been emitted.
         """
         if number > self._number:
-            raise InvariantBroken(f"Ready {number} is said to be durable; the newest is {self._number}")
+            raise InvariantBroken(f"Ready {number} was reported durable, but the newest is {self._number}")
         if number >= self._snapshot_ready_number:
             self._snapshot_ready_number = 0
         term = self.log.written(number)
@@ -391,7 +391,8 @@ class Raft:
         """
         if not self.log.applied <= index <= self._emitted_for_apply:
             raise InvariantBroken(
-                f"{index} is said to be applied after {self.log.applied}; entries up to {self._emitted_for_apply} were handed out"
+                f"index {index} was reported applied after {self.log.applied}, but entries were emitted up to "
+                f"{self._emitted_for_apply}"
             )
         self.log.applied = index
 
@@ -783,7 +784,7 @@ class Raft:
         self.log.check()
         if self._emitted_for_apply < self.log.applied:
             raise InvariantBroken(
-                f"{self.log.applied} is applied, entries up to {self._emitted_for_apply} were handed out"
+                f"index {self.log.applied} is applied, but entries were emitted only up to {self._emitted_for_apply}"
             )
         if self._durable_term > self.term:
             raise InvariantBroken(f"term {self._durable_term} is durable, the node is in term {self.term}")

@@ -272,7 +272,7 @@ def test_without_a_closed_segment_nothing_rots(stand: Stand) -> None:
     stand.nemesis.run([Action(Kind.CORRUPT_LOG, 1, 0.0, 0.0)], 0.0)
     assert stand.members.done == ["kill n4", "rot n4"]
     assert stand.nemesis.skipped == {"rot log: no node that might had a closed segment with entries that count": 1}
-    assert stand.nemesis.in_vain == {Kind.CORRUPT_LOG: 1}
+    assert stand.nemesis.no_target == {Kind.CORRUPT_LOG: 1}
 
 
 def test_nobody_is_ended_on_a_full_disk(stand: Stand) -> None:
@@ -293,7 +293,7 @@ def test_an_fsync_that_nobody_made_has_not_failed(stand: Stand) -> None:
     stand.members.unharmed.update(stand.members.failing)
     stand.nemesis.heal()
     assert stand.nemesis.counts[Kind.FAIL_FSYNC] == 0
-    assert stand.nemesis.in_vain == {Kind.FAIL_FSYNC: 1}
+    assert stand.nemesis.no_target == {Kind.FAIL_FSYNC: 1}
 
 
 def test_what_finds_no_victim_is_counted_apart(stand: Stand) -> None:
@@ -301,7 +301,7 @@ def test_what_finds_no_victim_is_counted_apart(stand: Stand) -> None:
     stand.act(Kind.KILL_ALL)
     stand.nemesis.run([Action(Kind.KILL_LEADER, 1, 0.0, 0.0)], 0.0)
     assert stand.nemesis.counts == {Kind.KILL_ALL: 1}
-    assert stand.nemesis.in_vain == {Kind.KILL_LEADER: 1}
+    assert stand.nemesis.no_target == {Kind.KILL_LEADER: 1}
 
 
 class Program(NodeSpec, frozen=True, kw_only=True):

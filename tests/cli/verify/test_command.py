@@ -10,7 +10,7 @@ from click.testing import CliRunner, Result
 
 from raftkv_cli.main import main
 
-SHORT = ("--storm-ms", "200")
+SHORT = ("--fault-ms", "200")
 
 
 def run(*arguments: str) -> Result:

@@ -1,4 +1,4 @@
-"""The commands `explore`, `rot` and `sweep`: tables for people, JSON for programs, and an exit code."""
+"""The commands `explore`, `corruption` and `sweep`: tables for people, JSON for programs, and an exit code."""
 
 from __future__ import annotations
 
@@ -9,16 +9,14 @@ from click.testing import CliRunner
 
 from raftkv.errors import InvalidSettings
 from raftkv.storage.wal.corrupt_log import CorruptLog
-from raftkv_cli.verify.corruption import rot
-from raftkv_cli.verify.explore import explore
-from raftkv_cli.verify.sweep import sweep
+from raftkv_cli.verify.command import corruption, explore, sweep
 from tests.raft.mutants import named
 
-NOTHING_ROTS = "1 cases: 1 recovered, 0 refused, 0 stuck, 0 lost"
+NO_CORRUPTION = "1 cases: 1 recovered, 0 refused, 0 stuck, 0 lost"
 
 
 @pytest.mark.long
-def test_explore_tells_what_it_explored() -> None:
+def test_explore_reports_what_it_explored() -> None:
     """From every start, with the counts of each, and exit code 0."""
     ended = CliRunner().invoke(explore, ["--states", "200"])
     assert ended.exit_code == 0, ended.output
@@ -46,14 +44,16 @@ def test_explore_shows_the_way_to_a_violation() -> None:
 
 
 @pytest.mark.long
-def test_sweep_tells_what_it_swept() -> None:
+def test_sweep_reports_what_it_swept() -> None:
     """By workload and by kind of operation and file, and exit code 0."""
-    ended = CliRunner().invoke(sweep, ["--workload", "suspicion", "--every", "9"])
+    ended = CliRunner().invoke(sweep, ["--workload", "uncertain tail", "--every", "9"])
     assert ended.exit_code == 0, ended.output
-    assert "suspicion  n3" in ended.output
+    assert "uncertain tail  n3" in ended.output
     assert "recovered" in ended.output.splitlines()[-1]
     told = json.loads(
-        CliRunner().invoke(sweep, ["--workload", "suspicion", "--every", "9", "--only", "manifest", "--json"]).output
+        CliRunner()
+        .invoke(sweep, ["--workload", "uncertain tail", "--every", "9", "--only", "manifest", "--json"])
+        .output
     )
     assert told["failed"] == []
     assert {row["file"] for row in told["rows"]} == {"manifest"}
@@ -61,32 +61,32 @@ def test_sweep_tells_what_it_swept() -> None:
 
 def test_a_sweep_of_nothing_has_not_passed() -> None:
     """Whoever mistypes --only is told so, instead of that all is well."""
-    ended = CliRunner().invoke(sweep, ["--workload", "suspicion", "--only", "sync wall/"])
+    ended = CliRunner().invoke(sweep, ["--workload", "uncertain tail", "--only", "sync wall/"])
     assert isinstance(ended.exception, InvalidSettings)
-    assert "no operation has 'sync wall/' in its words" in str(ended.exception)
+    assert "description contains 'sync wall/'" in str(ended.exception)
 
 
-def test_rot_tells_what_became_of_the_cases() -> None:
+def test_corruption_reports_the_outcome_of_the_cases() -> None:
     """As a sentence, as JSON, and exit code 0 when every case ended as it must."""
-    ended = CliRunner().invoke(rot, ["--lengths", "0,0,0"])
+    ended = CliRunner().invoke(corruption, ["--lengths", "0,0,0"])
     assert ended.exit_code == 0, ended.output
-    assert ended.output.startswith(NOTHING_ROTS)
-    told = json.loads(CliRunner().invoke(rot, ["--lengths", "1,1,1", "--json"]).output)
+    assert ended.output.startswith(NO_CORRUPTION)
+    told = json.loads(CliRunner().invoke(corruption, ["--lengths", "1,1,1", "--json"]).output)
     assert (told["cases"], told["recovered"], told["refused"], told["lost"]) == (8, 7, 1, 0)
-    assert json.loads(CliRunner().invoke(rot, ["--sample", "3", "--json"]).output)["cases"] == 3
+    assert json.loads(CliRunner().invoke(corruption, ["--sample", "3", "--json"]).output)["cases"] == 3
 
 
 @pytest.mark.parametrize("lengths", ["4,4", "4,4,x", "5,5,5", "9,0,0"])
-def test_rot_takes_no_lengths_that_it_cannot_run(lengths: str) -> None:
+def test_corruption_rejects_lengths_that_it_cannot_run(lengths: str) -> None:
     """Three small numbers, or an error that says so."""
-    ended = CliRunner().invoke(rot, ["--lengths", lengths])
+    ended = CliRunner().invoke(corruption, ["--lengths", lengths])
     assert ended.exit_code == 2
     assert "is not three lengths" in ended.output
 
 
-def test_rot_names_a_case_that_ends_badly(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_corruption_names_a_case_that_ends_badly(monkeypatch: pytest.MonkeyPatch) -> None:
     """With a planted fault, by which a node drops what is rotten instead of asking for it, cases are named and the exit code is 1."""
     monkeypatch.setattr(CorruptLog, "needed", property(lambda self: ()))
-    ended = CliRunner().invoke(rot, ["--lengths", "1,1,1"])
+    ended = CliRunner().invoke(corruption, ["--lengths", "1,1,1"])
     assert ended.exit_code == 1
-    assert "not as it must be" in ended.output
+    assert "unexpected outcome" in ended.output
