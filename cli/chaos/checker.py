@@ -23,7 +23,10 @@ FAILED_FSYNC = "Input/output error"
 
 
 class Evidence(Struct, frozen=True, kw_only=True):
-    """The observations of one run. The recording clients had `answered` operations answered during `seconds` of faults."""
+    """The observations of one run.
+
+    The recording clients had `answered` operations answered during `seconds` of faults.
+    """
 
     answered: int
     seconds: float
@@ -74,13 +77,8 @@ def _too_few_operations(evidence: Evidence) -> list[str]:
     rate = evidence.answered / evidence.seconds
     if rate >= evidence.min_rate and evidence.acknowledged:
         return []
-    unique = len(evidence.acknowledged)
-    return [
-        (
-            f"too few operations to check: {rate:.1f} operations/s of {evidence.min_rate:g} required, {unique} writes of "
-            "unique keys"
-        )
-    ]
+    achieved = f"{rate:.1f} operations/s of {evidence.min_rate:g} required"
+    return [f"too few operations to check: {achieved}, {len(evidence.acknowledged)} writes of unique keys"]
 
 
 def _lost(evidence: Evidence) -> list[str]:
@@ -107,7 +105,10 @@ class LogEvent(Struct, frozen=True):
 
 
 class InjectedCorruption(Struct, frozen=True):
-    """A byte that was corrupted in a stopped node's WAL. `log_offset` is the size of the node's event log at that time."""
+    """A byte that was corrupted in a stopped node's WAL.
+
+    `log_offset` is the size of the node's event log at that time.
+    """
 
     flip: Flip
     log_offset: int

@@ -108,7 +108,10 @@ class Members:
         self.nodes.running[name].ask_to_stop()
 
     def has_stopped(self, name: str) -> bool:
-        """Return whether a node that was asked to stop is gone. One that is overdue is killed and recorded in `deaths`."""
+        """Return whether a node that was asked to stop is gone.
+
+        One that is overdue is killed and recorded in `deaths`.
+        """
         deadline = self._stopping.get(name)
         if deadline is None:  # it was killed in the meantime
             return True

@@ -18,7 +18,10 @@ from raftkv_cli.queries import cluster_status, leader_status
 
 
 class Report(Struct, frozen=True):
-    """The output of `raftkv autopilot status`. `last` is the latest action of any reachable node, `last_by` that node."""
+    """The output of `raftkv autopilot status`.
+
+    `last` is the latest action of any reachable node, `last_by` that node.
+    """
 
     leader: str
     paused: bool

@@ -255,7 +255,8 @@ def _print_line(name: str, line: bytes) -> None:
 
 
 def _echo(text: str, *, err: bool = False) -> None:
-    """Print `text` and ignore write errors: a full disk or a closed pipe must not disturb the nodes or their shutdown."""
+    """Print `text` and ignore write errors: a full disk or a closed pipe must not disturb the nodes or their
+    shutdown."""
     encoding = (sys.stderr if err else sys.stdout).encoding or "utf-8"
     with suppress(OSError):
         click.echo(text.encode(encoding, "replace").decode(encoding), err=err)

@@ -26,7 +26,10 @@ _INTEGER: Final = click.IntRange(-(1 << 63), (1 << 63) - 1)
 
 
 class BadLine(click.ClickException):
-    """A line of standard input is invalid. Earlier lines have taken effect, so this is a failure and not a usage error."""
+    """A line of standard input is invalid.
+
+    Earlier lines have taken effect, so this is a failure and not a usage error.
+    """
 
 
 class NegativeResult(click.ClickException):

@@ -118,7 +118,8 @@ def parse_toml(data: bytes, path: Path) -> dict[str, object]:
 
 
 def checked(document: Mapping[str, object], known: Mapping[str, Setting], ctx: click.Context) -> dict[str, object]:
-    """Return the valid values in `document` by setting key, and report the others to the `SettingsProblems` of `ctx`."""
+    """Return the valid values in `document` by setting key, and report the others to the `SettingsProblems` of
+    `ctx`."""
     found = found_in(ctx)
     reading = click.Context(ctx.command, parent=ctx)  # a context in which every value's source is the file
     addresses = {key: one for key, one in known.items() if isinstance(one.type, AddressType)}
@@ -207,16 +208,8 @@ def _value(setting: Setting, value: object, found: SettingsProblems, reading: cl
 def _misplaced_settings(key: str, value: object, known: Mapping[str, Setting], found: SettingsProblems) -> list[str]:
     """Report top-level settings that were written below the table `key`, and so were parsed as part of it."""
     inside = [name for name in value if name in known] if isinstance(value, Mapping) else []
-    return (
-        [
-            (
-                f"{', '.join(inside)} in {found.file}: below [{key}] this is read as a member; write settings above the "
-                "first table"
-            )
-        ]
-        if inside
-        else []
-    )
+    advice = f"below [{key}] this is read as a member; write settings above the first table"
+    return [f"{', '.join(inside)} in {found.file}: {advice}"] if inside else []
 
 
 def wanted_type(setting: Setting) -> tuple[type, str]:

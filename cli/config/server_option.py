@@ -1,4 +1,5 @@
-"""The ``--server`` and ``--timeout`` options, shared by all commands that contact a cluster, and the client they open."""
+"""The ``--server`` and ``--timeout`` options, shared by all commands that contact a cluster, and the client they
+open."""
 
 from __future__ import annotations
 

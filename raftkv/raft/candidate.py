@@ -152,7 +152,10 @@ class Candidate(_Campaign):
                 )
 
     def tick(self) -> None:
-        """Advance the election timer. A sole voter has none: it waits only for its disk, and a retry would add a write."""
+        """Advance the election timer.
+
+        A sole voter has none: it waits only for its disk, and a retry would add a write.
+        """
         if self._raft.view.voting != {self._raft.node}:
             super().tick()
 

@@ -251,7 +251,10 @@ class Follower:
 
 
 def _lost_commit(raft: Raft, index: Index) -> InvariantBroken:
-    """Return the error for a leader whose log conflicts with the committed entry `index`. The log is still unchanged."""
+    """Return the error for a leader whose log conflicts with the committed entry `index`.
+
+    The log is still unchanged.
+    """
     return InvariantBroken(
         f"an append conflicts with the committed entry {index}: the leader {raft.leader} lacks writes that "
         f"{raft.node} has. A node has probably voted from an old copy of its data directory. {raft.node} stops and "

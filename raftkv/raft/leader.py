@@ -512,7 +512,10 @@ class Leader:
             raft.send(TimeoutNow(raft.node, self._transfer, raft.term, raft.incarnation))
 
     def snapshot_finished(self, peer: NodeId, ok: bool) -> None:
-        """Resume probing `peer` after a snapshot transfer. The log may have been compacted, but not past that snapshot."""
+        """Resume probing `peer` after a snapshot transfer.
+
+        The log may have been compacted, but not past that snapshot.
+        """
         progress = self.peers.get(peer)
         if progress is not None and progress.state is SNAPSHOT:
             progress.snapshot_finished(self._raft.log.begin.index if ok else 0)

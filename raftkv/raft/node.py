@@ -359,7 +359,10 @@ class Raft:
             self._role.snapshot_finished(peer, ok)
 
     def fetched(self, peer: NodeId, entries: Sequence[Entry]) -> None:
-        """Deliver the result of a `Fetch` for `peer`. `entries` is empty if the requested entries have been compacted."""
+        """Deliver the result of a `Fetch` for `peer`.
+
+        `entries` is empty if the requested entries have been compacted.
+        """
         self._fetching.discard(peer)
         if peer == self.node:
             if entries and entries[0].index == self._emitted_for_apply + 1 and self.fenced is None:
@@ -589,7 +592,10 @@ class Raft:
     # Term checks and voting.
 
     def _check_term(self, message: Message) -> bool:
-        """Apply the term rules to a message of another term (paper, section 5.1). Return whether to process it further."""
+        """Apply the term rules to a message of another term (paper, section 5.1).
+
+        Return whether to process it further.
+        """
         if message.term < self.term:
             if isinstance(message, PreVoteResponse) and isinstance(self._role, PreCandidate):
                 # a voter that missed elections replies with its own term; `campaign_term` identifies the election
@@ -626,7 +632,10 @@ class Raft:
 
     @property
     def lease_ticks(self) -> int:
-        """The length of the lease from the start of a round. It is shorter than the promise of every node that replied."""
+        """The length of the lease from the start of a round.
+
+        It is shorter than the promise of every node that replied.
+        """
         replicated = self.configuration.promise_ticks
         return min(self.config.lease_ticks, replicated * 4 // 5) if replicated else self.config.lease_ticks
 

@@ -71,7 +71,8 @@ class Progress:
 
     @property
     def probes_without_entries(self) -> bool:
-        """Whether the next append must be empty, because a large probe with the same entries may still be in transit."""
+        """Whether the next append must be empty, because a large probe with the same entries may still be in
+        transit."""
         return self._large_probe == self.next
 
     def may_send(self, max_messages: int, max_bytes: int) -> bool:

@@ -110,7 +110,10 @@ class Configuration(Struct, frozen=True, array_like=True):
 
 
 class SnapshotMeta(Struct, frozen=True, array_like=True):
-    """The last log position that a snapshot covers, and the configuration at that position. Index 0 is the empty state."""
+    """The last log position that a snapshot covers, and the configuration at that position.
+
+    Index 0 is the empty state.
+    """
 
     index: Index = 0
     term: Term = 0

@@ -18,7 +18,7 @@ from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.wal import LOCK_PATH
 from raftkv_cli.commands import cluster, demo
 from raftkv_cli.devcluster.processes import Nodes, NodeSpec, Ports
-from raftkv_cli.devcluster.registry import held
+from raftkv_cli.devcluster.registry import cluster_lock
 from raftkv_cli.main import main
 from tests.cli.fake_node import FakeNode, bulk
 
@@ -299,7 +299,7 @@ def test_of_two_that_start_a_cluster_at_once_one_does(tmp_path: Path, monkeypatc
 
     monkeypatch.setattr(cluster, "write_state", start_more)
     monkeypatch.setattr(Ports, "taken", lambda ports: [])
-    with held(tmp_path):
+    with cluster_lock(tmp_path):
         result = run("cluster", "start", "--data-dir", str(tmp_path))
     assert (result.exit_code, "the cluster runs already" in result.output) == (2, True)
 

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.state.damaged import mark_damaged
-from raftkv_cli.chaos.corruption import rot
+from raftkv_cli.chaos.corruption import corrupt
 from raftkv_cli.main import main
 from tests.cli.chaos.test_corruption import contents, written
 
@@ -22,7 +22,7 @@ def test_an_entry_that_is_nowhere_here_is_looked_for_elsewhere(tmp_path: Path) -
     """The log has rotted and the state does not make it good. What a node is advised at its start, to get everything
     from the others, would cost the last copy here."""
     written(tmp_path, 60).close()
-    flip = rot(tmp_path, random.Random(1))
+    flip = corrupt(tmp_path, random.Random(1))
     assert flip is not None
     before = contents(tmp_path)
     result = CliRunner().invoke(main, ["recover", "--data-dir", str(tmp_path), "--show"])
