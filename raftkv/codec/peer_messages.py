@@ -21,7 +21,7 @@ from msgspec import Meta, Struct
 from raftkv.codec.frames import Stream
 from raftkv.codec.history import HistoryReport
 from raftkv.errors import ProtocolError
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.command import MAX_KEY_BYTES
 from raftkv.kv.wall_clocks import ClockReport
 from raftkv.raft.messages import Append, InstallSnapshot, Message
@@ -50,7 +50,7 @@ class ForwardWrites(Struct, frozen=True, array_like=True, tag=32):
     Success has no reply: the sender sees the entry when it applies it. Failure is reported by `WritesRefused`.
     """
 
-    group: Group
+    group: SessionBatch
 
 
 class WritesRefused(Struct, frozen=True, array_like=True, tag=33):

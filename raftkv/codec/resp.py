@@ -27,7 +27,7 @@ from typing import Final, Protocol, TypeVar
 from msgspec import Struct
 
 from raftkv.errors import InvalidSettings
-from raftkv.kv.algorithms.floats import spell
+from raftkv.kv.algorithms.floats import format_score
 from raftkv.kv.replies import OK, Failure, Muted, Named, NoArray, Pairs, Pushes, Reply, SetReply, Simple, Verbatim
 
 ARGUMENT_OVERHEAD_BYTES = 48
@@ -586,7 +586,7 @@ def _append(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> None
         elif isinstance(reply, Failure):
             parts.append(b"-%b\r\n" % _line(f"{reply.code} {reply.message}"))
         elif isinstance(reply, float):
-            text = spell(reply)
+            text = format_score(reply)
             parts.append(b"$%d\r\n%b\r\n" % (len(text), text) if protocol == 2 else b",%b\r\n" % text)
         elif isinstance(reply, Verbatim):
             text = reply.text if protocol == 2 else b"txt:" + reply.text

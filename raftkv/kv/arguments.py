@@ -45,7 +45,7 @@ def cursor(data: bytes) -> int:
     return int(data) % 2**64
 
 
-def drawn_count(data: bytes) -> int:
+def random_count(data: bytes) -> int:
     """Parse the count of SRANDMEMBER or HRANDFIELD, or raise `CommandError`. A negative count allows repeats."""
     number = integer(data)
     if number == INT64_MIN:
@@ -60,7 +60,7 @@ def printable(data: bytes) -> str:
     return text.decode("utf-8", "surrogateescape")
 
 
-def nameable(data: bytes) -> str:
+def printable_text(data: bytes) -> str:
     """Like `printable`, but replace invalid UTF-8. Use this in errors of writes, which are stored in the state as text."""
     return printable(data).encode("utf-8", "surrogateescape").decode("utf-8", "replace")
 
@@ -81,7 +81,7 @@ def invalid_expiry(command: str) -> NoReturn:
     fail(f"invalid expire time in '{command}' command")
 
 
-def number_32(data: bytes, not_a_number: str = "") -> int:
+def integer_32(data: bytes, not_a_number: str = "") -> int:
     """Parse a 32-bit integer, or raise `CommandError`, with the text `not_a_number` if given."""
     number = parse_integer(data)
     if number is None:
@@ -93,5 +93,5 @@ def number_32(data: bytes, not_a_number: str = "") -> int:
 
 def database(data: bytes) -> None:
     """Raise `CommandError` unless `data` is 0, the only database."""
-    if number_32(data):
+    if integer_32(data):
         fail(NO_DATABASE)

@@ -16,7 +16,7 @@ from raftkv.errors import StateDamaged
 FORMAT_VERSION = 1
 
 
-class Group(Struct, frozen=True, array_like=True):
+class SessionBatch(Struct, frozen=True, array_like=True):
     """Consecutive commands of one session.
 
     Attributes:
@@ -69,7 +69,7 @@ class Batch(Struct, frozen=True, array_like=True):
     format: int
     machine_version: int
     stamp_ms: int
-    groups: list[Group]
+    groups: list[SessionBatch]
     offsets: WallOffsets | None = None
 
 

@@ -42,7 +42,7 @@ _LATE_STEPS: Final = 16 << 10
 _MEMORY_SHIFT: Final = 8
 """Holding 2**8 bytes adds one step to the entry's load, so that 73 MiB fill an entry."""
 
-PASSED_ROWS: Final = 8
+SKIPPED_ROWS_PER_STEP: Final = 8
 """Skipping this many rows that the entry has deleted is one step."""
 
 
@@ -56,7 +56,7 @@ class Limit(enum.Enum):
     ANSWERED = enum.auto()
 
 
-class TakesLong(Exception):
+class TooSlowForLoop(Exception):
     """A command is too slow for the event loop and must be run again in a worker thread."""
 
 
@@ -77,7 +77,7 @@ class Budget:
     """Steps spent on reading after none were left."""
     _held_bytes = 0
     _answered_bytes = 0
-    _hurry_steps: int | None = None
+    _inline_steps: int | None = None
     _refused = False
 
     def __init__(self) -> None:
@@ -113,34 +113,34 @@ class Budget:
         """Return whether `reply`, the result of the latest part of the current command, is a refusal by this budget."""
         return self._refused and isinstance(reply, Failure)
 
-    def hurry(self, steps: int) -> None:
+    def limit_inline(self, steps: int) -> None:
         """From now on, raise `TooSlowForLoop` once the entry has taken more than `steps`."""
-        self._hurry_steps = steps
+        self._inline_steps = steps
 
-    def take_time(self) -> None:
+    def lift_inline_limit(self) -> None:
         """Undo `limit_inline`."""
-        self._hurry_steps = None
+        self._inline_steps = None
 
     def step(self, steps: int) -> None:
         """Count steps spent on elements. With 0, only check that the command has any left."""
         self.steps += steps
         if self.steps > self._max_steps:
             self._refuse(Limit.STEPS)
-        if self._hurry_steps is not None:
-            self._check_hurry()
+        if self._inline_steps is not None:
+            self._check_inline_limit()
 
     def expect(self, steps: int) -> None:
         """Fail early if `steps` more would exceed a limit."""
         if self.steps + steps > self._max_steps:
             self._refuse(Limit.STEPS)
-        self._check_hurry(steps)
+        self._check_inline_limit(steps)
 
     def work(self, steps: int) -> None:
         """Count computation that does not follow from the number of elements visited."""
         self.worked += steps
         if self.worked > MAX_WORK:
             self._refuse(Limit.WORK)
-        self._check_hurry()
+        self._check_inline_limit()
 
     def overhead(self, steps: int) -> None:
         """Count `work` of a kind that version 1 counts as `step`."""
@@ -167,7 +167,7 @@ class Budget:
             self._refuse(Limit.ANSWERED)
         self._answered_bytes = answered_bytes
 
-    def look(self, key: bytes) -> None:
+    def check_read(self, key: bytes) -> None:
         """Check that the command may read `key`, which may also be a row key.
 
         A command without steps left may not read a value that is known to be long, and no value at all after
@@ -185,11 +185,11 @@ class Budget:
             if self.steps > self._max_steps:
                 self._late += steps
             else:
-                self._check_hurry()
+                self._check_inline_limit()
 
-    def _check_hurry(self, expected: int = 0) -> None:
-        if self._hurry_steps is not None and self.total_steps + expected > self._hurry_steps:
-            raise TakesLong
+    def _check_inline_limit(self, expected: int = 0) -> None:
+        if self._inline_steps is not None and self.total_steps + expected > self._inline_steps:
+            raise TooSlowForLoop
 
     def _refuse(self, limit: Limit) -> NoReturn:
         self._refused = True

@@ -115,24 +115,24 @@ def verdict(reports: Mapping[str, Sequence[Pair]], members: Sequence[str]) -> Ve
     Returns:
         None if no two reports differ at the same index.
     """
-    told = set().union(*reports.values())
-    if len(dict(told)) == len(told):
+    reported = set().union(*reports.values())
+    if len(dict(reported)) == len(reported):
         return None  # the normal case: one digest per index
     at: dict[int, dict[str, bytes]] = {}
     for node, pairs in reports.items():
         for index, digest in pairs:
             at.setdefault(index, {})[node] = digest
-    parted = [index for index in sorted(at) if len(set(at[index].values())) > 1]
-    if not parted:
+    diverged = [index for index in sorted(at) if len(set(at[index].values())) > 1]
+    if not diverged:
         return None
     wrong: set[str] = set()
-    for index in parted:
+    for index in diverged:
         digest, votes = max(
             Counter(at[index][node] for node in members if node in at[index]).items(), key=_votes, default=(b"", 0)
         )
         if 2 * votes > len(members):
             wrong.update(node for node, other in at[index].items() if other != digest)
-    return Verdict(parted[0], tuple(sorted(wrong)))
+    return Verdict(diverged[0], tuple(sorted(wrong)))
 
 
 def _votes(item: tuple[bytes, int]) -> tuple[int, bytes]:

@@ -134,7 +134,7 @@ def header(kind: int, revision: int, expiry_ms: int) -> bytes:
 def decode_value(row: bytes) -> Value:
     """Decode a value row."""
     if len(row) < HEADER_BYTES:
-        cut_off(row)
+        raise_truncated(row)
     kind, _, revision, expiry_ms = HEADER.unpack_from(row)
     return Value(kind, revision, expiry_ms, row[HEADER_BYTES:])
 
@@ -142,12 +142,12 @@ def decode_value(row: bytes) -> Value:
 def decode_header(row: bytes) -> tuple[int, int]:
     """Return (type, expiry_ms) of a value row, without copying the value."""
     if len(row) < HEADER_BYTES:
-        cut_off(row)
+        raise_truncated(row)
     kind, _, _, expiry_ms = HEADER.unpack_from(row)
     return kind, expiry_ms
 
 
-def cut_off(row: bytes) -> NoReturn:
+def raise_truncated(row: bytes) -> NoReturn:
     """Raise `StateDamaged` for a row that is too short. Corruption must never become a reply, since only this replica
     would give it."""
     raise StateDamaged(

@@ -6,7 +6,7 @@ from typing import Final
 
 from raftkv.errors import RaftkvError
 from raftkv.kv.command import Read, Write
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import CommandError, Failure, Reply, reply_bytes
 
@@ -33,7 +33,7 @@ def apply_one(command: Read | Write, changes: Changes) -> Reply:
     except CommandError as error:
         changes.rollback()
         return error.failure
-    except (RaftkvError, TakesLong, MemoryError, RecursionError, OSError):
+    except (RaftkvError, TooSlowForLoop, MemoryError, RecursionError, OSError):
         raise
     except Exception as error:
         # A bug in a command occurs on every replica alike, so it becomes an ordinary error reply and the cluster keeps

@@ -28,7 +28,7 @@ from raftkv.kv.keyspace import Changes
 from raftkv.kv.store import Rows
 from raftkv.kv.types.collection import decode_collection
 from raftkv.kv.types.hash_set import remove_present
-from raftkv.kv.types.hash_ttl import next_due
+from raftkv.kv.types.hash_ttl import expired_fields
 
 MAX_PER_BATCH: Final = 256
 """How many keys, and how many fields, one batch expires. A machine rule: the same on every node."""
@@ -67,7 +67,7 @@ def _delete_fields(changes: Changes, name: bytes, limit: int) -> int:
     if found is None or found.first != due_ms:
         changes.put_row(name, None)
         return 1
-    fields, next_ms = next_due(changes, found, limit)
+    fields, next_ms = expired_fields(changes, found, limit)
     if fields:
         remove_present(changes, found, fields)
         changes.save(found)

@@ -22,7 +22,7 @@ from typing import Final, NoReturn
 
 from xxhash import xxh3_64_digest
 
-from raftkv.kv.cost_limits import LONG_BYTES, PASSED_ROWS, Budget, TakesLong
+from raftkv.kv.cost_limits import LONG_BYTES, SKIPPED_ROWS_PER_STEP, Budget, TooSlowForLoop
 from raftkv.kv.encoding import (
     CLEARED_ROW,
     COLLECTIONS_ROW,
@@ -54,15 +54,15 @@ from raftkv.kv.encoding import (
     value_start,
 )
 from raftkv.kv.keyspace_values import WRONG_TYPE, Values
-from raftkv.kv.pending_keys import PutNames
+from raftkv.kv.pending_keys import PendingKeys
 from raftkv.kv.replies import fail
 from raftkv.kv.store import Rows, Writes
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection, decode_collection, number_of
-from raftkv.kv.types.zset_bounds_cache import Edges, Ends
+from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
 from raftkv.kv.v1_rules import SharedBudget
 from raftkv.kv.versions import FIRST_VERSION
 
-ELEMENTS_PER_TURN: Final = 2_000
+MAX_INLINE_ELEMENTS: Final = 2_000
 """Elements that a read may visit on the event loop."""
 
 ELEMENTS_PER_COMMAND: Final = 100_000
@@ -74,7 +74,7 @@ _STEP_SHIFT: Final = 9
 _LONG_STEP_SHIFT: Final = 12
 """A value that is read but not returned costs one extra step per 2**12 bytes."""
 
-STEPS_PER_TURN: Final = 20_000
+STEPS_PER_SLICE: Final = 20_000
 """Applying an entry yields to the event loop after this many steps (`kv.cost_limits`): some tens of milliseconds."""
 
 ROW_STEPS: Final = 8
@@ -180,7 +180,7 @@ class Keyspace(Values):
             yield row
 
     def _refuse(self) -> NoReturn:
-        raise TakesLong
+        raise TooSlowForLoop
 
     def _step(self, steps: int) -> None:
         """Hook for subclasses, called after `steps` visits have been charged."""
@@ -196,7 +196,7 @@ class Keyspace(Values):
                 count -= 1
         return count
 
-    def lives_ms(self) -> Iterator[int]:
+    def remaining_ttls_ms(self) -> Iterator[int]:
         """Yield the remaining TTL of every key that has one."""
         rows = self._rows
         for row, _ in rows.scan(expiry_key(self.clock_ms, b""), EXPIRIES_END):
@@ -236,7 +236,7 @@ class Changes(Keyspace):
     _transaction_mark = 0
     _changed_again = 0
     """How many changes overwrote an earlier change of this batch, or were undone."""
-    _turn = 0
+    _slice_start = 0
     """The step count at the start of the current slice."""
 
     def __init__(
@@ -246,8 +246,8 @@ class Changes(Keyspace):
         clock_ms: int,
         version: int,
         collections: int = 0,
-        ends: dict[bytes, Ends] | None = None,
-        steps_per_turn: int = STEPS_PER_TURN,
+        ends: dict[bytes, Bounds] | None = None,
+        steps_per_slice: int = STEPS_PER_SLICE,
     ) -> None:
         super().__init__(rows, clock_ms, visits=ELEMENTS_PER_COMMAND)
         self.index = index
@@ -260,11 +260,11 @@ class Changes(Keyspace):
         """The current number of collections."""
         self._dropped: list[tuple[bytes, bytes]] = []
         """Ranges of element rows to delete."""
-        self._cut: set[bytes] = set()
+        self._dropped_prefixes: set[bytes] = set()
         """The prefixes of collections with a pending range deletion. The deleted rows stay visible until the batch is
         written, so these collections must not be scanned as a whole."""
         self._undo: list[tuple[bytes, bytes | None] | Callable[[], None]] = []
-        self._steps_per_turn = steps_per_turn
+        self._steps_per_slice = steps_per_slice
         self.pushed: dict[bytes, None] = {}
         """Keys whose blocked clients should retry, in order: collections that gained elements or were renamed, and
         streams that were deleted. Rollback does not remove keys, so a wake-up may be spurious."""
@@ -272,13 +272,13 @@ class Changes(Keyspace):
         self._ends = ends or {}
 
     @cached_property
-    def edges(self) -> Edges:
+    def edges(self) -> BoundsCache:
         """The cached bounds of sorted sets."""
-        return Edges(self._ends)
+        return BoundsCache(self._ends)
 
     @cached_property
-    def _put_names(self) -> PutNames:
-        return PutNames()
+    def _pending_keys(self) -> PendingKeys:
+        return PendingKeys()
 
     def row(self, name: bytes) -> bytes | None:
         """Return the value of a row, including this batch's changes."""
@@ -294,7 +294,7 @@ class Changes(Keyspace):
         Raises:
             CommandError: the budget for reading long values is exhausted.
         """
-        self.budget.look(key)
+        self.budget.check_read(key)
         value = super().value(key)
         if value is not None:
             self.budget.read(key, len(value.data))
@@ -306,7 +306,7 @@ class Changes(Keyspace):
         Raises:
             CommandError: WRONGTYPE, or as for `value`.
         """
-        self.budget.look(key)
+        self.budget.check_read(key)
         data = super().string(key)
         if data is not None:
             self.budget.read(key, len(data))
@@ -318,7 +318,7 @@ class Changes(Keyspace):
         Raises:
             CommandError: the budget for reading long values is exhausted.
         """
-        self.budget.look(name)
+        self.budget.check_read(name)
         data = self.row(name)
         if data is not None and len(data) > LONG_BYTES:  # most rows are short, and need no accounting
             self.read_bytes += len(data)
@@ -375,7 +375,7 @@ class Changes(Keyspace):
         if self.first_due_ms is None or due_ms < self.first_due_ms:
             self.first_due_ms = due_ms
 
-    def put_anew(self, key: bytes, kind: int, data: bytes, expiry_ms: int, before: Value | None) -> None:
+    def rewrite(self, key: bytes, kind: int, data: bytes, expiry_ms: int, before: Value | None) -> None:
         """Like `put`, for `data` that comes from the state and not from the command. It is charged, since a short
         command can rewrite a long value.
 
@@ -414,7 +414,7 @@ class Changes(Keyspace):
         self.put_row(deletion_key(key), self.index.to_bytes(8))
         if before.expiry_ms:
             self.put_row(expiry_key(before.expiry_ms, key), None)
-        self.put_anew(to, before.type, before.data, before.expiry_ms, displaced)
+        self.rewrite(to, before.type, before.data, before.expiry_ms, displaced)
         if before.type == HASH and (due_ms := decode_collection(key, before).first):
             self.put_row(field_expiry_key(due_ms, key), None)
             self.put_row(field_expiry_key(due_ms, to), b"")
@@ -509,10 +509,10 @@ class Changes(Keyspace):
     def put_element(self, collection: Collection, name: bytes, value: bytes | None) -> None:
         """Set the element row `name` of `collection`. None deletes it."""
         if value is None:
-            gone = self._put_names.gone
+            gone = self._pending_keys.gone
             gone[collection.prefix] = gone.get(collection.prefix, 0) + 1
         elif self.rows.get(name) is None:
-            self._put_names.new.setdefault(collection.prefix, []).append(name)
+            self._pending_keys.new.setdefault(collection.prefix, []).append(name)
         self.put_row(name, value)
         if value is not None and collection.kind == SORTED_SET:
             self._remember(self.edges.added(name))
@@ -529,7 +529,10 @@ class Changes(Keyspace):
     def drop_elements(self, collection: Collection) -> None:
         """Delete all element rows of `collection`, at a cost that is bounded whatever their number and size."""
         start, end = collection.prefix, collection.end
-        if max(collection.count, collection.group_rows) <= FEW_ELEMENTS and collection.prefix not in self._cut:
+        if (
+            max(collection.count, collection.group_rows) <= FEW_ELEMENTS
+            and collection.prefix not in self._dropped_prefixes
+        ):
             names = self._few_names(collection)
             if names is not None:
                 for name in names:
@@ -539,7 +542,7 @@ class Changes(Keyspace):
 
     def _few_names(self, collection: Collection) -> list[bytes] | None:
         """Return the row keys of a collection with few elements, or None if the elements are large."""
-        self.budget.look(collection.prefix)
+        self.budget.check_read(collection.prefix)
         names: list[bytes] = []
         size = 0
         for name, value in self.walk(*collection.bounds):
@@ -551,9 +554,9 @@ class Changes(Keyspace):
         self.budget.read(collection.prefix, size)
         return names if size <= _FEW_BYTES else None
 
-    def has_cut(self, collection: Collection) -> bool:
+    def has_dropped_range(self, collection: Collection) -> bool:
         """Return whether this batch has called `drop_range` on `collection`."""
-        return collection.prefix in self._cut
+        return collection.prefix in self._dropped_prefixes
 
     def drop_range(self, collection: Collection, start: bytes, end: bytes) -> None:
         """Delete the element rows start <= row < end of `collection` with one range deletion.
@@ -561,10 +564,10 @@ class Changes(Keyspace):
         The rows stay visible until the batch is written, so the batch must not read one of them unless it has put that
         row again.
         """
-        for name in self._put_names.between(self.rows, collection.prefix, start, end):
+        for name in self._pending_keys.between(self.rows, collection.prefix, start, end):
             if name in self.rows:
                 self.put_row(name, None)  # the store deletes ranges before it writes rows
-        self._cut.add(collection.prefix)
+        self._dropped_prefixes.add(collection.prefix)
         dropped = self._dropped
         dropped.append((start, end))
 
@@ -622,10 +625,10 @@ class Changes(Keyspace):
     def _walk(self, start: bytes, end: bytes, backwards: bool) -> Iterator[tuple[bytes, bytes]]:
         stored = iter(()) if self.cleared or start >= end else self._rows.scan(start, end, backwards=backwards)
         prefix = start[:PREFIX_BYTES]
-        if not self._put_names.has(prefix):
+        if not self._pending_keys.has(prefix):
             return stored
         return self._merged(
-            stored, self._put_names.between(self.rows, prefix, start, end, backwards=backwards), backwards
+            stored, self._pending_keys.between(self.rows, prefix, start, end, backwards=backwards), backwards
         )
 
     def _merged(
@@ -646,7 +649,7 @@ class Changes(Keyspace):
                 yield name, now
                 continue
             passed += 1
-            if passed % PASSED_ROWS == 0:
+            if passed % SKIPPED_ROWS_PER_STEP == 0:
                 self.budget.overhead(1)
         while next_put is not None:
             new = self.rows.get(next_put)
@@ -718,22 +721,22 @@ class Changes(Keyspace):
         self.rollback()
 
     @property
-    def steps_of_turn(self) -> int:
+    def slice_steps(self) -> int:
         """The steps taken in the current slice."""
-        return self.budget.total_steps + ROW_STEPS * (self._mark + self._changed_again) - self._turn
+        return self.budget.total_steps + ROW_STEPS * (self._mark + self._changed_again) - self._slice_start
 
     @property
     def load(self) -> int:
         """What the entry has cost so far, in steps. A machine rule: it decides which commands are deferred (`kv.deferral`)."""
         return self.budget.load + _LOAD_PER_ROW * len(self.rows)
 
-    def turn_is_over(self) -> bool:
+    def slice_is_over(self) -> bool:
         """Call after each command. Return whether the slice has used up its steps, and if so start the next one."""
         self.mark()
-        steps = self.steps_of_turn
-        if steps < self._steps_per_turn:
+        steps = self.slice_steps
+        if steps < self._steps_per_slice:
             return False
-        self._turn += steps
+        self._slice_start += steps
         return True
 
     def rollback(self) -> None:
@@ -747,7 +750,7 @@ class Changes(Keyspace):
                 self.rows[name] = value
                 # `PendingKeys` may have pruned the key while the row was deleted
                 if value is not None and name.startswith(ELEMENTS):
-                    self._put_names.new.setdefault(name[:PREFIX_BYTES], []).append(name)
+                    self._pending_keys.new.setdefault(name[:PREFIX_BYTES], []).append(name)
         while len(self.rows) > self._mark:
             self.rows.popitem()
 

@@ -18,9 +18,9 @@ from raftkv.kv.encoding import (
     STRING,
     VALUES,
     Value,
-    cut_off,
     decode_value,
     deletion_key,
+    raise_truncated,
     value_key,
 )
 from raftkv.kv.replies import fail
@@ -117,7 +117,7 @@ class Values:
         if row is None:
             return None
         if len(row) < HEADER_BYTES:
-            cut_off(row)
+            raise_truncated(row)
         self.read_bytes += len(row)
         kind, _, _, expiry_ms = HEADER.unpack_from(row)
         if 0 < expiry_ms < self.clock_ms:

@@ -14,7 +14,7 @@ from typing import Final
 _BYTES, _ITEMS, _PAIRS = 0, 1, 2
 """What the length field of a value counts."""
 
-_HEADS: Final[dict[int, tuple[int, int, int]]] = {
+_FORMATS: Final[dict[int, tuple[int, int, int]]] = {
     **{0xC4 + power: (1 << power, 0, _BYTES) for power in range(3)},  # bin 8, 16, 32
     **{0xC7 + power: (1 << power, 1, _BYTES) for power in range(3)},  # ext
     **{0xCA + power: (0, 4 << power, _BYTES) for power in range(2)},  # float
@@ -48,10 +48,10 @@ def nested_deeper(data: bytes, most: int) -> bool:
         elif head < 0xC0:  # fixstr
             position += head & 31
             continue
-        elif head not in _HEADS:
+        elif head not in _FORMATS:
             return False
         else:
-            size, fixed, counts = _HEADS[head]
+            size, fixed, counts = _FORMATS[head]
             length = int.from_bytes(data[position : position + size], "big")
             position += size + fixed
             if counts == _BYTES:

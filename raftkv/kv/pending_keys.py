@@ -21,11 +21,11 @@ _SHIFT: Final = 3
 """It may also hold 1/8 as many as the large list. Beyond that both are re-sorted, which amortizes to about 8 sorts per
 key."""
 
-_GONE_SHIFT: Final = 4
+_PRUNE_SHIFT: Final = 4
 """Keys of deleted rows are pruned when they may make up 1/16 of the index."""
 
 
-class PutNames:
+class PendingKeys:
     """The row keys that a batch has written, by collection prefix."""
 
     def __init__(self) -> None:
@@ -57,7 +57,7 @@ class PutNames:
     def _settle(self, rows: Mapping[bytes, bytes | None], prefix: bytes) -> tuple[list[bytes], list[bytes]]:
         """Sort in the new keys, and return the large list and the list of recent keys."""
         names, later = self._sorted.get(prefix, []), self._later.get(prefix, [])
-        if self.gone.get(prefix, 0) > max(_FEW, len(names) >> _GONE_SHIFT):
+        if self.gone.get(prefix, 0) > max(_FEW, len(names) >> _PRUNE_SHIFT):
             names = [name for name in names if rows.get(name) is not None]
             later = [name for name in later if rows.get(name) is not None]
             self.gone[prefix] = 0
@@ -67,12 +67,12 @@ class PutNames:
         else:
             for name in new:
                 at = bisect_left(later, name)
-                if later[at : at + 1] != [name] and not _holds(names, name):
+                if later[at : at + 1] != [name] and not _contains(names, name):
                     later.insert(at, name)
         self._sorted[prefix], self._later[prefix] = names, later
         return names, later
 
 
-def _holds(names: list[bytes], name: bytes) -> bool:
+def _contains(names: list[bytes], name: bytes) -> bool:
     at = bisect_left(names, name)
     return at < len(names) and names[at] == name

@@ -31,7 +31,7 @@ from typing import Final, Literal
 from msgspec import Struct
 
 from raftkv.errors import ProtocolError, StateDamaged
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.encoding import NODE_SESSIONS, SessionRows, replies_key, session_key
 from raftkv.kv.replies import OK, Failure, Reply, decode_replies, encode_replies
 from raftkv.kv.store import Rows, Writes
@@ -158,21 +158,21 @@ class SessionChanges(Struct, dict=True):
     _more_bytes: int = 0
     """The change in the bytes of stored replies."""
 
-    def missing(self, group: Group) -> int | Problem:
+    def missing(self, batch: SessionBatch) -> int | Problem:
         """Return how many leading commands of `batch` are duplicates, or why the batch must be rejected."""
-        session = self._find(group.session)
+        session = self._find(batch.session)
         last = 0 if session is None else session.last
-        if session is None and group.first != 1:
+        if session is None and batch.first != 1:
             return "unknown_session"
-        if group.first > last + 1:
+        if batch.first > last + 1:
             return "gap"
-        return min(last - group.first + 1, group.count)
+        return min(last - batch.first + 1, batch.count)
 
-    def must_defer(self, group: Group) -> bool:
+    def must_defer(self, batch: SessionBatch) -> bool:
         """Return whether `batch` was sent before its node learned of an earlier deferral, and so would overtake that
         command."""
-        session = self._find(group.session)
-        return session is not None and group.floor < session.deferred
+        session = self._find(batch.session)
+        return session is not None and batch.floor < session.deferred
 
     def kept(self, session: bytes, first: int, count: int) -> list[Reply]:
         """Return the stored replies to `count` commands starting at `first`, with FORGOTTEN for those no longer stored."""
@@ -187,21 +187,21 @@ class SessionChanges(Struct, dict=True):
                     replies[low - first : high - first] = stored[low - start : high - start]
         return replies
 
-    def applied(self, group: Group, first: int, replies: list[Reply], *, deferred: bool = False) -> None:
+    def applied(self, batch: SessionBatch, first: int, replies: list[Reply], *, deferred: bool = False) -> None:
         """Record `replies`, which may be empty, for the commands of `batch` from sequence number `first` on.
 
         `deferred` says that the last of them was deferred.
         """
-        before = self._find(group.session)
+        before = self._find(batch.session)
         if before is None:
             self._make_room()
             before = Session(0, 0, 0)
         limits, where = self._sessions.limits, self._sessions.where
         last = max(before.last, first + len(replies) - 1)
-        floor = min(max(before.floor, group.floor), last)
+        floor = min(max(before.floor, batch.floor), last)
         kept, size = list(before.groups), before.size
         if replies:
-            row = self.rows[replies_key(group.session, first, where)] = _encode(replies, limits, self._forgotten)
+            row = self.rows[replies_key(batch.session, first, where)] = _encode(replies, limits, self._forgotten)
             kept.append((first, len(replies), len(row)))
             size += len(row)
         while kept and (
@@ -209,11 +209,11 @@ class SessionChanges(Struct, dict=True):
         ):
             start, _, less = kept.pop(0)
             size -= less
-            self.rows[replies_key(group.session, start, where)] = None
+            self.rows[replies_key(batch.session, start, where)] = None
         self._more_bytes += size - before.size
         last_deferred = last if deferred else before.deferred
         self._keep(
-            group.session,
+            batch.session,
             Session(last, floor, self._clock_ms, tuple(kept), size, last_deferred if last_deferred > floor else 0),
         )
         if self._sessions.size + self._more_bytes > limits.table_bytes:
@@ -235,7 +235,7 @@ class SessionChanges(Struct, dict=True):
         row = _DEFERRED_ROW.pack(*fields, session.deferred) if session.deferred else _ROW.pack(*fields)
         self.rows[session_key(name, self._sessions.where)] = row
 
-    def forget_aged(self) -> None:
+    def evict_expired(self) -> None:
         """Evict a bounded number of expired sessions. Called after all session batches have been applied."""
         limits = self._sessions.limits
         limit_ms = self._clock_ms - limits.age_ms

@@ -33,28 +33,28 @@ from raftkv.kv.batch import (
     FORMAT_VERSION,
     NO_OFFSETS,
     Batch,
-    Group,
+    SessionBatch,
     WallOffsets,
     decode_batch,
     decode_offsets,
     encode_offsets,
 )
-from raftkv.kv.commands.sessions import OfSession, Once
+from raftkv.kv.commands.sessions import Once, SessionCommand
 from raftkv.kv.commands.strings import Get, Set, set_all
 from raftkv.kv.commands.table import Command, Kind, Read, Write, decode_applied
 from raftkv.kv.commands.transactions import Transaction
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.deferral import DEFERRED, ENTRY_LOAD, EntryCapacity
 from raftkv.kv.digest import DigestRing
 from raftkv.kv.encoding import CLIENT_SESSIONS, COLLECTIONS_ROW, CONFIGURATION_ROW, MAX_MS, OFFSETS_ROW, STATE_ROW
 from raftkv.kv.execute import INTERNAL_ERROR, apply_one, read_one
 from raftkv.kv.expiry import delete_due, first_due_ms
-from raftkv.kv.keyspace import ELEMENTS_PER_TURN, ROW_STEPS, STEPS_PER_TURN, Changes, Keyspace
+from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, ROW_STEPS, STEPS_PER_SLICE, Changes, Keyspace
 from raftkv.kv.metered_keyspace import MeteredKeyspace
 from raftkv.kv.replies import CommandError, Failure, Reply, fail
 from raftkv.kv.sessions import FORGOTTEN, LIMITS, SESSION_BYTES, Limits, Problem, SessionChanges, Sessions
 from raftkv.kv.store import Ranges, Rows, Store, View, Writes
-from raftkv.kv.types.zset_bounds_cache import Edges, Ends
+from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
 from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
 
 MACHINE: Final = 0
@@ -63,7 +63,7 @@ MACHINE: Final = 0
 STATE_FORMAT: Final = 1
 
 _STATE = struct.Struct(">HQQQQI16s")
-_ABOUT = struct.Struct("<QQQQI")
+_METADATA = struct.Struct("<QQQQI")
 
 
 class Position(Struct, frozen=True):
@@ -83,7 +83,7 @@ class Position(Struct, frozen=True):
     offsets: WallOffsets = NO_OFFSETS
 
 
-class GroupReplies(Struct, frozen=True):
+class SessionBatchReplies(Struct, frozen=True):
     """The result of one session batch: a reply for each command, or the `problem` that kept the whole batch from being
     applied."""
 
@@ -104,7 +104,7 @@ class Applied(Struct, frozen=True):
         steps: the cost of the entry's last slice.
     """
 
-    groups: list[GroupReplies]
+    groups: list[SessionBatchReplies]
     faults: tuple[Exception, ...] = ()
     pushed: tuple[bytes, ...] | None = ()
     steps: int = 0
@@ -113,36 +113,36 @@ class Applied(Struct, frozen=True):
 VISIT_BYTES: Final = 4 << 10
 """Visiting one element takes about as long as reading this many bytes."""
 
-STEPS_AT_ONCE: Final = 5_000
+MAX_INLINE_STEPS: Final = 5_000
 """Steps (`kv.cost_limits`) that an entry's first slice may take on the event loop: about 10 ms. An entry that needs
 more is restarted in a second slice, which may run in a worker thread. This affects scheduling only, never the result.
 """
 
-BYTES_AT_ONCE: Final = 16 << 10
+MAX_INLINE_BYTES: Final = 16 << 10
 """Bytes of commands that the first slice may apply. Plain SETs are exempt, because they cost less than a switch to a
 worker thread. This affects scheduling only."""
 
-STEPS_PER_LONG_READ: Final = 40_000_000
+MAX_BACKGROUND_READ_STEPS: Final = 40_000_000
 """Steps that a background read may take: a minute or two. Elements count only where their number is known in advance.
 """
 
 _FAULTS_KEPT: Final = 16
 
 
-_SETS_AT_ONCE: Final = 16
+_SETS_PER_CHECK: Final = 16
 """A run of plain SETs checks for the end of the slice once per this many commands."""
 
 
-class Turn(enum.Enum):
+class ApplyPhase(enum.Enum):
     """The work that the next slice of an entry will do."""
 
-    COMPUTES = "computes"
+    COMPUTE = "computes"
     """Execute more commands. This may take long, and may run in a worker thread."""
-    WRITES = "writes"
+    WRITE = "writes"
     """Write the result to the store and finish."""
 
 
-Turns = Generator[Turn, None, Applied]
+ApplySlices = Generator[ApplyPhase, None, Applied]
 """A generator that applies one entry, a slice at a time. See `KvMachine.apply_in_slices`."""
 
 
@@ -199,18 +199,18 @@ class KvMachine:
         *,
         supported_version: int = MACHINE_VERSION,
         limits: Limits = LIMITS,
-        steps_per_turn: int = STEPS_PER_TURN,
+        steps_per_slice: int = STEPS_PER_SLICE,
         entry_load: int = ENTRY_LOAD,
     ) -> None:
         self._entry_load = entry_load
         self._store = store
-        self._steps_per_turn = steps_per_turn
+        self._steps_per_slice = steps_per_slice
         self.supported_version = supported_version
         position = read_position(store)
         _check_version(position.version, supported_version, "the state or snapshot at entry", position.index)
         self._position = position
         self._collections = int.from_bytes(store.get(COLLECTIONS_ROW) or b"")
-        self._ends: dict[bytes, Ends] = {}
+        self._ends: dict[bytes, Bounds] = {}
         self._sessions = Sessions(store, limits)
         self._client_sessions = Sessions(store, limits, CLIENT_SESSIONS)
         self._first_due_ms = first_due_ms(store)
@@ -291,19 +291,19 @@ class KvMachine:
             reply = _read(command, keys, self.faults)
             self.read_bytes += keys.read_bytes
             return reply
-        keys = _ShortReadKeys(self._store, self._position.clock_ms, now_ms, ELEMENTS_PER_TURN)
+        keys = _InlineReadKeys(self._store, self._position.clock_ms, now_ms, MAX_INLINE_ELEMENTS)
         keys.ends, keys.offset_ms = self._ends, self._position.offsets.cluster_ms
         try:
             return _read(command, keys, self.faults)
         finally:
-            self.read_bytes += keys.read_bytes + VISIT_BYTES * (ELEMENTS_PER_TURN - keys.visits_left)
+            self.read_bytes += keys.read_bytes + VISIT_BYTES * (MAX_INLINE_ELEMENTS - keys.visits_left)
 
-    def look(self, command: Command) -> Reply:
+    def read_concurrently(self, command: Command) -> Reply:
         """Like `read`, but callable from any thread.
 
         The reply is consistent only if `write_sequence` was even before the call and is unchanged after it.
         """
-        keys = MeteredKeyspace(self._store, self.clock_ms, 0, ELEMENTS_PER_TURN)
+        keys = MeteredKeyspace(self._store, self.clock_ms, 0, MAX_INLINE_ELEMENTS)
         keys.offset_ms = self.offsets.cluster_ms
         return _read(command, keys, self.faults)
 
@@ -344,14 +344,14 @@ class KvMachine:
             StorageError: the store failed, or the entry needs a newer release. The node must stop.
             InvariantBroken: the entry is out of order or is not a batch.
         """
-        turns = self.apply_in_turns(index, term, payload)
+        slices = self.apply_in_slices(index, term, payload)
         while True:
             try:
-                next(turns)
+                next(slices)
             except StopIteration as end:
                 return cast("Applied", end.value)
 
-    def apply_in_turns(self, index: int, term: int, payload: bytes) -> Turns:
+    def apply_in_slices(self, index: int, term: int, payload: bytes) -> ApplySlices:
         """Like `apply`, but yield between slices of work so that the event loop stays responsive.
 
         The state does not change until the last slice. Until then it may be read, but no other entry may be applied.
@@ -360,21 +360,21 @@ class KvMachine:
         """
         batch = self._decode(index, payload)
         try:
-            return (yield from self._apply_batch(index, term, batch, hurried=True))
-        except TakesLong:
-            yield Turn.COMPUTES
-        return (yield from self._apply_batch(index, term, batch, hurried=False))
+            return (yield from self._apply_batch(index, term, batch, inline=True))
+        except TooSlowForLoop:
+            yield ApplyPhase.COMPUTE
+        return (yield from self._apply_batch(index, term, batch, inline=False))
 
-    def _apply_batch(self, index: int, term: int, batch: Batch, *, hurried: bool) -> Turns:
+    def _apply_batch(self, index: int, term: int, batch: Batch, *, inline: bool) -> ApplySlices:
         """Apply `batch`. If `inline` is set, raise `TooSlowForLoop` when the first slice exceeds its limit."""
         before = self._position
         clock_ms = max(before.clock_ms, min(batch.stamp_ms, MAX_MS))
         version = max(before.version, batch.machine_version)
-        changes = Changes(self._store, index, clock_ms, version, self._collections, self._ends, self._steps_per_turn)
+        changes = Changes(self._store, index, clock_ms, version, self._collections, self._ends, self._steps_per_slice)
         offsets = before.offsets if batch.offsets is None or batch.machine_version == FIRST_VERSION else batch.offsets
         changes.offset_ms = offsets.cluster_ms
-        if hurried:
-            changes.budget.hurry(min(self._steps_per_turn, STEPS_AT_ONCE))
+        if inline:
+            changes.budget.limit_inline(min(self._steps_per_slice, MAX_INLINE_STEPS))
         sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
         frozen = version == FIRST_VERSION
         capacity = EntryCapacity(changes, None if frozen else self._entry_load)
@@ -385,30 +385,30 @@ class KvMachine:
         due = first_ms is not None and first_ms < clock_ms
         if first_ms is not None and due:
             delete_due(changes, self._store, first_ms)
-        groups: list[GroupReplies] = []
+        groups: list[SessionBatchReplies] = []
         size = 0
-        for group in batch.groups:
-            commands = _commands_of(group, version)
-            size += len(group.commands)
-            if size > BYTES_AT_ONCE and not _are_plain_sets(commands or [], changes):
-                yield Turn.COMPUTES
-            replies = yield from _apply_group(group, commands, changes, sessions, clients, capacity)
+        for session_batch in batch.groups:
+            commands = _commands_of(session_batch, version)
+            size += len(session_batch.commands)
+            if size > MAX_INLINE_BYTES and not _are_plain_sets(commands or [], changes):
+                yield ApplyPhase.COMPUTE
+            replies = yield from _apply_session_batch(session_batch, commands, changes, sessions, clients, capacity)
             groups.append(replies)
         tables = (sessions, clients) if clients.rows or self._client_sessions.table else (sessions,)
         for each in tables:
-            each.forget_aged()
+            each.evict_expired()
             changes.rows.update(each.rows)
         if offsets is not before.offsets:
             changes.rows[OFFSETS_ROW] = encode_offsets(offsets)
-        many = ROW_STEPS * len(changes.rows) > self._steps_per_turn
+        many = ROW_STEPS * len(changes.rows) > self._steps_per_slice
         if many:  # preparing a write of many rows gets its own slice
-            yield Turn.COMPUTES
+            yield ApplyPhase.COMPUTE
         cleared = changes.ranges
         position = self._position_after(index, term, clock_ms, sessions_ms, version, changes.rows, cleared)
         write = (
             self._store.prepare(changes.rows, cleared) if many else partial(self._store.write, changes.rows, cleared)
         )
-        yield Turn.WRITES
+        yield ApplyPhase.WRITE
         self._commit(position, write)
         for each in tables:
             each.commit()
@@ -416,7 +416,7 @@ class KvMachine:
         self._ends = changes.edges.after() if changes.collections else {}
         self._note_expiries(changes, due)
         pushed = None if changes.cleared else tuple(changes.pushed)
-        return Applied(groups, tuple(changes.faults), pushed, changes.steps_of_turn)
+        return Applied(groups, tuple(changes.faults), pushed, changes.slice_steps)
 
     def apply_empty(self, index: int, term: int, configuration: bytes | None = None) -> None:
         """Apply an entry without commands: a NOOP, or a CONFIGURATION, whose payload is stored so that snapshots
@@ -455,7 +455,7 @@ class KvMachine:
         """Compute the position after this entry, and add its row to `writes`."""
         before = self._position
         digest = digests.advance(
-            before.digest, _ABOUT.pack(index, term, clock_ms, sessions_ms, version), cleared, writes
+            before.digest, _METADATA.pack(index, term, clock_ms, sessions_ms, version), cleared, writes
         )
         configuration = writes.get(CONFIGURATION_ROW, before.configuration)
         writes[STATE_ROW] = _STATE.pack(STATE_FORMAT, index, term, clock_ms, sessions_ms, version, digest)
@@ -486,21 +486,21 @@ class KvMachine:
             self._first_due_ms = changes.first_due_ms
 
 
-class _ShortReadKeys(MeteredKeyspace):
+class _InlineReadKeys(MeteredKeyspace):
     """The keyspace of a read on the event loop.
 
     It uses the cached bounds of sorted sets, so that polling the head of a queue does not scan the tombstones of all
     members popped earlier.
     """
 
-    ends: dict[bytes, Ends]
+    ends: dict[bytes, Bounds]
 
     def elements(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        start, end = Edges(self.ends).within(start, end)
+        start, end = BoundsCache(self.ends).within(start, end)
         return super().elements(start, end, backwards=backwards) if start < end else iter(())
 
 
-class _LongReadKeys(MeteredKeyspace):
+class _BackgroundReadKeys(MeteredKeyspace):
     """The keyspace of a background read.
 
     Its limit is generous but finite. Background threads are few, and combining a large set with itself 1,000 times
@@ -511,14 +511,14 @@ class _LongReadKeys(MeteredKeyspace):
         super().__init__(rows, clock_ms, now_ms)
         self._view = view
         self.offset_ms = view.offset_ms
-        self._steps_left = STEPS_PER_LONG_READ
+        self._steps_left = MAX_BACKGROUND_READ_STEPS
 
     def spend(self, steps: int) -> None:
         self.expect(steps)
         self._steps_left -= steps
 
     def expect(self, count: int) -> None:
-        if self._steps_left < count or self._view.given_up:
+        if self._steps_left < count or self._view.cancelled:
             fail("the command takes too long; ask for less")
 
 
@@ -530,14 +530,14 @@ class MachineView:
         self.offset_ms = offset_ms
         self._clock_ms = clock_ms
         self._faults = faults
-        self.given_up = False
+        self.cancelled = False
         """Set when the reply is no longer wanted. A read running in another thread then fails at its next check."""
 
     def read(self, command: Command, now_ms: int = 0) -> Reply:
         """Like `KvMachine.read`, but usable only once: it closes the view afterwards, because the requester may be gone
         by then."""
         try:
-            return _read(command, _LongReadKeys(self, self._rows, self._clock_ms, now_ms), self._faults)
+            return _read(command, _BackgroundReadKeys(self, self._rows, self._clock_ms, now_ms), self._faults)
         finally:
             self.close()
 
@@ -554,7 +554,7 @@ def _read(command: Command, keys: Keyspace, faults: deque[Exception]) -> Reply:
         return read.read(keys)
     except CommandError as error:
         return error.failure
-    except (RaftkvError, TakesLong, MemoryError, OSError):
+    except (RaftkvError, TooSlowForLoop, MemoryError, OSError):
         raise
     except Exception as error:
         faults.append(error)
@@ -568,46 +568,53 @@ def _check_version(version: int, supported: int, what: str, index: int) -> None:
         )
 
 
-def _apply_group(
-    group: Group,
+def _apply_session_batch(
+    session_batch: SessionBatch,
     commands: list[Read | Write] | None,
     changes: Changes,
     sessions: SessionChanges,
     clients: SessionChanges,
     capacity: EntryCapacity,
-) -> Generator[Turn, None, GroupReplies]:
+) -> Generator[ApplyPhase, None, SessionBatchReplies]:
     missing: int | Literal["gap", "unknown_session", "malformed"]
-    missing = "malformed" if commands is None else sessions.missing(group)
+    missing = "malformed" if commands is None else sessions.missing(session_batch)
     if commands is None or isinstance(missing, str):
-        return GroupReplies(group.session, group.first, [], missing if isinstance(missing, str) else "malformed")
-    first = group.first + missing
+        return SessionBatchReplies(
+            session_batch.session, session_batch.first, [], missing if isinstance(missing, str) else "malformed"
+        )
+    first = session_batch.first + missing
     new = commands[missing:] if missing else commands
     replies: list[Reply]
-    if sessions.must_defer(group):
+    if sessions.must_defer(session_batch):
         replies = []
     elif _are_plain_sets(new, changes):
         replies = set_all(cast("list[Set]", new), changes)
     else:
-        capacity.switch_to(group.session)
+        capacity.switch_to(session_batch.session)
         replies = yield from _apply_commands(new, changes, clients, capacity)
     deferred = len(new) - len(replies)
     if deferred:
         replies += [DEFERRED] * deferred
-    known = sessions.kept(group.session, group.first, missing) if missing else []
-    sessions.applied(group, first, replies, deferred=deferred > 0)
-    return GroupReplies(group.session, group.first, known + replies if known else replies)
+    known = sessions.kept(session_batch.session, session_batch.first, missing) if missing else []
+    sessions.applied(session_batch, first, replies, deferred=deferred > 0)
+    return SessionBatchReplies(session_batch.session, session_batch.first, known + replies if known else replies)
 
 
-def _commands_of(group: Group, version: int) -> list[Read | Write] | None:
+def _commands_of(session_batch: SessionBatch, version: int) -> list[Read | Write] | None:
     """Decode the commands of a session batch. Return None if the sender made a malformed one."""
-    if group.machine != MACHINE and version > FIRST_VERSION:
+    if session_batch.machine != MACHINE and version > FIRST_VERSION:
         raise UnknownFormat(
-            f"upgrade raftkv: an entry holds commands for state machine {group.machine}, which this release does not know"
+            f"upgrade raftkv: an entry holds commands for state machine {session_batch.machine}, which this release does not know"
         )
-    if group.machine != MACHINE or len(group.session) != SESSION_BYTES or group.first < 1 or group.floor < 0:
+    if (
+        session_batch.machine != MACHINE
+        or len(session_batch.session) != SESSION_BYTES
+        or session_batch.first < 1
+        or session_batch.floor < 0
+    ):
         return None
-    commands = _decode_logged(group.commands, version)
-    return commands if commands is not None and len(commands) == group.count else None
+    commands = _decode_logged(session_batch.commands, version)
+    return commands if commands is not None and len(commands) == session_batch.count else None
 
 
 def _decode_logged(commands: bytes, version: int) -> list[Read | Write] | None:
@@ -626,32 +633,32 @@ def _are_plain_sets(commands: list[Read | Write], changes: Changes) -> bool:
 
 def _apply_commands(
     commands: list[Read | Write], changes: Changes, clients: SessionChanges, capacity: EntryCapacity
-) -> Generator[Turn, None, list[Reply]]:
+) -> Generator[ApplyPhase, None, list[Reply]]:
     """Apply `commands` until one does not fit the entry, and return the replies to those applied."""
     replies: list[Reply] = []
     for command in commands:
         changes.budget.begin_command()
         if type(command) is Set:  # the common case: slices only count the number of SETs
             replies.append(_execute(command, changes))
-            if len(replies) % _SETS_AT_ONCE == 0 and changes.turn_is_over():
-                yield Turn.COMPUTES
-                changes.budget.take_time()
+            if len(replies) % _SETS_PER_CHECK == 0 and changes.slice_is_over():
+                yield ApplyPhase.COMPUTE
+                changes.budget.lift_inline_limit()
             continue
         if not capacity.admits(command):
             break
-        if _takes_long(command, changes.version):
-            yield Turn.COMPUTES
-            changes.budget.take_time()
-        if isinstance(command, OfSession):
+        if _is_slow(command, changes.version):
+            yield ApplyPhase.COMPUTE
+            changes.budget.lift_inline_limit()
+        if isinstance(command, SessionCommand):
             reply = command.apply_in(clients, lambda encoded: _apply_encoded(encoded, changes))
             if type(command) is Once and command.waits and not command.leaves_free(reply):
                 changes.pushed[command.session] = None  # the client may be waiting for this reply on another node
             replies.append(v1_rules.frozen_session_reply(reply) if changes.version == FIRST_VERSION else reply)
         else:
             replies.append(_execute(command, changes))
-        if changes.turn_is_over():
-            yield Turn.COMPUTES
-            changes.budget.take_time()
+        if changes.slice_is_over():
+            yield ApplyPhase.COMPUTE
+            changes.budget.lift_inline_limit()
     return replies
 
 
@@ -664,7 +671,7 @@ def _execute(command: Read | Write | None, changes: Changes) -> Reply:
     return v1_rules.frozen_reply(reply) if changes.version == FIRST_VERSION else reply
 
 
-def _takes_long(command: Read | Write, version: int) -> bool:
+def _is_slow(command: Read | Write, version: int) -> bool:
     """Return whether `command`, or a command nested in it, may visit many rows."""
     if type(command) is Once and command.command:
         held = _decode_logged(command.command, version) or ()

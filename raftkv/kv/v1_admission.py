@@ -23,8 +23,8 @@ def may_stall_version_1(command: Command) -> bool:
     if isinstance(command, Sort | SortedElements):
         return _has_costly_patterns(command.order)
     if isinstance(command, ReadGroup | AwaitGroup):
-        share = command.share
-        return (len(share.group) + len(share.consumer)) * (len(share.keys) - 1) > _MAX_REPEATED_BYTES
+        request = command.request
+        return (len(request.group) + len(request.consumer)) * (len(request.keys) - 1) > _MAX_REPEATED_BYTES
     return (
         isinstance(command, RunScript)
         and command.loops

@@ -60,7 +60,7 @@ class SharedBudget(Budget):
     def work(self, steps: int) -> None:
         """Work has no limit. It only moves the entry off the event loop."""
         self.worked += steps
-        self._check_hurry()
+        self._check_inline_limit()
 
     def has_refused(self, reply: Reply) -> bool:
         return is_budget_refusal(reply)

@@ -10,7 +10,7 @@ from collections import deque
 
 import structlog
 
-from raftkv.kv.state_machine import Applied, KvMachine, Turn, Turns
+from raftkv.kv.state_machine import Applied, ApplyPhase, ApplySlices, KvMachine
 from raftkv.raft.types import Entry, EntryKind, Index
 from raftkv.replica.interfaces import Runtime
 
@@ -29,7 +29,7 @@ class Applier:
     def __init__(self, runtime: Runtime, events: structlog.typing.FilteringBoundLogger) -> None:
         self._runtime = runtime
         self._events = events
-        self._begun: Turns | None = None
+        self._begun: ApplySlices | None = None
         self.computing = False
         """Whether an entry is being computed in another thread: then none can be applied."""
 
@@ -44,12 +44,12 @@ class Applier:
             return _apply_empty(machine, entry)
         turns, self._begun = self._begun, None
         if turns is None:
-            turns = machine.apply_in_turns(entry.index, entry.term, entry.payload)
+            turns = machine.apply_in_slices(entry.index, entry.term, entry.payload)
             if len(entry.payload) > LONG_PAYLOAD_BYTES:
                 self._compute(turns)
                 return None
         try:
-            while next(turns) is Turn.WRITES:
+            while next(turns) is ApplyPhase.WRITE:
                 pass
         except StopIteration as end:
             applied: Applied = end.value
@@ -64,12 +64,12 @@ class Applier:
         self._begun = None
         self.computing = False
 
-    def _compute(self, turns: Turns) -> None:
+    def _compute(self, turns: ApplySlices) -> None:
         self._begun, self.computing = turns, True
 
         def compute() -> None:
             for turn in turns:
-                if turn is Turn.WRITES:
+                if turn is ApplyPhase.WRITE:
                     return
 
         def done(result: BaseException | None) -> None:

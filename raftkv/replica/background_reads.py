@@ -48,4 +48,4 @@ class BackgroundReads:
     def give_up(self) -> None:
         """The node ends, and its directory is not free before its last read has ended."""
         for view in self._views:
-            view.given_up = True
+            view.cancelled = True

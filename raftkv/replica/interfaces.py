@@ -9,7 +9,7 @@ from typing import Protocol, TypeVar
 
 from msgspec import Struct
 
-from raftkv.kv.state_machine import GroupReplies
+from raftkv.kv.state_machine import SessionBatchReplies
 from raftkv.raft.ready import RoleChange
 from raftkv.raft.types import Entry, Index, NodeId, SnapshotMeta
 from raftkv.storage.wal.write_plan import LogWrite
@@ -77,7 +77,7 @@ class Listener(Protocol):
         """The node's role, term or leader has changed."""
 
     def applied(
-        self, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] | None = ()
+        self, index: Index, groups: list[SessionBatchReplies], now_ms: int, pushed: Sequence[bytes] | None = ()
     ) -> None:
         """The entry at `index` has been applied and answered `groups`; what somebody waits for may have happened to the keys
         `pushed`, or to any (None)."""

@@ -38,7 +38,7 @@ from raftkv.codec.peer_messages import (
 from raftkv.errors import Busy, DiskFull, InvalidRequest, InvariantBroken, Unavailable
 from raftkv.kv.command import Command
 from raftkv.kv.digest import Pair
-from raftkv.kv.keyspace import STEPS_PER_TURN
+from raftkv.kv.keyspace import STEPS_PER_SLICE
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
@@ -70,7 +70,7 @@ APPLY_BYTES = 256 << 10
 """Payload bytes of entries applied in one turn of the event loop, by which `process_ready` is bounded."""
 APPLY_OVERHEAD_BYTES = 4 << 10
 """What an entry costs beyond its payload, in the bytes that cost as much."""
-APPLY_STEP_BYTES = APPLY_BYTES // STEPS_PER_TURN
+APPLY_STEP_BYTES = APPLY_BYTES // STEPS_PER_SLICE
 """What a step of its commands (`kv.cost_limits`) costs, if that comes to more than its payload."""
 LULL_MS = 500
 """To look at its disk and its health at each heartbeat is a tenth of what an idle node costs."""

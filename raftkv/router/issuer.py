@@ -224,7 +224,7 @@ class Issuer:
         """A blocking pop tries (again). An attempt that takes nothing away is no matter of the log where the client asks for no more than
         the state of this node, and has no write before it under way: nothing is applied between what it finds there and its place in
         line."""
-        look = waiter.command.look()
+        look = waiter.command.as_read()
         if look is not None and waiter.once is None and waiter.connection.writes_out == 1:
             reply = self._reads.here(waiter.connection, look, deadline_ms - self._settings.timeout_ms)
             if reply is not NO_LOCAL_READ:

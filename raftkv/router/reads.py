@@ -29,7 +29,7 @@ from msgspec import Struct
 from raftkv.codec.peer_messages import ReadIndexRequest, ReadIndexResponse, ReadsRefused
 from raftkv.errors import NotLeader
 from raftkv.kv.command import Command
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import Failure, Reply, reply_bytes
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.connection import Connection, FastRequest
@@ -231,7 +231,7 @@ class ReadScheduler:
         before = replica.machine.read_bytes
         try:
             return replica.machine.read(command, self._clock_ms(now_ms))
-        except TakesLong:
+        except TooSlowForLoop:
             return NO_LOCAL_READ
         finally:
             self._spend(connection, replica.machine.read_bytes - before)
@@ -355,7 +355,7 @@ class ReadScheduler:
         """About how many bytes the reply to `command`, a quick read, would have now."""
         try:
             return reply_bytes(self._replica.machine.read(command))
-        except TakesLong:
+        except TooSlowForLoop:
             return READ_BYTES_PER_ITERATION
 
     # Executing.
@@ -451,7 +451,7 @@ class ReadScheduler:
         try:
             connection.lone_answered(lone, machine.read(reads.commands[0], reads.clock_ms))
             reads.commands = []
-        except TakesLong:
+        except TooSlowForLoop:
             self._execute_slow(reads)
         self._spent_bytes[connection] = connection.read_bytes = read_bytes = machine.read_bytes - before
         self._left_bytes -= read_bytes
@@ -495,7 +495,7 @@ class ReadScheduler:
         for command in commands:
             try:
                 replies.append(read(command, clock_ms))
-            except TakesLong:
+            except TooSlowForLoop:
                 break
             if machine.read_bytes > most_bytes:
                 break

@@ -33,10 +33,10 @@ from raftkv.codec.peer_messages import (
     ReadsRefused,
     WritesRefused,
 )
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.command import Kind
 from raftkv.kv.replies import Failure, Reply
-from raftkv.kv.state_machine import GroupReplies
+from raftkv.kv.state_machine import SessionBatchReplies
 from raftkv.raft.ready import Role, RoleChange
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.blocked_clients import BlockedClients, Watched
@@ -469,7 +469,7 @@ class Router:
             case _:
                 raise TypeError(f"{type(value).__name__} is not a frame for the router")
 
-    def _take_group(self, node: NodeId, group: Group) -> None:
+    def _take_group(self, node: NodeId, group: SessionBatch) -> None:
         if group.count < 1 or group.first < 1 or group.machine != 0:
             self.refused_frames += 1
             return
@@ -531,7 +531,7 @@ class Router:
             self._leaderless_since_ms = None
 
     def applied(
-        self, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] | None = ()
+        self, index: Index, groups: list[SessionBatchReplies], now_ms: int, pushed: Sequence[bytes] | None = ()
     ) -> None:
         """The entry at `index` has been applied, and answered `groups`; elements have been added to the keys `pushed`, or streams
         are gone from there; None: all keys were deleted."""

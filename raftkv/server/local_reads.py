@@ -16,7 +16,7 @@ from raftkv.codec.resp import encode_reply
 from raftkv.errors import RaftkvError
 from raftkv.kv.command import Kind
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.membership.join import is_committed_member
@@ -132,10 +132,10 @@ class LocalReader:
                 command = parse_request(args)
                 if command.kind is not Kind.READ or command.slow:
                     return NOT_LOCAL
-                reply = machine.look(command)
+                reply = machine.read_concurrently(command)
             except CommandError as error:
                 return Encoded(encode_reply(error.failure, 3))
-            except (TakesLong, RaftkvError):  # the node knows what to do about it
+            except (TooSlowForLoop, RaftkvError):  # the node knows what to do about it
                 return NOT_LOCAL
             if machine.moment == moment and replica.machine is machine:
                 return self._kept(machine, moment, args, reply)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 
 from raftkv.kv.command import Read
 from raftkv.kv.commands.lists import ListRange
-from raftkv.kv.commands.sorted_set_ranges import GetRange
+from raftkv.kv.commands.sorted_sets import GetRange
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.commands.table import parse_request
 from raftkv.kv.state_machine import KvMachine

@@ -7,7 +7,7 @@ from typing import Final, Protocol
 
 from raftkv.kv.command import Command
 from raftkv.kv.replies import Reply
-from raftkv.kv.state_machine import KvMachine, MachineView, Position, Turns
+from raftkv.kv.state_machine import ApplySlices, KvMachine, MachineView, Position
 from raftkv.kv.store import Ranges, Store, Writes
 from raftkv.raft.types import EntryKind, Index
 from raftkv.sim.checkers.divergence import STRAY_ROW
@@ -35,12 +35,12 @@ class ObservedMachine(KvMachine):
         """It has miscalculated the entry that it is about to write; told which."""
         entry_load = node.world.tuning.entry_load
         super().__init__(
-            store, supported_version=node.supported_version, steps_per_turn=_STEPS_PER_TURN, entry_load=entry_load
+            store, supported_version=node.supported_version, steps_per_slice=_STEPS_PER_TURN, entry_load=entry_load
         )
 
-    def apply_in_turns(self, index: int, term: int, payload: bytes) -> Turns:
+    def apply_in_slices(self, index: int, term: int, payload: bytes) -> ApplySlices:
         self._node.world.checker.applies(self._node, index, term, EntryKind.BATCH, payload)
-        return super().apply_in_turns(index, term, payload)
+        return super().apply_in_slices(index, term, payload)
 
     def apply_empty(self, index: int, term: int, configuration: bytes | None = None) -> None:
         self._node.world.checker.applies(self._node, index, term, EntryKind.NOOP, configuration)

@@ -19,7 +19,7 @@ from raftkv.client.replies import Answer
 from raftkv.client.url import Address, Settings
 from raftkv.codec.resp import RequestLimits, RequestParser
 from raftkv.errors import ReplyError
-from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, encode_batch
+from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
 from raftkv.kv.commands.sessions import ENDED, Once
 from raftkv.kv.commands.table import Command, Kind, encode_commands, find_spec, parse_request
 from raftkv.kv.replies import CommandError, Reply
@@ -98,7 +98,7 @@ class World:
         return answer_of(reply)
 
     def _write(self, command: Command) -> Reply:
-        group = Group(0, self.rng.randbytes(16), 1, 0, 1, encode_commands([command]))
+        group = SessionBatch(0, self.rng.randbytes(16), 1, 0, 1, encode_commands([command]))
         batch = Batch(FORMAT_VERSION, MACHINE_VERSION, int(self.now_s * 1000), [group])
         self.applied += 1
         [replies] = self.machine.apply(self.applied, 1, encode_batch(batch)).groups

@@ -41,7 +41,7 @@ from raftkv.codec.peer_messages import (
     stream_of,
 )
 from raftkv.errors import ProtocolError
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.raft.messages import (
     Append,
     AppendRejected,
@@ -81,7 +81,7 @@ VALUES: list[tuple[int, Stream, PeerMessage]] = [
     (10, Stream.BULK, INSTALL),
     (11, Stream.CONTROL, SnapshotRequest(*ENVELOPE, "state lost")),
     (12, Stream.CONTROL, TimeoutNow(*ENVELOPE)),
-    (32, Stream.BULK, ForwardWrites(Group(0, b"s" * 16, 1, 0, 2, b"commands"))),
+    (32, Stream.BULK, ForwardWrites(SessionBatch(0, b"s" * 16, 1, 0, 2, b"commands"))),
     (33, Stream.CONTROL, WritesRefused(b"s" * 16, 1, "not leader", "n3")),
     (36, Stream.CONTROL, ReadsRefused(1, "not leader")),
     (37, Stream.CONTROL, Health(((9, b"d" * 16), (10, b"e" * 16)), 1_700_000_000_000, 10, None, "h:1", 1)),

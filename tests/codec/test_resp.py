@@ -21,7 +21,7 @@ from raftkv.codec.resp import (
     whole_requests,
 )
 from raftkv.errors import InvalidSettings
-from raftkv.kv.algorithms.floats import spell
+from raftkv.kv.algorithms.floats import format_score
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Named, Pairs, Pushes, Reply, SetReply, Simple
 from tests.codec.splitting import cut, every_byte
 from tests.scale import scaled
@@ -546,14 +546,14 @@ def test_bytes_of_a_client_survive_in_a_text() -> None:
 )
 def test_doubles_are_written_as_in_redis(value: float, text: bytes) -> None:
     """With 17 digits, plain where that is short and else with an exponent, without zeros at the end."""
-    assert spell(value) == text
+    assert format_score(value) == text
 
 
 @settings(max_examples=200, deadline=None)
 @given(st.floats(allow_nan=False))
 def test_doubles_read_back_the_same(value: float) -> None:
     """No digit that matters is lost."""
-    assert float(spell(value)) == value
+    assert float(format_score(value)) == value
 
 
 def test_a_wrong_end_of_an_argument_is_noticed_in_any_pieces() -> None:

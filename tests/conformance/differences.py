@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from raftkv.kv.commands.table import find_spec
 from raftkv.kv.encoding import HASH, SET, SORTED_SET
-from raftkv.kv.rdb.format import Content, restored
-from raftkv.kv.rdb.stream_format import FORMS, StreamContent, restored_stream
+from raftkv.kv.rdb.format import Content, decode_dump
+from raftkv.kv.rdb.stream_format import RDB_TYPES, StreamContent, decode_stream_dump
 from tests.conformance.wire import Wire
 from tests.kv.commands.test_against_redis import near
 
@@ -78,10 +78,10 @@ def _nearly(expected: Wire, got: Wire) -> bool:
 
 def _the_same_value(expected: Wire, got: Wire) -> bool:
     """Redis dumps short values in forms of its own, and elements in any order. Of consumers, the time is told."""
-    if expected.data[:1] in FORMS:
-        streams = [restored_stream(side.data, 1 << 20, 1 << 10) for side in (expected, got)]
+    if expected.data[:1] in RDB_TYPES:
+        streams = [decode_stream_dump(side.data, 1 << 20, 1 << 10) for side in (expected, got)]
         return len({repr(_without_times(each)) for each in streams}) == 1
-    one, other = (restored(side.data, 1 << 20, 1 << 10) for side in (expected, got))
+    one, other = (decode_dump(side.data, 1 << 20, 1 << 10) for side in (expected, got))
     return _elements(one) == _elements(other)
 
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from raftkv.codec.resp import encode_replies as encode_resp
 from raftkv.errors import InvariantBroken, ProtocolError, StateDamaged, UnknownFormat
-from raftkv.kv.batch import Batch, Group, decode_batch, encode_batch
+from raftkv.kv.batch import Batch, SessionBatch, decode_batch, encode_batch
 from raftkv.kv.commands.bitmaps import SetBit
 from raftkv.kv.commands.families import decode_members
-from raftkv.kv.commands.string_ranges import MAX_STRING_BYTES, SetRange
+from raftkv.kv.commands.strings import MAX_STRING_BYTES, SetRange
 from raftkv.kv.commands.table import Command, Kind, decode_logged, encode_commands
 from raftkv.kv.replies import OK, Failure, Reply, decode_replies, encode_replies
 from raftkv.kv.state_machine import KvMachine
@@ -26,7 +26,7 @@ _FIRST = encode_batch(
         1,
         1,
         STAMP_MS,
-        [Group(0, SESSION, 1, 0, 3, commands(b"SET a 1", b"SET b text EX 10", b"SET c 9223372036854775807"))],
+        [SessionBatch(0, SESSION, 1, 0, 3, commands(b"SET a 1", b"SET b text EX 10", b"SET c 9223372036854775807"))],
     )
 )
 _BIG_INTEGER = (1 << 64) - 1
@@ -37,7 +37,7 @@ def run(data: bytes) -> None:
     kind, encoded = data[:1], data[1:]
     match kind:
         case b"\1":
-            apply(encode_batch(Batch(1, 1, STAMP_MS + 1, [Group(0, SESSION, 4, 1, _count(encoded), encoded)])))
+            apply(encode_batch(Batch(1, 1, STAMP_MS + 1, [SessionBatch(0, SESSION, 4, 1, _count(encoded), encoded)])))
         case b"\2":
             apply(encode_batch(Batch(1, 1, STAMP_MS + 20_000, _groups(encoded))))
         case b"\3":
@@ -72,13 +72,13 @@ def _bytes_to_make(payload: bytes) -> int:
     return sum(min(write.offset, MAX_STRING_BYTES) for write in writes if isinstance(write, SetRange | SetBit))
 
 
-def _groups(encoded: bytes) -> list[Group]:
+def _groups(encoded: bytes) -> list[SessionBatch]:
     """Return session batches of valid commands, with 8-byte sequence numbers taken from `encoded`."""
     numbers = [int.from_bytes(encoded[at : at + 8], "little") for at in range(0, min(len(encoded), 240), 8)]
     numbers += [0] * (-len(numbers) % 3)
     sound = commands(b"INCR n", b"DEL a b")
     return [
-        Group(0, SESSION, first, floor, 2 if count else 0, sound if count else b"\x90")
+        SessionBatch(0, SESSION, first, floor, 2 if count else 0, sound if count else b"\x90")
         for first, floor, count in _threes(numbers)
     ]
 
@@ -164,12 +164,12 @@ def seeds() -> list[bytes]:
         b"DEL a b c",
         b"EXPIRE a 10 GT", b"PEXPIRE b 0", b"FLUSHALL", b"INCR c",
     )  # fmt: skip
-    again = Group(0, SESSION, 1, 0, 3, commands(b"SET a 1", b"SET b text EX 10", b"SET c 9223372036854775807"))
+    again = SessionBatch(0, SESSION, 1, 0, 3, commands(b"SET a 1", b"SET b text EX 10", b"SET c 9223372036854775807"))
     whole = Batch(
         1,
         1,
         STAMP_MS + 11_000,
-        [again, Group(0, SESSION, 4, 2, 10, writes), Group(0, bytes(16), 1, 0, 1, commands(b"INCR x"))],
+        [again, SessionBatch(0, SESSION, 4, 2, 10, writes), SessionBatch(0, bytes(16), 1, 0, 1, commands(b"INCR x"))],
     )
     some: list[Reply] = [
         None,

@@ -6,15 +6,15 @@ from msgspec.structs import replace
 
 from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STRING
 from raftkv.kv.rdb.crc64 import crc64
-from raftkv.kv.rdb.format import Content, dumped, restored
+from raftkv.kv.rdb.format import Content, decode_dump, encode_dump
 from raftkv.kv.rdb.stream_format import (
-    FORMS,
+    RDB_TYPES,
+    ConsumerContent,
     Delivered,
     GroupContent,
-    Member,
     StreamContent,
-    dumped_stream,
-    restored_stream,
+    decode_stream_dump,
+    encode_stream_dump,
 )
 from raftkv.kv.replies import CommandError
 from tests.fuzz.checks import expect
@@ -28,25 +28,25 @@ def run(data: bytes) -> None:
     """Check that the value is either refused, or within the limits and survives a round trip."""
     signed = data + b"\x0a\0"
     signed += crc64(signed).to_bytes(8, "little")
-    if data[:1] in FORMS:
+    if data[:1] in RDB_TYPES:
         _run_stream(signed)
         return
     try:
-        content = restored(signed, MOST_BYTES, MOST_ELEMENTS)
+        content = decode_dump(signed, MOST_BYTES, MOST_ELEMENTS)
     except CommandError:
         return
     expect(sum(map(len, content.elements)) <= MOST_BYTES + 20 * 2 * MOST_ELEMENTS, "a value is longer than it may be")
     expect(len(content.elements) <= 2 * MOST_ELEMENTS, "a value has more elements than it may have")
     plain = replace(content, due_ms=[])  # field expiry times are read but not written
     expect(
-        restored(dumped(content), 2 * MOST_BYTES, MOST_ELEMENTS) == plain,
+        decode_dump(encode_dump(content), 2 * MOST_BYTES, MOST_ELEMENTS) == plain,
         f"{content} is another value when it comes back",
     )
 
 
 def _run_stream(signed: bytes) -> None:
     try:
-        content = restored_stream(signed, MOST_BYTES, MOST_ELEMENTS)
+        content = decode_stream_dump(signed, MOST_BYTES, MOST_ELEMENTS)
     except CommandError:
         return
     expect(len(content.entries) <= MOST_ELEMENTS, "a stream has more entries than it may have")
@@ -55,7 +55,7 @@ def _run_stream(signed: bytes) -> None:
         "a stream is longer than it may be",
     )
     known = replace(content, groups=[replace(group, read=group.read or 0) for group in content.groups])
-    again = restored_stream(dumped_stream(known), 8 * MOST_BYTES, 4 * MOST_ELEMENTS)
+    again = decode_stream_dump(encode_stream_dump(known), 8 * MOST_BYTES, 4 * MOST_ELEMENTS)
     expect(again == known, f"{content} is another stream when it comes back")
 
 
@@ -68,7 +68,7 @@ def seeds() -> list[bytes]:
     ]  # fmt: skip
     listpack = b"\x14\x14\0\0\0\4\0\1\1\x82ab\3\xc8\0\2\xf1\0\x7f\3\xff"
     return [
-        *(dumped(content)[:-10] for content in plain),
+        *(encode_dump(content)[:-10] for content in plain),
         b"\0\xc3\x09\x40\x64\1aa\xe0\x57\0\1aa",
         b"\x0b\x0c\2\0\0\0\2\0\0\0\1\0\2\0",
         b"\r\x1b\x1b\0\0\0\x16\0\0\0\4\0\0\2f1\4\2v1\4\2f2\4\2v2\xff",
@@ -76,7 +76,7 @@ def seeds() -> list[bytes]:
         b"\x0c\x19\x19\0\0\0\x16\0\0\0\4\0\0\3one\5\xf2\2\3two\5\xf3\xff",
         *(form + listpack for form in (b"\x10", b"\x14", b"\x12\1\2")),
         b"\x12\1\1\3abc",
-        *(form + dumped_stream(_STREAM)[1:-10] for form in FORMS),
+        *(form + encode_stream_dump(_STREAM)[1:-10] for form in RDB_TYPES),
     ]
 
 
@@ -85,7 +85,15 @@ _STREAM = StreamContent(
     (3, 0),
     (0, 5),
     9,
-    [GroupContent(b"g", (2, 0), 4, {(1, 1): Delivered(5, 2)}, [Member(b"c", 7, [(1, 1)]), Member(b"d", 7, [])])],
+    [
+        GroupContent(
+            b"g",
+            (2, 0),
+            4,
+            {(1, 1): Delivered(5, 2)},
+            [ConsumerContent(b"c", 7, [(1, 1)]), ConsumerContent(b"d", 7, [])],
+        )
+    ],
 )
 
 TARGET = Target("dumps", run, seeds)

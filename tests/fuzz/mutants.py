@@ -120,7 +120,7 @@ FAULTS = (
     Fault(
         "dumps",
         "a length not compared",
-        lambda patch: patch.setattr(format, "_cut", lambda data, at, size: data[at : at + size]),
+        lambda patch: patch.setattr(format, "_slice", lambda data, at, size: data[at : at + size]),
     ),
     Fault(
         "admin", "unpacked without a bound", lambda patch: patch.setattr(admin_protocol, "_unpacked", zlib.decompress)

@@ -26,7 +26,7 @@ from raftkv.codec.peer_messages import (
     stream_of,
 )
 from raftkv.errors import ProtocolError
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.table import Command, encode_commands, parse_request
 from raftkv.raft.messages import (
     Append,
@@ -107,7 +107,7 @@ def seeds() -> list[bytes]:
     head = ("n2", "n1", 3, 5)
     meta = SnapshotMeta(9, 2, Configuration((Member("n1", 1, "a:1"),), ("n1",), (), ("n2",), True))
     install = InstallSnapshot(*head, meta)
-    group = Group(0, SESSION, 1, 0, 2, commands(b"SET k v", b"INCR n"))
+    group = SessionBatch(0, SESSION, 1, 0, 2, commands(b"SET k v", b"INCR n"))
     question = (int.from_bytes(b"\1" * 6) << 15) + 1  # the id of the test router's first read index request
     values: list[PeerMessage] = [
         PreVote(*head, 4, 8, 2, 1), PreVoteResponse(*head, 4, True, 1), Vote(*head, 8, 2, True),

@@ -6,12 +6,12 @@ import contextlib
 import random
 from collections.abc import Iterable, Sequence
 
-from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, encode_batch
+from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
 from raftkv.kv.commands.table import encode_commands, parse_request
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.sessions import LIMITS, Limits
-from raftkv.kv.state_machine import Applied, GroupReplies, KvMachine
+from raftkv.kv.state_machine import Applied, KvMachine, SessionBatchReplies
 from raftkv.kv.store import Store
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.sim.env.disk import SimDisk
@@ -37,13 +37,13 @@ def empty_store() -> ModelStore:
     return ModelStore(SimDisk(random.Random(0)), "store")
 
 
-def group(session: bytes, first: int, requests: Iterable[Request], floor: int = 0) -> Group:
+def group(session: bytes, first: int, requests: Iterable[Request], floor: int = 0) -> SessionBatch:
     """A group of writes."""
     commands = [parse_request(arguments(request)) for request in requests]
-    return Group(0, session, first, floor, len(commands), encode_commands(commands))
+    return SessionBatch(0, session, first, floor, len(commands), encode_commands(commands))
 
 
-def batch(groups: list[Group], stamp_ms: int, version: int = MACHINE_VERSION) -> bytes:
+def batch(groups: list[SessionBatch], stamp_ms: int, version: int = MACHINE_VERSION) -> bytes:
     """The payload of an entry."""
     return encode_batch(Batch(FORMAT_VERSION, version, stamp_ms, groups))
 
@@ -90,7 +90,7 @@ class Driver:
             else:
                 self.configure(payload)
 
-    def groups(self, *groups: Group, stamp_ms: int | None = None) -> list[GroupReplies]:
+    def groups(self, *groups: SessionBatch, stamp_ms: int | None = None) -> list[SessionBatchReplies]:
         """Apply one batch of groups."""
         return self.apply(batch(list(groups), self.now_ms if stamp_ms is None else stamp_ms, self.version)).groups
 
@@ -132,6 +132,6 @@ class Driver:
             return self.write(request)[0]
         try:
             return self.read(request)
-        except TakesLong:
+        except TooSlowForLoop:
             with contextlib.closing(self.machine.view()) as view:
                 return view.read(command)

@@ -128,7 +128,7 @@ def test_every_way_to_read_sees_the_offset_also_after_a_flush_and_a_restart(offs
     driver.write("flushall", "set k v px 5000")
     command = parse_request(arguments("pexpiretime k"))
     for machine in (driver.machine, Driver(driver.store).machine):
-        assert {machine.read(command), machine.look(command), machine.view().read(command)} == {
+        assert {machine.read(command), machine.read_concurrently(command), machine.view().read(command)} == {
             START_MS + offset_ms + 5000
         }
 

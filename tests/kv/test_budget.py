@@ -4,7 +4,7 @@ import pytest
 
 from raftkv.kv import cost_limits, keyspace, v1_rules
 from raftkv.kv.commands.table import needed_version, parse_request
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.deferral import DEFERRED, count_applied
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.replies import OK, Failure
@@ -126,7 +126,7 @@ def test_reads_with_many_or_long_lookups_leave_the_event_loop(request_):
     """They visit few elements or none."""
     driver = Driver()
     driver.write([b"set", b"long1", bytes(4 << 20)], [b"rpush", b"l", *[b"1"] * 100])
-    with pytest.raises(TakesLong):
+    with pytest.raises(TooSlowForLoop):
         driver.read(request_)
     assert not isinstance(driver.run(request_), Failure)
 

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from raftkv.errors import UnknownFormat
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands import table
 from raftkv.kv.commands.sessions import Once, OpenSession
 from raftkv.kv.commands.strings import Set
@@ -32,7 +32,9 @@ PLACES = {
 
 def applied(place, version):
     driver = Driver(version=version)
-    [answer] = driver.groups(Group(0, SESSION, 1, 0, 2, encode_commands([OpenSession(CLIENT), PLACES[place][0]])))
+    [answer] = driver.groups(
+        SessionBatch(0, SESSION, 1, 0, 2, encode_commands([OpenSession(CLIENT), PLACES[place][0]]))
+    )
     return driver, answer
 
 
@@ -67,7 +69,7 @@ def test_version_2_stops_at_an_unknown_tag(place):
 
 def test_version_2_stops_at_an_unknown_state_machine():
     """Version 1 calls its commands malformed."""
-    foreign = Group(7, SESSION, 1, 0, 1, encode_commands([Set(b"k", b"v")]))
+    foreign = SessionBatch(7, SESSION, 1, 0, 1, encode_commands([Set(b"k", b"v")]))
     assert Driver(version=1).groups(foreign)[0].problem == "malformed"
     driver = Driver()
     with pytest.raises(UnknownFormat, match="machine 7"):
@@ -78,9 +80,9 @@ def test_version_2_stops_at_an_unknown_state_machine():
 def test_a_known_command_in_the_wrong_form_stops_nothing():
     """Every replica finds that alike, so it stays an error of its sender."""
     wrong = msgspec.msgpack.encode([[Set.__struct_config__.tag, 1, 2]])
-    assert Driver().groups(Group(0, SESSION, 1, 0, 1, wrong))[0].problem == "malformed"
+    assert Driver().groups(SessionBatch(0, SESSION, 1, 0, 1, wrong))[0].problem == "malformed"
     nested = Transaction((), encode_commands([Transaction((), encode_commands([]))]))
-    assert Driver().groups(Group(0, SESSION, 1, 0, 1, encode_commands([nested])))[0].replies == [UNREADABLE]
+    assert Driver().groups(SessionBatch(0, SESSION, 1, 0, 1, encode_commands([nested])))[0].replies == [UNREADABLE]
 
 
 def test_an_empty_store_starts_at_version_1():

@@ -10,12 +10,12 @@ import pytest
 
 from raftkv.kv import cost_limits, keyspace, state_machine, v1_rules
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.encoding import SET
 from raftkv.kv.expiry import MAX_BYTES
-from raftkv.kv.keyspace import ELEMENTS_PER_TURN, Changes
+from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, Changes
 from raftkv.kv.replies import Failure, SetReply
-from raftkv.kv.state_machine import STEPS_AT_ONCE, Turn
+from raftkv.kv.state_machine import MAX_INLINE_STEPS, ApplyPhase
 from raftkv.kv.store import Ranges, Writes
 from raftkv.kv.types import list as list_elements
 from raftkv.kv.versions import MACHINE_VERSION
@@ -157,9 +157,9 @@ def test_who_reads_many_long_values_does_so_beside_the_event_loop(monkeypatch: p
     driver.write(*[[b"set", b"k%d" % number, bytes(LONG)] for number in range(100)])
     reads = Reads(monkeypatch)
     sent = group(driver.session, driver.next, ["del " + " ".join(f"k{number}" for number in range(100))])
-    turns = driver.machine.apply_in_turns(driver.machine.applied_index + 1, 1, batch([sent], driver.now_ms))
-    assert next(turns) is Turn.COMPUTES
-    assert reads.count <= STEPS_AT_ONCE // (LONG >> 12) + 1
+    turns = driver.machine.apply_in_slices(driver.machine.applied_index + 1, 1, batch([sent], driver.now_ms))
+    assert next(turns) is ApplyPhase.COMPUTE
+    assert reads.count <= MAX_INLINE_STEPS // (LONG >> 12) + 1
 
 
 LONG_DUE: list[Request] = [
@@ -213,17 +213,17 @@ def test_a_read_that_looks_at_many_long_values_is_for_another_thread(
         *[[b"set", name, bytes(LONG)] for name in names], *[[b"hset", b"h", name, bytes(LONG)] for name in names]
     )
     reads = Reads(monkeypatch)
-    with pytest.raises(TakesLong):
+    with pytest.raises(TooSlowForLoop):
         driver.read(text % b" ".join(names).decode())
-    assert reads.count <= ELEMENTS_PER_TURN // (LONG >> 12) + 1
+    assert reads.count <= MAX_INLINE_ELEMENTS // (LONG >> 12) + 1
 
 
 @pytest.mark.parametrize("text", ["smismember s", "zmscore z", "hmget h", "mget", "exists", "raftkv.revisions"])
 def test_a_read_of_many_names_is_for_another_thread(text: str) -> None:
     """Each costs as much as an element that is visited."""
     driver = large(5)
-    names = [b"%d" % number for number in range(ELEMENTS_PER_TURN + 1)]
-    with pytest.raises(TakesLong):
+    names = [b"%d" % number for number in range(MAX_INLINE_ELEMENTS + 1)]
+    with pytest.raises(TooSlowForLoop):
         driver.read([*arguments(text), *names])
     driver.read([*arguments(text), *names[:9]])
 
@@ -245,7 +245,7 @@ def test_a_long_string_is_read_once(monkeypatch: pytest.MonkeyPatch, text: str) 
 )
 def test_a_long_read_ends(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Also one that names a large set again and again: others wait for its thread."""
-    monkeypatch.setattr(state_machine, "STEPS_PER_LONG_READ", 20_000)
+    monkeypatch.setattr(state_machine, "MAX_BACKGROUND_READ_STEPS", 20_000)
     driver = large(3000)
     assert driver.run(text) == Failure("ERR", "the command takes too long; ask for less")
     assert isinstance(driver.run("sinter s t"), SetReply)
@@ -358,7 +358,7 @@ def test_who_would_visit_too_much_is_refused_before_he_begins(monkeypatch: pytes
     """Where it is known how much it will be."""
     driver = large(500)
     monkeypatch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 100)
-    monkeypatch.setattr(list_elements, "MOST_STEPS", 100)
+    monkeypatch.setattr(list_elements, "MAX_LIST_STEPS", 100)
     visits = Visits(monkeypatch)
     [reply] = driver.write(text)
     assert isinstance(reply, Failure)
@@ -376,6 +376,6 @@ def test_a_long_read_is_for_another_thread_before_it_begins(monkeypatch: pytest.
     """So the event loop is not kept by what another thread does anew."""
     driver = large(5000)
     visits = Visits(monkeypatch)
-    with pytest.raises(TakesLong):
+    with pytest.raises(TooSlowForLoop):
         driver.read(text)
     assert visits.count == 0

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import inspect
 
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands import table
 from raftkv.kv.commands.table import MAX_NESTING, Write, may_enter_log, parse_request
 from raftkv.kv.commands.table import encode_commands as encoded
@@ -127,7 +127,7 @@ def test_fields_of_a_newer_program_may_enter_the_log() -> None:
     data = with_field(MAX_NESTING)
     assert may_enter_log(data)
     driver = Driver()
-    [answer] = driver.groups(Group(0, SESSION, 1, 0, 1, data))
+    [answer] = driver.groups(SessionBatch(0, SESSION, 1, 0, 1, data))
     assert (answer.problem, answer.replies) == (None, [OK])
 
 
@@ -144,7 +144,7 @@ def test_what_a_transaction_is_made_of_is_as_shallow(depth: int) -> None:
     """Bytes within bytes are looked at too, and a field more may be as deep as elsewhere."""
     sound = encoded([Transaction((), with_field(MAX_NESTING))])
     assert may_enter_log(sound)
-    assert Driver().groups(Group(0, SESSION, 1, 0, 1, sound))[0].replies == [[OK]]
+    assert Driver().groups(SessionBatch(0, SESSION, 1, 0, 1, sound))[0].replies == [[OK]]
     assert not may_enter_log(encoded([Transaction((), with_field(depth))]))
 
 

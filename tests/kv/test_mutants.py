@@ -14,9 +14,9 @@ import pytest
 
 from raftkv.errors import InvariantBroken, UnknownFormat
 from raftkv.kv import state_machine as machine_module
-from raftkv.kv.batch import NO_OFFSETS, Batch, Group
+from raftkv.kv.batch import NO_OFFSETS, Batch, SessionBatch
 from raftkv.kv.command import Write
-from raftkv.kv.commands import string_counters
+from raftkv.kv.commands import strings
 from raftkv.kv.digest import Pair, Verdict, verdict
 from raftkv.kv.encoding import NODE_SESSIONS, STATE_ROW, SessionRows
 from raftkv.kv.keyspace import Changes
@@ -29,7 +29,7 @@ from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 from tests.kv.driver import SESSION, START_MS, Driver, batch, empty_store, group, rows_of
 
-Apply = Callable[[string_counters.IncrementBy, Changes], Reply]
+Apply = Callable[[strings.IncrementBy, Changes], Reply]
 
 FAILED = (AssertionError, InvariantBroken)
 """What a check raises when it notices."""
@@ -134,7 +134,7 @@ def test_22_a_local_setting_is_noticed() -> None:
 class ForgetfulChanges(SessionChanges):
     """Takes every group for new."""
 
-    def missing(self, group: Group) -> int | Problem:
+    def missing(self, group: SessionBatch) -> int | Problem:
         return 0
 
 
@@ -181,13 +181,13 @@ def test_57_a_session_that_does_not_survive_the_failover_is_noticed(monkeypatch:
 # 27 and 59: a command that fails.
 
 
-def buggy(self: string_counters.IncrementBy, changes: Changes) -> Reply:
+def buggy(self: strings.IncrementBy, changes: Changes) -> Reply:
     """A command with a bug, after half of its work."""
     changes.put_string(b"half", b"done")
     raise ZeroDivisionError
 
 
-def failing(self: string_counters.IncrementBy, changes: Changes) -> Reply:
+def failing(self: strings.IncrementBy, changes: Changes) -> Reply:
     """A command that fails, as it should, after half of its work."""
     changes.put_string(b"half", b"done")
     return fail("no")
@@ -210,7 +210,7 @@ def check_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     """A command with a bug in it stops neither its batch nor the machine."""
     driver = Driver()
     with monkeypatch.context() as patched:
-        patched.setattr(string_counters.IncrementBy, "apply", buggy)
+        patched.setattr(strings.IncrementBy, "apply", buggy)
         try:
             driver.write("incr a", "set b 1")
         except ZeroDivisionError as error:
@@ -223,7 +223,7 @@ def check_nothing_is_left(monkeypatch: pytest.MonkeyPatch, apply: Apply) -> None
     """A command that fails leaves nothing behind."""
     driver = Driver()
     with monkeypatch.context() as patched:
-        patched.setattr(string_counters.IncrementBy, "apply", apply)
+        patched.setattr(strings.IncrementBy, "apply", apply)
         driver.write("set half empty", "incr a")
     assert driver.read("get half") == b"empty"
 
@@ -389,13 +389,13 @@ def test_51_time_that_stands_still_is_noticed() -> None:
 # 61: two versions apply the same batch differently.
 
 
-def old_rules(self: string_counters.IncrementBy, changes: Changes) -> Reply:
+def old_rules(self: strings.IncrementBy, changes: Changes) -> Reply:
     """The program of version 1."""
     changes.put_string(self.key, b"old")
     return 1
 
 
-def new_rules(self: string_counters.IncrementBy, changes: Changes) -> Reply:
+def new_rules(self: strings.IncrementBy, changes: Changes) -> Reply:
     """The program of version 2: follows the rules that the batch names."""
     if changes.version < 2:
         return old_rules(self, changes)
@@ -403,7 +403,7 @@ def new_rules(self: string_counters.IncrementBy, changes: Changes) -> Reply:
     return 2
 
 
-def hasty_rules(self: string_counters.IncrementBy, changes: Changes) -> Reply:
+def hasty_rules(self: strings.IncrementBy, changes: Changes) -> Reply:
     """A program of version 2 that does not ask which rules are in force."""
     changes.put_string(self.key, b"new")
     return 2
@@ -414,9 +414,9 @@ def check_a_rolling_upgrade(monkeypatch: pytest.MonkeyPatch, upgraded: Apply) ->
     old, new = KvMachine(empty_store(), supported_version=1), KvMachine(empty_store(), supported_version=2)
     for index, version in enumerate([1, 1, 2, 1], 1):
         payload = batch([group(SESSION, index, ["incr n"])], START_MS, version)
-        monkeypatch.setattr(string_counters.IncrementBy, "apply", upgraded)
+        monkeypatch.setattr(strings.IncrementBy, "apply", upgraded)
         new.apply(index, 1, payload)
-        monkeypatch.setattr(string_counters.IncrementBy, "apply", old_rules)
+        monkeypatch.setattr(strings.IncrementBy, "apply", old_rules)
         if version == 2:
             with pytest.raises(UnknownFormat):
                 old.apply(index, 1, payload)

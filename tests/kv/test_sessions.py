@@ -12,14 +12,14 @@ from raftkv.errors import Corrupt
 from raftkv.kv.encoding import replies_key, session_key
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.sessions import FORGOTTEN, LIMITS, Limits
-from raftkv.kv.state_machine import GroupReplies, KvMachine
+from raftkv.kv.state_machine import KvMachine, SessionBatchReplies
 from tests.kv.driver import SESSION, START_MS, Driver, batch, empty_store, group, rows_of
 from tests.scale import scaled
 
 OTHER = b"another session!"
 
 
-def answers(result: list[GroupReplies]) -> list[tuple[str | None, list[Reply]]]:
+def answers(result: list[SessionBatchReplies]) -> list[tuple[str | None, list[Reply]]]:
     """Problems and replies."""
     return [(answer.problem, answer.replies) for answer in result]
 

@@ -12,15 +12,15 @@ from hypothesis import strategies as st
 
 from raftkv.errors import Busy, Corrupt, InvariantBroken, StateDamaged, StorageError, UnknownFormat
 from raftkv.kv import v1_rules
-from raftkv.kv.batch import Batch, Group, encode_batch
-from raftkv.kv.commands import string_counters
+from raftkv.kv.batch import Batch, SessionBatch, encode_batch
+from raftkv.kv.commands import strings
 from raftkv.kv.commands.strings import Get, Set, SetWith, set_all
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.encoding import CONFIGURATION_ROW, MAX_MS, STATE_ROW, STRING, header, value_key
 from raftkv.kv.execute import apply_one
-from raftkv.kv.keyspace import STEPS_PER_TURN, Changes, Keyspace
+from raftkv.kv.keyspace import STEPS_PER_SLICE, Changes, Keyspace
 from raftkv.kv.replies import OK, CommandError, Failure, Reply, Simple, fail
-from raftkv.kv.state_machine import KvMachine, Turn, read_position
+from raftkv.kv.state_machine import ApplyPhase, KvMachine, read_position
 from raftkv.kv.store import Ranges, Writes
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
@@ -256,10 +256,10 @@ class PreparingStore(CountingStore):
 def test_the_write_of_many_rows_is_made_ready_in_a_turn_of_its_own() -> None:
     """It may be another thread's, because it takes long. Until the last turn nobody sees any of it, and then all. Few rows need none."""
     keys = [f"k{number}" for number in range(1_000)]
-    for count, turns in ((1, [Turn.WRITES]), (1_000, [Turn.COMPUTES, Turn.COMPUTES, Turn.WRITES])):
+    for count, turns in ((1, [ApplyPhase.WRITE]), (1_000, [ApplyPhase.COMPUTE, ApplyPhase.COMPUTE, ApplyPhase.WRITE])):
         store = PreparingStore()
-        machine = KvMachine(store, steps_per_turn=1_000)
-        applying = machine.apply_in_turns(
+        machine = KvMachine(store, steps_per_slice=1_000)
+        applying = machine.apply_in_slices(
             1, 1, batch([group(SESSION, 1, ["mset " + " v ".join(keys[:count]) + " v"])], START_MS)
         )
         assert [next(applying) for _ in turns] == turns
@@ -291,7 +291,7 @@ def test_plain_sets_together_do_what_each_does(pairs: list[tuple[bytes, bytes]])
     together, apart = Changes(store, 2, START_MS, 1), Changes(store, 2, START_MS, 1)
     commands = [Set(key, value) for key, value in pairs]
     for changes in (together, apart):
-        apply_one(string_counters.IncrementBy(b"a", 1), changes)
+        apply_one(strings.IncrementBy(b"a", 1), changes)
         apply_one(SetWith(b"b", b"1", ttl_ms=5), changes)
     assert set_all(commands, together) == [apply_one(command, apart) for command in commands]
     for changes in (together, apart):
@@ -345,7 +345,7 @@ def test_the_clock_follows_the_largest_stamp() -> None:
 def test_a_command_that_fails_leaves_nothing_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever a command did before it failed is undone: rows that it changed, added, deleted, and a clearing."""
 
-    def apply(self: string_counters.IncrementBy, changes: Changes) -> Reply:
+    def apply(self: strings.IncrementBy, changes: Changes) -> Reply:
         before = changes.value(b"kept")
         assert before is not None
         changes.put_string(b"kept", b"half")
@@ -355,7 +355,7 @@ def test_a_command_that_fails_leaves_nothing_behind(monkeypatch: pytest.MonkeyPa
         changes.delete(b"other", before)
         return fail("half-way")
 
-    monkeypatch.setattr(string_counters.IncrementBy, "apply", apply)
+    monkeypatch.setattr(strings.IncrementBy, "apply", apply)
     one, two = Driver(), Driver()
     replies = one.write("set kept 1", "set other 2", "incr x", "set after 3")
     assert replies == [OK, OK, Failure("ERR", "half-way"), OK]
@@ -367,11 +367,11 @@ def test_a_command_that_fails_leaves_nothing_behind(monkeypatch: pytest.MonkeyPa
 def test_a_bug_in_a_command_is_an_answer_and_does_not_stop_the_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     """An unexpected exception undoes its command, answers a fixed text, is reported for the node's log, and the batch goes on."""
 
-    def apply(self: string_counters.IncrementBy, changes: Changes) -> Reply:
+    def apply(self: strings.IncrementBy, changes: Changes) -> Reply:
         changes.put_string(b"a", b"half")
         raise KeyError("bug")
 
-    monkeypatch.setattr(string_counters.IncrementBy, "apply", apply)
+    monkeypatch.setattr(strings.IncrementBy, "apply", apply)
     driver = Driver()
     applied = driver.apply(batch([group(SESSION, 1, ["set a 1", "incr a", "set b 2"])], START_MS))
     assert applied.groups[0].replies == [OK, Failure("ERR", "internal error; the command had no effect"), OK]
@@ -386,7 +386,7 @@ def test_a_bug_in_a_command_is_an_answer_and_does_not_stop_the_machine(monkeypat
 def test_an_error_of_the_machine_underneath_is_never_a_reply(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
     """Such an error goes up, nothing of the entry is applied, and the same entry can be applied later."""
 
-    def apply(self: string_counters.IncrementBy, changes: Changes) -> Reply:
+    def apply(self: strings.IncrementBy, changes: Changes) -> Reply:
         raise error
 
     driver = Driver()
@@ -394,7 +394,7 @@ def test_an_error_of_the_machine_underneath_is_never_a_reply(monkeypatch: pytest
     before = rows_of(driver.store), driver.machine.position
     payload = batch([group(SESSION, 2, ["set a 2", "incr b"])], START_MS + 1)
     with monkeypatch.context() as patched:
-        patched.setattr(string_counters.IncrementBy, "apply", apply)
+        patched.setattr(strings.IncrementBy, "apply", apply)
         with pytest.raises(type(error)):
             driver.machine.apply(2, 1, payload)
     assert (rows_of(driver.store), driver.machine.position) == before
@@ -462,16 +462,16 @@ def test_a_state_that_cannot_be_read_is_named() -> None:
 @pytest.mark.parametrize(
     "bad",
     [
-        Group(0, SESSION, 1, 0, 2, encode_commands([parse_request([b"set", b"a", b"b"])])),
-        Group(0, SESSION, 1, 0, 1, b"\xc1"),
-        Group(0, SESSION, 1, 0, 2**60, b"\xc1"),
-        Group(0, SESSION, 0, 0, 1, encode_commands([parse_request([b"set", b"a", b"b"])])),
-        Group(0, SESSION, 1, -1, 1, encode_commands([parse_request([b"set", b"a", b"b"])])),
-        Group(0, b"short", 1, 0, 1, encode_commands([parse_request([b"set", b"a", b"b"])])),
-        Group(7, SESSION, 1, 0, 1, encode_commands([parse_request([b"set", b"a", b"b"])])),
+        SessionBatch(0, SESSION, 1, 0, 2, encode_commands([parse_request([b"set", b"a", b"b"])])),
+        SessionBatch(0, SESSION, 1, 0, 1, b"\xc1"),
+        SessionBatch(0, SESSION, 1, 0, 2**60, b"\xc1"),
+        SessionBatch(0, SESSION, 0, 0, 1, encode_commands([parse_request([b"set", b"a", b"b"])])),
+        SessionBatch(0, SESSION, 1, -1, 1, encode_commands([parse_request([b"set", b"a", b"b"])])),
+        SessionBatch(0, b"short", 1, 0, 1, encode_commands([parse_request([b"set", b"a", b"b"])])),
+        SessionBatch(7, SESSION, 1, 0, 1, encode_commands([parse_request([b"set", b"a", b"b"])])),
     ],
 )
-def test_a_malformed_group_harms_nobody_else(bad: Group) -> None:
+def test_a_malformed_group_harms_nobody_else(bad: SessionBatch) -> None:
     """A group that is not what its header says is refused as a whole, and the other groups of the entry are applied."""
     driver = Driver(version=1 if bad.machine else 2)  # version 2 stops at an unknown state machine
     answers = driver.groups(bad, group(b"another session!", 1, ["set other 1"]))
@@ -569,14 +569,14 @@ def test_an_entry_may_take_several_turns() -> None:
     not happened."""
     requests = ["SETNX a 1", "RPUSH l x y", "INCR a", "SET b 2 PX 5", "LPOP l", "DEL a"]
     whole, parted = Driver(), Driver()
-    parted.machine = KvMachine(parted.store, steps_per_turn=1)
+    parted.machine = KvMachine(parted.store, steps_per_slice=1)
     payload = batch([group(SESSION, 1, requests[:4]), group(b"another session!", 1, requests[4:])], START_MS)
-    given_up = parted.machine.apply_in_turns(1, 1, payload)
+    given_up = parted.machine.apply_in_slices(1, 1, payload)
     for _ in range(4):
         next(given_up)
     given_up.close()
     before, turns = rows_of(parted.store), 0
-    going_on = parted.machine.apply_in_turns(1, 1, payload)
+    going_on = parted.machine.apply_in_slices(1, 1, payload)
     while True:
         try:
             next(going_on)
@@ -594,8 +594,8 @@ def test_an_entry_may_take_several_turns() -> None:
 def test_what_was_computed_from_another_state_is_not_written() -> None:
     """Who applies another entry between the turns of one stops the node, and the state is still that of one log."""
     driver = Driver()
-    turns = driver.machine.apply_in_turns(1, 1, batch([group(SESSION, 1, ["SET a 1"])], START_MS))
-    assert next(turns) is Turn.WRITES
+    turns = driver.machine.apply_in_slices(1, 1, batch([group(SESSION, 1, ["SET a 1"])], START_MS))
+    assert next(turns) is ApplyPhase.WRITE
     driver.machine.apply_empty(1, 1)
     before = rows_of(driver.store)
     with pytest.raises(InvariantBroken, match="after entry 1"):
@@ -607,8 +607,8 @@ def test_an_entry_of_sets_may_take_several_turns() -> None:
     """Where there are collections, which they may displace. They are quick, so that it is not asked after each whether a turn is over."""
     driver = Driver()
     driver.write("RPUSH l x")
-    driver.machine = KvMachine(driver.store, steps_per_turn=1)
-    going_on = driver.machine.apply_in_turns(
+    driver.machine = KvMachine(driver.store, steps_per_slice=1)
+    going_on = driver.machine.apply_in_slices(
         2, 1, batch([group(SESSION, 2, [f"SET k{number} 1" for number in range(40)])], START_MS)
     )
     assert len(list(going_on)) == 40 // 16 + 2
@@ -617,7 +617,7 @@ def test_an_entry_of_sets_may_take_several_turns() -> None:
 def test_a_command_that_turns_out_to_take_long_is_begun_anew() -> None:
     """The first turn is for the event loop, so it ends in the middle of a command. That leaves no trace, also where the command is part of
     another one, and elements of its own entry are those that take long."""
-    pushes = [b"rpush", b"l", *(b"%d" % number for number in range(STEPS_PER_TURN + 1))]
+    pushes = [b"rpush", b"l", *(b"%d" % number for number in range(STEPS_PER_SLICE + 1))]
     once = f"raftkv.once {'00' * 16} 1 0 raftkv.exec 0 3 lpop l 99999"
     requests = ["raftkv.session " + "00" * 16, once, "rpush l x", "lrange l 0 -1"]
     driver, whole = Driver(), Driver()
@@ -625,10 +625,10 @@ def test_a_command_that_turns_out_to_take_long_is_begun_anew() -> None:
         each.write(pushes)
     payload = batch([group(b"another session!", 1, requests)], START_MS)
     before = rows_of(driver.store), driver.machine.position
-    turns = driver.machine.apply_in_turns(2, 1, payload)
-    assert next(turns) is Turn.COMPUTES
+    turns = driver.machine.apply_in_slices(2, 1, payload)
+    assert next(turns) is ApplyPhase.COMPUTE
     assert (rows_of(driver.store), driver.machine.position) == before
-    assert [*turns][-1] is Turn.WRITES
+    assert [*turns][-1] is ApplyPhase.WRITE
     [answer] = whole.apply(payload).groups
     assert answer.replies[2:] == [1, [b"x"]]
     assert (rows_of(driver.store), driver.machine.digest) == (rows_of(whole.store), whole.machine.digest)
@@ -637,19 +637,19 @@ def test_a_command_that_turns_out_to_take_long_is_begun_anew() -> None:
 @pytest.mark.parametrize(
     ("request_text", "turns"),
     [
-        ("sinterstore c a b", [Turn.COMPUTES, Turn.WRITES]),
-        ("raftkv.exec 0 2 get a 4 sinterstore c a b", [Turn.COMPUTES, Turn.WRITES]),
-        ("raftkv.once 00112233445566778899aabbccddeeff 1 0 sinterstore c a b", [Turn.COMPUTES, Turn.WRITES]),
+        ("sinterstore c a b", [ApplyPhase.COMPUTE, ApplyPhase.WRITE]),
+        ("raftkv.exec 0 2 get a 4 sinterstore c a b", [ApplyPhase.COMPUTE, ApplyPhase.WRITE]),
+        ("raftkv.once 00112233445566778899aabbccddeeff 1 0 sinterstore c a b", [ApplyPhase.COMPUTE, ApplyPhase.WRITE]),
         (
             "raftkv.once 00112233445566778899aabbccddeeff 1 0 raftkv.exec 0 4 sinterstore c a b",
-            [Turn.COMPUTES, Turn.WRITES],
+            [ApplyPhase.COMPUTE, ApplyPhase.WRITE],
         ),
-        ("raftkv.once 00112233445566778899aabbccddeeff 1 0 set a 1", [Turn.WRITES]),
-        ("raftkv.exec 0 2 get a", [Turn.WRITES]),
+        ("raftkv.once 00112233445566778899aabbccddeeff 1 0 set a 1", [ApplyPhase.WRITE]),
+        ("raftkv.exec 0 2 get a", [ApplyPhase.WRITE]),
     ],
 )
-def test_an_entry_says_before_it_takes_long(request_text: str, turns: list[Turn]) -> None:
+def test_an_entry_says_before_it_takes_long(request_text: str, turns: list[ApplyPhase]) -> None:
     """Also when the command that does is part of a transaction, or one of a client's session."""
     driver = Driver()
     payload = batch([group(SESSION, 1, [request_text])], START_MS)
-    assert list(driver.machine.apply_in_turns(1, 1, payload)) == turns
+    assert list(driver.machine.apply_in_slices(1, 1, payload)) == turns

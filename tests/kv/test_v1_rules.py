@@ -100,7 +100,7 @@ def test_rewording_needs_only_rows(monkeypatch, version):
     monkeypatch.setattr(transactions, "MAX_REPLY_BYTES", 100)
     before = history(version)
     rows = list(v1_rules.ERROR_TEXTS)
-    for name in ("NO_SESSION", "GAP", "REPLY_LOST", "FORGOTTEN", "LEFT_OUT"):
+    for name in ("NO_SESSION", "GAP", "REPLY_LOST", "FORGOTTEN", "REPLY_OMITTED"):
         modules = [
             each for each in (execute, state_machine, session_commands, sessions, transactions) if hasattr(each, name)
         ]

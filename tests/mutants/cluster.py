@@ -18,13 +18,13 @@ from raftkv.kv import state_machine as machine_module
 from raftkv.kv.batch import Batch
 from raftkv.kv.commands import hashes, lists, sets
 from raftkv.kv.commands.sessions import Once
-from raftkv.kv.commands.string_counters import IncrementBy
+from raftkv.kv.commands.strings import IncrementBy
 from raftkv.kv.digest import Pair, Verdict, verdict
 from raftkv.kv.encoding import EXPIRIES, STATE_ROW, VALUES, VALUES_END, decode_expiry_key, expiry_key, value_key
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import NO_ARRAY, OK, Reply, fail
 from raftkv.kv.sessions import SessionChanges, Sessions
-from raftkv.kv.state_machine import Applied, KvMachine, Turns
+from raftkv.kv.state_machine import Applied, ApplySlices, KvMachine
 from raftkv.kv.store import Ranges, Rows, Writes
 from raftkv.kv.types import zset
 from raftkv.kv.types.collection import Collection
@@ -410,23 +410,23 @@ def the_position_is_written_apart(patch: pytest.MonkeyPatch) -> None:
 @plant("deterministic-apply", by=found(scenarios.QUIET, "equal states", "final state", "log's clock"))
 def a_state_depends_on_its_node(patch: pytest.MonkeyPatch) -> None:
     """One node's clock is ahead when it applies."""
-    apply = ObservedMachine.apply_in_turns
+    apply = ObservedMachine.apply_in_slices
 
-    def local(machine: ObservedMachine, index: int, term: int, payload: bytes) -> Turns:
+    def local(machine: ObservedMachine, index: int, term: int, payload: bytes) -> ApplySlices:
         if machine._node.name == "n2":
             machine._position = replace(machine._position, clock_ms=machine._position.clock_ms + 1)
         return apply(machine, index, term, payload)
 
-    patch.setattr(ObservedMachine, "apply_in_turns", local)
+    patch.setattr(ObservedMachine, "apply_in_slices", local)
 
 
 @plant("entry-version", by=found(scenarios.QUIET, "equal states", "healthy replicas"))
 def one_node_follows_newer_rules(patch: pytest.MonkeyPatch) -> None:
     """During a rolling upgrade the new program follows its new rules before the log says so."""
-    apply, increment = ObservedMachine.apply_in_turns, IncrementBy.apply
+    apply, increment = ObservedMachine.apply_in_slices, IncrementBy.apply
     upgraded = False
 
-    def applies(machine: ObservedMachine, index: int, term: int, payload: bytes) -> Turns:
+    def applies(machine: ObservedMachine, index: int, term: int, payload: bytes) -> ApplySlices:
         nonlocal upgraded
         turns = apply(machine, index, term, payload)
         while True:
@@ -443,7 +443,7 @@ def one_node_follows_newer_rules(patch: pytest.MonkeyPatch) -> None:
             changes.put_row(b"!upgraded", b"")
         return reply
 
-    patch.setattr(ObservedMachine, "apply_in_turns", applies)
+    patch.setattr(ObservedMachine, "apply_in_slices", applies)
     patch.setattr(IncrementBy, "apply", new_rules)
 
 
@@ -548,7 +548,7 @@ def waiting_ends_without_a_trace(patch: pytest.MonkeyPatch) -> None:
 @plant("one-score-per-member", by=found(scenarios.SORTED_SETS, "linearizable reads"))
 def members_are_in_their_old_places_too(patch: pytest.MonkeyPatch) -> None:
     """On every replica alike, a member of a sorted set that gets another score, or is removed, also stays where the old one had put it."""
-    patch.setattr(zset, "drop_place", lambda changes, found, member, score: None)
+    patch.setattr(zset, "drop_order_row", lambda changes, found, member, score: None)
 
 
 # The log's clock.
@@ -762,4 +762,4 @@ def removed_elements_stay(patch: pytest.MonkeyPatch) -> None:
 @plant("field-expiry", by=found(scenarios.ELEMENTS, "reply", "linearizable reads", "final state"))
 def a_field_that_is_stored_again_still_expires(patch: pytest.MonkeyPatch) -> None:
     """HSET gives a field a new value, which goes away when the old one was due."""
-    patch.setattr(hashes, "keep_for_ever", lambda changes, collection, fields: None)
+    patch.setattr(hashes, "persist_fields", lambda changes, collection, fields: None)

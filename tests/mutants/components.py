@@ -25,7 +25,7 @@ from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.algorithms.sampling import Draws
 from raftkv.kv.commands import hashes, sets
 from raftkv.kv.commands import table as commands
-from raftkv.kv.commands.keyspace import Scan
+from raftkv.kv.commands.generic import Scan
 from raftkv.kv.commands.strings import Set, set_all
 from raftkv.kv.commands.table import MAX_NESTING
 from raftkv.kv.cost_limits import Budget
@@ -35,7 +35,7 @@ from raftkv.kv.sessions import LIMITS, SessionChanges, Sessions
 from raftkv.kv.types import hash_set, zset
 from raftkv.kv.types import list as list_elements
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
-from raftkv.kv.types.zset_bounds_cache import Edges, Ends
+from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
 from raftkv.membership.autopilot import AutopilotPolicy, AutopilotSettings
 from raftkv.raft import Raft
 from raftkv.raft.read_index import ReadIndexTracker as Rounds
@@ -460,7 +460,7 @@ _BOUNDED = partial(
 @plant("entry-read-limit", by=Checks((_BOUNDED,)))
 def long_values_are_read_when_no_step_is_left(patch: pytest.MonkeyPatch) -> None:
     """Whoever deletes long values has each of them read, however many there are."""
-    patch.setattr(Budget, "look", lambda budget, key: None)
+    patch.setattr(Budget, "check_read", lambda budget, key: None)
 
 
 @plant(
@@ -520,13 +520,13 @@ def what_is_cut_off_a_list_stays(patch: pytest.MonkeyPatch) -> None:
 @plant("one-score-per-member", by=Checks((test_sorted_sets.test_no_row_is_left_behind,)))
 def the_place_of_a_changed_member_stays(patch: pytest.MonkeyPatch) -> None:
     """A member of a sorted set that gets another score, or is removed, also stays where the old score had put it."""
-    patch.setattr(zset, "drop_place", lambda changes, found, member, score: None)
+    patch.setattr(zset, "drop_order_row", lambda changes, found, member, score: None)
 
 
 @plant("cached-edges", by=Checks((test_sorted_sets.test_no_row_is_left_behind,)))
 def new_members_leave_the_ends_where_they_are(patch: pytest.MonkeyPatch) -> None:
     """A sorted set is taken to begin and end where it did, also when a member has come before the first or behind the last."""
-    patch.setattr(Edges, "added", lambda edges, row: None)
+    patch.setattr(BoundsCache, "added", lambda edges, row: None)
 
 
 _ALIKE = partial(test_sorted_sets.test_a_replica_that_remembers_no_edges_answers_the_same, few_steps=True)
@@ -536,12 +536,12 @@ _ALIKE = partial(test_sorted_sets.test_a_replica_that_remembers_no_edges_answers
 def steps_are_saved_by_who_remembers(patch: pytest.MonkeyPatch) -> None:
     """Only a replica that knew the ends of a sorted set before an entry heeds what it learns of them in it. Another one passes deleted rows
     again and again, and refuses commands that the first one does."""
-    within = Edges.within
+    within = BoundsCache.within
 
-    def heed(edges: Edges, start: bytes, end: bytes) -> Ends:
+    def heed(edges: BoundsCache, start: bytes, end: bytes) -> Bounds:
         return within(edges, start, end) if start[: PREFIX_BYTES + 1] in edges._before else (start, end)
 
-    patch.setattr(Edges, "within", heed)
+    patch.setattr(BoundsCache, "within", heed)
 
 
 # The borders.

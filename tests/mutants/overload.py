@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from raftkv.codec.resp import RequestParser
-from raftkv.kv.commands import single_request_transactions
+from raftkv.kv.commands import transactions
 from raftkv.router.commands.transactions import ClientTransaction
 from raftkv.router.overload import admission_queue, large_writes, quotas
 from raftkv.router.overload.reply_window import ReplyWindow
@@ -81,7 +81,7 @@ def pops_ignore_the_reply_window(patch: pytest.MonkeyPatch) -> None:
 )
 def nested_exec_is_parsed_recursively(patch: pytest.MonkeyPatch) -> None:
     """RAFTKV.EXEC parses an inner RAFTKV.EXEC before it refuses it."""
-    patch.setattr(single_request_transactions, "_WRAPPERS", ())
+    patch.setattr(transactions, "_WRAPPERS", ())
 
 
 @plant("client-quota", by=Checks((test_quotas.test_a_dozen_idle_transactions_leave_room_for_an_ordinary_one,)))

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from raftkv.codec.peer_messages import Quarantine
 from raftkv.codec.wal_record import RECORD_HEADER_BYTES
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.raft.types import Configuration, Member
 from raftkv.recovery import startup
 from raftkv.replica.replica import Replica
@@ -335,6 +335,6 @@ def slow_reopening(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(DivergenceChecker, "fenced", lambda diverged, node: None)
 
 
-def renumbered(group: Group, session: bytes, first: int) -> Group:
+def renumbered(group: SessionBatch, session: bytes, first: int) -> SessionBatch:
     """The commands of a group under other numbers."""
-    return Group(group.machine, session, first, 0, group.count, group.commands)
+    return SessionBatch(group.machine, session, first, 0, group.count, group.commands)

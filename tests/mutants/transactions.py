@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from raftkv.client.command import AnyCommand
 from raftkv.client.transaction import Attempt, TransactionFlow
-from raftkv.kv.batch import Group
-from raftkv.kv.commands import single_request_transactions, transactions
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands import table as commands
+from raftkv.kv.commands import transactions
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.encoding import value_key
@@ -217,7 +217,7 @@ def the_reply_of_a_transaction_is_not_kept(patch: pytest.MonkeyPatch) -> None:
     apply = Once.apply_in
 
     def faulty(write: Once, sessions: SessionChanges, execute: Callable[[bytes], Reply]) -> Reply:
-        again = sessions.missing(Group(0, write.session, write.sequence, write.floor, 1, b"")) == 1
+        again = sessions.missing(SessionBatch(0, write.session, write.sequence, write.floor, 1, b"")) == 1
         reply = apply(write, sessions, execute)
         return None if again and isinstance(reply, list) else reply
 
@@ -227,4 +227,4 @@ def the_reply_of_a_transaction_is_not_kept(patch: pytest.MonkeyPatch) -> None:
 @plant("transaction-retry", by=Storms(("counters", "transactions"), LIBRARIES))
 def the_revisions_that_a_client_sends_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """RAFTKV.EXEC happens whatever became of what it watches."""
-    patch.setattr(single_request_transactions, "_watches", lambda args: ())
+    patch.setattr(transactions, "_watches", lambda args: ())

@@ -12,7 +12,7 @@ from typing import Any
 
 from raftkv.codec.peer_messages import Health
 from raftkv.errors import DiskFull
-from raftkv.kv.state_machine import GroupReplies, KvMachine
+from raftkv.kv.state_machine import KvMachine, SessionBatchReplies
 from raftkv.raft.config import Config
 from raftkv.raft.messages import Heartbeat, PreVoteResponse, VoteResponse
 from raftkv.raft.node import Raft
@@ -180,7 +180,7 @@ class Lone:
     awaits_log = False
 
     def applied(
-        self, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] | None = ()
+        self, index: Index, groups: list[SessionBatchReplies], now_ms: int, pushed: Sequence[bytes] | None = ()
     ) -> None:
         self.applied_indexes.append(index)
 

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.codec.peer_messages import EntriesResponse, Health, Omission
-from raftkv.kv.commands.keyspace import CountKeys
-from raftkv.kv.state_machine import KvMachine, Turn
+from raftkv.kv.commands.generic import CountKeys
+from raftkv.kv.state_machine import ApplyPhase, KvMachine
 from raftkv.raft.config import Config
 from raftkv.raft.messages import Append, AppendResponse, Heartbeat, HeartbeatResponse, InstallSnapshot
 from raftkv.raft.types import Entry, EntryKind, SnapshotMeta
@@ -182,8 +182,8 @@ def test_what_waits_to_be_applied_is_part_of_a_snapshot_that_comes(first: Entry)
     lone.replica.raft.check_invariants()
 
 
-@pytest.mark.parametrize(("command", "turn"), [("set", Turn.WRITES), ("rpush", Turn.COMPUTES)])
-def test_of_many_commands_only_plain_sets_are_applied_at_once(command: str, turn: Turn) -> None:
+@pytest.mark.parametrize(("command", "turn"), [("set", ApplyPhase.WRITE), ("rpush", ApplyPhase.COMPUTE)])
+def test_of_many_commands_only_plain_sets_are_applied_at_once(command: str, turn: ApplyPhase) -> None:
     """Others take long enough for another thread."""
     payload = batch([group(bytes(16), 1, [f"{command} key{number} {'x' * 100}" for number in range(200)])], 1)
-    assert next(KvMachine(MemoryRows()).apply_in_turns(1, 1, payload)) is turn
+    assert next(KvMachine(MemoryRows()).apply_in_slices(1, 1, payload)) is turn

@@ -12,7 +12,7 @@ from msgspec import structs
 from raftkv.codec.peer_messages import Quarantine
 from raftkv.errors import Corrupt, DiskFull, LogCorrupt, StorageError
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
-from raftkv.kv.state_machine import KvMachine, Turns
+from raftkv.kv.state_machine import ApplySlices, KvMachine
 from raftkv.raft.messages import Append
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Member, SnapshotMeta
 from raftkv.recovery.startup import is_only_copy, open_corrupt_log, open_log, open_state, snapshot_meta_of
@@ -60,7 +60,7 @@ def _log_is_full(node: Node) -> None:
 class _Full(KvMachine):
     """A machine whose store finds no space."""
 
-    def apply_in_turns(self, index: int, term: int, payload: bytes) -> Turns:
+    def apply_in_slices(self, index: int, term: int, payload: bytes) -> ApplySlices:
         raise DiskFull("no space left to write the state")
 
 

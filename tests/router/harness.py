@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 from raftkv.codec.peer_messages import ForwardWrites, ReadIndexRequest, ReadIndexResponse
 from raftkv.errors import NotLeader
-from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, decode_batch, encode_batch
+from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, decode_batch, encode_batch
 from raftkv.kv.command import Command
-from raftkv.kv.commands.keyspace import DescribeKeys
+from raftkv.kv.commands.generic import DescribeKeys
 from raftkv.kv.log_clock import LogClock
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
@@ -198,7 +198,7 @@ class Stand:
             self.apply(payload)
         self.flush()
 
-    def commit_groups(self, *groups: Group, stamp_ms: int = 0) -> None:
+    def commit_groups(self, *groups: SessionBatch, stamp_ms: int = 0) -> None:
         """An entry of another leader, with `groups`, is applied."""
         payload = encode_batch(
             Batch(FORMAT_VERSION, self.replica.versions.version, stamp_ms or WALL_MS + self.now_ms, list(groups))
@@ -245,7 +245,7 @@ class Stand:
         sent, self.sent = self.sent, []
         return sent
 
-    def forwarded(self) -> list[Group]:
+    def forwarded(self) -> list[SessionBatch]:
         """The groups that were forwarded since the last call of this or of `take_sent`; nothing else was sent."""
         groups = []
         for _, value in self.take_sent():

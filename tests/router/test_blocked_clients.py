@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from raftkv.codec.peer_messages import ForwardWrites
-from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, encode_batch
+from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
 from raftkv.kv.commands.sessions import GAP, NO_SESSION
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Named, Pushes, Reply, Simple
@@ -46,7 +46,7 @@ class Node(Stand):
     def other(self, *lines: str) -> None:
         """A client of another node has written this: it is committed next, and nothing else is."""
         commands = [parse_request(line.encode().split()) for line in lines]
-        group = Group(0, OTHER_SESSION, self.others + 1, self.others, len(commands), encode_commands(commands))
+        group = SessionBatch(0, OTHER_SESSION, self.others + 1, self.others, len(commands), encode_commands(commands))
         self.others += len(commands)
         self.commit_groups(group)
 
@@ -166,7 +166,7 @@ def test_entries_that_were_skipped_may_have_pushed(node: Node) -> None:
     """When the state jumps ahead, waiters try again, though nobody said that their key has gained anything."""
     node.run("BLPOP q 0")
     node.run("BLPOP q 0", connection=2)
-    group = Group(0, OTHER_SESSION, 1, 0, 1, encode_commands([parse_request([b"RPUSH", b"q", b"x", b"y"])]))
+    group = SessionBatch(0, OTHER_SESSION, 1, 0, 1, encode_commands([parse_request([b"RPUSH", b"q", b"x", b"y"])]))
     node.replica.log.append(encode_batch(Batch(FORMAT_VERSION, 1, 1, [group])))
     node.replica.machine.apply(node.replica.applied_index + 1, 1, node.replica.log[-1])
     node.router.snapshot_installed(node.now_ms)
@@ -280,7 +280,9 @@ def test_a_client_that_leaves_makes_room_for_the_next(node: Node) -> None:
     node.router.closed(1)
     node.router.received(
         "n2",
-        ForwardWrites(Group(0, OTHER_SESSION, 1, 0, 1, encode_commands([parse_request([b"RPUSH", b"q", b"x"])]))),
+        ForwardWrites(
+            SessionBatch(0, OTHER_SESSION, 1, 0, 1, encode_commands([parse_request([b"RPUSH", b"q", b"x"])]))
+        ),
         0,
     )
     node.flush()
@@ -555,7 +557,7 @@ def test_whose_waiting_has_ended_elsewhere_keeps_nobody_from_an_element() -> Non
     node.run("BLPOP q 0", connection=2)
     asked = parse_request(numbered(1, "BLMOVE q r LEFT LEFT 1").encode().split())
     last = encode_commands([msgspec.structs.replace(asked, waits=False)])  # his time is over at another node
-    node.commit_groups(Group(0, OTHER_SESSION, 1, 0, 1, last))
+    node.commit_groups(SessionBatch(0, OTHER_SESSION, 1, 0, 1, last))
     node.others = 1
     node.other("RPUSH q x")
     node.settle()
@@ -658,7 +660,7 @@ def test_readers_try_when_entries_were_skipped(node: Node) -> None:
     """When the state jumps ahead, all of them try, since nobody told them what was added."""
     node.run("XREAD BLOCK 0 STREAMS s $")
     node.run("XREAD BLOCK 0 STREAMS s 0", connection=2)
-    group = Group(0, OTHER_SESSION, 1, 0, 1, encode_commands([parse_request(b"XADD s 1-0 f v".split())]))
+    group = SessionBatch(0, OTHER_SESSION, 1, 0, 1, encode_commands([parse_request(b"XADD s 1-0 f v".split())]))
     node.replica.log.append(encode_batch(Batch(FORMAT_VERSION, 1, 1, [group])))
     node.replica.machine.apply(node.replica.applied_index + 1, 1, node.replica.log[-1])
     node.router.snapshot_installed(node.now_ms)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Reply
 from raftkv.kv.state_machine import KvMachine
@@ -353,10 +353,10 @@ def test_writes_that_wait_for_all_share_their_time() -> None:
     ]
 
 
-def group(*lines: str) -> Group:
+def group(*lines: str) -> SessionBatch:
     """Commands of another node's client."""
     commands = [parse_request(line.encode().split()) for line in lines]
-    return Group(0, b"another node's s", 1, 0, len(commands), encode_commands(commands))
+    return SessionBatch(0, b"another node's s", 1, 0, len(commands), encode_commands(commands))
 
 
 @pytest.mark.parametrize(("asked", "answer"), [("WAIT 2 500", 1), ("BLPOP q 0.5", NO_ARRAY)])

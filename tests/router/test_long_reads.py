@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from raftkv.kv.commands.hashes import GetAllFields
-from raftkv.kv.keyspace import ELEMENTS_PER_TURN
+from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import VISIT_BYTES
 from raftkv.router import reads
 from tests.router.harness import Stand
 
-FIELDS = [b"%d" % number for number in range(ELEMENTS_PER_TURN + 1)]
+FIELDS = [b"%d" % number for number in range(MAX_INLINE_ELEMENTS + 1)]
 WHOLE: Reply = dict.fromkeys(FIELDS, b"v")
 
 

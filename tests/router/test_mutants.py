@@ -12,12 +12,12 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from raftkv.codec.peer_messages import ReadIndexRequest, ReadIndexResponse
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.streams import AwaitStreams
 from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.sessions import SessionChanges
-from raftkv.kv.state_machine import GroupReplies
+from raftkv.kv.state_machine import SessionBatchReplies
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.blocked_clients import BlockedClients, Waiter
 from raftkv.router.connection import Connection
@@ -52,7 +52,7 @@ def resend_under_another_session(monkeypatch: pytest.MonkeyPatch) -> None:
             self._begin_session()
             for sealed in self._window:
                 old = sealed.group
-                sealed.group = Group(0, self.session, self._next_sequence, 0, old.count, old.commands)
+                sealed.group = SessionBatch(0, self.session, self._next_sequence, 0, old.count, old.commands)
                 self._next_sequence += old.count
         resend(self)
 
@@ -119,9 +119,9 @@ def answer_the_wrong_group(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replies to a repeated group are taken for those to the lowest one in flight."""
     answered = WriteSession.answered
 
-    def faulty(self: WriteSession, replies: GroupReplies, index: int, now_ms: int) -> None:
+    def faulty(self: WriteSession, replies: SessionBatchReplies, index: int, now_ms: int) -> None:
         if self._window and replies.problem is None and len(replies.replies) == self._window[0].group.count:
-            replies = GroupReplies(replies.session, self._window[0].group.first, replies.replies)
+            replies = SessionBatchReplies(replies.session, self._window[0].group.first, replies.replies)
         answered(self, replies, index, now_ms)
 
     monkeypatch.setattr(WriteSession, "answered", faulty)
@@ -135,7 +135,7 @@ def take_what_a_snapshot_applied_for_new(monkeypatch: pytest.MonkeyPatch) -> Non
             self._begin_session()
             for sealed in self._window:
                 old = sealed.group
-                sealed.group = Group(0, self.session, self._next_sequence, 0, old.count, old.commands)
+                sealed.group = SessionBatch(0, self.session, self._next_sequence, 0, old.count, old.commands)
                 self._next_sequence += old.count
         self._next = 0
 
@@ -270,7 +270,7 @@ def test_a_callback_in_the_middle_of_applying_is_caught(monkeypatch: pytest.Monk
     applied = Router.applied
 
     def faulty(
-        self: Router, index: Index, groups: list[GroupReplies], now_ms: int, pushed: Sequence[bytes] = ()
+        self: Router, index: Index, groups: list[SessionBatchReplies], now_ms: int, pushed: Sequence[bytes] = ()
     ) -> None:
         applied(self, index, groups, now_ms, pushed)
         for connection in self._lone.answered:

@@ -6,9 +6,9 @@ import pytest
 
 from raftkv.codec.peer_messages import ReadIndexRequest, ReadIndexResponse, ReadsRefused
 from raftkv.errors import Busy
-from raftkv.kv.commands.keyspace import RandomKey
+from raftkv.kv.commands.generic import RandomKey
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.keyspace import ELEMENTS_PER_TURN
+from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.raft.ready import Role
@@ -542,7 +542,7 @@ def test_a_slow_read_runs_away_from_the_loop() -> None:
 def test_a_read_that_turns_out_to_take_long_runs_away_from_the_loop() -> None:
     """A read that meets too many elements is executed elsewhere, and what follows on its connection is answered behind it."""
     stand = with_value()
-    stand.do([b"RPUSH", b"l", *[b"x"] * (ELEMENTS_PER_TURN + 1)])
+    stand.do([b"RPUSH", b"l", *[b"x"] * (MAX_INLINE_ELEMENTS + 1)])
     stand.commit()
     stand.replies.clear()
     stand.do("LRANGE l 0 9", "LRANGE l 0 -1", "GET a")

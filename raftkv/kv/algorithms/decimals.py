@@ -66,10 +66,10 @@ def add_decimals(number: Decimal, amount: Decimal) -> bytes:
     total = EXACT.add(number, amount)
     if not total.is_finite() or total.copy_abs() > LARGEST:
         fail("increment would produce NaN or Infinity")
-    return spell(total)
+    return format_decimal(total)
 
 
-def spell(number: Decimal) -> bytes:
+def format_decimal(number: Decimal) -> bytes:
     """`number` as a client is shown it."""
     text = f"{EXACT.quantize(number, _PLACES):f}".rstrip("0").rstrip(".")
     return b"0" if text == "-0" else text.encode("ascii")

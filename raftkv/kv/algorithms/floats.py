@@ -90,22 +90,22 @@ def _number(found: re.Match[bytes]) -> float:
         return -_INFINITY if text.startswith("-") else _INFINITY
 
 
-def ordered(number: float) -> bytes:
+def to_sortable(number: float) -> bytes:
     """The 8 bytes of a score that sort as it does."""
-    return _bits.pack(_place(number))
+    return _bits.pack(_sortable_bits(number))
 
 
-def after(number: float) -> bytes:
+def sortable_after(number: float) -> bytes:
     """The 8 bytes behind those of a score and before those of any larger one."""
-    return _bits.pack(_place(number) + 1)
+    return _bits.pack(_sortable_bits(number) + 1)
 
 
-def _place(number: float) -> int:
+def _sortable_bits(number: float) -> int:
     bits: int = _bits.unpack(_double.pack(number + 0.0))[0]  # this makes -0 0
     return bits ^ _MASK if bits & _SIGN else bits | _SIGN
 
 
-def unordered(data: bytes) -> float:
+def from_sortable(data: bytes) -> float:
     """The score whose `ordered` bytes are `data`."""
     bits: int = _bits.unpack(data)[0]
     number: float = _double.unpack(_bits.pack(bits ^ _SIGN if bits & _SIGN else bits ^ _MASK))[0]
@@ -123,11 +123,11 @@ def decode(data: bytes) -> float:
     return number
 
 
-def spell_exactly(number: float) -> bytes:
+def format_score_exactly(number: float) -> bytes:
     """`number` as ZSCAN shows it: as `spell`, but with all digits of a large integer."""
-    return b"%d" % number if abs(number) <= _EXACT and number == int(number) else spell(number)
+    return b"%d" % number if abs(number) <= _EXACT and number == int(number) else format_score(number)
 
 
-def spell(number: float) -> bytes:
+def format_score(number: float) -> bytes:
     """`number` as Redis shows it: with 17 digits, and without zeros at its end."""
     return b"%.17g" % number

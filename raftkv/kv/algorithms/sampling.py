@@ -98,7 +98,7 @@ def draw_signed(keys: Keyspace, collection: Collection | None, count: int, draws
         return draw_some(keys, collection, count, draws)
     elements: list[Element] = []
     size = 0
-    for row, value in _again(keys, collection, -count, draws):
+    for row, value in _draw_with_repeats(keys, collection, -count, draws):
         elements.append((row, value))
         size += len(row) + len(value)
         if size > MAX_REPLY_BYTES:
@@ -106,7 +106,7 @@ def draw_signed(keys: Keyspace, collection: Collection | None, count: int, draws
     return elements
 
 
-def _again(keys: Keyspace, collection: Collection, count: int, draws: Draws) -> Iterator[Element]:
+def _draw_with_repeats(keys: Keyspace, collection: Collection, count: int, draws: Draws) -> Iterator[Element]:
     if count * _SPARSE < collection.count:
         for _ in range(count):
             yield draw_one(keys, collection, draws)

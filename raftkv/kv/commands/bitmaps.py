@@ -10,15 +10,17 @@ import operator
 from collections.abc import Callable, Sequence
 from typing import Annotated, Final, Literal
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
-from raftkv.kv.arguments import SYNTAX_ERROR, integer, parse_integer
+from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, integer, parse_integer
 from raftkv.kv.command import Command, Read, Write, machine_spec
-from raftkv.kv.commands.string_ranges import BOUNDED, check_length
+from raftkv.kv.commands.strings import STRING_LIMIT_NOTE, check_length
 from raftkv.kv.encoding import STRING
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.keyspace_values import string_of
 from raftkv.kv.replies import Reply, fail
+
+# Bits
 
 MAX_COMBINED_BYTES: Final = 64 << 20
 """So much may BITOP combine, zeros behind the shorter strings included: one command can name a long string a million times."""
@@ -68,7 +70,7 @@ class SetBit(Write, frozen=True, array_like=True, gc=False, tag=44):
             return found  # nothing changes, for those who watch the key neither
         data = bytearray(old.ljust(place + 1, b"\0"))
         data[place] = data[place] | mask if self.bit else data[place] & ~mask
-        changes.put_anew(self.key, STRING, bytes(data), 0 if before is None else before.expiry_ms, before)
+        changes.rewrite(self.key, STRING, bytes(data), 0 if before is None else before.expiry_ms, before)
         return found
 
 
@@ -79,7 +81,7 @@ class CountBits(Read, frozen=True, array_like=True, gc=False, tag=45):
     words: tuple[bytes, ...] = ()
 
     def read(self, keys: Keyspace) -> Reply:
-        data = _searched(keys, self.key)
+        data = _scanned_string(keys, self.key)
         if data is None:
             return 0
         if not self.words:
@@ -93,7 +95,7 @@ class CountBits(Read, frozen=True, array_like=True, gc=False, tag=45):
         first, last = _range(first, last, 8 * len(data) if in_bits else len(data))
         if not in_bits:
             return int.from_bytes(data[first : last + 1]).bit_count()
-        return int.from_bytes(_cut(data, first, last, 0)).bit_count() if first <= last else 0
+        return int.from_bytes(_masked_range(data, first, last, 0)).bit_count() if first <= last else 0
 
 
 class FindBit(Read, frozen=True, array_like=True, gc=False, tag=46):
@@ -104,7 +106,7 @@ class FindBit(Read, frozen=True, array_like=True, gc=False, tag=46):
     words: tuple[bytes, ...] = ()
 
     def read(self, keys: Keyspace) -> Reply:
-        data = _searched(keys, self.key)
+        data = _scanned_string(keys, self.key)
         if data is None:
             return -1 if self.bit else 0
         words = self.words
@@ -118,7 +120,7 @@ class FindBit(Read, frozen=True, array_like=True, gc=False, tag=46):
             return -1
         if not in_bits:
             first, last = 8 * first, 8 * last + 7
-        place = 8 * (first // 8) + _first_bit(_cut(data, first, last, 0 if self.bit else 0xFF), self.bit)
+        place = 8 * (first // 8) + _first_bit(_masked_range(data, first, last, 0 if self.bit else 0xFF), self.bit)
         if place <= last:
             return place
         return -1 if self.bit or len(words) > 1 else place
@@ -145,13 +147,13 @@ class CombineBits(Write, frozen=True, array_like=True, gc=False, tag=47):
         number = (1 << 8 * longest) - 1 - numbers[0] if combine is None else functools.reduce(combine, numbers)
         before = changes.value(self.to)
         if longest:
-            changes.put_anew(self.to, STRING, number.to_bytes(longest), 0, before)
+            changes.rewrite(self.to, STRING, number.to_bytes(longest), 0, before)
         elif before is not None:
             changes.delete(self.to, before)
         return longest
 
 
-def _searched(keys: Keyspace, key: bytes) -> bytes | None:
+def _scanned_string(keys: Keyspace, key: bytes) -> bytes | None:
     """The string at `key`, which is gone through."""
     data = keys.string(key)
     keys.visit_value(len(data or b""))
@@ -171,7 +173,7 @@ def _range(first: int, last: int, size: int) -> tuple[int, int]:
     return first, min(last, size - 1)
 
 
-def _cut(data: bytes, first: int, last: int, filler: int) -> bytes:
+def _masked_range(data: bytes, first: int, last: int, filler: int) -> bytes:
     """The bytes with the bits from `first` to `last`, and those of `filler` in place of the bits around them."""
     cut = bytearray(data[first // 8 : last // 8 + 1])
     before, after = 0xFF >> first % 8, 0xFF << 7 - last % 8 & 0xFF
@@ -202,7 +204,7 @@ def _offset(data: bytes) -> int:
     return number
 
 
-def _words(args: Sequence[bytes]) -> tuple[bytes, ...]:
+def _truncated_args(args: Sequence[bytes]) -> tuple[bytes, ...]:
     """The arguments, cut off where they mean nothing any more."""
     return tuple(arg[:_WORD_BYTES] for arg in args[:4])
 
@@ -218,7 +220,7 @@ def _parse_bitpos(args: Sequence[bytes]) -> Command:
     bit = integer(args[2])
     if bit not in (0, 1):
         fail("The bit argument must be 1 or 0.")
-    return FindBit(args[1], bit == 1, _words(args[3:]))
+    return FindBit(args[1], bit == 1, _truncated_args(args[3:]))
 
 
 def _parse_bitop(args: Sequence[bytes]) -> Command:
@@ -228,6 +230,162 @@ def _parse_bitop(args: Sequence[bytes]) -> Command:
     if operation == "not" and len(args) != 4:
         fail("BITOP NOT must be called with a single source key.")
     return CombineBits(operation, args[2], tuple(args[3:]))
+
+
+# Bit fields
+
+_OPERATIONS_SHIFT: Final = 3
+"""So many steps of a request, as a power of two, cost one of the budget."""
+
+
+class Field(Struct, frozen=True, array_like=True, gc=False):
+    """An integer of `bits` bits, the first of which is `offset`."""
+
+    offset: Annotated[int, Meta(ge=0, lt=_BITS)]
+    bits: Annotated[int, Meta(ge=1, le=64)]
+    signed: bool
+
+    @property
+    def end(self) -> int:
+        """How many bytes a string has that holds it."""
+        return (self.offset + self.bits + 7) // 8
+
+    def read(self, data: bytes | bytearray) -> int:
+        """The integer in `data`, which is taken to go on with zeros."""
+        first = self.offset // 8
+        around = int.from_bytes(data[first : self.end].ljust(self.end - first, b"\0"))
+        return self.cut(around >> 8 * self.end - self.offset - self.bits)
+
+    def write(self, data: bytearray, number: int) -> None:
+        """Put `number` into `data`, which is long enough."""
+        first, shift = self.offset // 8, 8 * self.end - self.offset - self.bits
+        mask = (1 << self.bits) - 1
+        around = int.from_bytes(data[first : self.end]) & ~(mask << shift) | (number & mask) << shift
+        data[first : self.end] = around.to_bytes(self.end - first)
+
+    def cut(self, number: int) -> int:
+        """What is left of `number` in so many bits."""
+        number &= (1 << self.bits) - 1
+        return number - (1 << self.bits) if self.signed and number >> self.bits - 1 else number
+
+
+class FieldOperation(Struct, frozen=True, array_like=True, gc=False):
+    """GET, SET to `amount` or INCRBY `amount` of a field; `overflow` says what becomes of a number that does not fit."""
+
+    field: Field
+    operation: Literal["get", "set", "incrby"] = "get"
+    amount: Annotated[int, Meta(ge=INT64_MIN, le=INT64_MAX)] = 0
+    overflow: Literal["wrap", "sat", "fail"] = "wrap"
+
+    def apply(self, data: bytearray) -> int | None:
+        """Change `data`; what was there for SET, what is there now for the others, None where the number did not fit."""
+        field = self.field
+        before = field.read(data)
+        if self.operation == "get":
+            return before
+        number = self.amount + (before if self.operation == "incrby" else 0)
+        if self.operation == "set" and not field.signed:
+            number %= 2**64  # below 0 is taken for a large number, as in Redis
+        fitting = field.cut(number)
+        if fitting != number:
+            if self.overflow == "fail":
+                return None
+            if self.overflow == "sat":
+                least = -(1 << field.bits - 1) if field.signed else 0
+                fitting = least if number < least else least + (1 << field.bits) - 1
+        field.write(data, fitting)
+        return before if self.operation == "set" else fitting
+
+
+class ReadFields(Read, frozen=True, array_like=True, gc=False, tag=49):
+    """BITFIELD_RO: the integers."""
+
+    key: bytes
+    fields: tuple[Field, ...]
+
+    def read(self, keys: Keyspace) -> Reply:
+        data = keys.string(self.key) or b""
+        return [field.read(data) for field in self.fields]
+
+
+class ChangeFields(Write, frozen=True, array_like=True, gc=False, tag=50):
+    """BITFIELD: what each step answers."""
+
+    key: bytes
+    steps: tuple[FieldOperation, ...]
+
+    def apply(self, changes: Changes) -> Reply:
+        before = changes.value(self.key)
+        old = b"" if before is None else string_of(before)
+        size = max((step.field.end for step in self.steps if step.operation != "get"), default=0)
+        check_length(size, old)
+        changes.budget.step(len(self.steps) >> _OPERATIONS_SHIFT)
+        data = bytearray(old.ljust(size, b"\0"))
+        replies: list[Reply] = [step.apply(data) for step in self.steps]
+        if data != old:
+            changes.rewrite(self.key, STRING, bytes(data), 0 if before is None else before.expiry_ms, before)
+        return replies
+
+
+def _field(kind: bytes, offset: bytes) -> Field:
+    bits = parse_integer(kind[1:].partition(b"\0")[0])
+    signed = kind[:1] == b"i"
+    if kind[:1] not in (b"i", b"u") or bits is None or not 1 <= bits <= (64 if signed else 63):
+        fail("Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.")
+    number = parse_integer(offset.removeprefix(b"#"))
+    if number is not None and offset.startswith(b"#"):
+        number *= bits
+    if number is None or not 0 <= number < _BITS:
+        fail("bit offset is not an integer or out of range")
+    return Field(number, bits, signed)
+
+
+def _operations(args: Sequence[bytes]) -> list[FieldOperation]:
+    steps: list[FieldOperation] = []
+    overflow: Literal["wrap", "sat", "fail"] = "wrap"
+    at = 0
+    while at < len(args):
+        left = len(args) - at - 1
+        match args[at].lower():
+            case b"get" if left >= 2:
+                steps.append(FieldOperation(_field(args[at + 1], args[at + 2])))
+                at += 3
+            case b"set" if left >= 3:
+                steps.append(FieldOperation(_field(args[at + 1], args[at + 2]), "set", integer(args[at + 3]), overflow))
+                at += 4
+            case b"incrby" if left >= 3:
+                steps.append(
+                    FieldOperation(_field(args[at + 1], args[at + 2]), "incrby", integer(args[at + 3]), overflow)
+                )
+                at += 4
+            case b"overflow" if left >= 1:
+                overflow = _overflow(args[at + 1])
+                at += 2
+            case _:
+                fail(SYNTAX_ERROR)
+    return steps
+
+
+def _overflow(word: bytes) -> Literal["wrap", "sat", "fail"]:
+    match word.lower():
+        case b"wrap":
+            return "wrap"
+        case b"sat":
+            return "sat"
+        case b"fail":
+            return "fail"
+        case _:
+            return fail("Invalid OVERFLOW type specified")
+
+
+def _parse_read(args: Sequence[bytes]) -> Command:
+    steps = _operations(args[2:])
+    if any(step.operation != "get" for step in steps):
+        fail("BITFIELD_RO only supports the GET subcommand")
+    return ReadFields(args[1], tuple(step.field for step in steps))
+
+
+# The command table
 
 
 SPECS: Final = (
@@ -240,12 +398,18 @@ SPECS: Final = (
         "readonly fast",
     ),
     machine_spec(
-        "setbit", 4, _parse_setbit, "Set a bit of the value of a key", "bitmap", "write denyoom", differs=BOUNDED
+        "setbit",
+        4,
+        _parse_setbit,
+        "Set a bit of the value of a key",
+        "bitmap",
+        "write denyoom",
+        differs=STRING_LIMIT_NOTE,
     ),
     machine_spec(
         "bitcount",
         -2,
-        lambda args: CountBits(args[1], _words(args[2:])),
+        lambda args: CountBits(args[1], _truncated_args(args[2:])),
         "Count the bits that are set",
         "bitmap",
         "readonly",
@@ -261,6 +425,26 @@ SPECS: Final = (
         keys=(2, -1, 1),
         differs=f"combines at most {MAX_COMBINED_BYTES >> 20} MiB, counting each value as long as the longest",
     ),
+    machine_spec(
+        "bitfield",
+        -2,
+        lambda args: ChangeFields(args[1], tuple(_operations(args[2:]))),
+        "Get, set and increment integers of any width in the value of a key",
+        "bitmap",
+        "write denyoom",
+        differs=f"{STRING_LIMIT_NOTE}; with `OVERFLOW SAT`, `SET` to a number near -2^63 leaves the least one, in Redis the greatest",
+    ),
+    machine_spec(
+        "bitfield_ro", -2, _parse_read, "Get integers of any width in the value of a key", "bitmap", "readonly fast"
+    ),
 )
 
-COMMANDS: Final = (GetBit, SetBit, CountBits, FindBit, CombineBits)
+COMMANDS: Final = (
+    GetBit,
+    SetBit,
+    CountBits,
+    FindBit,
+    CombineBits,
+    ReadFields,
+    ChangeFields,
+)

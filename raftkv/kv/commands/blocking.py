@@ -17,11 +17,14 @@ from msgspec import Meta
 from raftkv.errors import InvariantBroken
 from raftkv.kv.arguments import INT64_MAX
 from raftkv.kv.command import NO_KEYS, Command, Read, Write, machine_spec
-from raftkv.kv.commands.lists import ListMove, ListPop, ListPopFirst, end, parse_pop_first
-from raftkv.kv.encoding import LIST
+from raftkv.kv.commands.lists import ListMove, ListPop, ListPopFirst, parse_pop_first, parse_side
+from raftkv.kv.commands.sorted_sets import POP_LIMIT_NOTE, PopFromFirst, PopMembers, parse_pop_from_first
+from raftkv.kv.encoding import LIST, SORTED_SET
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import NO_ARRAY, Reply, fail
-from raftkv.kv.types.list import MOST_STEPS
+from raftkv.kv.types.list import MAX_LIST_STEPS
+
+# The base class, and lists
 
 NOT_A_TIMEOUT: Final = "timeout is not a float or out of range"
 
@@ -70,7 +73,7 @@ class Blocking(Write, frozen=True, array_like=True, gc=False):
         """The next attempt of a client who waits, if `reply` to this one says that there was nothing."""
         return msgspec.structs.replace(self, waiting=True) if reply == self.nothing else None
 
-    def look(self) -> Read | None:
+    def as_read(self) -> Read | None:
         """The same attempt as a read, if it takes nothing away."""
         return None
 
@@ -162,7 +165,7 @@ def _parse_pop(left: bool) -> Callable[[Sequence[bytes]], Command]:
 
 
 def _parse_move(args: Sequence[bytes]) -> Command:
-    from_left, to_left = end(args[3]), end(args[4])
+    from_left, to_left = parse_side(args[3]), parse_side(args[4])
     return BlockingMove(timeout(args[5]), False, args[1], args[2], from_left, to_left)
 
 
@@ -171,12 +174,63 @@ def _parse_pop_first(args: Sequence[bytes]) -> Command:
     return BlockingPopFirst(timeout(args[1]), False, wanted.keys, wanted.left, wanted.count)
 
 
+# Sorted sets
+
+
+class BlockingPopMember(Blocking, frozen=True, array_like=True, gc=False, tag=160):
+    """BZPOPMIN, and with `backwards` BZPOPMAX. Answers the key, the member and its score."""
+
+    of: ClassVar[int] = SORTED_SET
+
+    keys: tuple[bytes, ...]
+    backwards: bool
+
+    @property
+    def sources(self) -> tuple[bytes, ...]:
+        return self.keys
+
+    def take(self, changes: Changes, key: bytes) -> Reply:
+        popped = PopMembers(key, -1, self.backwards).apply(changes)
+        return [key, *popped] if isinstance(popped, list) else popped
+
+
+class BlockingPopFromFirst(Blocking, frozen=True, array_like=True, gc=False, tag=161):
+    """BZMPOP: up to `count` members. Answers the key and the members with their scores."""
+
+    of: ClassVar[int] = SORTED_SET
+
+    keys: tuple[bytes, ...]
+    count: Annotated[int, Meta(ge=1, le=INT64_MAX)]
+    backwards: bool
+
+    @property
+    def sources(self) -> tuple[bytes, ...]:
+        return self.keys
+
+    def take(self, changes: Changes, key: bytes) -> Reply:
+        return PopFromFirst((key,), self.count, self.backwards).apply(changes)
+
+
+def _parse_pop_member(backwards: bool) -> Callable[[Sequence[bytes]], Command]:
+    return lambda args: BlockingPopMember(timeout(args[-1]), False, tuple(args[1:-1]), backwards)
+
+
+def _parse_pop_from_first(args: Sequence[bytes]) -> Command:
+    wanted = parse_pop_from_first(args[2:])
+    return BlockingPopFromFirst(timeout(args[1]), False, wanted.keys, wanted.count, wanted.backwards)
+
+
+# The command table
+
 _ALL_BUT_LAST: Final = (1, -2, 1)
 _TWO_KEYS: Final = (1, 2, 1)
-_LATE: Final = (
+_BLOCKING_NOTE: Final = (
     "a timeout may end a tenth of a second late; clients of one node are served in their order, those of several in none; when a "
     "transaction fills several of the keys, the one named first gives its element, in Redis the one that was filled first"
 )
+_SORTED_SET_GROUP: Final = "sorted-set"
+_POP_MEMBER_FLAGS: Final = "write noscript blocking fast"
+_LIKE_BLPOP: Final = "as `BLPOP`"
 
 SPECS: Final = (
     machine_spec(
@@ -187,7 +241,7 @@ SPECS: Final = (
         "list",
         "write noscript blocking",
         keys=_ALL_BUT_LAST,
-        differs=_LATE,
+        differs=_BLOCKING_NOTE,
     ),
     machine_spec(
         "brpop",
@@ -228,7 +282,38 @@ SPECS: Final = (
         "write blocking movablekeys",
         keys=NO_KEYS,
         counted_keys=2,
-        differs=f"as `BLPOP`; at most {MOST_STEPS} elements are taken at once, fewer if they are long",
+        differs=f"as `BLPOP`; at most {MAX_LIST_STEPS} elements are taken at once, fewer if they are long",
+    ),
+    machine_spec(
+        "bzpopmin",
+        -3,
+        _parse_pop_member(False),
+        "Remove and return the member with the lowest score, or wait until there is one",
+        _SORTED_SET_GROUP,
+        _POP_MEMBER_FLAGS,
+        keys=_ALL_BUT_LAST,
+        differs=_LIKE_BLPOP,
+    ),
+    machine_spec(
+        "bzpopmax",
+        -3,
+        _parse_pop_member(True),
+        "Remove and return the member with the highest score, or wait until there is one",
+        _SORTED_SET_GROUP,
+        _POP_MEMBER_FLAGS,
+        keys=_ALL_BUT_LAST,
+        differs=_LIKE_BLPOP,
+    ),
+    machine_spec(
+        "bzmpop",
+        -5,
+        _parse_pop_from_first,
+        "Remove and return members of a sorted set, or wait until there are any",
+        _SORTED_SET_GROUP,
+        "write blocking movablekeys",
+        keys=NO_KEYS,
+        counted_keys=2,
+        differs=f"{_LIKE_BLPOP}; {POP_LIMIT_NOTE}",
     ),
 )
 
@@ -236,4 +321,6 @@ COMMANDS: Final = (
     BlockingPop,
     BlockingMove,
     BlockingPopFirst,
+    BlockingPopMember,
+    BlockingPopFromFirst,
 )

@@ -1,4 +1,4 @@
-"""Commands on consumer groups: XGROUP, XREADGROUP, XACK. What is pending is looked at and claimed in `kv.commands.consumer_claims`.
+"""Commands on consumer groups: XGROUP, XREADGROUP, XACK. What is pending is looked at and claimed in `kv.commands.consumer_groups`.
 
 What a group was given, and when, is decided by the log and its clock. XREADGROUP with BLOCK is in the log as blocking pops are
 (`kv.commands.blocking`): an entry is given to one consumer of a group, and those who wait in one group stand in one line.
@@ -14,7 +14,7 @@ from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta, Struct
 
-from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, integer, nameable
+from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, integer, parse_integer, printable_text
 from raftkv.kv.command import (
     HELP,
     MAX_KEY_BYTES,
@@ -22,29 +22,40 @@ from raftkv.kv.command import (
     NO_KEYS,
     Command,
     Kind,
+    Read,
     Spec,
     Write,
     machine_spec,
     subcommand,
 )
 from raftkv.kv.commands.blocking import Blocking
-from raftkv.kv.commands.local_specs import parse_unchanged
-from raftkv.kv.commands.streams import AFTER_WAITING, STEPS_PER_STREAM, Place, block_timeout, shown, shown_at
+from raftkv.kv.commands.connection_specs import NONDETERMINISTIC, parse_unchanged
+from raftkv.kv.commands.streams import (
+    DEFAULT_BLOCKED_COUNT,
+    STEPS_PER_STREAM,
+    EntryId,
+    block_timeout,
+    entry_reply,
+    entry_reply_at,
+)
 from raftkv.kv.encoding import STREAM
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Named, Reply, fail, reply_bytes
 from raftkv.kv.types.stream import (
     GREATEST_ID,
     LEAST_ID,
+    MAX_ID_PART,
     Id,
     Stream,
     entries,
     find,
     following_id,
+    format_id,
     open_stream,
+    parse_bound,
     parse_id,
+    preceding_id,
     save,
-    spell_id,
 )
 from raftkv.kv.types.stream_groups import (
     UNKNOWN,
@@ -52,6 +63,8 @@ from raftkv.kv.types.stream_groups import (
     Group,
     Pending,
     advance,
+    all_consumers,
+    consumer_at,
     create_consumer,
     create_group,
     delete_consumer,
@@ -61,12 +74,15 @@ from raftkv.kv.types.stream_groups import (
     find_group,
     find_pending,
     owned,
+    pending,
     release,
     save_group,
-    seen_consumer,
+    touch_consumer,
 )
 
-MOST_GIVEN: Final = 10_000
+# Groups, reading and acknowledging
+
+MAX_DELIVERED: Final = 10_000
 """So many are given by one command. Who reads again is given the next ones."""
 _STEPS_PER_ENTRY: Final = 15
 """As many steps (`kv.cost_limits`) as it takes to give one."""
@@ -83,13 +99,15 @@ def group_of(keys: Keyspace, key: bytes, name: bytes) -> Group:
     """
     stream = find(keys, key)
     group = None if stream is None else find_group(keys, stream, name)
-    return group or fail(f"No such key '{nameable(key)}' or consumer group '{nameable(name)}'", "NOGROUP")
+    return group or fail(f"No such key '{printable_text(key)}' or consumer group '{printable_text(name)}'", "NOGROUP")
 
 
-def _member(keys: Keyspace, key: bytes, name: bytes) -> Group:
+def _xgroup_target(keys: Keyspace, key: bytes, name: bytes) -> Group:
     """The same for a command of XGROUP, which has its own words."""
     group = find_group(keys, _existing(find(keys, key)), name)
-    return group or fail(f"No such consumer group '{nameable(name)}' for key name '{nameable(key)}'", "NOGROUP")
+    return group or fail(
+        f"No such consumer group '{printable_text(name)}' for key name '{printable_text(key)}'", "NOGROUP"
+    )
 
 
 def _existing(stream: Stream | None) -> Stream:
@@ -104,7 +122,7 @@ class CreateGroup(Write, frozen=True, array_like=True, gc=False, tag=207):
 
     key: bytes
     group: bytes
-    after: Place | None
+    after: EntryId | None
     make: bool
     read: _Read
     refusal: str
@@ -129,12 +147,12 @@ class SetGroup(Write, frozen=True, array_like=True, gc=False, tag=208):
 
     key: bytes
     group: bytes
-    after: Place | None
+    after: EntryId | None
     read: _Read
     refusal: str
 
     def apply(self, changes: Changes) -> Reply:
-        group = _member(changes, self.key, self.group)
+        group = _xgroup_target(changes, self.key, self.group)
         if self.refusal:
             fail(self.refusal)
         group.last = group.stream.last if self.after is None else self.after
@@ -166,7 +184,7 @@ class CreateConsumer(Write, frozen=True, array_like=True, gc=False, tag=210):
     consumer: bytes
 
     def apply(self, changes: Changes) -> Reply:
-        group = _member(changes, self.key, self.group)
+        group = _xgroup_target(changes, self.key, self.group)
         if find_consumer(changes, group, self.consumer) is not None:
             return 0
         create_consumer(changes, group, self.consumer)
@@ -182,7 +200,7 @@ class DeleteConsumer(Write, frozen=True, array_like=True, gc=False, tag=211):
     consumer: bytes
 
     def apply(self, changes: Changes) -> Reply:
-        group = _member(changes, self.key, self.group)
+        group = _xgroup_target(changes, self.key, self.group)
         consumer = find_consumer(changes, group, self.consumer)
         if consumer is None:
             return 0
@@ -197,34 +215,34 @@ class Acknowledge(Write, frozen=True, array_like=True, gc=False, tag=212):
 
     key: bytes
     group: bytes
-    places: tuple[Place, ...] | None
+    entry_ids: tuple[EntryId, ...] | None
 
     def apply(self, changes: Changes) -> Reply:
         stream = find(changes, self.key)
         group = None if stream is None else find_group(changes, stream, self.group)
         if group is None:
             return 0
-        if self.places is None:
+        if self.entry_ids is None:
             return parse_id(b"")[0]
         count = 0
-        for place in self.places:
-            found = find_pending(changes, group, place)
+        for entry_id in self.entry_ids:
+            found = find_pending(changes, group, entry_id)
             if found is not None:
-                release(changes, group, place, found)
+                release(changes, group, entry_id, found)
                 count += 1
         if count:
             save_group(changes, group)
         return count
 
 
-class Room:
+class DeliveryLimit:
     """What one command may still give: so many entries, of so many bytes. The last one may be longer."""
 
     __slots__ = ("_changes", "bytes", "entries")
 
     def __init__(self, changes: Changes) -> None:
         self._changes = changes
-        self.entries = MOST_GIVEN
+        self.entries = MAX_DELIVERED
         self.bytes = MAX_REPLY_BYTES
 
     def __bool__(self) -> bool:
@@ -241,7 +259,7 @@ class Room:
         self.bytes -= reply_bytes(entry)
 
 
-class Share(Struct, frozen=True, array_like=True, gc=False):
+class GroupReadRequest(Struct, frozen=True, array_like=True, gc=False):
     """What a consumer asks for with XREADGROUP: up to `count` entries (0: all) of each stream. `after` is the greatest ID for what the
     group has not been given, and else that behind which the consumer's own pending entries are told. `refusal`, if it is not empty, is
     what is wrong with the ID of the last key; it is told unless the group is not there."""
@@ -249,9 +267,9 @@ class Share(Struct, frozen=True, array_like=True, gc=False):
     group: bytes
     consumer: bytes
     keys: tuple[bytes, ...]
-    after: tuple[Place, ...]
+    after: tuple[EntryId, ...]
     count: _Count
-    unacknowledged: bool
+    no_ack: bool
     refusal: str
 
     def take(self, changes: Changes, *, waiting: bool) -> Reply:
@@ -262,18 +280,20 @@ class Share(Struct, frozen=True, array_like=True, gc=False):
         if self.refusal:
             fail(self.refusal)
         found: list[tuple[Reply, Reply]] = []
-        room = Room(changes)
+        allowance = DeliveryLimit(changes)
         for key, after in zip(self.keys, self.after, strict=True):
             group = self._group(changes, key, waiting)
-            if not room:
+            if not allowance:
                 break  # nothing is told of this stream, not even that there is nothing
             if after != GREATEST_ID:
-                found.append((key, self._tell_again(changes, group, after, room)))
-            elif new := self._deliver(changes, group, self.count or (AFTER_WAITING if waiting else None), room):
+                found.append((key, self._redeliver(changes, group, after, allowance)))
+            elif new := self._deliver(
+                changes, group, self.count or (DEFAULT_BLOCKED_COUNT if waiting else None), allowance
+            ):
                 found.append((key, new))
         if not found:
             return NO_ARRAY
-        changes.budget.answer(MAX_REPLY_BYTES - room.bytes)
+        changes.budget.answer(MAX_REPLY_BYTES - allowance.bytes)
         return Named(found)
 
     def _group(self, changes: Changes, key: bytes, waiting: bool) -> Group:
@@ -286,53 +306,55 @@ class Share(Struct, frozen=True, array_like=True, gc=False):
             return group
         if waiting:
             fail("the consumer group this client was blocked on no longer exists", "NOGROUP")
-        names = f"'{nameable(key)}' or consumer group '{nameable(self.group)}'"
+        names = f"'{printable_text(key)}' or consumer group '{printable_text(self.group)}'"
         return fail(f"No such key {names} in XREADGROUP with GROUP option", "NOGROUP")
 
-    def _deliver(self, changes: Changes, group: Group, count: int | None, room: Room) -> list[Reply]:
+    def _deliver(self, changes: Changes, group: Group, count: int | None, allowance: DeliveryLimit) -> list[Reply]:
         """What the group has not been given, which is pending for the consumer from now on."""
         start = following_id(group.last)
-        told: list[Reply] = []
+        replies: list[Reply] = []
         consumer: Consumer | None = None
-        for place, fields in () if start is None else islice(entries(changes, group.stream, start, GREATEST_ID), count):
-            if not room:
+        for entry_id, fields in (
+            () if start is None else islice(entries(changes, group.stream, start, GREATEST_ID), count)
+        ):
+            if not allowance:
                 break
-            told.append(shown(place, fields))
-            room.use(told[-1])
-            advance(group, place)
-            consumer = consumer or seen_consumer(changes, group, self.consumer)
-            if not self.unacknowledged:
+            replies.append(entry_reply(entry_id, fields))
+            allowance.use(replies[-1])
+            advance(group, entry_id)
+            consumer = consumer or touch_consumer(changes, group, self.consumer)
+            if not self.no_ack:
                 now = Pending(consumer.number, changes.clock_ms, 1)
-                deliver(changes, group, consumer, place, find_pending(changes, group, place), now)
-        if told:
+                deliver(changes, group, consumer, entry_id, find_pending(changes, group, entry_id), now)
+        if replies:
             save_group(changes, group)
-        return told
+        return replies
 
-    def _tell_again(self, changes: Changes, group: Group, after: Id, room: Room) -> list[Reply]:
+    def _redeliver(self, changes: Changes, group: Group, after: Id, allowance: DeliveryLimit) -> list[Reply]:
         """What is pending for the consumer, which counts as delivered once more unless the stream has it no longer."""
-        consumer = seen_consumer(changes, group, self.consumer)
-        told: list[Reply] = []
+        consumer = touch_consumer(changes, group, self.consumer)
+        replies: list[Reply] = []
         start = following_id(after) or GREATEST_ID
-        for place, before in islice(owned(changes, group, consumer, start, GREATEST_ID), self.count or None):
-            if not room:
+        for entry_id, before in islice(owned(changes, group, consumer, start, GREATEST_ID), self.count or None):
+            if not allowance:
                 break
-            entry = shown_at(changes, group.stream, place)
-            room.use(entry)
+            entry = entry_reply_at(changes, group.stream, entry_id)
+            allowance.use(entry)
             if entry is not None:
                 now = Pending(consumer.number, changes.clock_ms, before.deliveries + 1)
-                deliver(changes, group, consumer, place, before, now)
-            told.append([spell_id(place), NO_ARRAY] if entry is None else entry)
+                deliver(changes, group, consumer, entry_id, before, now)
+            replies.append([format_id(entry_id), NO_ARRAY] if entry is None else entry)
         save_group(changes, group)
-        return told
+        return replies
 
 
 class ReadGroup(Write, frozen=True, array_like=True, gc=False, tag=213):
     """XREADGROUP without BLOCK."""
 
-    share: Share
+    request: GroupReadRequest
 
     def apply(self, changes: Changes) -> Reply:
-        return self.share.take(changes, waiting=False)
+        return self.request.take(changes, waiting=False)
 
 
 class AwaitGroup(Blocking, frozen=True, array_like=True, gc=False, tag=214):
@@ -340,21 +362,18 @@ class AwaitGroup(Blocking, frozen=True, array_like=True, gc=False, tag=214):
 
     of: ClassVar[int] = STREAM
 
-    share: Share
+    request: GroupReadRequest
 
     @property
     def sources(self) -> tuple[bytes, ...]:
-        return self.share.keys
+        return self.request.keys
 
     @property
     def group(self) -> bytes:
-        return self.share.group
+        return self.request.group
 
     def apply(self, changes: Changes) -> Reply:
-        return self.share.take(changes, waiting=self.waiting)
-
-
-# Requests.
+        return self.request.take(changes, waiting=self.waiting)
 
 
 def _key(args: Sequence[bytes]) -> bytes:
@@ -366,7 +385,7 @@ def _parse_xgroup(args: Sequence[bytes]) -> Command:
         case b"CREATE":
             return _parse_create(args)
         case b"SETID":
-            after, refusal = _after_of_group(args[4], len(args) not in (5, 7), nameable(args[1]))
+            after, refusal = _after_of_group(args[4], len(args) not in (5, 7), printable_text(args[1]))
             _, read = _options(args, create=False)
             return SetGroup(_key(args), args[3], after, read, refusal)
         case b"DESTROY":
@@ -381,7 +400,7 @@ def _parse_xgroup(args: Sequence[bytes]) -> Command:
 
 def _parse_create(args: Sequence[bytes]) -> Command:
     make, read = _options(args, create=True)
-    after, refusal = _after_of_group(args[4], len(args) > 8, nameable(args[1]))
+    after, refusal = _after_of_group(args[4], len(args) > 8, printable_text(args[1]))
     return CreateGroup(_key(args), args[3], after, make, read, refusal)
 
 
@@ -399,25 +418,25 @@ def _options(args: Sequence[bytes], *, create: bool) -> tuple[bool, int]:
             if read < UNKNOWN:
                 fail("value for ENTRIESREAD must be positive or -1")
         else:
-            fail(_wrong(nameable(args[1])))
+            fail(_unknown_subcommand_text(printable_text(args[1])))
         at += 1
     return make, read
 
 
-def _wrong(name: str) -> str:
+def _unknown_subcommand_text(name: str) -> str:
     return f"unknown subcommand or wrong number of arguments for '{name}'. Try XGROUP HELP."
 
 
-def _after_of_group(spelled: bytes, too_many: bool, name: str) -> tuple[Id | None, str]:
+def _after_of_group(text: bytes, too_many: bool, name: str) -> tuple[Id | None, str]:
     """The entry behind which a group begins, None for the last one; and what is wrong."""
     if too_many:
-        return None, _wrong(name)
+        return None, _unknown_subcommand_text(name)
     ends = {b"$": None, b"-": LEAST_ID, b"+": GREATEST_ID} if name.upper() == "SETID" else {b"$": None}
-    text = spelled.partition(b"\0")[0]
+    text = text.partition(b"\0")[0]
     if text in ends:
         return ends[text], ""
     try:
-        return parse_id(spelled), ""
+        return parse_id(text), ""
     except CommandError as error:
         return None, error.failure.message
 
@@ -430,19 +449,19 @@ def _parse_acknowledge(args: Sequence[bytes]) -> Command:
 
 
 def _parse_read(args: Sequence[bytes]) -> Command:
-    count, timeout_ms, unacknowledged = 0, None, False
+    count, timeout_ms, no_ack = 0, None, False
     member: tuple[bytes, bytes] | None = None
     at = 1
     while at < len(args):
         option, more = args[at].upper(), len(args) - 1 - at
         if option == b"STREAMS" and more:
-            share = _parse_streams(args[at + 1 :], member, count, unacknowledged)
-            return ReadGroup(share) if timeout_ms is None else AwaitGroup(timeout_ms, False, share)
+            request = _parse_streams(args[at + 1 :], member, count, no_ack)
+            return ReadGroup(request) if timeout_ms is None else AwaitGroup(timeout_ms, False, request)
         if option == b"GROUP" and more >= 2:
             member = args[at + 1], args[at + 2]
             at += 2
         elif option == b"NOACK":
-            unacknowledged = True
+            no_ack = True
         elif option == b"BLOCK" and more:
             at += 1
             timeout_ms = block_timeout(args[at])
@@ -456,8 +475,8 @@ def _parse_read(args: Sequence[bytes]) -> Command:
 
 
 def _parse_streams(
-    args: Sequence[bytes], member: tuple[bytes, bytes] | None, count: int, unacknowledged: bool
-) -> Share:
+    args: Sequence[bytes], member: tuple[bytes, bytes] | None, count: int, no_ack: bool
+) -> GroupReadRequest:
     """Keys, and as many IDs."""
     if len(args) % 2:
         fail("Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.")
@@ -466,20 +485,20 @@ def _parse_streams(
     half = len(args) // 2
     after: list[Id] = []
     refusal = ""
-    for key, spelled in zip(args[:half], args[half:], strict=True):
+    for key, text in zip(args[:half], args[half:], strict=True):
         if len(key) > MAX_KEY_BYTES:
             fail(f"key is longer than {MAX_KEY_BYTES} bytes")
         try:
-            after.append(_after(spelled))
+            after.append(_after(text))
         except CommandError as error:
             after.append(LEAST_ID)
             refusal = error.failure.message
             break
-    return Share(*member, tuple(args[: len(after)]), tuple(after), count, unacknowledged, refusal)
+    return GroupReadRequest(*member, tuple(args[: len(after)]), tuple(after), count, no_ack, refusal)
 
 
-def _after(spelled: bytes) -> Id:
-    match spelled.partition(b"\0")[0]:
+def _after(text: bytes) -> Id:
+    match text.partition(b"\0")[0]:
         case b"$":
             fail(
                 "The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a "
@@ -487,8 +506,277 @@ def _after(spelled: bytes) -> Id:
             )
         case b">":
             return GREATEST_ID
-    return parse_id(spelled)
+    return parse_id(text)
 
+
+# Inspecting and claiming pending entries
+
+_MAX_CLAIM_COUNT: Final = INT64_MAX // 16
+"""XAUTOCLAIM takes no greater COUNT, as in Redis."""
+_ATTEMPTS_PER_CLAIM: Final = 10
+"""So many pending entries are looked at for each that may be claimed."""
+
+_Ms = Annotated[int, Meta(ge=INT64_MIN, le=INT64_MAX)]
+
+
+class PendingSummary(Read, frozen=True, array_like=True, gc=False, tag=216):
+    """XPENDING without a range: how much is pending, from which ID to which, and for whom."""
+
+    key: bytes
+    group: bytes
+
+    def read(self, keys: Keyspace) -> Reply:
+        group = group_of(keys, self.key, self.group)
+        if not group.pending:
+            return [0, None, None, NO_ARRAY]
+        ends = [
+            next(pending(keys, group, LEAST_ID, GREATEST_ID, backwards=backwards))[0] for backwards in (False, True)
+        ]
+        owners: list[Reply] = [[each.name, b"%d" % each.pending] for each in all_consumers(keys, group) if each.pending]
+        return [group.pending, *map(format_id, ends), owners]
+
+
+class ListPending(Read, frozen=True, array_like=True, gc=False, tag=217):
+    """XPENDING with a range: up to `count` entries that have been idle for so long, of one consumer or of all (None)."""
+
+    key: bytes
+    group: bytes
+    start: EntryId
+    end: EntryId
+    count: _Count
+    consumer: bytes | None
+    idle_ms: _Ms
+
+    def read(self, keys: Keyspace) -> Reply:
+        group = group_of(keys, self.key, self.group)
+        names: dict[bytes, bytes] = {}
+        found = pending(keys, group, self.start, self.end)
+        if self.consumer is not None:
+            consumer = find_consumer(keys, group, self.consumer)
+            if consumer is None:
+                return []
+            found = owned(keys, group, consumer, self.start, self.end)
+        replies: list[Reply] = []
+        for entry_id, each in found if self.count else ():
+            idle_ms = keys.now_ms - each.delivered_ms
+            if self.idle_ms and idle_ms < self.idle_ms:
+                continue
+            if each.consumer not in names:
+                names[each.consumer] = consumer_at(keys, group, each.consumer).name
+            replies.append([format_id(entry_id), names[each.consumer], max(idle_ms, 0), each.deliveries])
+            if len(replies) == self.count:
+                break
+        return replies
+
+
+class Claim(Write, frozen=True, array_like=True, gc=False, tag=218):
+    """XCLAIM. The entries are said to have been delivered so long ago (`idle_ms`) or then (`delivered_ms`), or now if both are None; and so
+    often (`deliveries`), or once more. `force` claims also what is not pending."""
+
+    key: bytes
+    group: bytes
+    consumer: bytes
+    least_idle_ms: _Ms
+    entry_ids: tuple[EntryId, ...]
+    idle_ms: _Ms | None
+    delivered_ms: _Ms | None
+    deliveries: _Ms | None
+    force: bool
+    only_ids: bool
+    last: EntryId
+    refusal: str
+
+    def apply(self, changes: Changes) -> Reply:
+        group = group_of(changes, self.key, self.group)
+        if self.refusal:
+            fail(self.refusal)
+        group.last = max(group.last, self.last)
+        consumer: Consumer | None = None
+        claimed: list[Reply] = []
+        for entry_id in self.entry_ids:
+            before = find_pending(changes, group, entry_id)
+            entry = entry_reply_at(changes, group.stream, entry_id)
+            if entry is None:
+                if before is not None:
+                    release(changes, group, entry_id, before)
+            elif before is not None or self.force:
+                if before is not None and _is_too_recent(before, changes.clock_ms, self.least_idle_ms):
+                    continue
+                consumer = consumer or touch_consumer(changes, group, self.consumer)
+                deliver(changes, group, consumer, entry_id, before, self._now(changes, consumer, before))
+                claimed.append(format_id(entry_id) if self.only_ids else entry)
+        save_group(changes, group)
+        changes.budget.answer(reply_bytes(claimed))
+        return claimed
+
+    def _now(self, changes: Changes, consumer: Consumer, before: Pending | None) -> Pending:
+        """What is known of an entry when it has been claimed."""
+        clock_ms = changes.clock_ms
+        at_ms = self.delivered_ms if self.idle_ms is None else clock_ms - self.idle_ms
+        if self.idle_ms is None and at_ms is not None and at_ms >= 0:
+            at_ms = changes.to_log_time(at_ms)
+        if at_ms is None or not 0 <= at_ms <= clock_ms:
+            at_ms = clock_ms
+        deliveries = 1 if before is None else before.deliveries
+        if self.deliveries is not None and self.deliveries >= 0:
+            deliveries = self.deliveries
+        elif not self.only_ids:
+            deliveries += 1
+        return Pending(consumer.number, at_ms, deliveries)
+
+
+class AutoClaim(Write, frozen=True, array_like=True, gc=False, tag=219):
+    """XAUTOCLAIM."""
+
+    key: bytes
+    group: bytes
+    consumer: bytes
+    least_idle_ms: _Ms
+    start: EntryId
+    count: Annotated[int, Meta(ge=1, le=_MAX_CLAIM_COUNT)]
+    only_ids: bool
+
+    def apply(self, changes: Changes) -> Reply:
+        group = group_of(changes, self.key, self.group)
+        consumer: Consumer | None = None
+        claimed: list[Reply] = []
+        deleted: list[Reply] = []
+        following = LEAST_ID
+        attempts = min(self.count * _ATTEMPTS_PER_CLAIM, MAX_DELIVERED)
+        allowance = DeliveryLimit(changes)
+        for entry_id, before in pending(changes, group, self.start, GREATEST_ID):
+            if not attempts or not allowance or len(claimed) + len(deleted) == self.count:
+                following = entry_id
+                break
+            attempts -= 1
+            entry = entry_reply_at(changes, group.stream, entry_id)
+            allowance.use(entry)
+            if entry is None:
+                release(changes, group, entry_id, before)
+                deleted.append(format_id(entry_id))
+            elif not _is_too_recent(before, changes.clock_ms, self.least_idle_ms):
+                consumer = consumer or touch_consumer(changes, group, self.consumer)
+                now = Pending(consumer.number, changes.clock_ms, before.deliveries + (not self.only_ids))
+                deliver(changes, group, consumer, entry_id, before, now)
+                claimed.append(format_id(entry_id) if self.only_ids else entry)
+        save_group(changes, group)
+        changes.budget.answer(reply_bytes(claimed))
+        return [format_id(following), claimed, deleted]
+
+
+def _is_too_recent(before: Pending, clock_ms: int, least_idle_ms: int) -> bool:
+    return least_idle_ms > 0 and clock_ms - before.delivered_ms < least_idle_ms
+
+
+def _start(data: bytes) -> Id:
+    entry_id, is_open = parse_bound(data, 0)
+    found = following_id(entry_id) if is_open else entry_id
+    return fail("invalid start ID for the interval") if found is None else found
+
+
+def _parse_pending(args: Sequence[bytes]) -> Command:
+    if len(args) == 3:
+        return PendingSummary(args[1], args[2])
+    if not 6 <= len(args) <= 9:
+        fail(SYNTAX_ERROR)
+    at, idle_ms = 3, 0
+    if args[3].upper() == b"IDLE":
+        at, idle_ms = 5, integer(args[4])
+        if len(args) < 8:
+            fail(SYNTAX_ERROR)
+    count = max(integer(args[at + 2]), 0)
+    start = _start(args[at])
+    last, is_open = parse_bound(args[at + 1], MAX_ID_PART)
+    end = preceding_id(last) if is_open else last
+    if end is None:
+        return fail("invalid end ID for the interval")
+    consumer = args[at + 3] if len(args) > at + 3 else None
+    return ListPending(args[1], args[2], start, end, count, consumer, idle_ms)
+
+
+def _parse_claim(args: Sequence[bytes]) -> Command:
+    least_idle_ms = parse_integer(args[4])
+    if least_idle_ms is None:
+        return _refused_claim(args, "Invalid min-idle-time argument for XCLAIM")
+    entry_ids: list[Id] = []
+    for text in args[5:]:
+        try:
+            entry_ids.append(parse_id(text))
+        except CommandError:
+            break
+    numbers: dict[bytes, int] = {}
+    flags: set[bytes] = set()
+    last = LEAST_ID
+    at = 5 + len(entry_ids)
+    while at < len(args):
+        option, more = args[at].upper(), at + 1 < len(args)
+        if option in (b"FORCE", b"JUSTID"):
+            flags.add(option)
+        elif option in (b"IDLE", b"TIME", b"RETRYCOUNT") and more:
+            at += 1
+            number = parse_integer(args[at])
+            if number is None:
+                return _refused_claim(args, f"Invalid {option.decode()} option argument for XCLAIM")
+            if option != b"RETRYCOUNT":
+                numbers.pop(b"IDLE", None)
+                numbers.pop(b"TIME", None)
+            numbers[option] = number
+        elif option == b"LASTID" and more:
+            at += 1
+            try:
+                last = parse_id(args[at])
+            except CommandError as error:
+                return _refused_claim(args, error.failure.message)
+        else:
+            return _refused_claim(args, f"Unrecognized XCLAIM option '{printable_text(args[at])}'")
+        at += 1
+    idle_ms, delivered_ms, deliveries = (numbers.get(name) for name in (b"IDLE", b"TIME", b"RETRYCOUNT"))
+    force, only_ids = (name in flags for name in (b"FORCE", b"JUSTID"))
+    return Claim(
+        args[1],
+        args[2],
+        args[3],
+        least_idle_ms,
+        tuple(entry_ids),
+        idle_ms,
+        delivered_ms,
+        deliveries,
+        force,
+        only_ids,
+        last,
+        "",
+    )
+
+
+def _refused_claim(args: Sequence[bytes], refusal: str) -> Command:
+    """What is wrong is told if the group is there."""
+    return Claim(args[1], args[2], args[3], 0, (), None, None, None, False, False, LEAST_ID, refusal)
+
+
+def _parse_auto_claim(args: Sequence[bytes]) -> Command:
+    least_idle_ms = parse_integer(args[4])
+    if least_idle_ms is None:
+        return fail("Invalid min-idle-time argument for XAUTOCLAIM")
+    start = _start(args[5])
+    count, only_ids = 100, False
+    at = 6
+    while at < len(args):
+        option = args[at].upper()
+        if option == b"COUNT" and at + 1 < len(args):
+            at += 1
+            found = parse_integer(args[at])
+            if found is None or not 1 <= found <= _MAX_CLAIM_COUNT:
+                return fail("COUNT must be > 0")
+            count = found
+        elif option == b"JUSTID":
+            only_ids = True
+        else:
+            fail(SYNTAX_ERROR)
+        at += 1
+    return AutoClaim(args[1], args[2], args[3], least_idle_ms, start, count, only_ids)
+
+
+# The command table
 
 _GROUP: Final = "stream"
 _KEY: Final = (2, 2, 1)
@@ -539,11 +827,39 @@ SPECS: Final = (
         _GROUP,
         "write blocking movablekeys",
         keys=NO_KEYS,
-        differs=f"with BLOCK as `BLPOP`; gives at most {MOST_GIVEN:,} entries at once, fewer if they are long; COMMAND GETKEYS does not "
+        differs=f"with BLOCK as `BLPOP`; gives at most {MAX_DELIVERED:,} entries at once, fewer if they are long; COMMAND GETKEYS does not "
         "know its keys",
     ),
     machine_spec(
         "xack", -4, _parse_acknowledge, "Acknowledge entries, which are pending no longer", _GROUP, "write fast"
+    ),
+    machine_spec(
+        "xpending",
+        -3,
+        _parse_pending,
+        "Return what is pending in a consumer group",
+        _GROUP,
+        "readonly",
+        tips=NONDETERMINISTIC,
+    ),
+    machine_spec(
+        "xclaim",
+        -6,
+        _parse_claim,
+        "Make a consumer the owner of entries that are pending",
+        _GROUP,
+        "write fast",
+        tips=NONDETERMINISTIC,
+    ),
+    machine_spec(
+        "xautoclaim",
+        -6,
+        _parse_auto_claim,
+        "Make a consumer the owner of entries that have been pending for long",
+        _GROUP,
+        "write fast",
+        tips=NONDETERMINISTIC,
+        differs=f"looks at no more than {MAX_DELIVERED:,} pending entries at once",
     ),
 )
 
@@ -556,4 +872,8 @@ COMMANDS: Final = (
     Acknowledge,
     ReadGroup,
     AwaitGroup,
+    PendingSummary,
+    ListPending,
+    Claim,
+    AutoClaim,
 )

@@ -12,29 +12,28 @@ from typing import ClassVar, Final
 
 from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, integer
 from raftkv.kv.command import MAX_REPLY_BYTES, Command, Read, Write, machine_spec
-from raftkv.kv.commands.hash_expiry import STEPS_PER_FIELD
-from raftkv.kv.commands.hashes import SetFields
+from raftkv.kv.commands.hashes import STEPS_PER_FIELD, SetFields
 from raftkv.kv.commands.lists import ListPush
 from raftkv.kv.commands.sets import AddMembers
-from raftkv.kv.commands.string_ranges import MAX_STRING_BYTES
+from raftkv.kv.commands.strings import MAX_STRING_BYTES
 from raftkv.kv.cost_limits import MAX_STEPS
 from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STREAM, STRING, Value
 from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
-from raftkv.kv.rdb.format import Content, dumped, restored
+from raftkv.kv.rdb.format import Content, decode_dump, encode_dump
 from raftkv.kv.rdb.stream_dump import stream_content, write_stream
-from raftkv.kv.rdb.stream_format import FORMS, StreamContent, dumped_stream, restored_stream
+from raftkv.kv.rdb.stream_format import RDB_TYPES, StreamContent, decode_stream_dump, encode_stream_dump
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.hash_set import check_names, name_of
-from raftkv.kv.types.hash_ttl import let_expire
+from raftkv.kv.types.hash_ttl import set_field_expiry
 from raftkv.kv.types.list import between
-from raftkv.kv.types.zset import ByRank, part, store
+from raftkv.kv.types.zset import ByRank, range_elements, store
 
 _LONGEST_NUMBER: Final = 21
 """What is longer spells no number in any case."""
-_SUMMED_SHIFT: Final = 7
+_CHECKSUM_SHIFT: Final = 7
 """The checksum of so many bytes, as a power of two, takes as long as visiting an element."""
-_MOST_TIMED: Final = MAX_STEPS // (STEPS_PER_FIELD + 2)
+_MAX_FIELD_TTLS: Final = MAX_STEPS // (STEPS_PER_FIELD + 2)
 """So many fields that expire may a hash have, before it takes too many steps."""
 
 _WRONG_TTL: Final = "Invalid TTL value, must be >= 0"
@@ -52,8 +51,8 @@ class Dump(Read, frozen=True, array_like=True, gc=False, tag=51):
         if value.type == STREAM:
             return _dumped_stream(keys, self.key)
         content = _content(keys, self.key, value)
-        keys.spend(sum(map(len, content.elements)) >> _SUMMED_SHIFT)
-        return dumped(content)
+        keys.spend(sum(map(len, content.elements)) >> _CHECKSUM_SHIFT)
+        return encode_dump(content)
 
 
 class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
@@ -76,7 +75,9 @@ class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
             fail(_WRONG_TTL)
         changes.budget.step(0)
         limits = MAX_STRING_BYTES, ELEMENTS_PER_COMMAND, changes.budget.step, changes.work
-        content = restored_stream(self.data, *limits) if self.data[:1] in FORMS else restored(self.data, *limits)
+        content = (
+            decode_stream_dump(self.data, *limits) if self.data[:1] in RDB_TYPES else decode_dump(self.data, *limits)
+        )
         due_ms = ttl_ms + (0 if self.absolute or not ttl_ms else changes.clock_ms)
         if due_ms > INT64_MAX:
             fail(_WRONG_TTL)
@@ -104,14 +105,14 @@ def _content(keys: Keyspace, key: bytes, value: Value) -> Content:
         return Content(STRING, [value.data])
     collection = decode_collection(key, value)
     if value.type == SORTED_SET:
-        elements = list(part(keys, collection, ByRank(0, -1), backwards=False))
+        elements = list(range_elements(keys, collection, ByRank(0, -1), backwards=False))
         return Content(SORTED_SET, _bounded(member for member, _ in elements), [score for _, score in elements])
     return Content(value.type, _bounded(_ELEMENTS[value.type](keys, collection)))
 
 
 def _dumped_stream(keys: Keyspace, key: bytes) -> bytes:
-    data = dumped_stream(stream_content(keys, key, MAX_REPLY_BYTES))
-    keys.spend(len(data) >> _SUMMED_SHIFT)
+    data = encode_stream_dump(stream_content(keys, key, MAX_REPLY_BYTES))
+    keys.spend(len(data) >> _CHECKSUM_SHIFT)
     return data
 
 
@@ -178,7 +179,7 @@ def _write_hash(changes: Changes, key: bytes, content: Content) -> None:
     collection = changes.open(key, HASH)
     for name, _, due_ms in made:
         if due_ms:
-            let_expire(changes, collection, name, due_ms)
+            set_field_expiry(changes, collection, name, due_ms)
     changes.save(collection)
 
 
@@ -223,7 +224,7 @@ SPECS: Final = (
         "write denyoom",
         differs=f"at most {MAX_STRING_BYTES >> 20} MiB and {ELEMENTS_PER_COMMAND:,} elements, and of compressed text some 3 MiB, "
         "or 15,000 entries of a stream, or "
-        f"{_MOST_TIMED // 1000},000 fields that expire; a time to live that is too long is an error; IDLETIME and FREQ change nothing",
+        f"{_MAX_FIELD_TTLS // 1000},000 fields that expire; a time to live that is too long is an error; IDLETIME and FREQ change nothing",
     ),
 )
 

@@ -3,16 +3,63 @@ move a key to."""
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Callable, Sequence
-from typing import ClassVar, Final
+from itertools import islice
+from typing import Annotated, ClassVar, Final
 
-from raftkv.kv.arguments import SYNTAX_ERROR, database
-from raftkv.kv.command import Command, Read, Write, machine_spec
-from raftkv.kv.encoding import STRING, TYPE_NAMES
+from msgspec import Meta
+
+from raftkv.kv.algorithms.cursor import DEFAULT_COUNT, MAX_PATTERN_BYTES, check_pattern, first_hash, page, read_options
+from raftkv.kv.algorithms.glob import Pattern
+from raftkv.kv.arguments import (
+    INT64_MAX,
+    NO_DATABASE,
+    SYNTAX_ERROR,
+    cursor,
+    database,
+    expiry,
+    integer,
+    integer_32,
+    invalid_expiry,
+    parse_integer,
+    printable,
+)
+from raftkv.kv.command import (
+    HELP,
+    MAX_KEY_BYTES,
+    MAX_REPLY_BYTES,
+    NO_KEYS,
+    Command,
+    Kind,
+    Read,
+    Spec,
+    Write,
+    machine_spec,
+    subcommand,
+)
+from raftkv.kv.commands.connection_specs import NONDETERMINISTIC, parse_unchanged
+from raftkv.kv.encoding import (
+    HASH,
+    HEADER_BYTES,
+    LIST,
+    SET,
+    SORTED_SET,
+    STREAM,
+    STRING,
+    TYPE_NAMES,
+    VALUES,
+    Value,
+    decode_header,
+    key_of_value,
+    value_key,
+)
 from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
 from raftkv.kv.replies import OK, Reply, Simple, fail
 from raftkv.kv.types.collection import decode_collection
 from raftkv.kv.types.copy import copy_collection
+
+# Single keys
 
 _NO_SUCH_KEY: Final = "no such key"
 _SAME: Final = "source and destination objects are the same"
@@ -93,7 +140,7 @@ class Copy(Write, frozen=True, array_like=True, gc=False, tag=39):
         if displaced is not None and not self.replace:
             return 0
         if before.type == STRING:
-            changes.put_anew(self.to, STRING, before.data, before.expiry_ms, displaced)
+            changes.rewrite(self.to, STRING, before.data, before.expiry_ms, displaced)
         else:
             copy_collection(changes, decode_collection(self.key, before), self.to, displaced)
         return 1
@@ -134,24 +181,625 @@ def _exists(args: Sequence[bytes]) -> Command:
     return Exists(tuple(args[1:]))
 
 
-_EACH: Final = (1, -1, 1)
-_PAIR: Final = (1, 2, 1)
+# Expiry
+
+_IF_NONE: Final = 1
+_IF_ANY: Final = 2
+_IF_LATER: Final = 4
+_IF_SOONER: Final = 8
+CONDITIONS: Final = {b"NX": _IF_NONE, b"XX": _IF_ANY, b"GT": _IF_LATER, b"LT": _IF_SOONER}
+"""What allows an expiry to be set, each a bit."""
+
+
+class Expire(Write, frozen=True, array_like=True, gc=False, tag=7):
+    """EXPIRE, PEXPIRE: let `key` live for `ttl_ms` from now, if the bits of `condition` allow it. No time left deletes it."""
+
+    key: bytes
+    ttl_ms: int
+    condition: int
+    milliseconds: bool
+
+    def apply(self, changes: Changes) -> Reply:
+        due_ms = changes.clock_ms + self.ttl_ms
+        if due_ms > INT64_MAX:
+            invalid_expiry("pexpire" if self.milliseconds else "expire")
+        return _set_expiry(changes, self.key, due_ms, self.condition)
+
+
+class TimeToLive(Read, frozen=True, array_like=True, gc=False, tag=8):
+    """TTL, PTTL: -2 without the key, -1 without an expiry. Seconds are rounded to the nearest."""
+
+    key: bytes
+    milliseconds: bool
+
+    def read(self, keys: Keyspace) -> Reply:
+        return _expiry_reply(keys, self.key, self.milliseconds, from_now=True)
+
+
+class ExpireAt(Write, frozen=True, array_like=True, gc=False, tag=34):
+    """EXPIREAT, PEXPIREAT: let `key` live until `due_ms` since the epoch, if the bits of `condition` allow it."""
+
+    key: bytes
+    due_ms: Annotated[int, Meta(le=INT64_MAX)]
+    condition: int
+
+    def apply(self, changes: Changes) -> Reply:
+        return _set_expiry(changes, self.key, changes.to_log_time(self.due_ms), self.condition)
+
+
+class ExpiryTime(Read, frozen=True, array_like=True, gc=False, tag=35):
+    """EXPIRETIME, PEXPIRETIME: since the epoch; -2 without the key, -1 without an expiry. Seconds are rounded to the nearest."""
+
+    key: bytes
+    milliseconds: bool
+
+    def read(self, keys: Keyspace) -> Reply:
+        return _expiry_reply(keys, self.key, self.milliseconds, from_now=False)
+
+
+def _expiry_reply(keys: Keyspace, key: bytes, milliseconds: bool, *, from_now: bool) -> Reply:
+    """When `key` expires, counted from now or from the epoch."""
+    value = keys.value(key)
+    if value is None:
+        return -2
+    if not value.expiry_ms:
+        return -1
+    reply_ms = max(value.expiry_ms - keys.now_ms, 0) if from_now else keys.to_wall_time(value.expiry_ms)
+    return reply_ms if milliseconds else (reply_ms + 500) // 1000
+
+
+class Persist(Write, frozen=True, array_like=True, gc=False, tag=36):
+    """PERSIST: 1 if the key had an expiry, which it has no more."""
+
+    key: bytes
+
+    def apply(self, changes: Changes) -> Reply:
+        before = changes.value(self.key)
+        if before is None or not before.expiry_ms:
+            return 0
+        changes.rewrite(self.key, before.type, before.data, 0, before)
+        return 1
+
+
+def _set_expiry(changes: Changes, key: bytes, due_ms: int, condition: int) -> int:
+    """Let `key` live until `due_ms`, which deletes it when that is not in the future; 1 if there is such a key and `condition` allows
+    it."""
+    before = changes.value(key)
+    if before is None or not is_allowed(condition, before.expiry_ms, due_ms):
+        return 0
+    if due_ms <= changes.clock_ms:
+        changes.delete(key, before)
+    else:
+        changes.rewrite(key, before.type, before.data, due_ms, before)
+    return 1
+
+
+def is_allowed(condition: int, due_before_ms: int, due_ms: int) -> bool:
+    """Whether the bits of `condition` allow that what was due at `due_before_ms`, 0 for never, is due at `due_ms`."""
+    if condition & _IF_NONE and due_before_ms:
+        return False
+    if condition & _IF_ANY and not due_before_ms:
+        return False
+    if condition & _IF_LATER and (not due_before_ms or due_ms <= due_before_ms):
+        return False
+    return not (condition & _IF_SOONER and due_before_ms and due_ms >= due_before_ms)
+
+
+def _condition(options: Sequence[bytes]) -> int:
+    condition = 0
+    for option in options:
+        bit = CONDITIONS.get(option.upper())
+        if bit is None:
+            fail("Unsupported option " + printable(option.rstrip(b"\r\n")))
+        condition |= bit
+    if condition & _IF_NONE and condition != _IF_NONE:
+        fail("NX and XX, GT or LT options at the same time are not compatible")
+    if condition & _IF_LATER and condition & _IF_SOONER:
+        fail("GT and LT options at the same time are not compatible")
+    return condition
+
+
+def _parse_expire(name: str, unit_ms: int) -> Callable[[Sequence[bytes]], Command]:
+    def parse(args: Sequence[bytes]) -> Command:
+        condition = _condition(args[3:])
+        return Expire(args[1], expiry(integer(args[2]), unit_ms, name), condition, unit_ms == 1)
+
+    return parse
+
+
+def _parse_expire_at(name: str, unit_ms: int) -> Callable[[Sequence[bytes]], Command]:
+    def parse(args: Sequence[bytes]) -> Command:
+        condition = _condition(args[3:])
+        return ExpireAt(args[1], expiry(integer(args[2]), unit_ms, name), condition)
+
+    return parse
+
+
+def _expiry_spec(
+    name: str, arity: int, parse: Callable[[Sequence[bytes]], Command], summary: str, flags: str, *tips: str
+) -> Spec:
+    return machine_spec(name, arity, parse, summary, "generic", flags, tips=tips)
+
+
+# OBJECT and MEMORY
+
+DEFAULT_SAMPLES: Final = 5
+"""So many elements of a collection are looked at to say how much all of them take."""
+
+_EMBEDDED_BYTES: Final = 44
+"""The longest string that Redis keeps together with its object."""
+_SHARED: Final = range(10_000)
+"""Integers of which Redis has one object each, which nobody owns."""
+_NO_FREQUENCY: Final = (
+    "An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime "
+    "LRU and LFU data will take some time to adjust."
+)
+_SHARED_REFCOUNT: Final = 2**31 - 1
+
+_ENCODINGS: Final = {
+    HASH: b"hashtable",
+    LIST: b"quicklist",
+    SET: b"hashtable",
+    SORTED_SET: b"skiplist",
+    STREAM: b"stream",
+}
+
+
+class ObjectSubcommand(enum.IntEnum):
+    """What OBJECT asks."""
+
+    ENCODING = 1
+    REFCOUNT = 2
+    IDLETIME = 3
+    FREQ = 4
+
+
+class Inspect(Read, frozen=True, array_like=True, gc=False, tag=192):
+    """OBJECT ENCODING, REFCOUNT, IDLETIME, FREQ."""
+
+    key: bytes
+    question: ObjectSubcommand
+
+    def read(self, keys: Keyspace) -> Reply:
+        value = keys.value(self.key)
+        if value is None:
+            return None
+        match self.question:
+            case ObjectSubcommand.ENCODING:
+                return encoding(value)
+            case ObjectSubcommand.REFCOUNT:
+                return _SHARED_REFCOUNT if value.type == STRING and parse_integer(value.data) in _SHARED else 1
+            case ObjectSubcommand.IDLETIME:
+                return fail("idle times are not kept")
+            case _:
+                return fail(_NO_FREQUENCY)
+
+
+class MemoryUsage(Read, frozen=True, array_like=True, gc=False, tag=193):
+    """MEMORY USAGE: the bytes of the rows of a key before the store compresses them. Those of a collection are guessed from `samples`
+    of its elements, or counted when it is 0."""
+
+    key: bytes
+    samples: Annotated[int, Meta(ge=0, le=INT64_MAX)] = DEFAULT_SAMPLES
+
+    def read(self, keys: Keyspace) -> Reply:
+        value = keys.value(self.key)
+        if value is None:
+            return None
+        size = len(value_key(self.key)) + HEADER_BYTES + len(value.data)
+        if value.type == STRING:
+            return size
+        collection = decode_collection(self.key, value)
+        rows = collection.rows
+        sampled = min(self.samples, rows) or rows
+        elements = islice(keys.elements(collection.prefix, collection.end), sampled)
+        return size + sum(len(name) + len(element) for name, element in elements) * rows // sampled
+
+
+def encoding(value: Value) -> bytes:
+    """What Redis calls the way in which it would keep `value`."""
+    if value.type != STRING:
+        return _ENCODINGS[value.type]
+    if parse_integer(value.data) is not None:
+        return b"int"
+    return b"embstr" if len(value.data) <= _EMBEDDED_BYTES else b"raw"
+
+
+def _key(args: Sequence[bytes]) -> bytes:
+    key = args[2]
+    if len(key) > MAX_KEY_BYTES:
+        fail(f"key is longer than {MAX_KEY_BYTES} bytes")
+    return key
+
+
+def _parse_object(args: Sequence[bytes]) -> Command:
+    name = args[1].upper()
+    return parse_unchanged(args) if name == b"HELP" else Inspect(_key(args), ObjectSubcommand[name.decode("ascii")])
+
+
+def _parse_memory(args: Sequence[bytes]) -> Command:
+    if args[1].upper() == b"HELP":
+        return parse_unchanged(args)
+    key = _key(args)
+    samples = DEFAULT_SAMPLES
+    for position in range(3, len(args), 2):
+        if args[position].upper() != b"SAMPLES" or position + 1 == len(args):
+            fail(SYNTAX_ERROR)
+        samples = integer(args[position + 1])
+        if samples < 0:
+            fail(SYNTAX_ERROR)
+    return MemoryUsage(key, samples)
+
+
+# The whole keyspace
+
+MAX_KEYS_STEPS: Final = 1 << 30
+"""How many steps KEYS may take with its pattern: seconds, in a thread of its own."""
+
+
+class CountKeys(Read, frozen=True, array_like=True, gc=False, tag=9):
+    """DBSIZE."""
+
+    slow: ClassVar[bool] = True
+
+    def read(self, keys: Keyspace) -> Reply:
+        return keys.count()
+
+
+class DescribeKeys(Read, frozen=True, array_like=True, gc=False):
+    """For INFO: how many keys there are, how many of them have a time to live, and how long that is on average, in milliseconds. A node
+    asks only itself, so this has no place in the table of commands, and no tag."""
+
+    slow: ClassVar[bool] = True
+
+    def read(self, keys: Keyspace) -> Reply:
+        remaining_ttls_ms = list(keys.remaining_ttls_ms())
+        return [keys.count(), len(remaining_ttls_ms), sum(remaining_ttls_ms) // max(len(remaining_ttls_ms), 1)]
+
+
+class Scan(Read, frozen=True, array_like=True, gc=False, tag=10):
+    """SCAN. None for what is not asked for."""
+
+    cursor: int
+    count: int = DEFAULT_COUNT
+    pattern: Annotated[bytes, Meta(max_length=MAX_PATTERN_BYTES)] | None = None
+    of_type: str | None = None
+
+    def read(self, keys: Keyspace) -> Reply:
+        start = first_hash(self.cursor)
+        if start is None:
+            return [b"0", []]
+        place, rows = page(keys, keys.scan(start), len(VALUES), self.count, self.pattern)
+        found: list[Reply] = []
+        for key, row in rows:
+            kind, expiry_ms = decode_header(row)
+            if not 0 < expiry_ms < keys.clock_ms and self.of_type in (None, TYPE_NAMES.get(kind)):
+                found.append(key)
+        return [place, found]
+
+
+class FindKeys(Read, frozen=True, array_like=True, gc=False, tag=40):
+    """KEYS."""
+
+    slow: ClassVar[bool] = True
+
+    pattern: Annotated[bytes, Meta(max_length=MAX_PATTERN_BYTES)]
+
+    def read(self, keys: Keyspace) -> Reply:
+        pattern = Pattern(self.pattern)
+        found: list[Reply] = []
+        size = steps = 0
+        for name, row in keys.scan(0):
+            key = key_of_value(name)
+            if not pattern.everything:
+                steps += pattern.cost(key)
+                if steps > MAX_KEYS_STEPS:
+                    fail("KEYS takes too long with this pattern and so many keys; use SCAN")
+                if not pattern.matches(key):
+                    continue
+            if 0 < decode_header(row)[1] < keys.clock_ms:
+                continue
+            found.append(key)
+            size += len(key) + 8
+            if size > MAX_REPLY_BYTES:
+                fail(f"KEYS found more than {MAX_REPLY_BYTES} bytes of keys; use SCAN")
+        return found
+
+
+class RandomKey(Read, frozen=True, array_like=True, gc=False, tag=41):
+    """RANDOMKEY: the first key from twice `number` on in the order of hashes, around the end. Slow, for it may have to pass over many
+    keys that have expired."""
+
+    slow: ClassVar[bool] = True
+
+    number: Annotated[int, Meta(ge=0, le=INT64_MAX)] = 0
+
+    def with_random(self, number: int) -> Command:
+        return RandomKey(number)
+
+    def read(self, keys: Keyspace) -> Reply:
+        for start in (self.number << 1, 0):
+            for name, row in keys.scan(start):
+                if not 0 < decode_header(row)[1] < keys.clock_ms:
+                    return key_of_value(name)
+        return None
+
+
+class Clear(Write, frozen=True, array_like=True, gc=False, tag=11):
+    """FLUSHALL, FLUSHDB."""
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.clear()
+        return OK
+
+
+class SwapDatabase(Write, frozen=True, array_like=True, gc=False, tag=42):
+    """SWAPDB 0 0: nothing changes."""
+
+    def apply(self, changes: Changes) -> Reply:
+        return OK
+
+
+def _parse_scan(args: Sequence[bytes]) -> Command:
+    place = cursor(args[1])
+    options = read_options(args[2:], typed=True)
+    return Scan(place, options.count, options.pattern, options.of_type)
+
+
+def _parse_flush(args: Sequence[bytes]) -> Command:
+    if len(args) > 2 or (len(args) == 2 and args[1].upper() not in (b"SYNC", b"ASYNC")):
+        fail(SYNTAX_ERROR)
+    return Clear()
+
+
+def _parse_keys(args: Sequence[bytes]) -> Command:
+    check_pattern(args[1])
+    return FindKeys(args[1])
+
+
+def _parse_swapdb(args: Sequence[bytes]) -> Command:
+    first, second = integer_32(args[1], "invalid first DB index"), integer_32(args[2], "invalid second DB index")
+    if first or second:
+        fail(NO_DATABASE)
+    return SwapDatabase()
+
+
+# The command table
+
+_ALL_KEYS: Final = (1, -1, 1)
+_TWO_KEYS: Final = (1, 2, 1)
 _SUM: Final = ("request_policy:multi_shard", "response_policy:agg_sum")
+_WRITE: Final = "write fast"
+_READ: Final = "readonly fast"
+_NONDETERMINISTIC: Final = "nondeterministic_output"
+_KEY: Final = (2, 2, 1)
+_ALL_SHARDS: Final = "request_policy:all_shards"
+_FLUSH_TIPS: Final = (_ALL_SHARDS, "response_policy:all_succeeded")
+_NOT_IN_TRANSACTION: Final = "refused in a transaction, where no command visits the keys"
+_ABORTS_WATCHES: Final = "counts as a change of every key that is watched, also of one that is not there"
 
 SPECS: Final = (
-    machine_spec("del", -2, _delete, "Delete a key", "generic", "write", keys=_EACH, tips=_SUM),
-    machine_spec("unlink", -2, _delete, "Delete a key, as DEL", "generic", "write fast", keys=_EACH, tips=_SUM),
-    machine_spec("exists", -2, _exists, "Determine if a key exists", "generic", "readonly fast", keys=_EACH, tips=_SUM),
-    machine_spec("touch", -2, _exists, "Count the keys that exist", "generic", "readonly fast", keys=_EACH, tips=_SUM),
-    machine_spec("type", 2, lambda args: TypeOf(args[1]), "Determine the type of a key's value", "generic", "readonly fast"),
-    machine_spec("rename", 3, _parse_rename(False), "Rename a key", "generic", "write", keys=_PAIR),
-    machine_spec("renamenx", 3, _parse_rename(True), "Rename a key, only if the new name is free", "generic", "write fast", keys=_PAIR),
+    machine_spec("del", -2, _delete, "Delete a key", "generic", "write", keys=_ALL_KEYS, tips=_SUM),
+    machine_spec("unlink", -2, _delete, "Delete a key, as DEL", "generic", "write fast", keys=_ALL_KEYS, tips=_SUM),
     machine_spec(
-        "copy", -3, _parse_copy, "Copy the value of a key to another key", "generic", "write denyoom", keys=_PAIR,
+        "exists", -2, _exists, "Determine if a key exists", "generic", "readonly fast", keys=_ALL_KEYS, tips=_SUM
+    ),
+    machine_spec(
+        "touch", -2, _exists, "Count the keys that exist", "generic", "readonly fast", keys=_ALL_KEYS, tips=_SUM
+    ),
+    machine_spec(
+        "type", 2, lambda args: TypeOf(args[1]), "Determine the type of a key's value", "generic", "readonly fast"
+    ),
+    machine_spec("rename", 3, _parse_rename(False), "Rename a key", "generic", "write", keys=_TWO_KEYS),
+    machine_spec(
+        "renamenx",
+        3,
+        _parse_rename(True),
+        "Rename a key, only if the new name is free",
+        "generic",
+        "write fast",
+        keys=_TWO_KEYS,
+    ),
+    machine_spec(
+        "copy",
+        -3,
+        _parse_copy,
+        "Copy the value of a key to another key",
+        "generic",
+        "write denyoom",
+        keys=_TWO_KEYS,
         differs=f"visits at most {ELEMENTS_PER_COMMAND:,} elements, of which each member of a sorted set is two, and a field that expires "
         "three",
     ),
-    machine_spec("move", 3, _parse_move, "Move a key to another database, of which there is none", "generic", "write fast"),
-)  # fmt: skip
+    machine_spec(
+        "move", 3, _parse_move, "Move a key to another database, of which there is none", "generic", "write fast"
+    ),
+    _expiry_spec("expire", -3, _parse_expire("expire", 1000), "Set a key's time to live in seconds", _WRITE),
+    _expiry_spec("pexpire", -3, _parse_expire("pexpire", 1), "Set a key's time to live in milliseconds", _WRITE),
+    _expiry_spec(
+        "expireat", -3, _parse_expire_at("expireat", 1000), "Set when a key expires, in seconds since the epoch", _WRITE
+    ),
+    _expiry_spec(
+        "pexpireat",
+        -3,
+        _parse_expire_at("pexpireat", 1),
+        "Set when a key expires, in milliseconds since the epoch",
+        _WRITE,
+    ),
+    _expiry_spec(
+        "ttl",
+        2,
+        lambda args: TimeToLive(args[1], False),
+        "Get the time to live for a key in seconds",
+        _READ,
+        _NONDETERMINISTIC,
+    ),
+    _expiry_spec(
+        "pttl",
+        2,
+        lambda args: TimeToLive(args[1], True),
+        "Get the time to live for a key in milliseconds",
+        _READ,
+        _NONDETERMINISTIC,
+    ),
+    _expiry_spec(
+        "expiretime",
+        2,
+        lambda args: ExpiryTime(args[1], False),
+        "Get when a key expires, in seconds since the epoch",
+        _READ,
+    ),
+    _expiry_spec(
+        "pexpiretime",
+        2,
+        lambda args: ExpiryTime(args[1], True),
+        "Get when a key expires, in milliseconds since the epoch",
+        _READ,
+    ),
+    _expiry_spec("persist", 2, lambda args: Persist(args[1]), "Let a key live for ever", _WRITE),
+    Spec(
+        name="memory",
+        arity=-2,
+        kind=Kind.READ,
+        parse=_parse_memory,
+        summary="A container for commands on memory",
+        group="server",
+        differs="There is USAGE alone, and it tells the bytes of the rows of a key in the store, before compression.",
+        subcommands=(
+            subcommand(
+                "USAGE <key> [SAMPLES <count>]",
+                -3,
+                "Tell about how many bytes a key and its value take",
+                "readonly",
+                keys=_KEY,
+            ),
+            HELP,
+        ),
+    ),
+    Spec(
+        name="object",
+        arity=-2,
+        kind=Kind.READ,
+        parse=_parse_object,
+        summary="A container for commands on how values are kept",
+        group="generic",
+        differs="ENCODING tells what Redis would use for a value written in one piece, and for a collection of any size what it uses for "
+        "large ones. IDLETIME is refused: idle times are not kept.",
+        subcommands=(
+            subcommand(
+                "ENCODING <key>", 3, "Return how the value is kept", "readonly", keys=_KEY, tips=NONDETERMINISTIC
+            ),
+            subcommand(
+                "FREQ <key>", 3, "Return how often the key is used", "readonly", keys=_KEY, tips=NONDETERMINISTIC
+            ),
+            subcommand(
+                "IDLETIME <key>",
+                3,
+                "Return how long the key was not used",
+                "readonly",
+                keys=_KEY,
+                tips=NONDETERMINISTIC,
+            ),
+            subcommand(
+                "REFCOUNT <key>",
+                3,
+                "Return how many references the value has",
+                "readonly",
+                keys=_KEY,
+                tips=NONDETERMINISTIC,
+            ),
+            HELP,
+        ),
+    ),
+    machine_spec(
+        "dbsize",
+        1,
+        lambda _: CountKeys(),
+        "Return the number of keys",
+        "server",
+        "readonly",
+        keys=NO_KEYS,
+        tips=(_ALL_SHARDS, "response_policy:agg_sum"),
+        differs=_NOT_IN_TRANSACTION,
+    ),
+    machine_spec(
+        "scan",
+        -2,
+        _parse_scan,
+        "Incrementally iterate the keys space",
+        "generic",
+        "readonly",
+        keys=NO_KEYS,
+        tips=("nondeterministic_output", "request_policy:special"),
+        differs=_NOT_IN_TRANSACTION,
+    ),
+    machine_spec(
+        "keys",
+        2,
+        _parse_keys,
+        "Find all keys that match a pattern",
+        "generic",
+        "readonly",
+        keys=NO_KEYS,
+        tips=(_ALL_SHARDS, "nondeterministic_output_order"),
+        differs=_NOT_IN_TRANSACTION,
+    ),
+    machine_spec(
+        "randomkey",
+        1,
+        lambda _: RandomKey(),
+        "Return a random key",
+        "generic",
+        "readonly",
+        keys=NO_KEYS,
+        tips=(_ALL_SHARDS, "nondeterministic_output"),
+        random=True,
+        differs=_NOT_IN_TRANSACTION,
+    ),
+    machine_spec(
+        "flushall",
+        -1,
+        _parse_flush,
+        "Remove all keys",
+        "server",
+        "write",
+        keys=NO_KEYS,
+        tips=_FLUSH_TIPS,
+        differs=_ABORTS_WATCHES,
+    ),
+    machine_spec(
+        "flushdb",
+        -1,
+        _parse_flush,
+        "Remove all keys, as FLUSHALL",
+        "server",
+        "write",
+        keys=NO_KEYS,
+        tips=_FLUSH_TIPS,
+        differs=_ABORTS_WATCHES,
+    ),
+    machine_spec(
+        "swapdb", 3, _parse_swapdb, "Swap two databases, of which there is one", "server", "write fast", keys=NO_KEYS
+    ),
+)
 
-COMMANDS: Final = (Delete, Exists, TypeOf, Rename, Copy)
+COMMANDS: Final = (
+    Delete,
+    Exists,
+    TypeOf,
+    Rename,
+    Copy,
+    Expire,
+    TimeToLive,
+    ExpireAt,
+    ExpiryTime,
+    Persist,
+    Inspect,
+    MemoryUsage,
+    CountKeys,
+    Scan,
+    FindKeys,
+    RandomKey,
+    Clear,
+    SwapDatabase,
+)

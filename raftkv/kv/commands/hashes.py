@@ -15,14 +15,27 @@ from msgspec import Meta
 from raftkv.kv.algorithms.cursor import scan_elements
 from raftkv.kv.algorithms.decimals import DIGITS_SHIFT, NOT_A_FLOAT, UNLIKE_REDIS, add_decimals, parse_decimal
 from raftkv.kv.algorithms.sampling import Draws, Element, draw_one, draw_signed
-from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, cursor, drawn_count, integer, parse_integer
-from raftkv.kv.command import MAX_REPLY_BYTES, Command, Read, Write, machine_spec
+from raftkv.kv.arguments import (
+    INT64_MAX,
+    INT64_MIN,
+    SYNTAX_ERROR,
+    cursor,
+    expiry,
+    integer,
+    invalid_expiry,
+    parse_integer,
+    random_count,
+)
+from raftkv.kv.command import MAX_REPLY_BYTES, Command, Read, Spec, Write, machine_spec
+from raftkv.kv.commands.generic import CONDITIONS, is_allowed
 from raftkv.kv.encoding import HASH
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import OK, Pairs, Reply, fail
 from raftkv.kv.types.collection import Collection
-from raftkv.kv.types.hash_set import MAX_NAME_BYTES, check_names, forget_due, name_of, put_named, remove_named
-from raftkv.kv.types.hash_ttl import is_due, keep_for_ever
+from raftkv.kv.types.hash_set import MAX_NAME_BYTES, check_names, name_of, put_named, remove_expired, remove_named
+from raftkv.kv.types.hash_ttl import due_ms, is_expired, persist_fields, set_field_expiry
+
+# Fields
 
 _FIELD: Final = "field"
 _NAMES: Final = 1
@@ -38,11 +51,11 @@ class SetFields(Write, frozen=True, array_like=True, gc=False, tag=60):
 
     def apply(self, changes: Changes) -> Reply:
         pairs = dict(zip(self.fields[::2], self.fields[1::2], strict=False))
-        collection = _opened(changes, self.key, pairs)
+        collection = _open_for_writing(changes, self.key, pairs)
         before = collection.count
         for row, value in sorted((collection.hashed(name), value) for name, value in pairs.items()):
             put_named(changes, collection, row, value)
-        keep_for_ever(changes, collection, pairs)
+        persist_fields(changes, collection, pairs)
         changes.save(collection)
         return collection.count - before if self.counted else OK
 
@@ -55,7 +68,7 @@ class SetFieldIfAbsent(Write, frozen=True, array_like=True, gc=False, tag=61):
     value: bytes
 
     def apply(self, changes: Changes) -> Reply:
-        collection = _opened(changes, self.key, (self.field,))
+        collection = _open_for_writing(changes, self.key, (self.field,))
         row = collection.hashed(self.field)
         if changes.long_row(row) is not None:
             return 0
@@ -88,7 +101,7 @@ class GetFields(Read, frozen=True, array_like=True, gc=False, tag=63):
         found: list[Reply] = []
         size = 0
         for name in self.fields:
-            value = None if is_due(keys, collection, name) else keys.long_row(collection.hashed(name))
+            value = None if is_expired(keys, collection, name) else keys.long_row(collection.hashed(name))
             found.append(value)
             size += 8 if value is None else len(value) + 8
             if size > MAX_REPLY_BYTES and len(self.fields) > 1:
@@ -164,7 +177,7 @@ class IncrementField(Write, frozen=True, array_like=True, gc=False, tag=69):
     amount: int
 
     def apply(self, changes: Changes) -> Reply:
-        collection = _opened(changes, self.key, (self.field,))
+        collection = _open_for_writing(changes, self.key, (self.field,))
         row = collection.hashed(self.field)
         before = changes.long_row(row)
         number = 0 if before is None else parse_integer(before)
@@ -189,7 +202,7 @@ class IncrementFieldByDecimal(Write, frozen=True, array_like=True, gc=False, tag
         amount = parse_decimal(self.amount)
         if amount is None:
             fail(NOT_A_FLOAT)
-        collection = _opened(changes, self.key, (self.field,))
+        collection = _open_for_writing(changes, self.key, (self.field,))
         row = collection.hashed(self.field)
         before = changes.long_row(row)
         number = parse_decimal(b"0" if before is None else before)
@@ -241,13 +254,15 @@ class ScanFields(Read, frozen=True, array_like=True, gc=False, tag=72):
 
 def _value(keys: Keyspace, key: bytes, field: bytes) -> bytes | None:
     collection = keys.collection(key, HASH)
-    return None if collection is None or is_due(keys, collection, field) else keys.long_row(collection.hashed(field))
+    return (
+        None if collection is None or is_expired(keys, collection, field) else keys.long_row(collection.hashed(field))
+    )
 
 
-def _opened(changes: Changes, key: bytes, fields: Iterable[bytes]) -> Collection:
+def _open_for_writing(changes: Changes, key: bytes, fields: Iterable[bytes]) -> Collection:
     """The hash at `key`, of which `fields` are going to be written."""
     collection = changes.open(key, HASH)
-    return changes.open(key, HASH) if forget_due(changes, collection, fields) else collection
+    return changes.open(key, HASH) if remove_expired(changes, collection, fields) else collection
 
 
 def _parse_hset(counted: bool) -> Callable[[Sequence[bytes]], Command]:
@@ -288,7 +303,7 @@ def _parse_all(parts: int) -> Callable[[Sequence[bytes]], Command]:
 def _parse_hrandfield(args: Sequence[bytes]) -> Command:
     if len(args) == 2:
         return RandomFields(args[1], None, with_values=False)
-    count = drawn_count(args[2])
+    count = random_count(args[2])
     if len(args) == 3:
         return RandomFields(args[1], count, with_values=False)
     if len(args) > 4 or args[3].upper() != b"WITHVALUES":
@@ -298,42 +313,299 @@ def _parse_hrandfield(args: Sequence[bytes]) -> Command:
     return RandomFields(args[1], count, with_values=True)
 
 
+# Field expiry
+
+_NO_FIELD: Final = -2
+_NO_EXPIRY: Final = -1
+_NOT_ALLOWED: Final = 0
+_DONE: Final = 1
+_DELETED: Final = 2
+STEPS_PER_FIELD: Final = 15
+"""As many steps (`kv.cost_limits`) as it takes to change when a field is due."""
+MAX_EXPIRY_FIELDS: Final = 10_000
+"""So many fields one command may name that changes when they are due."""
+LATEST_MS: Final = 2**46 - 1
+"""No field is due later, in ms since the epoch, as in Redis."""
+
+
+class ExpireFields(Write, frozen=True, array_like=True, gc=False, tag=223):
+    """HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT: let `fields` live for `ms` from now, or until `ms` since the epoch, if the bits of
+    `condition` allow it. No time left deletes them. `in_seconds` says which command it was."""
+
+    key: bytes
+    fields: tuple[bytes, ...]
+    ms: Annotated[int, Meta(ge=0, le=INT64_MAX)]
+    from_now: bool
+    condition: int
+    in_seconds: bool
+
+    def apply(self, changes: Changes) -> Reply:
+        due = self.ms + changes.clock_ms if self.from_now else changes.to_log_time(self.ms)
+        if changes.to_wall_time(due) > LATEST_MS:
+            invalid_expiry(f"h{'' if self.in_seconds else 'p'}expire{'' if self.from_now else 'at'}")
+        collection = changes.collection(self.key, HASH)
+        if collection is None:
+            return [_NO_FIELD] * len(self.fields)
+        there = _present(changes, collection, self.fields)
+        replies: list[Reply] = []
+        gone: list[bytes] = []
+        for field in self.fields:
+            changes.budget.step(STEPS_PER_FIELD)
+            if field not in there:
+                replies.append(_NO_FIELD)
+            elif not is_allowed(self.condition, due_ms(changes, collection, field), due):
+                replies.append(_NOT_ALLOWED)
+            elif due <= changes.clock_ms:
+                there.remove(field)
+                gone.append(field)
+                replies.append(_DELETED)
+            else:
+                set_field_expiry(changes, collection, field, due)
+                replies.append(_DONE)
+        if not remove_named(changes, collection, gone) and _DONE in replies:
+            changes.save(collection)
+        return replies
+
+
+class FieldTimes(Read, frozen=True, array_like=True, gc=False, tag=224):
+    """HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME: how long `fields` have left, or, unless `from_now`, when they are due. Seconds are rounded
+    up."""
+
+    key: bytes
+    fields: tuple[bytes, ...]
+    from_now: bool
+    milliseconds: bool
+
+    def read(self, keys: Keyspace) -> Reply:
+        collection = keys.collection(self.key, HASH)
+        if collection is None:
+            return [_NO_FIELD] * len(self.fields)
+        there = _present(keys, collection, self.fields)
+        replies: list[Reply] = []
+        for field in self.fields:
+            due = due_ms(keys, collection, field) if field in there else 0
+            if due:
+                reply_ms = max(due - keys.now_ms, 0) if self.from_now else keys.to_wall_time(due)
+                replies.append(reply_ms if self.milliseconds else (reply_ms + 999) // 1000)
+            else:
+                replies.append(_NO_EXPIRY if field in there else _NO_FIELD)
+        return replies
+
+
+class PersistFields(Write, frozen=True, array_like=True, gc=False, tag=225):
+    """HPERSIST: let `fields` live for ever."""
+
+    key: bytes
+    fields: tuple[bytes, ...]
+
+    def apply(self, changes: Changes) -> Reply:
+        collection = changes.collection(self.key, HASH)
+        if collection is None:
+            return [_NO_FIELD] * len(self.fields)
+        there = _present(changes, collection, self.fields)
+        replies: list[Reply] = []
+        for field in self.fields:
+            changes.budget.step(STEPS_PER_FIELD)
+            if field in there and due_ms(changes, collection, field):
+                set_field_expiry(changes, collection, field, 0)
+                replies.append(_DONE)
+            else:
+                replies.append(_NO_EXPIRY if field in there else _NO_FIELD)
+        if _DONE in replies:
+            changes.save(collection)
+        return replies
+
+
+def _present(keys: Keyspace, collection: Collection, fields: Sequence[bytes]) -> set[bytes]:
+    """Those of `fields` that are there, and not due. Each is looked at once; reading its value, which may be long, counts as for others."""
+    there = set()
+    for field in dict.fromkeys(fields):
+        value = keys.long_row(collection.hashed(field))
+        keys.visit_value(0 if value is None else len(value))
+        if value is not None and not is_expired(keys, collection, field):
+            there.add(field)
+    return there
+
+
+def _fields(
+    args: Sequence[bytes], at: int, not_counted: str = "Number of fields must be a positive integer"
+) -> tuple[bytes, ...]:
+    """The fields that ``FIELDS count field …`` names, which begins at `at` and ends with the request. `not_counted` is what is said of a
+    count that is none."""
+    if len(args) < at + 3 or args[at].upper() != b"FIELDS":
+        fail("Mandatory argument FIELDS is missing or not at the right position")
+    count = parse_integer(args[at + 1])
+    if count is None or count < 1:
+        fail(not_counted)
+    if count != len(args) - at - 2:
+        fail("The `numfields` parameter must match the number of arguments")
+    return tuple(args[at + 2 :])
+
+
+def _check_field_count(fields: tuple[bytes, ...]) -> tuple[bytes, ...]:
+    """`fields`, which a write changes: it would be refused when it had done most of its work if there were too many."""
+    return (
+        fields
+        if len(fields) <= MAX_EXPIRY_FIELDS
+        else fail(f"one command changes when at most {MAX_EXPIRY_FIELDS} fields expire; send several")
+    )
+
+
+def _parse_expire(name: str, unit_ms: int, *, from_now: bool) -> Callable[[Sequence[bytes]], Command]:
+    def parse(args: Sequence[bytes]) -> Command:
+        amount = integer(args[2])
+        if amount < 0:
+            fail("invalid expire time, must be >= 0")
+        ms = expiry(amount, unit_ms, name)
+        if ms > LATEST_MS:
+            invalid_expiry(name)
+        condition = CONDITIONS.get(args[3].upper(), 0)
+        fields = _check_field_count(
+            _fields(args, 4 if condition else 3, "Parameter `numFields` should be greater than 0")
+        )
+        return ExpireFields(args[1], fields, ms, from_now, condition, unit_ms == 1000)
+
+    return parse
+
+
+def _parse_times(*, from_now: bool, milliseconds: bool) -> Callable[[Sequence[bytes]], Command]:
+    return lambda args: FieldTimes(args[1], _fields(args, 2), from_now, milliseconds)
+
+
+def _expire_spec(name: str, unit_ms: int, summary: str, *, from_now: bool) -> Spec:
+    return machine_spec(
+        name,
+        -6,
+        _parse_expire(name, unit_ms, from_now=from_now),
+        summary,
+        "hash",
+        "write denyoom fast",
+        differs=_EXPIRY_LIMIT,
+    )
+
+
+def _ttl_spec(name: str, summary: str, *, from_now: bool, milliseconds: bool) -> Spec:
+    tips = ("nondeterministic_output",) if from_now else ()
+    parse = _parse_times(from_now=from_now, milliseconds=milliseconds)
+    return machine_spec(name, -5, parse, summary, "hash", "readonly fast", tips=tips, differs=_ERROR_ORDER)
+
+
+# The command table
+
 _WRITE: Final = "write denyoom fast"
 _READ: Final = "readonly fast"
 _ANY_ORDER: Final = ("nondeterministic_output_order",)
-_ANY: Final = ("nondeterministic_output",)
-_SHORT: Final = f"at most {MAX_REPLY_BYTES >> 20} MiB of values"
-_NAMED: Final = f"a field has at most {MAX_NAME_BYTES} bytes"
+_NONDETERMINISTIC: Final = ("nondeterministic_output",)
+_REPLY_LIMIT: Final = f"at most {MAX_REPLY_BYTES >> 20} MiB of values"
+_FIELD_LIMIT: Final = f"a field has at most {MAX_NAME_BYTES} bytes"
+_ERROR_ORDER: Final = "what is wrong with its arguments is told before that the key is no hash"
+_EXPIRY_LIMIT: Final = f"at most {MAX_EXPIRY_FIELDS:,} fields at once; {_ERROR_ORDER}"
 
 SPECS: Final = (
-    machine_spec("hset", -4, _parse_hset(True), "Set the values of fields", "hash", _WRITE, differs=_NAMED),
-    machine_spec("hmset", -4, _parse_hset(False), "Set the values of fields, as HSET", "hash", _WRITE, differs=_NAMED),
-    machine_spec("hsetnx", 4, _parse_hsetnx, "Set the value of a field that is not there", "hash", _WRITE, differs=_NAMED),
+    machine_spec("hset", -4, _parse_hset(True), "Set the values of fields", "hash", _WRITE, differs=_FIELD_LIMIT),
+    machine_spec(
+        "hmset", -4, _parse_hset(False), "Set the values of fields, as HSET", "hash", _WRITE, differs=_FIELD_LIMIT
+    ),
+    machine_spec(
+        "hsetnx", 4, _parse_hsetnx, "Set the value of a field that is not there", "hash", _WRITE, differs=_FIELD_LIMIT
+    ),
     machine_spec("hget", 3, lambda args: GetField(args[1], args[2]), "Get the value of a field", "hash", _READ),
-    machine_spec("hmget", -3, lambda args: GetFields(args[1], tuple(args[2:])), "Get the values of fields", "hash", _READ, differs=_SHORT),
-    machine_spec("hgetall", 2, _parse_all(_NAMES | _VALUES), "Get all fields and values", "hash", "readonly", tips=_ANY_ORDER),
+    machine_spec(
+        "hmget",
+        -3,
+        lambda args: GetFields(args[1], tuple(args[2:])),
+        "Get the values of fields",
+        "hash",
+        _READ,
+        differs=_REPLY_LIMIT,
+    ),
+    machine_spec(
+        "hgetall", 2, _parse_all(_NAMES | _VALUES), "Get all fields and values", "hash", "readonly", tips=_ANY_ORDER
+    ),
     machine_spec("hkeys", 2, _parse_all(_NAMES), "Get all fields", "hash", "readonly", tips=_ANY_ORDER),
     machine_spec("hvals", 2, _parse_all(_VALUES), "Get all values", "hash", "readonly", tips=_ANY_ORDER),
     machine_spec("hlen", 2, lambda args: CountFields(args[1]), "Get the number of fields", "hash", _READ),
-    machine_spec("hdel", -3, lambda args: DeleteFields(args[1], tuple(args[2:])), "Delete fields", "hash", "write fast"),
-    machine_spec("hexists", 3, lambda args: HasField(args[1], args[2]), "Determine if a field exists", "hash", _READ),
-    machine_spec("hstrlen", 3, lambda args: FieldLength(args[1], args[2]), "Get the length of the value of a field", "hash", _READ),
-    machine_spec("hincrby", 4, _parse_hincrby, "Increment the integer value of a field", "hash", _WRITE, differs=_NAMED),
     machine_spec(
-        "hincrbyfloat", 4, _parse_hincrbyfloat, "Increment the decimal value of a field", "hash", _WRITE,
-        differs=f"{_NAMED}; {UNLIKE_REDIS}",
+        "hdel", -3, lambda args: DeleteFields(args[1], tuple(args[2:])), "Delete fields", "hash", "write fast"
+    ),
+    machine_spec("hexists", 3, lambda args: HasField(args[1], args[2]), "Determine if a field exists", "hash", _READ),
+    machine_spec(
+        "hstrlen",
+        3,
+        lambda args: FieldLength(args[1], args[2]),
+        "Get the length of the value of a field",
+        "hash",
+        _READ,
     ),
     machine_spec(
-        "hrandfield", -2, _parse_hrandfield, "Get random fields", "hash", "readonly", tips=_ANY, random=True,
+        "hincrby", 4, _parse_hincrby, "Increment the integer value of a field", "hash", _WRITE, differs=_FIELD_LIMIT
+    ),
+    machine_spec(
+        "hincrbyfloat",
+        4,
+        _parse_hincrbyfloat,
+        "Increment the decimal value of a field",
+        "hash",
+        _WRITE,
+        differs=f"{_FIELD_LIMIT}; {UNLIKE_REDIS}",
+    ),
+    machine_spec(
+        "hrandfield",
+        -2,
+        _parse_hrandfield,
+        "Get random fields",
+        "hash",
+        "readonly",
+        tips=_NONDETERMINISTIC,
+        random=True,
         differs=f"at most {MAX_REPLY_BYTES >> 20} MiB of fields and values, where fields may come again",
     ),
     machine_spec(
-        "hscan", -3, lambda args: ScanFields(args[1], cursor(args[2]), tuple(args[3:])), "Iterate over fields and values", "hash",
-        "readonly", tips=_ANY, differs="a hash of up to 128 fields is returned whole, and no other",
+        "hscan",
+        -3,
+        lambda args: ScanFields(args[1], cursor(args[2]), tuple(args[3:])),
+        "Iterate over fields and values",
+        "hash",
+        "readonly",
+        tips=_NONDETERMINISTIC,
+        differs="a hash of up to 128 fields is returned whole, and no other",
     ),
-)  # fmt: skip
+    _expire_spec("hexpire", 1000, "Set the time to live of fields in seconds", from_now=True),
+    _expire_spec("hpexpire", 1, "Set the time to live of fields in milliseconds", from_now=True),
+    _expire_spec("hexpireat", 1000, "Set when fields expire, in seconds since the epoch", from_now=False),
+    _expire_spec("hpexpireat", 1, "Set when fields expire, in milliseconds since the epoch", from_now=False),
+    _ttl_spec("httl", "Get the time to live of fields in seconds", from_now=True, milliseconds=False),
+    _ttl_spec("hpttl", "Get the time to live of fields in milliseconds", from_now=True, milliseconds=True),
+    _ttl_spec("hexpiretime", "Get when fields expire, in seconds since the epoch", from_now=False, milliseconds=False),
+    _ttl_spec(
+        "hpexpiretime", "Get when fields expire, in milliseconds since the epoch", from_now=False, milliseconds=True
+    ),
+    machine_spec(
+        "hpersist",
+        -5,
+        lambda args: PersistFields(args[1], _check_field_count(_fields(args, 2))),
+        "Let fields live for ever",
+        "hash",
+        "write fast",
+        differs=_EXPIRY_LIMIT,
+    ),
+)
 
 COMMANDS: Final = (
-    SetFields, SetFieldIfAbsent, GetField, GetFields, GetAllFields, CountFields, DeleteFields, HasField, FieldLength, IncrementField,
-    IncrementFieldByDecimal, RandomFields, ScanFields,
-)  # fmt: skip
+    SetFields,
+    SetFieldIfAbsent,
+    GetField,
+    GetFields,
+    GetAllFields,
+    CountFields,
+    DeleteFields,
+    HasField,
+    FieldLength,
+    IncrementField,
+    IncrementFieldByDecimal,
+    RandomFields,
+    ScanFields,
+    ExpireFields,
+    FieldTimes,
+    PersistFields,
+)

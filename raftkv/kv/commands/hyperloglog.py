@@ -85,7 +85,7 @@ class AddToCount(Write, frozen=True, array_like=True, gc=False, tag=53):
         registers = bytearray(REGISTERS if before is None else _registers(before))
         changed = before is None
         for element in self.elements:
-            place, run = _place(element)
+            place, run = _register_and_run(element)
             if run > registers[place]:
                 registers[place] = run
                 changed = True
@@ -100,7 +100,7 @@ class CountDifferent(Read, frozen=True, array_like=True, gc=False, tag=54):
     keys: tuple[bytes, ...]
 
     def read(self, keys: Keyspace) -> Reply:
-        registers, _ = _together(keys, self.keys)
+        registers, _ = _merged(keys, self.keys)
         keys.spend(_COUNT_STEPS)
         return _estimate(registers)
 
@@ -111,11 +111,11 @@ class MergeCounts(Write, frozen=True, array_like=True, gc=False, tag=55):
     keys: tuple[bytes, ...]
 
     def apply(self, changes: Changes) -> Reply:
-        _put(changes, self.keys[0], *_together(changes, self.keys))
+        _put(changes, self.keys[0], *_merged(changes, self.keys))
         return OK
 
 
-def _together(keys: Keyspace, names: Sequence[bytes]) -> tuple[bytes, bool]:
+def _merged(keys: Keyspace, names: Sequence[bytes]) -> tuple[bytes, bool]:
     """The greatest of each register, and whether any value is dense."""
     merged = bytes(REGISTERS)
     dense = False
@@ -143,17 +143,17 @@ def _greatest(some: bytes, others: bytes) -> bytes:
 def _put(changes: Changes, key: bytes, registers: bytes, dense: bool) -> None:
     changes.budget.overhead(_READ_STEPS + (0 if dense else REGISTERS - registers.count(0)))
     before = changes.value(key)
-    packed = None if dense else _packed(registers)
+    packed = None if dense else _sparse(registers)
     if packed is None:
         packed = _DENSE + binascii.a2b_base64(registers.translate(_TO_DIGITS)[::-1])[::-1]
-    changes.put_anew(key, STRING, packed, 0 if before is None else before.expiry_ms, before)
+    changes.rewrite(key, STRING, packed, 0 if before is None else before.expiry_ms, before)
 
 
 def _is_dense(data: bytes) -> bool:
     return data[4:5] == b"\0"
 
 
-def _packed(registers: bytes) -> bytes | None:
+def _sparse(registers: bytes) -> bytes | None:
     """The sparse form, if there is one that is short enough."""
     if registers.translate(None, _SPARSE_VALUES):
         return None
@@ -198,7 +198,7 @@ def _registers(data: bytes) -> bytes:
     return bytes(made) if len(made) == REGISTERS else fail(_DAMAGED, "INVALIDOBJ")
 
 
-def _place(element: bytes) -> tuple[int, int]:
+def _register_and_run(element: bytes) -> tuple[int, int]:
     """The register of an element, and how long its run is."""
     hashed = _hash(element)
     rest = hashed >> 14 | 1 << _RUN_BITS

@@ -20,38 +20,32 @@ from msgspec import Struct
 from raftkv.errors import InvariantBroken
 from raftkv.kv.command import MAX_KEY_BYTES, Command, Read, Spec, Write
 from raftkv.kv.commands import (
-    expiry,
     generic,
     hashes,
     lists,
     sets,
-    sorted_set_ranges,
     sorted_sets,
-    string_counters,
     strings,
 )
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import CommandError, Pairs, Reply, fail, reply_bytes
 
-STEPS_OF_A_CALL: Final = 10
+STEPS_PER_CALL: Final = 10
 """A command that a script calls takes about so many times as long as a step."""
 _ARGUMENT_SHIFT: Final = 7
 """Passing 2**7 bytes to a command is one step of work: a loop may write one long argument many times."""
 
-STEPS_OF_AN_ELEMENT: Final = 8
+STEPS_PER_ELEMENT: Final = 8
 """So does an element that a script writes, beyond those that it was given."""
 
 _COMMANDS: Final[dict[str, Spec]] = {
     spec.name: spec
     for family in (
-        string_counters,
-        expiry,
         hashes,
         generic,
         lists,
         sets,
         sorted_sets,
-        sorted_set_ranges,
         strings,
     )
     for spec in family.SPECS
@@ -110,7 +104,7 @@ class _Calls:
         Raises:
             CommandError: these are too many.
         """
-        self._changes.spend(STEPS_OF_AN_ELEMENT * elements)
+        self._changes.spend(STEPS_PER_ELEMENT * elements)
 
     def call(self, line: int, name: str, *args: bytes) -> Reply:
         """The reply to a command that stands in a line of the script.
@@ -118,7 +112,7 @@ class _Calls:
         Raises:
             CommandError: it is an error; so is the reply to the script then.
         """
-        self._changes.budget.step(STEPS_OF_A_CALL)
+        self._changes.budget.step(STEPS_PER_CALL)
         self._changes.work(sum(map(len, args)) >> _ARGUMENT_SHIFT)
         if any(len(key) > MAX_KEY_BYTES for key in (args if name == "del" else args[:1])):
             fail(f"key is longer than {MAX_KEY_BYTES} bytes")
@@ -185,7 +179,7 @@ def _number(data: bytes) -> float:
     return float(data)
 
 
-def _spelled(number: float) -> bytes:
+def _format_number(number: float) -> bytes:
     """A number as a command is given it."""
     return b"%.17g" % number
 
@@ -223,7 +217,7 @@ def _schedule_once(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[byte
     name, ttl, due, queue, *fields = arguments
     if not _make_job(calls, job, fields, _number(ttl), (12, 18, 24)):
         return 0
-    calls.call(28, "zadd", registry, _spelled(_number(due)), name)
+    calls.call(28, "zadd", registry, _format_number(_number(due)), name)
     calls.call(31, "sadd", queues, queue)
     return 1
 
@@ -236,7 +230,7 @@ def _make_job(calls: _Calls, job: bytes, fields: Sequence[bytes], ttl: float, li
     if fields:
         calls.call(fills, "hset", job, *fields)
     if ttl > 0:
-        calls.call(expires, "expire", job, _spelled(ttl))
+        calls.call(expires, "expire", job, _format_number(ttl))
     return True
 
 
@@ -302,7 +296,7 @@ def _promote(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...
         origin, status, at_front = fields
         if not isinstance(origin, bytes) or status != b"rate_limited":
             continue
-        calls.call(above + 20, "zadd", allowed, _spelled(_number(now)), job)
+        calls.call(above + 20, "zadd", allowed, _format_number(_number(now)), job)
         if at_front == b"1":
             calls.call(above + 22, "lpush", queue_prefix + origin, job)
         else:
@@ -328,7 +322,7 @@ def _release_stale_and_promote(calls: _Calls, keys: tuple[bytes, ...], arguments
     return _promote(calls, keys, arguments, above=11)
 
 
-def _forget_limit(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+def _delete_limit(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
     allowed, waiting, settings, limits = keys
     if calls.count(2, "zcard", allowed) == 0 and calls.count(2, "zcard", waiting) == 0:
         calls.call(3, "srem", limits, arguments[0])
@@ -343,14 +337,14 @@ def _forget_limit(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes
 def _refresh_binding(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
     member, exchange, ttl_ms = arguments
     calls.call(2, "sadd", keys[0], member)
-    calls.call(5, "zadd", keys[1], b"GT", _spelled(calls.clock_ms + _number(ttl_ms)), exchange)
+    calls.call(5, "zadd", keys[1], b"GT", _format_number(calls.clock_ms + _number(ttl_ms)), exchange)
     return None
 
 
 def _sweep_bindings(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
     table, permanent, most = arguments
     overdue = calls.call(
-        4, "zrangebyscore", keys[0], b"-inf", b"%d" % calls.clock_ms, b"LIMIT", b"0", _spelled(_number(most))
+        4, "zrangebyscore", keys[0], b"-inf", b"%d" % calls.clock_ms, b"LIMIT", b"0", _format_number(_number(most))
     )
     exchanges = [each for each in overdue if isinstance(each, bytes)] if isinstance(overdue, list) else []
     for exchange in exchanges:
@@ -377,13 +371,13 @@ def _return_part(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes,
     ready = calls.call(27, "zcount", results, b"-inf", b"+inf") if ordered == b"1" else calls.call(29, "llen", results)
     if _number(ttl) > 0:
         for key in (results, difference, size, done):
-            calls.call(33, "expire", key, _spelled(_number(ttl)))
+            calls.call(33, "expire", key, _format_number(_number(ttl)))
         if _number(group_ttl) > 0:
-            calls.call(36, "expire", group, _spelled(_number(group_ttl)))
+            calls.call(36, "expire", group, _format_number(_number(group_ttl)))
     more, wanted = calls.text(40, "get", difference), calls.text(41, "get", size)
     claimed = 0
     if wanted is not None and ready == _stored_number(wanted) + _stored_number(more or b"0"):
-        claimed = int(calls.call(44, "set", claim, token, b"NX", b"EX", _spelled(_number(claim_ttl))) is not None)
+        claimed = int(calls.call(44, "set", claim, token, b"NX", b"EX", _format_number(_number(claim_ttl))) is not None)
     return [ready, more, wanted, claimed]
 
 
@@ -392,20 +386,20 @@ def _stored_number(data: bytes) -> float:
     return _number(data) if _NUMBER.fullmatch(data) else fail("the size of a chord is no number")
 
 
-def _forget_chord(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+def _delete_chord(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
     claim, *rest = keys
     token, ttl = arguments
     if calls.text(10, "get", claim) != token:
         return 0
     calls.call(11, "del", *rest)
     if _number(ttl) > 0:
-        calls.call(13, "set", claim, b"done", b"EX", _spelled(_number(ttl)))
+        calls.call(13, "set", claim, b"done", b"EX", _format_number(_number(ttl)))
     return 1
 
 
 def _extend_claim(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
     claim, size = keys
-    token, ttl = arguments[0], _spelled(_number(arguments[1]))
+    token, ttl = arguments[0], _format_number(_number(arguments[1]))
     owner = calls.text(5, "get", claim)
     if owner == token:
         return calls.call(6, "expire", claim, ttl)
@@ -418,7 +412,7 @@ def _extend_claim(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes
 
 
 def _take_due(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
-    now = _spelled(_number(arguments[0]))
+    now = _format_number(_number(arguments[0]))
     due = calls.call(2, "zrangebyscore", keys[0], b"-inf", now)
     calls.call(3, "zremrangebyscore", keys[0], b"-inf", now)
     return due
@@ -429,20 +423,20 @@ def _take_due(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ..
 
 def _count_until(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
     ttl, amount = arguments
-    count = calls.count(3, "incrby", keys[0], _spelled(_number(amount)))
+    count = calls.count(3, "incrby", keys[0], _format_number(_number(amount)))
     if count == _number(amount):
         calls.call(6, "expire", keys[0], ttl)
     return count
 
 
-def _look_at_moving_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+def _read_moving_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
     since, count = map(_number, arguments)
     low, high = 0, int(count) - 1
     while low <= high:
         middle = (low + high) // 2
-        moment = _moment(calls.text(11, "lindex", keys[0], b"%d" % middle))
+        moment = _optional_number(calls.text(11, "lindex", keys[0], b"%d" % middle))
         low, high = (middle + 1, high) if moment is not None and moment >= since else (low, middle - 1)
-    oldest = _moment(calls.text(28, "lindex", keys[0], b"%d" % (low - 1))) if low else None
+    oldest = _optional_number(calls.text(28, "lindex", keys[0], b"%d" % (low - 1))) if low else None
     return None if oldest is None else [b"%.14g" % oldest, low]
 
 
@@ -450,28 +444,28 @@ def _enter_moving_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tupl
     now, most, ttl, amount = map(_number, arguments)
     if amount > most:
         return None
-    entry = _moment(calls.text(10, "lindex", keys[0], _spelled(most - amount)))
+    entry = _optional_number(calls.text(10, "lindex", keys[0], _format_number(most - amount)))
     if entry is not None and entry >= now - ttl:
         return None
-    if amount > _MOST_ENTRIES:
-        fail(f"this script is known with {_MOST_ENTRIES} entries at a time only")
+    if amount > _MAX_ENTRIES:
+        fail(f"this script is known with {_MAX_ENTRIES} entries at a time only")
     if amount >= 1:
         calls.make(int(amount))
-        calls.call(21, "lpush", keys[0], *[_spelled(now)] * int(amount))
-    calls.call(23, "ltrim", keys[0], b"0", _spelled(most - 1))
-    calls.call(24, "expire", keys[0], _spelled(ttl))
+        calls.call(21, "lpush", keys[0], *[_format_number(now)] * int(amount))
+    calls.call(23, "ltrim", keys[0], b"0", _format_number(most - 1))
+    calls.call(24, "expire", keys[0], _format_number(ttl))
     return 1
 
 
-def _moment(entry: bytes | None) -> float | None:
+def _optional_number(entry: bytes | None) -> float | None:
     return None if entry is None or _NUMBER.fullmatch(entry) is None else _number(entry)
 
 
-_MOST_ENTRIES: Final = 5000
+_MAX_ENTRIES: Final = 5000
 """What the script itself writes at once."""
 
 
-def _look_at_sliding_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
+def _read_sliding_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
     before, now = keys
     width_ms = _number(arguments[0]) * 1000
     counts = [
@@ -498,18 +492,18 @@ def _enter_sliding_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tup
     if amount > most:
         return None
     _shift_window(calls, keys, width_ms, calls.count(11, "pttl", now), 15)
-    count_before = _moment(calls.text(19, "get", before)) or 0.0
+    count_before = _optional_number(calls.text(19, "get", before)) or 0.0
     left_ms = max(calls.count(20, "pttl", before), 0)
-    count = _moment(calls.text(21, "get", now)) or 0.0
+    count = _optional_number(calls.text(21, "get", now)) or 0.0
     weighted = (
         count_before * left_ms / width_ms
     )  # which is beyond any number for what another program has written there
     if (math.floor(weighted) if math.isfinite(weighted) else weighted) + count + amount > most:
         return None
     if calls.call(38, "exists", now) == 1:
-        calls.call(39, "incrby", now, _spelled(amount))
+        calls.call(39, "incrby", now, _format_number(amount))
     else:
-        calls.call(42, "set", now, _spelled(amount), b"PX", _spelled(width_ms * 2))
+        calls.call(42, "set", now, _format_number(amount), b"PX", _format_number(width_ms * 2))
     return 1
 
 
@@ -518,7 +512,7 @@ def _shift_window(calls: _Calls, keys: tuple[bytes, ...], width_ms: float, left_
     if not 0 < left_ms < width_ms:
         return False
     calls.call(line, "rename", keys[1], keys[0])
-    calls.call(line + 1, "set", keys[1], b"0", b"PX", _spelled(left_ms + width_ms))
+    calls.call(line + 1, "set", keys[1], b"0", b"PX", _format_number(left_ms + width_ms))
     return True
 
 
@@ -538,20 +532,20 @@ PROGRAMS: Final[dict[str, Program]] = {
     "5b83f28203fe8c5d659dad4a4d9cb09dddab19fe": Program(_promote, 2, 5, numbers=(0, 1)),
     "a716b92c4190e42558ccd53d80fe6b942719be32": Program(_release_and_promote, 2, 6, numbers=(0, 1)),
     "4ce96f07c3f3cca3ca58da6fbeb7d07ebf1e23d4": Program(_release_stale_and_promote, 4, 6, numbers=(0, 1)),
-    "cfc2f03eedca3549565274b1b2452765456ea38c": Program(_forget_limit, 4, 1),
+    "cfc2f03eedca3549565274b1b2452765456ea38c": Program(_delete_limit, 4, 1),
     # Huey 2 and 3
     "4f30a2b0c2d7759adb15efd0d270a583531c67e2": Program(_take_due, 1, 1, numbers=(0,)),
     # limits 5.8
     "628bd136a573a06b346879695681af12ccef300f": Program(_count_until, 1, 2, numbers=(1,)),
-    "ad795214f59fe26d6fdec07973836dd16586f5ec": Program(_look_at_moving_window, 1, 2, numbers=(0, 1)),
+    "ad795214f59fe26d6fdec07973836dd16586f5ec": Program(_read_moving_window, 1, 2, numbers=(0, 1)),
     "741eab638ba93ed71020bb821c45c022d0fa02c4": Program(_enter_moving_window, 1, 4, numbers=(0, 1, 2, 3)),
-    "e7a0a27d4101baabb124af209bb0245197a359a1": Program(_look_at_sliding_window, 2, 1, numbers=(0,)),
+    "e7a0a27d4101baabb124af209bb0245197a359a1": Program(_read_sliding_window, 2, 1, numbers=(0,)),
     "e8ac2a60cb040b0dbb56815a1e9c6fd032ce62e7": Program(_enter_sliding_window, 2, 3, numbers=(0, 1, 2)),
     # Celery and kombu 5.7
     "ef7a9e205fbaf46bf959e1522ff796622fc676c7": Program(_refresh_binding, 2, 3, numbers=(2,)),
     "9a2b966a0a2d2d0e36ec32bc30fc89342b94a4bf": Program(_sweep_bindings, 1, 3, numbers=(2,)),
     "b8fc152c83a7e634103ccebd49dcd3146a8f4366": Program(_return_part, 6, 8, numbers=(4, 5, 6)),
-    "59d7aab41242d82196947ba8926cab712416da4f": Program(_forget_chord, 5, 2, numbers=(1,)),
+    "59d7aab41242d82196947ba8926cab712416da4f": Program(_delete_chord, 5, 2, numbers=(1,)),
     "dc87180d6bcb7f73c7275eb0fe7a70baf0a8b7c7": Program(_extend_claim, 2, 2, numbers=(1,)),
 }
 """Each script by its SHA1."""

@@ -1,13 +1,13 @@
 """Commands on lists that work at their ends or at an index: pushes, pops, moves, and what is read and cut by index.
 
 Each costs what it answers or writes, whatever the length of the list. How elements are kept is the concern of `kv.types.list`;
-commands that search are in `kv.commands.list_search`.
+commands that search are in `kv.commands.lists`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Annotated, Final
+from collections.abc import Callable, Iterator, Sequence
+from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta
 
@@ -16,11 +16,26 @@ from raftkv.kv.command import NO_KEYS, Command, Read, Write, machine_spec
 from raftkv.kv.encoding import LIST
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, OK, Reply, fail
-from raftkv.kv.types.list import MOST_STEPS, between, element, pop, push, row_at, trim
+from raftkv.kv.types.list import (
+    MAX_LIST_STEPS,
+    MOVE_STEPS,
+    between,
+    bounded,
+    element,
+    expect,
+    insert,
+    pop,
+    push,
+    remove,
+    row_at,
+    trim,
+)
+
+# Ends and indices
 
 _Count = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 
-_BOUNDED: Final = f"at most {MOST_STEPS} elements are taken at once; fewer if they are long"
+_POP_LIMIT: Final = f"at most {MAX_LIST_STEPS} elements are taken at once; fewer if they are long"
 
 
 class ListPush(Write, frozen=True, array_like=True, gc=False, tag=80):
@@ -111,7 +126,7 @@ class ListIndex(Read, frozen=True, array_like=True, gc=False, tag=85):
         found = keys.collection(self.key, LIST)
         if found is None:
             return None
-        index = _place(self.index, found.count)
+        index = _resolve_index(self.index, found.count)
         return None if index is None else element(keys, found, index)
 
 
@@ -126,7 +141,7 @@ class ListSet(Write, frozen=True, array_like=True, gc=False, tag=86):
         found = changes.collection(self.key, LIST)
         if found is None:
             fail("no such key")
-        index = _place(self.index, found.count)
+        index = _resolve_index(self.index, found.count)
         if index is None:
             fail("index out of range")
         changes.put_element(found, row_at(found, index), self.element)
@@ -180,7 +195,7 @@ def _span(start: int, stop: int, count: int) -> tuple[int, int]:
     return (first, last + 1) if first <= last else (count, count)
 
 
-def _place(index: int | None, count: int) -> int | None:
+def _resolve_index(index: int | None, count: int) -> int | None:
     """The index of an element, counted from the first one; None when there is none."""
     if index is None:
         fail(NOT_AN_INTEGER)
@@ -188,7 +203,7 @@ def _place(index: int | None, count: int) -> int | None:
     return place if 0 <= place < count else None
 
 
-def end(data: bytes) -> bool:
+def parse_side(data: bytes) -> bool:
     """Which end of a list `data` names: whether the left one.
 
     Raises:
@@ -226,7 +241,7 @@ def parse_pop_first(args: Sequence[bytes]) -> ListPopFirst:
     number = count_of(args[0], 1, "numkeys should be greater than 0")
     if number + 1 >= len(args):
         fail(SYNTAX_ERROR)
-    left = end(args[number + 1])
+    left = parse_side(args[number + 1])
     options = args[number + 2 :]
     if not options:
         return ListPopFirst(tuple(args[1 : number + 1]), left, 1)
@@ -238,7 +253,127 @@ def parse_pop_first(args: Sequence[bytes]) -> ListPopFirst:
     return ListPopFirst(tuple(args[1 : number + 1]), left, count)
 
 
+# Searching
+
+
+class ListRemove(Write, frozen=True, array_like=True, gc=False, tag=89):
+    """LREM: remove elements equal to `element`: the first `count`, the last -`count`, or all when it is 0."""
+
+    slow: ClassVar[bool] = True
+
+    key: bytes
+    count: int
+    element: bytes
+
+    def apply(self, changes: Changes) -> Reply:
+        found = changes.collection(self.key, LIST)
+        if found is None:
+            return 0
+        most = abs(self.count) or found.count
+        if not self.count:
+            expect(changes, found.count)
+        backwards = self.count < 0
+        removed: list[int] = []
+        for index, value in enumerate(bounded(changes, found, (0, found.count), backwards=backwards)):
+            if value == self.element:
+                removed.append(found.count - 1 - index if backwards else index)
+                if len(removed) == most:
+                    break
+        if removed:
+            remove(changes, found, sorted(removed))
+            changes.save(found)
+        return len(removed)
+
+
+class ListInsert(Write, frozen=True, array_like=True, gc=False, tag=90):
+    """LINSERT: put `element` before or behind the first element equal to `pivot`."""
+
+    key: bytes
+    after: bool
+    pivot: bytes
+    element: bytes
+
+    def apply(self, changes: Changes) -> Reply:
+        found = changes.collection(self.key, LIST)
+        if found is None:
+            return 0
+        for index, value in enumerate(bounded(changes, found, (0, found.count))):
+            if value == self.pivot:
+                insert(changes, found, index + self.after, self.element)
+                changes.save(found)
+                return found.count
+        return -1
+
+
+class ListFind(Read, frozen=True, array_like=True, gc=False, tag=91):
+    """LPOS: where the elements equal to `element` are, from the `rank`th on; from the end when it is negative. `count` is how many, 0 for
+    all; None for one that is not in an array. `most` is how many elements are compared, 0 for all."""
+
+    key: bytes
+    element: bytes
+    rank: int = 1
+    count: _Count | None = None
+    most: _Count = 0
+
+    def read(self, keys: Keyspace) -> Reply:
+        found: list[Reply] = []
+        for index in self._matches(keys):
+            found.append(index)
+            if len(found) == (1 if self.count is None else self.count):
+                break
+        if self.count is None:
+            return found[0] if found else None
+        return found
+
+    def _matches(self, keys: Keyspace) -> Iterator[int]:
+        elements = keys.collection(self.key, LIST)
+        if elements is None:
+            return
+        count = elements.count
+        compared = min(self.most or count, count)
+        start, stop = (count - compared, count) if self.rank < 0 else (0, compared)
+        before = abs(self.rank) - 1
+        for index, value in enumerate(between(keys, elements, start, stop, backwards=self.rank < 0)):
+            if value == self.element:
+                if not before:
+                    yield count - 1 - index if self.rank < 0 else index
+                else:
+                    before -= 1
+
+
+def _parse_insert(args: Sequence[bytes]) -> Command:
+    where = args[2].upper()
+    if where not in (b"BEFORE", b"AFTER"):
+        fail(SYNTAX_ERROR)
+    return ListInsert(args[1], where == b"AFTER", args[3], args[4])
+
+
+def _parse_find(args: Sequence[bytes]) -> Command:
+    rank, count, most = 1, None, 0
+    for at in range(3, len(args), 2):
+        option = args[at].upper()
+        if option not in (b"RANK", b"COUNT", b"MAXLEN") or at + 1 == len(args):
+            fail(SYNTAX_ERROR)
+        if option == b"COUNT":
+            count = count_of(args[at + 1], 0, "COUNT can't be negative")
+        elif option == b"MAXLEN":
+            most = count_of(args[at + 1], 0, "MAXLEN can't be negative")
+        else:
+            rank = integer(args[at + 1])
+            if not rank:
+                fail(
+                    "RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
+                    "or use negative to start from the end of the list"
+                )
+    return ListFind(args[1], args[2], rank, count, most)
+
+
+# The command table
+
 _TWO_KEYS: Final = (1, 2, 1)
+_SEARCH_LIMIT: Final = (
+    f"at most {MAX_LIST_STEPS} elements are searched, and {MAX_LIST_STEPS // MOVE_STEPS} moved; fewer if they are long"
+)
 
 SPECS: Final = (
     machine_spec(
@@ -270,7 +405,7 @@ SPECS: Final = (
         "Remove and get the first elements in a list",
         "list",
         "write fast",
-        differs=_BOUNDED,
+        differs=_POP_LIMIT,
     ),
     machine_spec(
         "rpop",
@@ -279,7 +414,7 @@ SPECS: Final = (
         "Remove and get the last elements in a list",
         "list",
         "write fast",
-        differs=_BOUNDED,
+        differs=_POP_LIMIT,
     ),
     machine_spec(
         "lmpop",
@@ -290,7 +425,7 @@ SPECS: Final = (
         "write movablekeys",
         keys=NO_KEYS,
         counted_keys=1,
-        differs=_BOUNDED,
+        differs=_POP_LIMIT,
     ),
     machine_spec("llen", 2, lambda args: ListLength(args[1]), "Get the length of a list", "list", "readonly fast"),
     machine_spec(
@@ -328,7 +463,7 @@ SPECS: Final = (
     machine_spec(
         "lmove",
         5,
-        lambda args: ListMove(args[1], args[2], end(args[3]), end(args[4])),
+        lambda args: ListMove(args[1], args[2], parse_side(args[3]), parse_side(args[4])),
         "Pop an element from a list, push it to another list and return it",
         "list",
         "write denyoom",
@@ -343,6 +478,25 @@ SPECS: Final = (
         "write denyoom",
         keys=_TWO_KEYS,
     ),
+    machine_spec(
+        "lrem",
+        4,
+        lambda args: ListRemove(args[1], integer(args[2]), args[3]),
+        "Remove elements from a list",
+        "list",
+        "write",
+        differs=_SEARCH_LIMIT,
+    ),
+    machine_spec(
+        "linsert",
+        5,
+        _parse_insert,
+        "Insert an element before or after another element in a list",
+        "list",
+        "write denyoom",
+        differs=_SEARCH_LIMIT,
+    ),
+    machine_spec("lpos", -3, _parse_find, "Return the index of matching elements on a list", "list", "readonly"),
 )
 
 COMMANDS: Final = (
@@ -355,4 +509,7 @@ COMMANDS: Final = (
     ListSet,
     ListTrim,
     ListMove,
+    ListRemove,
+    ListInsert,
+    ListFind,
 )

@@ -15,7 +15,7 @@ from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
 from raftkv.kv.commands import known_scripts, lock_scripts
 from raftkv.kv.replies import fail
 
-POSSIBLE: Final = "only the scripts of some programs can be run here, which docs/programs.md names; MULTI with WATCH does what others do"
+SUPPORTED_SCRIPTS_HINT: Final = "only the scripts of some programs can be run here, which docs/programs.md names; MULTI with WATCH does what others do"
 """What to tell who asks for more."""
 
 _SHA1_DIGITS: Final = 40
@@ -35,7 +35,7 @@ def _parse_eval(args: Sequence[bytes]) -> Command:
     count = _key_count(args)
     script = sha1_of(args[1])
     if not is_known(script):
-        fail(f"this script cannot be run: {POSSIBLE}")
+        fail(f"this script cannot be run: {SUPPORTED_SCRIPTS_HINT}")
     return _call(script, args, count)
 
 

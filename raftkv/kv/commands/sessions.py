@@ -29,7 +29,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftkv.errors import InvariantBroken
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.command import Command, Kind, Spec, Write
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.keyspace import Changes
@@ -47,7 +47,7 @@ _NAME: Final = re.compile(rb"[0-9A-Fa-f]{%d}" % (2 * SESSION_BYTES))
 _NUMBER: Final = re.compile(rb"0|[1-9][0-9]{0,17}")
 
 
-class OfSession(Write, frozen=True, array_like=True, gc=False):
+class SessionCommand(Write, frozen=True, array_like=True, gc=False):
     """A command that reads or changes the table of client sessions."""
 
     def apply(self, changes: Changes) -> Reply:
@@ -59,7 +59,7 @@ class OfSession(Write, frozen=True, array_like=True, gc=False):
         raise InvariantBroken(f"{type(self).__name__} has no way to be applied")
 
 
-class OpenSession(OfSession, frozen=True, array_like=True, gc=False, tag=190):
+class OpenSession(SessionCommand, frozen=True, array_like=True, gc=False, tag=190):
     """RAFTKV.SESSION. Does nothing if the session is already open."""
 
     session: bytes
@@ -71,7 +71,7 @@ class OpenSession(OfSession, frozen=True, array_like=True, gc=False, tag=190):
         return OK
 
 
-class Once(OfSession, frozen=True, array_like=True, gc=False, tag=191):
+class Once(SessionCommand, frozen=True, array_like=True, gc=False, tag=191):
     """RAFTKV.ONCE: apply the command if it is next in its session, or return the stored reply if it is a duplicate.
 
     `command` is an encoded list of one write. If the write failed to parse, `command` is empty and `refusal` is its
@@ -93,7 +93,7 @@ class Once(OfSession, frozen=True, array_like=True, gc=False, tag=191):
     def apply_in(self, sessions: SessionChanges, execute: Callable[[bytes], Reply]) -> Reply:
         if not sessions.known(self.session):
             return NO_SESSION
-        place = Group(0, self.session, self.sequence, self.floor, 1, b"")
+        place = SessionBatch(0, self.session, self.sequence, self.floor, 1, b"")
         missing = sessions.missing(place)
         if missing == 0:
             reply = execute(self.command) if self.refusal is None else self.refusal
@@ -147,7 +147,7 @@ def specs(
             command = parse(args[4:], draw)
             if (
                 command.kind is not Kind.WRITE
-                or isinstance(command, OfSession)
+                or isinstance(command, SessionCommand)
                 or (isinstance(command, Blocking) and command.shares)
             ):
                 fail("RAFTKV.ONCE is for commands that write")

@@ -6,20 +6,24 @@ members are told in the order of their hashes.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Annotated, Final
+import heapq
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
+from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta
 
 from raftkv.kv.algorithms.cursor import scan_elements
 from raftkv.kv.algorithms.sampling import WINDOW, Draws, draw_one, draw_signed, draw_some
-from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, cursor, drawn_count, parse_integer
-from raftkv.kv.command import MAX_REPLY_BYTES, Command, Read, Write, machine_spec
-from raftkv.kv.encoding import SET
+from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, cursor, parse_integer, random_count
+from raftkv.kv.command import MAX_REPLY_BYTES, NO_KEYS, Command, Read, Write, machine_spec
+from raftkv.kv.encoding import HASH_BYTES, SET
 from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
 from raftkv.kv.replies import Reply, SetReply, fail
-from raftkv.kv.types.collection import Collection
+from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 from raftkv.kv.types.hash_set import MAX_NAME_BYTES, add_named, check_names, name_of, put_named, remove_named
+
+# Members
 
 
 class AddMembers(Write, frozen=True, array_like=True, gc=False, tag=110):
@@ -189,42 +193,301 @@ def _parse_spop(args: Sequence[bytes]) -> Command:
 def _parse_srandmember(args: Sequence[bytes]) -> Command:
     if len(args) > 3:
         fail(SYNTAX_ERROR)
-    return RandomMembers(args[1], drawn_count(args[2]) if len(args) == 3 else None)
+    return RandomMembers(args[1], random_count(args[2]) if len(args) == 3 else None)
 
+
+# Unions, intersections and differences
+
+_INTERSECTION: Final = 1
+_UNION: Final = 2
+_DIFFERENCE: Final = 3
+
+VISITS_PER_SET: Final = 25
+"""To go through sets side by side takes as long for each as visiting so many members, and memory besides."""
+_FEW_SETS: Final = 8
+"""So many are not counted."""
+
+Operation = Annotated[int, Meta(ge=_INTERSECTION, le=_DIFFERENCE)]
+
+
+class CombineSets(Read, frozen=True, array_like=True, gc=False, tag=119):
+    """SINTER, SUNION, SDIFF; and SMEMBERS, the intersection of one set."""
+
+    operation: Operation
+    keys: Annotated[tuple[bytes, ...], Meta(min_length=1)]
+
+    def read(self, keys: Keyspace) -> Reply:
+        return SetReply([suffix[HASH_BYTES:] for suffix in _all_combined(keys, self.operation, self.keys)])
+
+
+class CountIntersection(Read, frozen=True, array_like=True, gc=False, tag=120):
+    """SINTERCARD: how many members all sets have, up to `limit`; 0 for no limit."""
+
+    keys: Annotated[tuple[bytes, ...], Meta(min_length=1)]
+    limit: Annotated[int, Meta(ge=0, le=INT64_MAX)]
+
+    def read(self, keys: Keyspace) -> Reply:
+        found = _combined(keys, _INTERSECTION, _sets(keys, self.keys))
+        return sum(1 for _ in islice(found, self.limit or None))
+
+
+class StoreCombined(Write, frozen=True, array_like=True, gc=False, tag=121):
+    """SINTERSTORE, SUNIONSTORE, SDIFFSTORE: a set of what `keys` come to takes the place of whatever is at `to`."""
+
+    slow: ClassVar[bool] = True
+
+    operation: Operation
+    to: bytes
+    keys: Annotated[tuple[bytes, ...], Meta(min_length=1)]
+
+    def apply(self, changes: Changes) -> Reply:
+        found = list(_all_combined(changes, self.operation, self.keys))
+        before = changes.value(self.to)
+        if before is not None:
+            changes.delete(self.to, before)
+        if found:
+            made = changes.open(self.to, SET)
+            for suffix in found:
+                changes.visit()
+                changes.put_element(made, made.prefix + suffix, b"")
+            made.count = len(found)
+            changes.save(made)
+        return len(found)
+
+
+def _sets(keys: Keyspace, names: Sequence[bytes]) -> list[Collection | None]:
+    return [keys.collection(name, SET) for name in names]
+
+
+def _all_combined(keys: Keyspace, operation: int, names: Sequence[bytes]) -> Iterator[bytes]:
+    """What `_combined` finds of the sets at `names`, for who wants all of it."""
+    sets = _sets(keys, names)
+    counts = [0 if each is None else each.count for each in sets]
+    keys.expect(
+        sum(counts) + _charge(sets) if operation == _UNION else min(counts) if operation == _INTERSECTION else counts[0]
+    )
+    return _combined(keys, operation, sets)
+
+
+def _combined(keys: Keyspace, operation: int, sets: list[Collection | None]) -> Iterator[bytes]:
+    """The hashes and members that `sets` come to, in order."""
+    first, there = sets[0], [each for each in sets if each is not None]
+    if operation == _UNION:
+        return _union(keys, there)
+    if operation == _INTERSECTION:
+        return _intersection(keys, there) if len(there) == len(sets) else iter(())
+    if first is None:
+        return iter(())
+    return _difference(keys, first, there[1:])
+
+
+def _members(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
+    return (row[PREFIX_BYTES:] for row, _ in keys.elements(collection.prefix, collection.end))
+
+
+def _found_in(keys: Keyspace, sets: list[Collection], suffix: bytes) -> Iterator[bool]:
+    """Whether each of `sets` has the member. A set that is named repeatedly is searched once, since members may be long."""
+    found: dict[bytes, bool] = {}
+    for each in sets:
+        keys.visit()
+        if each.prefix not in found:
+            found[each.prefix] = keys.row(each.prefix + suffix) is not None
+        yield found[each.prefix]
+
+
+def _intersection(keys: Keyspace, sets: list[Collection]) -> Iterator[bytes]:
+    smallest, *others = sorted(sets, key=lambda each: each.count)
+    for suffix in _members(keys, smallest):
+        if all(_found_in(keys, others, suffix)):
+            yield suffix
+
+
+def _charge(sets: Sequence[object]) -> int:
+    """What it costs to have so many sets open at a time."""
+    return VISITS_PER_SET * max(len(sets) - _FEW_SETS, 0)
+
+
+def _union(keys: Keyspace, sets: list[Collection]) -> Iterator[bytes]:
+    keys.spend(_charge(sets))
+    last = None
+    for suffix in heapq.merge(*(_members(keys, each) for each in sets)):
+        if suffix != last:
+            yield suffix
+            last = suffix
+
+
+def _difference(keys: Keyspace, first: Collection, others: list[Collection]) -> Iterator[bytes]:
+    if first.count * len(others) <= sum(other.count for other in others):
+        for suffix in _members(keys, first):
+            if not any(_found_in(keys, others, suffix)):
+                yield suffix
+        return
+    without = _union(keys, others)
+    gone = next(without, None)
+    for suffix in _members(keys, first):
+        while gone is not None and gone < suffix:
+            gone = next(without, None)
+        if suffix != gone:
+            yield suffix
+
+
+def _parse_combine(operation: int) -> Callable[[Sequence[bytes]], Command]:
+    return lambda args: CombineSets(operation, tuple(args[1:]))
+
+
+def _parse_store(operation: int) -> Callable[[Sequence[bytes]], Command]:
+    return lambda args: StoreCombined(operation, args[1], tuple(args[2:]))
+
+
+def _parse_sintercard(args: Sequence[bytes]) -> Command:
+    count = parse_integer(args[1])
+    if count is None or count < 1:
+        fail("numkeys should be greater than 0")
+    if count > len(args) - 2:
+        fail("Number of keys can't be greater than number of args")
+    limit: int | None = 0
+    options = args[2 + count :]
+    for position in range(0, len(options), 2):
+        if options[position].upper() != b"LIMIT" or position + 1 == len(options):
+            fail(SYNTAX_ERROR)
+        limit = parse_integer(options[position + 1])
+        if limit is None or limit < 0:
+            fail("LIMIT can't be negative")
+    return CountIntersection(tuple(args[2 : 2 + count]), limit or 0)
+
+
+# The command table
 
 _POPPED: Final = ELEMENTS_PER_COMMAND // WINDOW * 2
 _READ: Final = "readonly fast"
-_ANY: Final = ("nondeterministic_output",)
+_NONDETERMINISTIC: Final = ("nondeterministic_output",)
+_ALL_KEYS: Final = (1, -1, 1)
+_ANY_ORDER: Final = ("nondeterministic_output_order",)
+_STORE_LIMIT: Final = f"visits and stores at most {ELEMENTS_PER_COMMAND:,} members; each of many sets of a union counts as {VISITS_PER_SET}"
 
 SPECS: Final = (
     machine_spec(
-        "sadd", -3, _parse_sadd, "Add members to a set", "set", "write denyoom fast",
+        "sadd",
+        -3,
+        _parse_sadd,
+        "Add members to a set",
+        "set",
+        "write denyoom fast",
         differs=f"a member has at most {MAX_NAME_BYTES} bytes",
     ),
     machine_spec(
-        "srem", -3, lambda args: RemoveMembers(args[1], tuple(args[2:])), "Remove members from a set", "set", "write fast"
+        "srem",
+        -3,
+        lambda args: RemoveMembers(args[1], tuple(args[2:])),
+        "Remove members from a set",
+        "set",
+        "write fast",
     ),
-    machine_spec("sismember", 3, lambda args: HasMember(args[1], args[2]), "Determine if a set has a member", "set", _READ),
-    machine_spec("smismember", -3, lambda args: HasMembers(args[1], tuple(args[2:])), "Determine which members a set has", "set", _READ),
+    machine_spec(
+        "sismember", 3, lambda args: HasMember(args[1], args[2]), "Determine if a set has a member", "set", _READ
+    ),
+    machine_spec(
+        "smismember",
+        -3,
+        lambda args: HasMembers(args[1], tuple(args[2:])),
+        "Determine which members a set has",
+        "set",
+        _READ,
+    ),
     machine_spec("scard", 2, lambda args: CountMembers(args[1]), "Get the number of members of a set", "set", _READ),
     machine_spec(
-        "spop", -2, _parse_spop, "Remove and return random members of a set", "set", "write fast", tips=_ANY, random=True,
+        "spop",
+        -2,
+        _parse_spop,
+        "Remove and return random members of a set",
+        "set",
+        "write fast",
+        tips=_NONDETERMINISTIC,
+        random=True,
         differs=f"visits at most {ELEMENTS_PER_COMMAND:,} members, which is some {_POPPED:,} at once of a larger set",
     ),
     machine_spec(
-        "srandmember", -2, _parse_srandmember, "Get random members of a set", "set", "readonly", tips=_ANY, random=True,
+        "srandmember",
+        -2,
+        _parse_srandmember,
+        "Get random members of a set",
+        "set",
+        "readonly",
+        tips=_NONDETERMINISTIC,
+        random=True,
         differs=f"at most {MAX_REPLY_BYTES >> 20} MiB of members, where members may come again",
     ),
     machine_spec(
-        "smove", 4, lambda args: MoveMember(args[1], args[2], args[3]), "Move a member from one set to another", "set", "write fast",
+        "smove",
+        4,
+        lambda args: MoveMember(args[1], args[2], args[3]),
+        "Move a member from one set to another",
+        "set",
+        "write fast",
         keys=(1, 2, 1),
     ),
     machine_spec(
-        "sscan", -3, lambda args: ScanMembers(args[1], cursor(args[2]), tuple(args[3:])), "Iterate over the members of a set", "set",
-        "readonly", tips=_ANY, differs="a set of up to 128 members is returned whole, and no other",
+        "sscan",
+        -3,
+        lambda args: ScanMembers(args[1], cursor(args[2]), tuple(args[3:])),
+        "Iterate over the members of a set",
+        "set",
+        "readonly",
+        tips=_NONDETERMINISTIC,
+        differs="a set of up to 128 members is returned whole, and no other",
     ),
-)  # fmt: skip
+    machine_spec(
+        "smembers", 2, _parse_combine(_INTERSECTION), "Get all members of a set", "set", "readonly", tips=_ANY_ORDER
+    ),
+    machine_spec(
+        "sinter",
+        -2,
+        _parse_combine(_INTERSECTION),
+        "Intersect sets",
+        "set",
+        "readonly",
+        keys=_ALL_KEYS,
+        tips=_ANY_ORDER,
+    ),
+    machine_spec(
+        "sunion", -2, _parse_combine(_UNION), "Unite sets", "set", "readonly", keys=_ALL_KEYS, tips=_ANY_ORDER
+    ),
+    machine_spec(
+        "sdiff", -2, _parse_combine(_DIFFERENCE), "Subtract sets", "set", "readonly", keys=_ALL_KEYS, tips=_ANY_ORDER
+    ),
+    machine_spec(
+        "sintercard",
+        -3,
+        _parse_sintercard,
+        "Count the members of an intersection",
+        "set",
+        "readonly movablekeys",
+        keys=NO_KEYS,
+        counted_keys=1,
+    ),
+    *(
+        machine_spec(
+            name, -3, _parse_store(operation), summary, "set", "write denyoom", keys=_ALL_KEYS, differs=_STORE_LIMIT
+        )
+        for name, operation, summary in (
+            ("sinterstore", _INTERSECTION, "Store the intersection of sets"),
+            ("sunionstore", _UNION, "Store the union of sets"),
+            ("sdiffstore", _DIFFERENCE, "Store the difference of sets"),
+        )
+    ),
+)
 
 COMMANDS: Final = (
-    AddMembers, RemoveMembers, HasMember, HasMembers, CountMembers, PopMembers, RandomMembers, MoveMember, ScanMembers,
-)  # fmt: skip
+    AddMembers,
+    RemoveMembers,
+    HasMember,
+    HasMembers,
+    CountMembers,
+    PopMembers,
+    RandomMembers,
+    MoveMember,
+    ScanMembers,
+    CombineSets,
+    CountIntersection,
+    StoreCombined,
+)

@@ -25,7 +25,7 @@ from raftkv.kv.keyspace_values import WRONG_TYPE
 from raftkv.kv.replies import Reply, fail
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.hash_set import MAX_NAME_BYTES, name_of
-from raftkv.kv.types.hash_ttl import is_due
+from raftkv.kv.types.hash_ttl import is_expired
 from raftkv.kv.types.list import between, push
 from raftkv.kv.types.zset import elements_of
 
@@ -64,7 +64,7 @@ class SortedElements(Read, frozen=True, array_like=True, gc=False, tag=194):
     order: Order
 
     def read(self, keys: Keyspace) -> Reply:
-        return list(_bounded(_found(keys, self.key, self.order, stored=False)))
+        return list(_bounded(_results(keys, self.key, self.order, stored=False)))
 
 
 class Sort(Write, frozen=True, array_like=True, gc=False, tag=195):
@@ -77,7 +77,7 @@ class Sort(Write, frozen=True, array_like=True, gc=False, tag=195):
     to: bytes | None = None
 
     def apply(self, changes: Changes) -> Reply:
-        found = _found(changes, self.key, self.order, stored=self.to is not None)
+        found = _results(changes, self.key, self.order, stored=self.to is not None)
         if self.to is None:
             reply: list[Reply] = list(_bounded(found))
             changes.budget.answer(sum(len(item) for item in reply if isinstance(item, bytes)))
@@ -110,7 +110,7 @@ def _visited(changes: Changes, found: Iterable[bytes | None]) -> Iterator[bytes]
         yield value
 
 
-def _found(keys: Keyspace, key: bytes, order: Order, *, stored: bool) -> Iterator[bytes | None]:
+def _results(keys: Keyspace, key: bytes, order: Order, *, stored: bool) -> Iterator[bytes | None]:
     """What SORT comes to, item by item."""
     value = keys.value(key)
     if value is None:
@@ -120,14 +120,14 @@ def _found(keys: Keyspace, key: bytes, order: Order, *, stored: bool) -> Iterato
     collection = decode_collection(key, value)
     if not order.sorts and stored and collection.kind == SET:  # as Redis does, whose sets are in no order
         order = Order(None, order.offset, order.count, order.gets, order.descending, alphabetic=True)
-    elements = _in_order(keys, collection, order) if order.sorts else _as_they_are(keys, collection, order)
+    elements = _sorted(keys, collection, order) if order.sorts else _unsorted(keys, collection, order)
     if not order.gets:
         return iter(elements)
     patterns = [*map(_Pattern, order.gets)]
     return (pattern.look_up(keys, element) for element in elements for pattern in patterns)
 
 
-def _as_they_are(keys: Keyspace, collection: Collection, order: Order) -> list[bytes]:
+def _unsorted(keys: Keyspace, collection: Collection, order: Order) -> list[bytes]:
     start, stop = order.within(collection.count)
     if collection.kind == LIST:
         if order.descending:
@@ -144,19 +144,19 @@ def _elements(keys: Keyspace, collection: Collection, *, backwards: bool = False
     return (member for member, _ in elements_of(keys, collection, backwards=backwards))
 
 
-def _in_order(keys: Keyspace, collection: Collection, order: Order) -> list[bytes]:
+def _sorted(keys: Keyspace, collection: Collection, order: Order) -> list[bytes]:
     by = None if order.by is None else _Pattern(order.by)
     keys.expect(collection.count)
     weighed: list[tuple[object, bytes]] = []
     for element in _elements(keys, collection):
         weight = element if by is None else by.look_up(keys, element)
-        weighed.append((_place(weight) if order.alphabetic else (_number(weight), element), element))
+        weighed.append((_alpha_key(weight) if order.alphabetic else (_number(weight), element), element))
     weighed.sort(key=lambda pair: pair[0], reverse=order.descending)  # type: ignore[arg-type,return-value]  # all places are of one kind
     start, stop = order.within(len(weighed))
     return [element for _, element in weighed[start:stop]]
 
 
-def _place(weight: bytes | None) -> tuple[bool, bytes]:
+def _alpha_key(weight: bytes | None) -> tuple[bool, bytes]:
     """Where an element is by the alphabet; those without a weight come first."""
     return weight is not None, weight or b""
 
@@ -197,7 +197,7 @@ class _Pattern:
         if not field:
             return value.data
         collection = decode_collection(b"", value)
-        return None if is_due(keys, collection, field) else keys.row(collection.hashed(field))
+        return None if is_expired(keys, collection, field) else keys.row(collection.hashed(field))
 
 
 def _parse(args: Sequence[bytes], *, may_store: bool) -> tuple[Order, bytes | None]:
@@ -247,12 +247,24 @@ _SUMMARY: Final = "Sort the elements of a list, a set or a sorted set"
 
 SPECS: Final = (
     machine_spec(
-        "sort", -2, _parse_sort, _SUMMARY, "generic", "write denyoom movablekeys",
+        "sort",
+        -2,
+        _parse_sort,
+        _SUMMARY,
+        "generic",
+        "write denyoom movablekeys",
         differs=f"{_BYTES}. What is visited, looked up and stored is bounded: {ELEMENTS_PER_COMMAND:,}, also without STORE; "
         "SORT_RO has no such bound.",
     ),
-    machine_spec("sort_ro", -2, _parse_sort_ro, f"{_SUMMARY}, as SORT without STORE", "generic", "readonly movablekeys",
-                 differs=f"{_BYTES}; {_ALL}"),
-)  # fmt: skip
+    machine_spec(
+        "sort_ro",
+        -2,
+        _parse_sort_ro,
+        f"{_SUMMARY}, as SORT without STORE",
+        "generic",
+        "readonly movablekeys",
+        differs=f"{_BYTES}; {_ALL}",
+    ),
+)
 
 COMMANDS: Final[tuple[type[Command], ...]] = (SortedElements, Sort)

@@ -6,46 +6,58 @@ A score of -0 is stored as 0. Redis does the same in sorted sets of up to 128 me
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Annotated, Final, NoReturn
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Annotated, ClassVar, Final, NamedTuple, NoReturn
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from raftkv.kv.algorithms.cursor import scan_elements
-from raftkv.kv.algorithms.floats import NOT_A_NUMBER, decode, score, spell_exactly
+from raftkv.kv.algorithms.floats import NOT_A_NUMBER, decode, format_score_exactly, score
 from raftkv.kv.algorithms.sampling import Draws, draw_one, draw_signed
 from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, cursor, integer, parse_integer
-from raftkv.kv.command import Command, Read, Write, machine_spec
-from raftkv.kv.encoding import SORTED_SET
+from raftkv.kv.command import NO_KEYS, Command, Read, Write, machine_spec
+from raftkv.kv.encoding import HASH_BYTES, SET, SORTED_SET
 from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
-from raftkv.kv.replies import NO_ARRAY, Pairs, Reply, fail
-from raftkv.kv.types.collection import Collection
+from raftkv.kv.keyspace_values import WRONG_TYPE
+from raftkv.kv.replies import NO_ARRAY, CommandError, Pairs, Reply, fail
+from raftkv.kv.types.collection import PREFIX_BYTES, Collection, decode_collection
 from raftkv.kv.types.hash_set import check_names
 from raftkv.kv.types.zset import (
+    ByMember,
     ByRank,
+    ByScore,
     Element,
+    Span,
     by_hash,
+    by_member,
+    by_rank,
+    by_score,
+    covers_all,
+    elements_of,
     member_at,
-    part,
     put,
+    range_elements,
     rank_of,
     remove,
     remove_all,
     remove_whole,
     score_of,
     sorted_set,
+    store_charged,
 )
 
-_NEW: Final = 1
-_KNOWN: Final = 2
+# Members
+
+_NX: Final = 1
+_XX: Final = 2
 _GREATER: Final = 4
 _LESS: Final = 8
 _COUNT_CHANGED: Final = 16
 _INCREMENT: Final = 32
 
 _OPTIONS: Final = {
-    b"NX": _NEW,
-    b"XX": _KNOWN,
+    b"NX": _NX,
+    b"XX": _XX,
     b"GT": _GREATER,
     b"LT": _LESS,
     b"CH": _COUNT_CHANGED,
@@ -65,11 +77,11 @@ def _set_score(changes: Changes, found: Collection, element: Element, options: i
     member, number = element
     before = score_of(changes, found, member)
     if before is None:
-        if options & _KNOWN:
+        if options & _XX:
             return None, False, False
         put(changes, found, member, None, number)
         return number, True, False
-    if options & _NEW:
+    if options & _NX:
         return None, False, False
     if options & _INCREMENT:
         number += before
@@ -184,7 +196,7 @@ class GetRank(Read, frozen=True, array_like=True, gc=False, tag=136):
 
 
 def _pop(changes: Changes, found: Collection, count: int, backwards: bool) -> list[Element]:
-    elements = list(part(changes, found, ByRank(0, count - 1), backwards))
+    elements = list(range_elements(changes, found, ByRank(0, count - 1), backwards))
     if len(elements) == found.count:
         remove_whole(changes, found)
     else:
@@ -270,10 +282,7 @@ class ScanMembers(Read, frozen=True, array_like=True, gc=False, tag=141):
         if found is None:
             return [b"0", []]
         place, elements = scan_elements(keys, by_hash(found), self.cursor, self.options)
-        return [place, [part for member, row in elements for part in (member, spell_exactly(decode(row)))]]
-
-
-# Requests.
+        return [place, [part for member, row in elements for part in (member, format_score_exactly(decode(row)))]]
 
 
 def _parse_zadd(args: Sequence[bytes]) -> Command:
@@ -292,9 +301,9 @@ def _parse_add(args: Sequence[bytes], options: int) -> Command:
     rest = args[position:]
     if len(rest) % 2 or not rest:
         fail(SYNTAX_ERROR)
-    if options & _NEW and options & _KNOWN:
+    if options & _NX and options & _XX:
         fail("XX and NX options at the same time are not compatible")
-    if (options & (_NEW | _GREATER | _LESS)).bit_count() > 1:
+    if (options & (_NX | _GREATER | _LESS)).bit_count() > 1:
         fail("GT, LT, and/or NX options at the same time are not compatible")
     if options & _INCREMENT and len(rest) > 2:
         fail("INCR option supports a single increment-element pair")
@@ -361,53 +370,651 @@ def _parse_zscan(args: Sequence[bytes]) -> Command:
     return ScanMembers(args[1], cursor(args[2]), tuple(args[3:]))
 
 
-GROUP: Final = "sorted-set"
-TAKEN: Final = f"at most {ELEMENTS_PER_COMMAND:,} members are taken at once, fewer if they are long"
-FROM_ENDS: Final = "passes over all members between the one asked for and an end of the set"
+# Ranges
 
+_VISIT_LIMIT: Final = f"visits at most {ELEMENTS_PER_COMMAND:,} elements"
+
+
+class GetRange(Read, frozen=True, array_like=True, gc=False, tag=142):
+    """ZRANGE, ZREVRANGE, ZRANGEBYSCORE, ZREVRANGEBYSCORE, ZRANGEBYLEX, ZREVRANGEBYLEX."""
+
+    key: bytes
+    span: Span
+    backwards: bool = False
+    with_scores: bool = False
+    offset: int = 0
+    limit: int = -1
+
+    def read(self, keys: Keyspace) -> Reply:
+        elements = self.elements(keys)
+        return Pairs([*elements]) if self.with_scores else [member for member, _ in elements]
+
+    def elements(self, keys: Keyspace) -> list[Element]:
+        """What is in the range."""
+        found = sorted_set(keys, self.key)
+        return (
+            []
+            if found is None
+            else list(range_elements(keys, found, self.span, self.backwards, self.offset, self.limit))
+        )
+
+
+class StoreRange(Write, frozen=True, array_like=True, gc=False, tag=143):
+    """ZRANGESTORE."""
+
+    key: bytes
+    source: GetRange
+
+    def apply(self, changes: Changes) -> Reply:
+        return store_charged(changes, self.key, self.source.elements(changes))
+
+
+class RemoveRange(Write, frozen=True, array_like=True, gc=False, tag=144):
+    """ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX. To remove everything costs the same for every size."""
+
+    key: bytes
+    span: Span
+
+    def apply(self, changes: Changes) -> Reply:
+        found = sorted_set(changes, self.key)
+        if found is None:
+            return 0
+        if covers_all(changes, found, self.span):
+            remove_whole(changes, found)
+            return found.count
+        elements = list(range_elements(changes, found, self.span, False))
+        if elements:
+            remove_all(changes, found, elements)
+        return len(elements)
+
+
+class CountRange(Read, frozen=True, array_like=True, gc=False, tag=145):
+    """ZCOUNT, ZLEXCOUNT."""
+
+    key: bytes
+    span: ByScore | ByMember
+
+    def read(self, keys: Keyspace) -> Reply:
+        found = sorted_set(keys, self.key)
+        return 0 if found is None else sum(1 for _ in range_elements(keys, found, self.span, False))
+
+
+def _parse_zrange(args: Sequence[bytes]) -> GetRange:
+    return _parse_range(args, None, None)
+
+
+def _parse_zrangestore(args: Sequence[bytes]) -> Command:
+    return StoreRange(args[1], _parse_range(args[1:], None, None, stored=True))
+
+
+def _parse_range(args: Sequence[bytes], by: bytes | None, backwards: bool | None, *, stored: bool = False) -> GetRange:
+    """A range. `by` (BYRANK, BYSCORE, BYLEX) and `backwards` are what the name of the command says; None where an option does."""
+    offset, limit = 0, -1
+    with_scores = False
+    chosen, is_backwards = by, backwards
+    position = 4
+    while position < len(args):
+        option = args[position].upper()
+        if option == b"WITHSCORES" and not stored:
+            with_scores = True
+        elif option == b"LIMIT" and position + 2 < len(args):
+            offset, limit = integer(args[position + 1]), integer(args[position + 2])
+            position += 2
+        elif option == b"REV" and is_backwards is None:
+            is_backwards = True
+        elif option in (b"BYLEX", b"BYSCORE") and chosen is None:
+            chosen = option
+        else:
+            fail(SYNTAX_ERROR)
+        position += 1
+    if limit != -1 and chosen in (None, b"BYRANK"):
+        fail("syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
+    if with_scores and chosen == b"BYLEX":
+        fail("syntax error, WITHSCORES not supported in combination with BYLEX")
+    return GetRange(
+        args[1], _span(args[2], args[3], chosen, bool(is_backwards)), bool(is_backwards), with_scores, offset, limit
+    )
+
+
+def _span(first: bytes, second: bytes, by: bytes | None, backwards: bool) -> Span:
+    low, high = (second, first) if backwards else (first, second)
+    match by:
+        case b"BYSCORE":
+            return by_score(low, high)
+        case b"BYLEX":
+            return by_member(low, high)
+    return by_rank(first, second)
+
+
+def _remove_by_rank(args: Sequence[bytes]) -> Command:
+    return RemoveRange(args[1], by_rank(args[2], args[3]))
+
+
+def _remove_by_score(args: Sequence[bytes]) -> Command:
+    return RemoveRange(args[1], by_score(args[2], args[3]))
+
+
+def _remove_by_member(args: Sequence[bytes]) -> Command:
+    return RemoveRange(args[1], by_member(args[2], args[3]))
+
+
+# Unions, intersections and differences
+
+UNION: Final = 1
+INTERSECTION: Final = 2
+DIFFERENCE: Final = 3
+
+_SUM: Final = 1
+_MIN: Final = 2
+_MAX: Final = 3
+_AGGREGATES: Final = {b"SUM": _SUM, b"MIN": _MIN, b"MAX": _MAX}
+
+
+class _Source(NamedTuple):
+    """One of what is combined; `found` is None where there is nothing."""
+
+    found: Collection | None
+    weight: float
+
+    @property
+    def size(self) -> int:
+        return 0 if self.found is None else self.found.count
+
+    def elements(self, keys: Keyspace) -> Iterator[Element]:
+        """All members with their scores, in the order of their rows."""
+        found = self.found
+        if found is None:
+            return iter(())
+        if found.kind == SORTED_SET:
+            return elements_of(keys, found)
+        return ((name[PREFIX_BYTES + HASH_BYTES :], 1.0) for name, _ in keys.elements(found.prefix, found.end))
+
+    def score(self, keys: Keyspace, member: bytes, known: dict[bytes, float | None]) -> float | None:
+        """The score of `member`, or None. `known` keeps it by collection, so that a key that is named repeatedly is searched once."""
+        found = self.found
+        if found is None:
+            return None
+        keys.visit()
+        if found.prefix not in known:
+            if found.kind == SORTED_SET:
+                known[found.prefix] = score_of(keys, found, member)
+            else:
+                known[found.prefix] = None if keys.row(found.hashed(member)) is None else 1.0
+        return known[found.prefix]
+
+
+class Combination(Struct, frozen=True, array_like=True, gc=False):
+    """How to combine what is at `keys`: `operation` is 1 a union, 2 an intersection, 3 a difference; `weights` are one for each key, or
+    none; `aggregate` is 1 the sum, 2 the least, 3 the greatest of the weighted scores of a member."""
+
+    operation: int
+    keys: tuple[bytes, ...]
+    weights: tuple[float, ...] = ()
+    aggregate: int = _SUM
+
+    def elements(self, keys: Keyspace) -> list[Element]:
+        """The result, in order."""
+        sources = find_sources(keys, self.keys, self.weights)
+        scores: Iterable[Element]
+        match self.operation:
+            case 1:
+                keys.expect(sum(map(_size, sources)))
+                scores = _union(keys, sources, self.aggregate).items()
+            case 2:
+                keys.expect(min(map(_size, sources)))
+                scores = intersection(keys, sources, self.aggregate)
+            case _:
+                keys.expect(sources[0].size)
+                scores = _difference(keys, sources)
+        return sorted(scores, key=_sort_key)
+
+
+def find_sources(keys: Keyspace, names: Sequence[bytes], weights: Sequence[float] = ()) -> list[_Source]:
+    """What is at `names`.
+
+    Raises:
+        CommandError: WRONGTYPE.
+    """
+    sources: list[_Source] = []
+    for number, name in enumerate(names):
+        value = keys.value(name)
+        if value is not None and value.type not in (SET, SORTED_SET):
+            fail(WRONG_TYPE, "WRONGTYPE")
+        sources.append(
+            _Source(None if value is None else decode_collection(name, value), weights[number] if weights else 1.0)
+        )
+    return sources
+
+
+def _sort_key(element: Element) -> tuple[float, bytes]:
+    return element[1], element[0]
+
+
+def _size(source: _Source) -> int:
+    return source.size
+
+
+def _weighted(weight: float, number: float) -> float:
+    product = weight * number
+    return product if product == product else 0.0
+
+
+def _aggregate(kind: int, one: float, other: float) -> float:
+    if kind == _SUM:
+        total = one + other
+        return total if total == total else 0.0
+    return (other if other < one else one) if kind == _MIN else (other if other > one else one)
+
+
+def _union(keys: Keyspace, sources: list[_Source], aggregate: int) -> dict[bytes, float]:
+    scores: dict[bytes, float] = {}
+    for source in sorted(sources, key=_size):
+        for member, number in source.elements(keys):
+            weighted = _weighted(source.weight, number)
+            before = scores.get(member)
+            scores[member] = weighted if before is None else _aggregate(aggregate, before, weighted)
+    return scores
+
+
+def intersection(keys: Keyspace, sources: list[_Source], aggregate: int = _SUM) -> Iterator[Element]:
+    """The members that are in all of `sources`, in the order of the smallest."""
+    first, *others = sorted(sources, key=_size)
+    for member, number in first.elements(keys):
+        total = _weighted(first.weight, number)
+        known: dict[bytes, float | None] = {}
+        for source in others:
+            found = source.score(keys, member, known)
+            if found is None:
+                break
+            total = _aggregate(aggregate, total, found * source.weight)
+        else:
+            yield member, total
+
+
+def _difference(keys: Keyspace, sources: list[_Source]) -> Iterator[Element]:
+    first, *others = sources
+    for member, number in first.elements(keys):
+        known: dict[bytes, float | None] = {}
+        if all(source.score(keys, member, known) is None for source in others):
+            yield member, number
+
+
+class Combine(Read, frozen=True, array_like=True, gc=False, tag=146):
+    """ZUNION, ZINTER, ZDIFF."""
+
+    combination: Combination
+    with_scores: bool = False
+
+    def read(self, keys: Keyspace) -> Reply:
+        elements = self.combination.elements(keys)
+        return Pairs([*elements]) if self.with_scores else [member for member, _ in elements]
+
+
+class StoreCombined(Write, frozen=True, array_like=True, gc=False, tag=147):
+    """ZUNIONSTORE, ZINTERSTORE, ZDIFFSTORE."""
+
+    slow: ClassVar[bool] = True
+
+    key: bytes
+    combination: Combination
+
+    def apply(self, changes: Changes) -> Reply:
+        return store_charged(changes, self.key, self.combination.elements(changes))
+
+
+class CountIntersection(Read, frozen=True, array_like=True, gc=False, tag=148):
+    """ZINTERCARD. A limit of 0 is none."""
+
+    keys: tuple[bytes, ...]
+    limit: Annotated[int, Meta(ge=0, le=INT64_MAX)] = 0
+
+    def read(self, keys: Keyspace) -> Reply:
+        count = 0
+        for _ in intersection(keys, find_sources(keys, self.keys)):
+            count += 1
+            if count == self.limit:
+                break
+        return count
+
+
+class RefuseCombination(Read, frozen=True, array_like=True, gc=False, tag=149):
+    """Any of these commands with options that are wrong: that is only told where what is at the keys could be combined."""
+
+    keys: tuple[bytes, ...]
+    problem: str
+
+    def read(self, keys: Keyspace) -> Reply:
+        find_sources(keys, self.keys)
+        return fail(self.problem)
+
+
+class RefuseStoring(Write, frozen=True, array_like=True, gc=False, tag=150):
+    """The same of a command that would store: it keeps its place among the writes, and its number in a session."""
+
+    keys: tuple[bytes, ...]
+    problem: str
+
+    def apply(self, changes: Changes) -> Reply:
+        find_sources(changes, self.keys)
+        return fail(self.problem)
+
+
+def _combination_parser(name: str, operation: int) -> Callable[[Sequence[bytes]], Command]:
+    """What reads the arguments of ZUNION, ZINTER or ZDIFF, or of the command that stores the same."""
+    is_stored = name.endswith("store")
+    count_at = 2 if is_stored else 1
+
+    def parse(args: Sequence[bytes]) -> Command:
+        keys, options = _parse_keys(name, args, count_at)
+        try:
+            weights, aggregate, with_scores = _parse_options(options, len(keys), operation, is_stored)
+        except CommandError as error:
+            return (RefuseStoring if is_stored else RefuseCombination)(keys, error.failure.message)
+        combination = Combination(operation, keys, weights, aggregate)
+        return StoreCombined(args[1], combination) if is_stored else Combine(combination, with_scores)
+
+    return parse
+
+
+def _parse_keys(name: str, args: Sequence[bytes], count_at: int) -> tuple[tuple[bytes, ...], Sequence[bytes]]:
+    """The keys, and the arguments behind them."""
+    number = integer(args[count_at])
+    if number < 1:
+        fail(f"at least 1 input key is needed for '{name}' command")
+    behind = count_at + 1 + number
+    if behind > len(args):
+        fail(SYNTAX_ERROR)
+    return tuple(args[count_at + 1 : behind]), args[behind:]
+
+
+def _parse_options(
+    args: Sequence[bytes], keys: int, operation: int, is_stored: bool
+) -> tuple[tuple[float, ...], int, bool]:
+    weights: tuple[float, ...] = ()
+    aggregate = _SUM
+    with_scores = False
+    position = 0
+    while position < len(args):
+        option = args[position].upper()
+        left = len(args) - position - 1
+        if option == b"WEIGHTS" and operation != DIFFERENCE and left >= keys:
+            weights = tuple(
+                score(data, "weight value is not a float") for data in args[position + 1 : position + 1 + keys]
+            )
+            position += keys
+        elif option == b"AGGREGATE" and operation != DIFFERENCE and left:
+            name = args[position + 1].upper()
+            if name not in _AGGREGATES:
+                fail(SYNTAX_ERROR)
+            aggregate = _AGGREGATES[name]
+            position += 1
+        elif option == b"WITHSCORES" and not is_stored:
+            with_scores = True
+        else:
+            fail(SYNTAX_ERROR)
+        position += 1
+    return weights, aggregate, with_scores
+
+
+def _parse_zintercard(args: Sequence[bytes]) -> Command:
+    keys, options = _parse_keys("zintercard", args, 1)
+    limit = 0
+    try:
+        for position in range(0, len(options), 2):
+            if options[position].upper() != b"LIMIT" or position + 1 == len(options):
+                fail(SYNTAX_ERROR)
+            limit = parse_positive(options[position + 1], 0, "LIMIT can't be negative")
+    except CommandError as error:
+        return RefuseCombination(keys, error.failure.message)
+    return CountIntersection(keys, limit)
+
+
+# The command table
+
+GROUP: Final = "sorted-set"
+POP_LIMIT_NOTE: Final = f"at most {ELEMENTS_PER_COMMAND:,} members are taken at once, fewer if they are long"
+_RANK_SCAN_NOTE: Final = "passes over all members between the one asked for and an end of the set"
 _ADDS: Final = "write denyoom fast"
 _READS: Final = "readonly fast"
+_BY_RANK: Final = f"{_VISIT_LIMIT}, including those between the range and the nearer end of the set, or removes all"
+_REMOVES: Final = f"{_VISIT_LIMIT}, including up to 4 that it looks at to find the range, or removes all"
+_COMBINE_FLAGS: Final = "readonly movablekeys"
+_STORE_FLAGS: Final = "write denyoom movablekeys"
 
 SPECS: Final = (
     machine_spec("zadd", -4, _parse_zadd, "Add members to a sorted set, or change their scores", GROUP, _ADDS),
     machine_spec("zincrby", 4, _parse_zincrby, "Add to the score of a member of a sorted set", GROUP, _ADDS),
     machine_spec(
-        "zrem", -3, lambda args: RemoveMembers(args[1], tuple(args[2:])), "Remove members from a sorted set", GROUP, "write fast"
-    ),
-    machine_spec("zcard", 2, lambda args: CountMembers(args[1]), "Return the number of members of a sorted set", GROUP, _READS),
-    machine_spec("zscore", 3, lambda args: GetScore(args[1], args[2]), "Return the score of a member of a sorted set", GROUP, _READS),
-    machine_spec(
-        "zmscore", -3, lambda args: GetScores(args[1], tuple(args[2:])), "Return the scores of members of a sorted set", GROUP, _READS
-    ),
-    machine_spec(
-        "zrank", 3, lambda args: GetRank(args[1], args[2], False), "Return the rank of a member of a sorted set", GROUP, _READS,
-        differs=FROM_ENDS,
+        "zrem",
+        -3,
+        lambda args: RemoveMembers(args[1], tuple(args[2:])),
+        "Remove members from a sorted set",
+        GROUP,
+        "write fast",
     ),
     machine_spec(
-        "zrevrank", 3, lambda args: GetRank(args[1], args[2], True), "Return the rank of a member, counted from the highest score", GROUP,
-        _READS, differs=FROM_ENDS,
+        "zcard", 2, lambda args: CountMembers(args[1]), "Return the number of members of a sorted set", GROUP, _READS
     ),
     machine_spec(
-        "zpopmin", -2, lambda args: _parse_pop(args, False), "Remove and return members with the lowest scores", GROUP, "write fast",
-        differs=TAKEN,
+        "zscore",
+        3,
+        lambda args: GetScore(args[1], args[2]),
+        "Return the score of a member of a sorted set",
+        GROUP,
+        _READS,
     ),
     machine_spec(
-        "zpopmax", -2, lambda args: _parse_pop(args, True), "Remove and return members with the highest scores", GROUP, "write fast",
-        differs=TAKEN,
+        "zmscore",
+        -3,
+        lambda args: GetScores(args[1], tuple(args[2:])),
+        "Return the scores of members of a sorted set",
+        GROUP,
+        _READS,
     ),
     machine_spec(
-        "zmpop", -4, lambda args: parse_pop_from_first(args[1:]), "Remove and return members from the first sorted set that is there",
-        GROUP, "write movablekeys", keys=(0, 0, 0), counted_keys=1, differs=TAKEN,
+        "zrank",
+        3,
+        lambda args: GetRank(args[1], args[2], False),
+        "Return the rank of a member of a sorted set",
+        GROUP,
+        _READS,
+        differs=_RANK_SCAN_NOTE,
     ),
     machine_spec(
-        "zrandmember", -2, _parse_zrandmember, "Return random members of a sorted set", GROUP, "readonly",
-        tips=("nondeterministic_output",), random=True, differs="in large sets not all are equally likely",
+        "zrevrank",
+        3,
+        lambda args: GetRank(args[1], args[2], True),
+        "Return the rank of a member, counted from the highest score",
+        GROUP,
+        _READS,
+        differs=_RANK_SCAN_NOTE,
     ),
     machine_spec(
-        "zscan", -3, _parse_zscan, "Iterate over the members of a sorted set, with their scores", GROUP, "readonly",
+        "zpopmin",
+        -2,
+        lambda args: _parse_pop(args, False),
+        "Remove and return members with the lowest scores",
+        GROUP,
+        "write fast",
+        differs=POP_LIMIT_NOTE,
+    ),
+    machine_spec(
+        "zpopmax",
+        -2,
+        lambda args: _parse_pop(args, True),
+        "Remove and return members with the highest scores",
+        GROUP,
+        "write fast",
+        differs=POP_LIMIT_NOTE,
+    ),
+    machine_spec(
+        "zmpop",
+        -4,
+        lambda args: parse_pop_from_first(args[1:]),
+        "Remove and return members from the first sorted set that is there",
+        GROUP,
+        "write movablekeys",
+        keys=(0, 0, 0),
+        counted_keys=1,
+        differs=POP_LIMIT_NOTE,
+    ),
+    machine_spec(
+        "zrandmember",
+        -2,
+        _parse_zrandmember,
+        "Return random members of a sorted set",
+        GROUP,
+        "readonly",
+        tips=("nondeterministic_output",),
+        random=True,
+        differs="in large sets not all are equally likely",
+    ),
+    machine_spec(
+        "zscan",
+        -3,
+        _parse_zscan,
+        "Iterate over the members of a sorted set, with their scores",
+        GROUP,
+        "readonly",
         tips=("nondeterministic_output",),
     ),
-)  # fmt: skip
+    machine_spec(
+        "zrange", -4, _parse_zrange, "Return a part of a sorted set", GROUP, "readonly", differs=_RANK_SCAN_NOTE
+    ),
+    machine_spec(
+        "zrevrange",
+        -4,
+        lambda args: _parse_range(args, b"BYRANK", True),
+        "Return a part of a sorted set, by rank from the highest score",
+        GROUP,
+        "readonly",
+        differs=_RANK_SCAN_NOTE,
+    ),
+    machine_spec(
+        "zrangebyscore",
+        -4,
+        lambda args: _parse_range(args, b"BYSCORE", False),
+        "Return a part of a sorted set, by score",
+        GROUP,
+        "readonly",
+    ),
+    machine_spec(
+        "zrevrangebyscore",
+        -4,
+        lambda args: _parse_range(args, b"BYSCORE", True),
+        "Return a part of a sorted set, from the highest score",
+        GROUP,
+        "readonly",
+    ),
+    machine_spec(
+        "zrangebylex",
+        -4,
+        lambda args: _parse_range(args, b"BYLEX", False),
+        "Return a part of a sorted set, by the order of its members",
+        GROUP,
+        "readonly",
+    ),
+    machine_spec(
+        "zrevrangebylex",
+        -4,
+        lambda args: _parse_range(args, b"BYLEX", True),
+        "Return a part of a sorted set, from the last member",
+        GROUP,
+        "readonly",
+    ),
+    machine_spec(
+        "zrangestore",
+        -5,
+        _parse_zrangestore,
+        "Store a part of a sorted set",
+        GROUP,
+        "write denyoom",
+        keys=(1, 2, 1),
+        differs=_VISIT_LIMIT,
+    ),
+    machine_spec(
+        "zremrangebyrank",
+        4,
+        _remove_by_rank,
+        "Remove a part of a sorted set, by rank",
+        GROUP,
+        "write",
+        differs=_BY_RANK,
+    ),
+    machine_spec(
+        "zremrangebyscore",
+        4,
+        _remove_by_score,
+        "Remove a part of a sorted set, by score",
+        GROUP,
+        "write",
+        differs=_REMOVES,
+    ),
+    machine_spec(
+        "zremrangebylex",
+        4,
+        _remove_by_member,
+        "Remove a part of a sorted set, by the order of its members",
+        GROUP,
+        "write",
+        differs=_REMOVES,
+    ),
+    machine_spec(
+        "zcount",
+        4,
+        lambda args: CountRange(args[1], by_score(args[2], args[3])),
+        "Count the members with scores in a range",
+        GROUP,
+        "readonly fast",
+        differs="passes over the members that it counts",
+    ),
+    machine_spec(
+        "zlexcount",
+        4,
+        lambda args: CountRange(args[1], by_member(args[2], args[3])),
+        "Count the members in a range of members",
+        GROUP,
+        "readonly fast",
+        differs="passes over the members that it counts",
+    ),
+    *(
+        machine_spec(
+            name, -3, _combination_parser(name, operation), summary, GROUP, _COMBINE_FLAGS, keys=NO_KEYS, counted_keys=1
+        )
+        for name, operation, summary in (
+            ("zunion", UNION, "Return the members of any of several sorted sets"),
+            ("zinter", INTERSECTION, "Return the members of all of several sorted sets"),
+            ("zdiff", DIFFERENCE, "Return the members of the first of several sorted sets only"),
+        )
+    ),
+    *(
+        machine_spec(
+            name,
+            -4,
+            _combination_parser(name, operation),
+            summary,
+            GROUP,
+            _STORE_FLAGS,
+            counted_keys=2,
+            differs=_VISIT_LIMIT,
+        )
+        for name, operation, summary in (
+            ("zunionstore", UNION, "Store the members of any of several sorted sets"),
+            ("zinterstore", INTERSECTION, "Store the members of all of several sorted sets"),
+            ("zdiffstore", DIFFERENCE, "Store the members of the first of several sorted sets only"),
+        )
+    ),
+    machine_spec(
+        "zintercard",
+        -3,
+        _parse_zintercard,
+        "Count the members of all of several sorted sets",
+        GROUP,
+        _COMBINE_FLAGS,
+        keys=NO_KEYS,
+        counted_keys=1,
+    ),
+)
 
 COMMANDS: Final = (
     AddMembers,
@@ -422,4 +1029,13 @@ COMMANDS: Final = (
     ChooseMember,
     ChooseMembers,
     ScanMembers,
+    GetRange,
+    StoreRange,
+    RemoveRange,
+    CountRange,
+    Combine,
+    StoreCombined,
+    CountIntersection,
+    RefuseCombination,
+    RefuseStoring,
 )

@@ -16,9 +16,10 @@ from typing import Annotated, ClassVar, Final, Self, cast
 import msgspec
 from msgspec import Meta, Struct
 
-from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, integer, parse_integer
-from raftkv.kv.command import MAX_KEY_BYTES, NO_KEYS, Command, Read, Write, machine_spec
+from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, integer, parse_integer, printable_text
+from raftkv.kv.command import HELP, MAX_KEY_BYTES, NO_KEYS, Command, Kind, Read, Spec, Write, machine_spec, subcommand
 from raftkv.kv.commands.blocking import Blocking
+from raftkv.kv.commands.connection_specs import NONDETERMINISTIC, parse_unchanged
 from raftkv.kv.encoding import STREAM
 from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Named, Reply, fail, reply_bytes
@@ -26,17 +27,16 @@ from raftkv.kv.types.copy import copy_collection
 from raftkv.kv.types.stream import (
     GREATEST_ID,
     LEAST_ID,
-    MOST,
+    MAX_ID_PART,
     Fields,
     Id,
     Stream,
     append,
-    cut_before,
-    cut_to_length,
     entries,
     find,
     find_entry,
     following_id,
+    format_id,
     open_stream,
     parse_bound,
     parse_id,
@@ -44,13 +44,27 @@ from raftkv.kv.types.stream import (
     preceding_id,
     remove,
     save,
-    spell_id,
+    trim_before,
+    trim_to_length,
+)
+from raftkv.kv.types.stream_groups import (
+    UNKNOWN,
+    Consumer,
+    Group,
+    all_consumers,
+    all_groups,
+    find_group,
+    lag,
+    owned,
+    pending,
 )
 
-_CUT_AT_ONCE: Final = 10_000
+# Entries
+
+_DEFAULT_TRIM_LIMIT: Final = 10_000
 """So many entries are removed at most where `~` is said and no LIMIT, as in Redis."""
 
-AFTER_WAITING: Final = 1_000
+DEFAULT_BLOCKED_COUNT: Final = 1_000
 """So many entries are given to a client who has waited, and has not said how many he wants, as in Redis."""
 
 STEPS_PER_STREAM: Final = 25
@@ -58,23 +72,23 @@ STEPS_PER_STREAM: Final = 25
 
 # No more than msgpack can hold, which is 2**64 - 1.
 _Part = Annotated[int, Meta(ge=0)]
-Place = tuple[_Part, _Part]
+EntryId = tuple[_Part, _Part]
 """An ID in a command."""
 _Count = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 
 
-class Cut(Struct, frozen=True, array_like=True, gc=False):
+class Trimming(Struct, frozen=True, array_like=True, gc=False):
     """Removes the oldest entries: those beyond `length`, or those below the ID `least`. At most `limit`, if that is not 0."""
 
     length: _Count | None
-    least: Place
+    least: EntryId
     limit: _Count
 
     def apply_to(self, changes: Changes, stream: Stream) -> int:
         """How many were removed. The stream is to be saved."""
         if self.length is None:
-            return cut_before(changes, stream, self.least, self.limit)
-        return cut_to_length(changes, stream, self.length, self.limit)
+            return trim_before(changes, stream, self.least, self.limit)
+        return trim_to_length(changes, stream, self.length, self.limit)
 
 
 _FAR_AHEAD_MS: Final = 60_000
@@ -102,20 +116,20 @@ class Append(Write, frozen=True, array_like=True, gc=False, tag=200):
     sequence: _Part | None
     fields: tuple[bytes, ...]
     create: bool
-    cut: Cut | None
+    trimming: Trimming | None
 
     def apply(self, changes: Changes) -> Reply:
         stream = open_stream(changes, self.key)
         if not self.create and not stream.collection.count:
             return None
-        place = self._place(stream.last, _id_time_ms(changes, stream.last[0]))
-        append(changes, stream, place, self.fields)
-        if self.cut is not None:
-            self.cut.apply_to(changes, stream)
+        entry_id = self._new_id(stream.last, _id_time_ms(changes, stream.last[0]))
+        append(changes, stream, entry_id, self.fields)
+        if self.trimming is not None:
+            self.trimming.apply_to(changes, stream)
         save(changes, stream)
-        return spell_id(place)
+        return format_id(entry_id)
 
-    def _place(self, last: Id, clock_ms: int) -> Id:
+    def _new_id(self, last: Id, clock_ms: int) -> Id:
         """The ID of the new entry."""
         following = following_id(last)
         if following is None:
@@ -123,14 +137,14 @@ class Append(Write, frozen=True, array_like=True, gc=False, tag=200):
         if self.ms is None:
             return max(following, (clock_ms, 0))
         if self.sequence is not None:
-            place = self.ms, self.sequence
-        elif self.ms == last[0] and last[1] < MOST:
-            place = following
+            entry_id = self.ms, self.sequence
+        elif self.ms == last[0] and last[1] < MAX_ID_PART:
+            entry_id = following
         else:
-            place = self.ms, 0
-        if place <= last:
+            entry_id = self.ms, 0
+        if entry_id <= last:
             fail("The ID specified in XADD is equal or smaller than the target stream top item")
-        return place
+        return entry_id
 
 
 class Length(Read, frozen=True, array_like=True, gc=False, tag=201):
@@ -147,8 +161,8 @@ class Range(Read, frozen=True, array_like=True, gc=False, tag=202):
     """XRANGE, and XREVRANGE with `backwards`: up to `count` entries, all if it is None."""
 
     key: bytes
-    start: Place
-    end: Place
+    start: EntryId
+    end: EntryId
     count: _Count | None
     backwards: bool
 
@@ -159,22 +173,22 @@ class Range(Read, frozen=True, array_like=True, gc=False, tag=202):
         if self.count == 0:
             return NO_ARRAY
         found = entries(keys, stream, self.start, self.end, backwards=self.backwards)
-        return [shown(*entry) for entry in islice(found, self.count)]
+        return [entry_reply(*entry) for entry in islice(found, self.count)]
 
 
 class Delete(Write, frozen=True, array_like=True, gc=False, tag=203):
     """XDEL; None instead of IDs that cannot be read, which matters only if there is a stream."""
 
     key: bytes
-    places: tuple[Place, ...] | None
+    entry_ids: tuple[EntryId, ...] | None
 
     def apply(self, changes: Changes) -> Reply:
         stream = find(changes, self.key)
         if stream is None:
             return 0
-        if self.places is None:
+        if self.entry_ids is None:
             return parse_id(b"")[0]
-        removed = sum(remove(changes, stream, place) for place in self.places)
+        removed = sum(remove(changes, stream, entry_id) for entry_id in self.entry_ids)
         if removed:
             save(changes, stream)
         return removed
@@ -184,11 +198,11 @@ class Trim(Write, frozen=True, array_like=True, gc=False, tag=204):
     """XTRIM."""
 
     key: bytes
-    cut: Cut
+    trimming: Trimming
 
     def apply(self, changes: Changes) -> Reply:
         stream = find(changes, self.key)
-        removed = 0 if stream is None else self.cut.apply_to(changes, stream)
+        removed = 0 if stream is None else self.trimming.apply_to(changes, stream)
         if stream is not None and removed:
             save(changes, stream)
         return removed
@@ -198,9 +212,9 @@ class SetLast(Write, frozen=True, array_like=True, gc=False, tag=215):
     """XSETID. `added` and `deleted` are None where they stay."""
 
     key: bytes
-    last: Place
+    last: EntryId
     added: _Count | None
-    deleted: Place | None
+    deleted: EntryId | None
 
     def apply(self, changes: Changes) -> Reply:
         stream = find(changes, self.key)
@@ -212,34 +226,34 @@ class SetLast(Write, frozen=True, array_like=True, gc=False, tag=215):
                 fail("The ID specified in XSETID is smaller than the target stream top item")
             if self.added is not None and self.added < stream.length:
                 fail("The entries_added specified in XSETID is smaller than the target stream length")
-        elif self.last < stream.last and changes.has_cut(stream.collection):
-            stream = self._anew(changes, stream)
+        elif self.last < stream.last and changes.has_dropped_range(stream.collection):
+            stream = self._recreate(changes, stream)
         stream.last = self.last
         stream.added = stream.added if self.added is None else self.added
         stream.deleted = self.deleted or stream.deleted
         save(changes, stream)
         return OK
 
-    def _anew(self, changes: Changes, stream: Stream) -> Stream:
+    def _recreate(self, changes: Changes, stream: Stream) -> Stream:
         """The same stream without entries, in other rows: those that this batch has cut off are still found, and new ones may come before
         and among them."""
         copy_collection(changes, stream.collection, self.key, changes.value(self.key))
         return open_stream(changes, self.key)
 
 
-class Wanted(Struct, frozen=True, array_like=True, gc=False):
+class ReadRequest(Struct, frozen=True, array_like=True, gc=False):
     """What XREAD asks for: up to `count` entries (0: all) of each stream behind an ID, or behind the last one where that is None.
     `refusal`, if it is not empty, is what is wrong with the ID of the last key; it is told unless a key before it is no stream."""
 
     keys: tuple[bytes, ...]
-    after: tuple[Place | None, ...]
+    after: tuple[EntryId | None, ...]
     count: _Count
     refusal: str
 
     def find(self, keys: Keyspace, *, waiting: bool) -> tuple[Named | None, list[Id]]:
         """The new entries, or None; and behind which each stream is read."""
         found: list[tuple[Reply, Reply]] = []
-        most = self.count or (AFTER_WAITING if waiting else None)
+        limit = self.count or (DEFAULT_BLOCKED_COUNT if waiting else None)
         streams = [self._stream(keys, key, waiting) for key in self.keys]
         if self.refusal:
             fail(self.refusal)
@@ -251,17 +265,17 @@ class Wanted(Struct, frozen=True, array_like=True, gc=False):
             start = following_id(last)
             if stream is None or start is None:
                 continue
-            new = [shown(*entry) for entry in islice(entries(keys, stream, start, GREATEST_ID), most)]
+            new = [entry_reply(*entry) for entry in islice(entries(keys, stream, start, GREATEST_ID), limit)]
             if new:
                 found.append((key, new))
         return Named(found) if found else None, after
 
-    def answer(self, keys: Keyspace, *, waiting: bool, asks: bool) -> Reply:
-        """The new entries, or that there are none. One that `asks` is answered then behind which entries the next attempt has to look."""
+    def answer(self, keys: Keyspace, *, waiting: bool, resolve_ids: bool) -> Reply:
+        """The new entries, or that there are none. One that `resolve_ids` is answered then behind which entries the next attempt has to look."""
         found, after = self.find(keys, waiting=waiting)
         if found is not None:
             return found
-        return [list(each) for each in after] if asks else NO_ARRAY
+        return [list(each) for each in after] if resolve_ids else NO_ARRAY
 
     @staticmethod
     def _stream(keys: Keyspace, key: bytes, waiting: bool) -> Stream | None:
@@ -272,69 +286,66 @@ class Wanted(Struct, frozen=True, array_like=True, gc=False):
 class ReadStreams(Read, frozen=True, array_like=True, gc=False, tag=205):
     """XREAD without BLOCK; or an attempt of one with it, which the state of a node will do for: see `AwaitStreams`."""
 
-    wanted: Wanted
+    request: ReadRequest
     waiting: bool = False
-    asks: bool = False
+    resolve_ids: bool = False
 
     def read(self, keys: Keyspace) -> Reply:
-        return self.wanted.answer(keys, waiting=self.waiting, asks=self.asks)
+        return self.request.answer(keys, waiting=self.waiting, resolve_ids=self.resolve_ids)
 
 
 class AwaitStreams(Blocking, frozen=True, array_like=True, gc=False, tag=206):
-    """XREAD with BLOCK: one attempt. One that `asks` answers, if it finds nothing, behind which entries the next one has to look."""
+    """XREAD with BLOCK: one attempt. One that `resolve_ids` answers, if it finds nothing, behind which entries the next one has to look."""
 
     of: ClassVar[int] = STREAM
     shares: ClassVar[bool] = True
 
-    wanted: Wanted
-    asks: bool = False
+    request: ReadRequest
+    resolve_ids: bool = False
 
     @property
     def sources(self) -> tuple[bytes, ...]:
-        return self.wanted.keys
+        return self.request.keys
 
     def begin(self) -> Self:
-        return msgspec.structs.replace(self, asks=None in self.wanted.after)
+        return msgspec.structs.replace(self, resolve_ids=None in self.request.after)
 
     def again(self, reply: Reply) -> Self | None:
         if isinstance(reply, list):
             after = tuple(cast("list[Id]", [tuple(cast("list[int]", each)) for each in reply]))
-            wanted = msgspec.structs.replace(self.wanted, after=after)
-            return msgspec.structs.replace(self, waiting=True, wanted=wanted, asks=False)
+            request = msgspec.structs.replace(self.request, after=after)
+            return msgspec.structs.replace(self, waiting=True, request=request, resolve_ids=False)
         return super().again(reply)
 
-    def look(self) -> Read:
-        return ReadStreams(self.wanted, self.waiting, self.asks)
+    def as_read(self) -> Read:
+        return ReadStreams(self.request, self.waiting, self.resolve_ids)
 
     def apply(self, changes: Changes) -> Reply:
-        changes.spend(STEPS_PER_STREAM * (len(self.wanted.keys) - 1))
-        answer = self.wanted.answer(changes, waiting=self.waiting, asks=self.asks)
+        changes.spend(STEPS_PER_STREAM * (len(self.request.keys) - 1))
+        answer = self.request.answer(changes, waiting=self.waiting, resolve_ids=self.resolve_ids)
         if isinstance(answer, Named):
             changes.budget.answer(reply_bytes(answer))
         return answer
 
 
-def shown(place: Id, fields: Fields) -> Reply:
+def entry_reply(entry_id: Id, fields: Fields) -> Reply:
     """An entry as it is answered."""
-    return [spell_id(place), list(fields)]
+    return [format_id(entry_id), list(fields)]
 
 
-def shown_at(keys: Keyspace, stream: Stream, place: Id) -> Reply:
-    """The entry at `place` as it is answered; None if the stream has none there."""
-    fields = find_entry(keys, stream, place)
-    return None if fields is None else shown(place, fields)
+def entry_reply_at(keys: Keyspace, stream: Stream, entry_id: Id) -> Reply:
+    """The entry at `entry_id` as it is answered; None if the stream has none there."""
+    fields = find_entry(keys, stream, entry_id)
+    return None if fields is None else entry_reply(entry_id, fields)
 
 
-# Requests.
-
-
-def _parse_options(args: Sequence[bytes], *, adding: bool) -> tuple[int, bool, Cut | None]:
+def _parse_options(args: Sequence[bytes], *, adding: bool) -> tuple[int, bool, Trimming | None]:
     """What XADD and XTRIM are told before the ID: where that is, whether the stream may be made, and how it is cut."""
     at, create = 2, True
     length: int | None = None
     least: Id | None = None
     limit: int | None = None
-    about = False
+    approximate = False
     while at < len(args):
         option, more = args[at].upper().partition(b"\0")[0], len(args) - 1 - at
         if adding and args[at] == b"*":
@@ -342,7 +353,7 @@ def _parse_options(args: Sequence[bytes], *, adding: bool) -> tuple[int, bool, C
         if option in (b"MAXLEN", b"MINID") and more:
             if length is not None or least is not None:
                 fail("syntax error, MAXLEN and MINID options at the same time are not compatible")
-            about = more >= 2 and args[at + 1] == b"~"
+            approximate = more >= 2 and args[at + 1] == b"~"
             at += 1 + (more >= 2 and args[at + 1] in (b"~", b"="))
             if option == b"MINID":
                 least = parse_id(args[at])
@@ -359,22 +370,24 @@ def _parse_options(args: Sequence[bytes], *, adding: bool) -> tuple[int, bool, C
         else:
             fail(SYNTAX_ERROR)
         at += 1
-    return at, create, _cut(length, least, limit, about, adding)
+    return at, create, _trimming(length, least, limit, approximate, adding)
 
 
-def _cut(length: int | None, least: Id | None, limit: int | None, about: bool, adding: bool) -> Cut | None:
+def _trimming(
+    length: int | None, least: Id | None, limit: int | None, approximate: bool, adding: bool
+) -> Trimming | None:
     cuts = length is not None or least is not None
     if limit and not cuts:
         fail("syntax error, LIMIT cannot be used without specifying a trimming strategy")
     if not cuts and not adding:
         fail("syntax error, XTRIM must be called with a trimming strategy")
-    if limit is not None and not about:
+    if limit is not None and not approximate:
         fail("syntax error, LIMIT cannot be used without the special ~ option")
     if not cuts:
         return None
     if limit is None:
-        limit = _CUT_AT_ONCE if about else 0
-    return Cut(length, least or LEAST_ID, limit)
+        limit = _DEFAULT_TRIM_LIMIT if approximate else 0
+    return Trimming(length, least or LEAST_ID, limit)
 
 
 def _not_negative(data: bytes, option: str) -> int:
@@ -383,19 +396,19 @@ def _not_negative(data: bytes, option: str) -> int:
 
 
 def _parse_append(args: Sequence[bytes]) -> Command:
-    at, create, cut = _parse_options(args, adding=True)
+    at, create, trimming = _parse_options(args, adding=True)
     fields = tuple(args[at + 1 :])
     if len(fields) < 2 or len(fields) % 2:
         fail("wrong number of arguments for 'xadd' command")
     ms, sequence = (None, None) if args[at] == b"*" else parse_new_id(args[at])
     if (ms, sequence) == LEAST_ID:
         fail("The ID specified in XADD must be greater than 0-0")
-    return Append(args[1], ms, sequence, fields, create, cut)
+    return Append(args[1], ms, sequence, fields, create, trimming)
 
 
 def _parse_trim(args: Sequence[bytes]) -> Command:
-    _, _, cut = _parse_options(args, adding=False)
-    return Trim(args[1], cut or Cut(None, LEAST_ID, 0))
+    _, _, trimming = _parse_options(args, adding=False)
+    return Trim(args[1], trimming or Trimming(None, LEAST_ID, 0))
 
 
 def _parse_delete(args: Sequence[bytes]) -> Command:
@@ -432,7 +445,7 @@ def _parse_range(args: Sequence[bytes], *, backwards: bool) -> Command:
     first = following_id(start) if start_open else start
     if first is None:
         return fail("invalid start ID for the interval")
-    end, end_open = parse_bound(end_arg, MOST)
+    end, end_open = parse_bound(end_arg, MAX_ID_PART)
     last = preceding_id(end) if end_open else end
     if last is None:
         return fail("invalid end ID for the interval")
@@ -452,8 +465,8 @@ def _parse_read(args: Sequence[bytes]) -> Command:
     while at < len(args):
         option, more = args[at].upper(), len(args) - 1 - at
         if option == b"STREAMS" and more:
-            wanted = _parse_streams(args[at + 1 :], count)
-            return ReadStreams(wanted) if timeout_ms is None else AwaitStreams(timeout_ms, False, wanted)
+            request = _parse_streams(args[at + 1 :], count)
+            return ReadStreams(request) if timeout_ms is None else AwaitStreams(timeout_ms, False, request)
         if option == b"BLOCK" and more:
             timeout_ms = block_timeout(args[at + 1])
         elif option == b"COUNT" and more:
@@ -479,37 +492,189 @@ def block_timeout(data: bytes) -> int:
     return timeout_ms if timeout_ms >= 0 else fail("timeout is negative")
 
 
-def _parse_streams(args: Sequence[bytes], count: int) -> Wanted:
+def _parse_streams(args: Sequence[bytes], count: int) -> ReadRequest:
     """Keys, and as many IDs."""
     if len(args) % 2:
         fail("Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.")
     half = len(args) // 2
     after: list[Id | None] = []
     refusal = ""
-    for key, spelled in zip(args[:half], args[half:], strict=True):
+    for key, text in zip(args[:half], args[half:], strict=True):
         if len(key) > MAX_KEY_BYTES:
             fail(f"key is longer than {MAX_KEY_BYTES} bytes")
         try:
-            after.append(_after(spelled))
+            after.append(_after(text))
         except CommandError as error:
             after.append(None)
             refusal = error.failure.message
             break
-    return Wanted(tuple(args[: len(after)]), tuple(after), count, refusal)
+    return ReadRequest(tuple(args[: len(after)]), tuple(after), count, refusal)
 
 
-def _after(spelled: bytes) -> Id | None:
-    match spelled.partition(b"\0")[0]:
+def _after(text: bytes) -> Id | None:
+    match text.partition(b"\0")[0]:
         case b"$":
             return None
         case b">":
             fail("The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.")
-    return parse_id(spelled)
+    return parse_id(text)
 
+
+# XINFO
+
+_DEFAULT_COUNT: Final = 10
+_ENTRIES_PER_NODE: Final = 100
+"""So many entries are in one node of Redis's tree."""
+
+
+class DescribeStream(Read, frozen=True, array_like=True, gc=False, tag=220):
+    """XINFO STREAM. With `count` the FULL form: so many entries, and pending ones of each group and consumer; 0 for all."""
+
+    key: bytes
+    count: Annotated[int, Meta(ge=0, le=INT64_MAX)] | None
+    refusal: str
+
+    def read(self, keys: Keyspace) -> Reply:
+        stream = _stream(keys, self.key)
+        if self.refusal:
+            fail(self.refusal)
+        nodes = -(-stream.length // _ENTRIES_PER_NODE)
+        replies: dict[Reply, Reply] = {
+            b"length": stream.length,
+            b"radix-tree-keys": nodes,
+            b"radix-tree-nodes": nodes + 1,
+            b"last-generated-id": format_id(stream.last),
+            b"max-deleted-entry-id": format_id(stream.deleted),
+            b"entries-added": stream.added,
+            b"recorded-first-entry-id": format_id(stream.first if stream.length else LEAST_ID),
+        }
+        if self.count is None:
+            replies[b"groups"] = sum(1 for _ in all_groups(keys, stream))
+            for name, backwards in ((b"first-entry", False), (b"last-entry", True)):
+                found = entries(keys, stream, LEAST_ID, GREATEST_ID, backwards=backwards)
+                replies[name] = next((entry_reply(*entry) for entry in found), None)
+            return replies
+        limit = self.count or None
+        replies[b"entries"] = [
+            entry_reply(*entry) for entry in islice(entries(keys, stream, LEAST_ID, GREATEST_ID), limit)
+        ]
+        replies[b"groups"] = [_full_group(keys, group, limit) for group in all_groups(keys, stream)]
+        return replies
+
+
+class DescribeGroups(Read, frozen=True, array_like=True, gc=False, tag=221):
+    """XINFO GROUPS."""
+
+    key: bytes
+
+    def read(self, keys: Keyspace) -> Reply:
+        return [
+            {
+                b"name": group.name,
+                b"consumers": group.consumers,
+                b"pending": group.pending,
+                b"last-delivered-id": format_id(group.last),
+                b"entries-read": _entries_read(group),
+                b"lag": lag(group),
+            }
+            for group in all_groups(keys, _stream(keys, self.key))
+        ]
+
+
+class DescribeConsumers(Read, frozen=True, array_like=True, gc=False, tag=222):
+    """XINFO CONSUMERS."""
+
+    key: bytes
+    group: bytes
+
+    def read(self, keys: Keyspace) -> Reply:
+        group = find_group(keys, _stream(keys, self.key), self.group)
+        if group is None:
+            return fail(
+                f"No such consumer group '{printable_text(self.group)}' for key name '{printable_text(self.key)}'",
+                "NOGROUP",
+            )
+        return [
+            {b"name": each.name, b"pending": each.pending, b"idle": max(keys.now_ms - each.seen_ms, 0)}
+            for each in all_consumers(keys, group)
+        ]
+
+
+def _stream(keys: Keyspace, key: bytes) -> Stream:
+    return find(keys, key) or fail("no such key")
+
+
+def _entries_read(group: Group) -> Reply:
+    return None if group.read == UNKNOWN else group.read
+
+
+def _full_group(keys: Keyspace, group: Group, limit: int | None) -> Reply:
+    consumers = list(all_consumers(keys, group))
+    names = {each.number: each.name for each in consumers}
+    return {
+        b"name": group.name,
+        b"last-delivered-id": format_id(group.last),
+        b"entries-read": _entries_read(group),
+        b"lag": lag(group),
+        b"pel-count": group.pending,
+        b"pending": [
+            [format_id(entry_id), names[each.consumer], keys.to_wall_time(each.delivered_ms), each.deliveries]
+            for entry_id, each in islice(pending(keys, group, LEAST_ID, GREATEST_ID), limit)
+        ],
+        b"consumers": [_full_consumer(keys, group, each, limit) for each in consumers],
+    }
+
+
+def _full_consumer(keys: Keyspace, group: Group, consumer: Consumer, limit: int | None) -> Reply:
+    return {
+        b"name": consumer.name,
+        b"seen-time": keys.to_wall_time(consumer.seen_ms),
+        b"pel-count": consumer.pending,
+        b"pending": [
+            [format_id(entry_id), keys.to_wall_time(each.delivered_ms), each.deliveries]
+            for entry_id, each in islice(owned(keys, group, consumer, LEAST_ID, GREATEST_ID), limit)
+        ],
+    }
+
+
+def _parse_xinfo(args: Sequence[bytes]) -> Command:
+    name = args[1].upper()
+    if name == b"HELP":
+        return parse_unchanged(args)
+    if len(args[2]) > MAX_KEY_BYTES:
+        fail(f"key is longer than {MAX_KEY_BYTES} bytes")
+    match name:
+        case b"GROUPS":
+            return DescribeGroups(args[2])
+        case b"CONSUMERS":
+            return DescribeConsumers(args[2], args[3])
+    count, refusal = None, ""
+    try:
+        count = _full_count(args)
+    except CommandError as error:
+        refusal = error.failure.message
+    return DescribeStream(args[2], count, refusal)
+
+
+def _full_count(args: Sequence[bytes]) -> int | None:
+    """What FULL is to tell; None without it."""
+    match [word.upper() for word in args[3:5]], len(args):
+        case [], 3:
+            return None
+        case [b"FULL"], 4:
+            return _DEFAULT_COUNT
+        case [b"FULL", b"COUNT"], 6:
+            count = integer(args[5])
+            return count if count >= 0 else _DEFAULT_COUNT
+    return fail(f"unknown subcommand or wrong number of arguments for '{printable_text(args[1])}'. Try XINFO HELP.")
+
+
+# The command table
 
 _GROUP: Final = "stream"
 _VISITS: Final = f"visits at most {ELEMENTS_PER_COMMAND:,} elements"
 _EXACT: Final = "cuts to the very length or ID also with `~`"
+_KEY: Final = (2, 2, 1)
 
 SPECS: Final = (
     machine_spec(
@@ -572,6 +737,46 @@ SPECS: Final = (
         "write denyoom fast",
         differs="counts as a change for those who watch the key",
     ),
+    Spec(
+        name="xinfo",
+        arity=-2,
+        kind=Kind.READ,
+        parse=_parse_xinfo,
+        summary="A container for commands that tell of a stream",
+        group="stream",
+        differs="radix-tree-keys and radix-tree-nodes are those of a stream that was written in one piece",
+        subcommands=(
+            subcommand(
+                "CONSUMERS <key> <group>",
+                4,
+                "Tell of the consumers of a group",
+                "readonly",
+                keys=_KEY,
+                tips=NONDETERMINISTIC,
+            ),
+            subcommand("GROUPS <key>", 3, "Tell of the consumer groups of a stream", "readonly", keys=_KEY),
+            subcommand(
+                "STREAM <key> [FULL [COUNT <count>]]",
+                -3,
+                "Tell of a stream; with FULL, also what is in it",
+                "readonly",
+                keys=_KEY,
+            ),
+            HELP,
+        ),
+    ),
 )
 
-COMMANDS: Final = (Append, Length, Range, Delete, Trim, ReadStreams, AwaitStreams, SetLast)
+COMMANDS: Final = (
+    Append,
+    Length,
+    Range,
+    Delete,
+    Trim,
+    ReadStreams,
+    AwaitStreams,
+    SetLast,
+    DescribeStream,
+    DescribeGroups,
+    DescribeConsumers,
+)

@@ -6,22 +6,41 @@ from collections.abc import Callable, Sequence
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
+from xxhash import xxh3_64_hexdigest
 
-from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, expiry, integer, invalid_expiry
+from raftkv.kv.algorithms.decimals import (
+    DIGITS_SHIFT,
+    MAX_DECIMAL_BYTES,
+    NOT_A_FLOAT,
+    UNLIKE_REDIS,
+    add_decimals,
+    parse_decimal,
+)
+from raftkv.kv.arguments import (
+    INT64_MAX,
+    INT64_MIN,
+    NOT_AN_INTEGER,
+    SYNTAX_ERROR,
+    expiry,
+    integer,
+    invalid_expiry,
+    parse_integer,
+)
 from raftkv.kv.command import MAX_REPLY_BYTES, Command, Read, Write, machine_spec
 from raftkv.kv.commands.generic import Delete
-from raftkv.kv.commands.string_comparison import COMPARISONS, digest_of, holds, operand
 from raftkv.kv.encoding import STRING, Value
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.keyspace_values import string_of
 from raftkv.kv.replies import OK, Reply, fail
+
+# Whole strings
 
 _IF_ABSENT: Final = 1
 _IF_PRESENT: Final = 2
 
 _Milliseconds = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 
-_EXPIRIES: Final = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
+_EXPIRY_OPTIONS: Final = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
 """Option to (unit in milliseconds, counted from now)."""
 
 _NUMBER_BYTES: Final = 20
@@ -59,7 +78,7 @@ class SetWith(Write, frozen=True, array_like=True, gc=False, tag=2):
     def apply(self, changes: Changes) -> Reply:
         due_ms = _due_ms(changes, self.ttl_ms, self.due_ms, "set")
         before = changes.value(self.key)
-        old = _answered(changes, before) if self.answer_old else None
+        old = _charged_string(changes, before) if self.answer_old else None
         if (self.condition == _IF_ABSENT and before is not None) or (self.condition == _IF_PRESENT and before is None):
             return old
         _put(changes, self.key, self.value, before, due_ms, keep_ttl=self.keep_ttl)
@@ -83,8 +102,8 @@ class SetIf(Write, frozen=True, array_like=True, gc=False, tag=20):
         before = changes.value(self.key)
         old = None if before is None else string_of(before)
         if self.answer_old:
-            _answered(changes, before)
-        if not holds(self.comparison, self.compared, old):
+            _charged_string(changes, before)
+        if not comparison_holds(self.comparison, self.compared, old):
             return old if self.answer_old else None
         _put(changes, self.key, self.value, before, due_ms, keep_ttl=self.keep_ttl)
         return old if self.answer_old else OK
@@ -162,7 +181,7 @@ class GetAndDelete(Write, frozen=True, array_like=True, gc=False, tag=25):
         before = changes.value(self.key)
         if before is None:
             return None
-        old = _answered(changes, before)
+        old = _charged_string(changes, before)
         changes.delete(self.key, before)
         return old
 
@@ -180,14 +199,14 @@ class GetAndExpire(Write, frozen=True, array_like=True, gc=False, tag=26):
             return None
         data = string_of(before)
         changes.budget.answer(len(data))
-        if self.option in _EXPIRIES:
+        if self.option in _EXPIRY_OPTIONS:
             due_ms = _due_ms(changes, *_lifetime(self.option, self.amount, "getex"), "getex")
             if due_ms <= changes.clock_ms:
                 changes.delete(self.key, before)
             else:
-                changes.put_anew(self.key, STRING, data, due_ms, before)
+                changes.rewrite(self.key, STRING, data, due_ms, before)
         elif self.option and before.expiry_ms:
-            changes.put_anew(self.key, STRING, data, 0, before)
+            changes.rewrite(self.key, STRING, data, 0, before)
         return data
 
 
@@ -200,7 +219,7 @@ class DeleteIf(Write, frozen=True, array_like=True, gc=False, tag=27):
 
     def apply(self, changes: Changes) -> Reply:
         before = changes.value(self.key)
-        if before is None or not holds(self.comparison, self.compared, string_of(before)):
+        if before is None or not comparison_holds(self.comparison, self.compared, string_of(before)):
             return 0
         changes.delete(self.key, before)
         return 1
@@ -216,7 +235,7 @@ class Digest(Read, frozen=True, array_like=True, gc=False, tag=28):
         return None if data is None else digest_of(data)
 
 
-def _answered(changes: Changes, before: Value | None) -> bytes | None:
+def _charged_string(changes: Changes, before: Value | None) -> bytes | None:
     """The string that `before` is, which is going to be the reply."""
     if before is None:
         return None
@@ -252,7 +271,7 @@ def _put_pairs(changes: Changes, pairs: tuple[tuple[bytes, bytes], ...]) -> None
 
 def _lifetime(option: bytes, amount: bytes, command: str) -> tuple[int, int]:
     """(time to live, due) in milliseconds, one of them 0, that `option` with `amount` asks for."""
-    unit_ms, relative = _EXPIRIES[option]
+    unit_ms, relative = _EXPIRY_OPTIONS[option]
     number = integer(amount)
     if number <= 0:
         invalid_expiry(command)
@@ -287,7 +306,7 @@ class _Options(Struct):
             return 1
         if argument is None:
             fail(SYNTAX_ERROR)
-        if option in _EXPIRIES and self.expiry in (b"", option) and not self.keep_ttl:
+        if option in _EXPIRY_OPTIONS and self.expiry in (b"", option) and not self.keep_ttl:
             self.expiry, self.amount = option, argument
             return 2
         comparison = COMPARISONS.get(option, 0)
@@ -335,7 +354,7 @@ def _parse_getex(args: Sequence[bytes]) -> Command:
         option = args[position].upper()
         if chosen not in (b"", option):
             fail(SYNTAX_ERROR)
-        if option in _EXPIRIES and position + 1 < len(args):
+        if option in _EXPIRY_OPTIONS and position + 1 < len(args):
             position += 1
             amount = args[position]
         elif option != b"PERSIST":
@@ -356,9 +375,208 @@ def _parse_delex(args: Sequence[bytes]) -> Command:
     return DeleteIf(args[1], comparison, operand(comparison, args[3]))
 
 
-_EACH: Final = (1, -1, 1)
+# Conditions: IFEQ, IFNE, IFDEQ, IFDNE
+
+IF_EQUAL: Final = 1
+IF_NOT_EQUAL: Final = 2
+IF_DIGEST_EQUAL: Final = 3
+IF_DIGEST_NOT_EQUAL: Final = 4
+
+COMPARISONS: Final = {
+    b"IFEQ": IF_EQUAL,
+    b"IFNE": IF_NOT_EQUAL,
+    b"IFDEQ": IF_DIGEST_EQUAL,
+    b"IFDNE": IF_DIGEST_NOT_EQUAL,
+}
+"""Option to comparison."""
+
+_DIGEST_BYTES: Final = 16
+_HEXADECIMAL: Final = frozenset(b"0123456789abcdef")
+
+
+def digest_of(data: bytes) -> bytes:
+    """The digest of a value."""
+    return xxh3_64_hexdigest(data).encode()
+
+
+def operand(comparison: int, data: bytes) -> bytes:
+    """`data` as `holds` compares with it.
+
+    Raises:
+        CommandError: it is to be a digest, and is none.
+    """
+    if comparison in (IF_EQUAL, IF_NOT_EQUAL):
+        return data
+    digest = data.lower()
+    if len(digest) != _DIGEST_BYTES or not _HEXADECIMAL.issuperset(digest):
+        fail(f"digest must be exactly {_DIGEST_BYTES} hexadecimal characters")
+    return digest
+
+
+def comparison_holds(comparison: int, compared: bytes, data: bytes | None) -> bool:
+    """Whether `data`, the value of a key, compares so. No value is equal to nothing."""
+    negated = comparison in (IF_NOT_EQUAL, IF_DIGEST_NOT_EQUAL)
+    if data is None:
+        return negated
+    digests = comparison in (IF_DIGEST_EQUAL, IF_DIGEST_NOT_EQUAL)
+    return ((digest_of(data) if digests else data) == compared) != negated
+
+
+# Counters
+
+
+class IncrementBy(Write, frozen=True, array_like=True, gc=False, tag=4):
+    """INCR, INCRBY, DECR, DECRBY."""
+
+    key: bytes
+    amount: int
+
+    def apply(self, changes: Changes) -> Reply:
+        before = changes.value(self.key)
+        number = 0 if before is None else parse_integer(string_of(before))
+        if number is None:
+            fail(NOT_AN_INTEGER)
+        number += self.amount
+        if not INT64_MIN <= number <= INT64_MAX:
+            fail("increment or decrement would overflow")
+        changes.put(self.key, STRING, b"%d" % number, 0 if before is None else before.expiry_ms, before)
+        return number
+
+
+class IncrementByDecimal(Write, frozen=True, array_like=True, gc=False, tag=29):
+    """INCRBYFLOAT. Redis reads `amount` only when it has found a number to add it to, so this does too."""
+
+    key: bytes
+    amount: bytes
+
+    def apply(self, changes: Changes) -> Reply:
+        before = changes.value(self.key)
+        number = parse_decimal(b"0" if before is None else string_of(before))
+        amount = parse_decimal(self.amount)
+        if number is None or amount is None:
+            fail(NOT_A_FLOAT)
+        data = add_decimals(number, amount)
+        changes.work(len(data) >> DIGITS_SHIFT)
+        changes.put(self.key, STRING, data, 0 if before is None else before.expiry_ms, before)
+        return data
+
+
+def _parse_decrby(args: Sequence[bytes]) -> Command:
+    amount = integer(args[2])
+    if amount == INT64_MIN:
+        fail("decrement would overflow")
+    return IncrementBy(args[1], -amount)
+
+
+def _parse_incrbyfloat(args: Sequence[bytes]) -> Command:
+    return IncrementByDecimal(args[1], args[2] if len(args[2]) <= MAX_DECIMAL_BYTES else b"")
+
+
+# Substrings
+
+MAX_STRING_BYTES: Final = 8 << 20
+"""No command makes a string longer than this out of one that is there."""
+
+STRING_LIMIT_NOTE: Final = f"makes no string longer than {MAX_STRING_BYTES >> 20} MiB"
+"""What the table of commands says of those that might."""
+
+_REDIS_MAX_BYTES: Final = 512 << 20
+
+
+class Append(Write, frozen=True, array_like=True, gc=False, tag=30):
+    """APPEND: the new length."""
+
+    key: bytes
+    data: bytes
+
+    def apply(self, changes: Changes) -> Reply:
+        before = changes.value(self.key)
+        if before is None:
+            changes.put_string(self.key, self.data)
+            return len(self.data)
+        old = string_of(before)
+        check_length(len(old) + len(self.data), old)
+        changes.rewrite(self.key, STRING, old + self.data, before.expiry_ms, before)
+        return len(old) + len(self.data)
+
+
+class Length(Read, frozen=True, array_like=True, gc=False, tag=31):
+    """STRLEN."""
+
+    key: bytes
+
+    def read(self, keys: Keyspace) -> Reply:
+        return len(keys.string(self.key) or b"")
+
+
+class GetRange(Read, frozen=True, array_like=True, gc=False, tag=32):
+    """GETRANGE, SUBSTR: from `first` to `last`, inclusive; negative ones count from the end."""
+
+    key: bytes
+    first: int
+    last: int
+
+    def read(self, keys: Keyspace) -> Reply:
+        data = keys.string(self.key) or b""
+        first, last = self.first, self.last
+        if last < first < 0:
+            return b""
+        if first < 0:
+            first = max(first + len(data), 0)
+        if last < 0:
+            last = max(last + len(data), 0)
+        return data[first : last + 1]
+
+
+class SetRange(Write, frozen=True, array_like=True, gc=False, tag=33):
+    """SETRANGE: the new length. What lies between the end and `offset` is filled with zeros."""
+
+    key: bytes
+    offset: Annotated[int, Meta(ge=0, le=INT64_MAX)]
+    data: bytes
+
+    def apply(self, changes: Changes) -> Reply:
+        before = changes.value(self.key)
+        old = b"" if before is None else string_of(before)
+        if not self.data:
+            return len(old)
+        end = self.offset + len(self.data)
+        check_length(end, old)
+        data = old[: self.offset].ljust(self.offset, b"\0") + self.data + old[end:]
+        changes.rewrite(self.key, STRING, data, 0 if before is None else before.expiry_ms, before)
+        return len(data)
+
+
+def check_length(size: int, old: bytes) -> None:
+    """Check that the string `old` may become one of `size` bytes.
+
+    Raises:
+        CommandError: it may not; in Redis's words where it would be too long for Redis too.
+    """
+    if size <= max(len(old), MAX_STRING_BYTES):
+        return
+    if size > _REDIS_MAX_BYTES:
+        fail("string exceeds maximum allowed size (proto-max-bulk-len)")
+    fail(f"the string would have {size} bytes; no command makes one longer than {MAX_STRING_BYTES} bytes")
+
+
+def _parse_setrange(args: Sequence[bytes]) -> Command:
+    offset = integer(args[2])
+    if offset < 0:
+        fail("offset is out of range")
+    return SetRange(args[1], offset, args[3])
+
+
+def _parse_getrange(args: Sequence[bytes]) -> Command:
+    return GetRange(args[1], integer(args[2]), integer(args[3]))
+
+
+# The command table
+
+_ALL_KEYS: Final = (1, -1, 1)
 _PAIRS: Final = (1, -1, 2)
 _SHARDS: Final = "request_policy:multi_shard"
+_FLAGS: Final = "write denyoom fast"
 
 SPECS: Final = (
     machine_spec("set", -3, _parse_set, "Set the string value of a key", "string", "write denyoom"),
@@ -399,7 +617,7 @@ SPECS: Final = (
         "Get the values of all the given keys",
         "string",
         "readonly fast",
-        keys=_EACH,
+        keys=_ALL_KEYS,
         tips=(_SHARDS,),
         differs=f"at most {MAX_REPLY_BYTES >> 20} MiB of values",
     ),
@@ -429,6 +647,58 @@ SPECS: Final = (
     machine_spec(
         "digest", 2, lambda args: Digest(args[1]), "Get the digest of the value of a key", "string", "readonly fast"
     ),
+    machine_spec(
+        "incr", 2, lambda args: IncrementBy(args[1], 1), "Increment the integer value of a key by one", "string", _FLAGS
+    ),
+    machine_spec(
+        "incrby",
+        3,
+        lambda args: IncrementBy(args[1], integer(args[2])),
+        "Increment the integer value of a key",
+        "string",
+        _FLAGS,
+    ),
+    machine_spec(
+        "decr",
+        2,
+        lambda args: IncrementBy(args[1], -1),
+        "Decrement the integer value of a key by one",
+        "string",
+        _FLAGS,
+    ),
+    machine_spec("decrby", 3, _parse_decrby, "Decrement the integer value of a key", "string", _FLAGS),
+    machine_spec(
+        "incrbyfloat",
+        3,
+        _parse_incrbyfloat,
+        "Increment the decimal value of a key",
+        "string",
+        _FLAGS,
+        differs=UNLIKE_REDIS,
+    ),
+    machine_spec(
+        "append",
+        3,
+        lambda args: Append(args[1], args[2]),
+        "Append to the value of a key",
+        "string",
+        "write denyoom fast",
+        differs=STRING_LIMIT_NOTE,
+    ),
+    machine_spec(
+        "strlen", 2, lambda args: Length(args[1]), "Get the length of the value of a key", "string", "readonly fast"
+    ),
+    machine_spec("getrange", 4, _parse_getrange, "Get a part of the value of a key", "string", "readonly"),
+    machine_spec("substr", 4, _parse_getrange, "Get a part of the value of a key, as GETRANGE", "string", "readonly"),
+    machine_spec(
+        "setrange",
+        4,
+        _parse_setrange,
+        "Overwrite a part of the value of a key",
+        "string",
+        "write denyoom",
+        differs=STRING_LIMIT_NOTE,
+    ),
 )
 
 COMMANDS: Final = (
@@ -444,4 +714,10 @@ COMMANDS: Final = (
     GetAndExpire,
     DeleteIf,
     Digest,
+    IncrementBy,
+    IncrementByDecimal,
+    Append,
+    Length,
+    GetRange,
+    SetRange,
 )

@@ -18,16 +18,9 @@ from raftkv.errors import ProtocolError
 from raftkv.kv.arguments import parse_integer, printable
 from raftkv.kv.command import MAX_KEY_BYTES, Command, ConnectionCommand, Kind, Read, Spec, Subcommand, Write
 from raftkv.kv.command_codec import decoders_by_version, stop_at_unknown, unknown_tag
-from raftkv.kv.commands import (
-    families,
-    local_node_specs,
-    local_specs,
-    sessions,
-    single_request_transactions,
-    transactions,
-)
+from raftkv.kv.commands import connection_specs, families, server_specs, sessions, transactions
 from raftkv.kv.commands.families import decode_members
-from raftkv.kv.commands.unsupported import ABSENT
+from raftkv.kv.commands.unsupported import UNSUPPORTED
 from raftkv.kv.msgpack_depth import nested_deeper
 from raftkv.kv.replies import CommandError, fail
 from raftkv.kv.v1_admission import may_stall_version_1
@@ -69,11 +62,11 @@ SPECS: Final[dict[str, Spec]] = {
             *families.SPECS,
             *transactions.SPECS,
             *sessions.specs(lambda args, draw: parse_request(args, draw), lambda commands: encode_commands(commands)),
-            *single_request_transactions.specs(
+            *transactions.single_request_specs(
                 lambda args, draw: _parse_member(args, draw), lambda commands: encode_commands(commands)
             ),
-            *local_specs.SPECS,
-            *local_node_specs.SPECS,
+            *connection_specs.SPECS,
+            *server_specs.SPECS,
         ),
         key=lambda spec: spec.name,
     )
@@ -304,7 +297,7 @@ def _refuse_key() -> NoReturn:
 
 
 def _refuse_unknown(args: Sequence[bytes]) -> NoReturn:
-    advice = ABSENT.get(args[0][:_SHOWN_BYTES].decode("latin-1").lower())
+    advice = UNSUPPORTED.get(args[0][:_SHOWN_BYTES].decode("latin-1").lower())
     if advice is not None:
         fail(f"unknown command '{printable(args[0])}': {advice}")
     shown = ""

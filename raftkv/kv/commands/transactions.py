@@ -12,11 +12,12 @@ The router keeps each connection's queued commands and watches (`router.commands
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftkv.errors import InvariantBroken, ProtocolError
-from raftkv.kv.command import Command, ConnectionCommand, Kind, Read, Spec, Write
+from raftkv.kv.arguments import parse_integer
+from raftkv.kv.command import MAX_KEY_BYTES, Command, ConnectionCommand, Kind, Read, Spec, Write
 from raftkv.kv.command_codec import stop_at_unknown
 from raftkv.kv.commands import families, sessions
 from raftkv.kv.commands.families import decode_members
@@ -25,16 +26,18 @@ from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, Failure, Reply, fail, reply_bytes
 from raftkv.kv.versions import MACHINE_VERSION
 
+# MULTI and EXEC
+
 MAX_REPLY_BYTES: Final = 64 << 20
 """The approximate limit on the total size of a transaction's replies, which every node holds in memory. A machine rule.
 """
 
-LEFT_OUT: Final = Failure(
+REPLY_OMITTED: Final = Failure(
     "ERR",
     f"the command was executed, but not answered: the replies to one transaction have {MAX_REPLY_BYTES} bytes at most",
 )
 
-_MOST_FOUND: Final = 4
+_SKIP_READS_FACTOR: Final = 4
 """Once the replies, including omitted ones, reach this multiple of the limit, the remaining reads are skipped: an
 omitted reply still takes time to compute."""
 
@@ -59,8 +62,8 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
         replies: list[Reply] = []
         size = found = 0
         for command in self.members(changes.version):
-            if found > _MOST_FOUND * MAX_REPLY_BYTES and command.kind is Kind.READ:
-                replies.append(LEFT_OUT)
+            if found > _SKIP_READS_FACTOR * MAX_REPLY_BYTES and command.kind is Kind.READ:
+                replies.append(REPLY_OMITTED)
                 continue
             reply = apply_one(command, changes)
             if changes.budget.has_refused(reply):
@@ -69,7 +72,7 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
             reply_size = reply_bytes(reply)
             found += reply_size
             if size + reply_size > MAX_REPLY_BYTES and reply_size > _SMALL_BYTES:
-                reply, reply_size = LEFT_OUT, _SMALL_BYTES
+                reply, reply_size = REPLY_OMITTED, _SMALL_BYTES
             replies.append(reply)
             size += reply_size
         changes.end_transaction()
@@ -128,6 +131,95 @@ def _spec(name: str, arity: int, summary: str, flags: str, last_key: int = 0, di
     )
 
 
+# RAFTKV.EXEC and RAFTKV.REVISIONS
+
+Draw = Callable[[], int]
+Parse = Callable[[Sequence[bytes], Draw], tuple[Spec, Command]]
+
+_WRAPPERS: Final = (b"RAFTKV.EXEC", b"RAFTKV.ONCE")
+"""The commands that contain other commands."""
+
+_USAGE: Final = "RAFTKV.EXEC is called with how many keys are watched, these with their revisions, and each command behind its length"
+
+
+def _counted(arg: bytes, most: int) -> int:
+    number = parse_integer(arg)
+    if number is None or not 0 <= number <= most:
+        fail(_USAGE)
+    return number
+
+
+def _watches(args: Sequence[bytes]) -> tuple[tuple[bytes, int], ...]:
+    """Parse alternating keys and revisions."""
+    watches: list[tuple[bytes, int]] = []
+    for key, text in zip(args[::2], args[1::2], strict=True):
+        revision = parse_integer(text)
+        if revision is None:
+            fail(_USAGE)
+        if len(key) > MAX_KEY_BYTES:
+            fail(f"key is longer than {MAX_KEY_BYTES} bytes")
+        watches.append((key, revision))
+    return tuple(watches)
+
+
+def single_request_specs(parse: Parse, encode: Callable[[Sequence[Command]], bytes]) -> tuple[Spec, ...]:
+    """Return the table entries of these commands. The table passes in its own functions, to avoid an import cycle.
+
+    Args:
+        parse: parses a nested request, and returns its spec and command.
+        encode: encodes a list of commands.
+    """
+
+    def member(args: Sequence[bytes], draw: Draw) -> Command:
+        if (name := args[0].upper()) in _WRAPPERS:  # check before parsing, which would recurse without bound
+            fail(f"{name.decode()} can be no part of RAFTKV.EXEC")
+        spec, command = parse(args, draw)
+        if spec.kind is Kind.CONNECTION or "no_multi" in spec.flags:
+            fail(f"{spec.name.upper()} can be no part of RAFTKV.EXEC")
+        return command
+
+    def parse_exec(args: Sequence[bytes], draw: Draw = lambda: 0) -> Command:
+        position = 2 + 2 * _counted(args[1], (len(args) - 2) // 2)
+        watches = _watches(args[2:position])
+        members: list[Command] = []
+        while position < len(args):
+            count = _counted(args[position], len(args) - position - 1)
+            if count == 0:
+                fail(_USAGE)
+            members.append(member(args[position + 1 : position + 1 + count], draw))
+            position += 1 + count
+        return Transaction(watches, encode(members))
+
+    return (
+        Spec(
+            name="raftkv.exec",
+            arity=-2,
+            kind=Kind.WRITE,
+            parse=parse_exec,
+            random=True,
+            compose=parse_exec,
+            summary="Execute commands together, if keys still have the revisions that they had",
+            group="transactions",
+            flags=("write", "denyoom", "noscript", "no_multi", "movablekeys"),
+        ),
+        Spec(
+            name="raftkv.revisions",
+            arity=-2,
+            kind=Kind.READ,
+            parse=lambda args: Revisions(tuple(args[1:])),
+            summary="Get the numbers that tell whether keys have changed",
+            group="transactions",
+            flags=("readonly", "noscript", "no_multi", "fast"),
+            first_key=1,
+            last_key=-1,
+            step=1,
+        ),
+    )
+
+
+# The command table
+
+
 SPECS: Final = (
     _spec("discard", 1, "Discard all commands issued after MULTI", "noscript loading stale fast allow_busy"),
     _spec("exec", 1, "Execute all commands issued after MULTI", "noscript loading stale skip_slowlog"),
@@ -152,4 +244,7 @@ SPECS: Final = (
     ),
 )
 
-COMMANDS: Final = (Transaction, Revisions)
+COMMANDS: Final = (
+    Transaction,
+    Revisions,
+)

@@ -20,5 +20,5 @@ _ADVICE: Final = {
     "every acknowledged write is on the disks of a majority; WAIT waits for more": "waitaof",
 }
 
-ABSENT: Final = {name: advice for advice, names in _ADVICE.items() for name in names.split()}
+UNSUPPORTED: Final = {name: advice for advice, names in _ADVICE.items() for name in names.split()}
 """Maps a lower-case command name to its advice."""

@@ -46,9 +46,9 @@ _CHECKSUM_SHIFT: Final = 5
 _EXPANDED_SHIFT: Final = 8
 """Producing 2**8 bytes from compressed ones is one step of work."""
 
-MOST_PIECES: Final = 600_000
+MAX_LZF_TOKENS: Final = 600_000
 """Of so many pieces the compressed strings of a value may be: some tenths of a second. Text has one for every four to seven bytes."""
-_PIECES_SHIFT: Final = 2
+_TOKENS_SHIFT: Final = 2
 """So many pieces, as a power of two, are read in a step (`kv.cost_limits`)."""
 
 
@@ -62,36 +62,36 @@ class Content(Struct, frozen=True):
     due_ms: list[int] = []
 
 
-def dumped(content: Content) -> bytes:
+def encode_dump(content: Content) -> bytes:
     """What DUMP answers of a value."""
     parts = [bytes([_PLAIN[content.kind]])]
     if content.kind != STRING:
-        parts.append(length(len(content.elements) // (2 if content.kind == HASH else 1)))
-    strings = map(string_of, content.elements)
+        parts.append(encode_length(len(content.elements) // (2 if content.kind == HASH else 1)))
+    strings = map(encode_string, content.elements)
     if content.kind == SORTED_SET:
         parts += (part for element in zip(strings, map(_DOUBLE.pack, content.scores), strict=True) for part in element)
     else:
         parts += strings
-    return sealed(parts)
+    return with_footer(parts)
 
 
-def sealed(parts: Sequence[bytes]) -> bytes:
+def with_footer(parts: Sequence[bytes]) -> bytes:
     """The parts of a value, with the version and the checksum."""
     data = b"".join(parts) + VERSION.to_bytes(2, "little")
     return data + crc64(data).to_bytes(8, "little")
 
 
-def string_of(data: bytes) -> bytes:
+def encode_string(data: bytes) -> bytes:
     """A string as it is written."""
     number = parse_integer(data) if len(data) <= 11 else None
     if number is not None:
         for mark, form in enumerate(_NUMBERS, 0xC0):
             if -(1 << 8 * form.size - 1) <= number < 1 << 8 * form.size - 1:
                 return bytes([mark]) + form.pack(number)
-    return length(len(data)) + data
+    return encode_length(len(data)) + data
 
 
-def length(size: int) -> bytes:
+def encode_length(size: int) -> bytes:
     """A length, or a number below 2**64, as it is written."""
     if size < 1 << 6:
         return size.to_bytes()
@@ -104,8 +104,8 @@ def uncounted(steps: int) -> None:
     """The `Counter` of a caller without a budget."""
 
 
-def restored(
-    data: bytes, most_bytes: int, most_elements: int, step: Counter = uncounted, work: Counter = uncounted
+def decode_dump(
+    data: bytes, max_bytes: int, max_elements: int, step: Counter = uncounted, work: Counter = uncounted
 ) -> Content:
     """The value that `data` was made of.
 
@@ -119,14 +119,14 @@ def restored(
     Raises:
         CommandError: it is no value, or is larger; or what `step` raises.
     """
-    reader = opened(data, most_bytes, most_elements, step, work)
+    reader = open_payload(data, max_bytes, max_elements, step, work)
     form = reader.take(1)[0]
-    kind, read = _FORMS.get(form) or refuse()
+    kind, read = _RDB_TYPES.get(form) or refuse()
     elements = read(reader)
     reader.end()
     scores: list[float] = []
     due_ms: list[int] = []
-    if form in _WITH_TIMES:
+    if form in _WITH_TTLS:
         due_ms = [_time(text) for text in elements[2::3]]
         elements = [part for at, part in enumerate(elements) if at % 3 < 2]
     if kind == SORTED_SET:
@@ -137,7 +137,7 @@ def restored(
     return Content(kind, elements, scores, due_ms if any(due_ms) else [])
 
 
-def opened(data: bytes, most_bytes: int, most_elements: int, step: Counter, work: Counter) -> Reader:
+def open_payload(data: bytes, max_bytes: int, max_elements: int, step: Counter, work: Counter) -> Reader:
     """What takes `data` apart, whose checksum is right; the arguments are those of `restored`.
 
     Raises:
@@ -146,7 +146,7 @@ def opened(data: bytes, most_bytes: int, most_elements: int, step: Counter, work
     work(len(data) >> _CHECKSUM_SHIFT)
     if len(data) < _FOOTER.size or crc64(data[:-8]) != int.from_bytes(data[-8:], "little"):
         fail("DUMP payload version or checksum are wrong")
-    return Reader(data[: -_FOOTER.size], most_bytes, most_elements, step, work)
+    return Reader(data[: -_FOOTER.size], max_bytes, max_elements, step, work)
 
 
 def refuse() -> NoReturn:
@@ -167,13 +167,13 @@ def _time(text: bytes) -> int:
 class Reader:
     """Takes bytes apart, from the first to the last."""
 
-    def __init__(self, data: bytes, most_bytes: int, most_elements: int, step: Counter, work: Counter) -> None:
+    def __init__(self, data: bytes, max_bytes: int, max_elements: int, step: Counter, work: Counter) -> None:
         self._work = work
         self._data = data
         self._at = 0
-        self._bytes_left = most_bytes
-        self._elements_left = most_elements
-        self._pieces_left = MOST_PIECES
+        self._bytes_left = max_bytes
+        self._elements_left = max_elements
+        self._tokens_left = MAX_LZF_TOKENS
         self.step = step
 
     def take(self, size: int) -> bytes:
@@ -218,9 +218,9 @@ class Reader:
             packed, size = self.number(), self.number()
             self.grow(size)
             self._work(size >> _EXPANDED_SHIFT)
-            found, pieces = _decompressed(self.take(packed), size, self._pieces_left)
-            self._pieces_left -= pieces
-            self.step(pieces >> _PIECES_SHIFT)
+            found, tokens = _decompressed(self.take(packed), size, self._tokens_left)
+            self._tokens_left -= tokens
+            self.step(tokens >> _TOKENS_SHIFT)
             return found
         if mark[0] > _COMPRESSED:
             refuse()
@@ -257,15 +257,15 @@ class Reader:
         return found if len(found) % each == 0 else refuse()
 
 
-def _decompressed(data: bytes, size: int, most_pieces: int) -> tuple[bytes, int]:
+def _decompressed(data: bytes, size: int, max_tokens: int) -> tuple[bytes, int]:
     """What LZF has made `data` of, which has `size` bytes; and of how many pieces, which are runs of bytes, and distances back to what came
     before."""
     made = bytearray()
-    at = pieces = 0
+    at = tokens = 0
     try:
         while at < len(data):
-            pieces += 1
-            if pieces > most_pieces:
+            tokens += 1
+            if tokens > max_tokens:
                 fail("the value is compressed in too many pieces; set rdbcompression to no where it is dumped")
             head = data[at]
             if head < 0x20:
@@ -285,13 +285,13 @@ def _decompressed(data: bytes, size: int, most_pieces: int) -> tuple[bytes, int]
             made += made[start : start + count] if back >= count else (made[start:] * (1 + count // back))[:count]
     except IndexError:
         refuse()
-    return (bytes(made), pieces) if len(made) == size and at == len(data) else refuse()
+    return (bytes(made), tokens) if len(made) == size and at == len(data) else refuse()
 
 
 # Packed elements.
 
 
-def _of_intset(data: bytes) -> Iterator[bytes]:
+def _iter_intset(data: bytes) -> Iterator[bytes]:
     width, count = int.from_bytes(data[:4], "little"), int.from_bytes(data[4:8], "little")
     if width not in (2, 4, 8) or len(data) != 8 + width * count:
         refuse()
@@ -299,7 +299,7 @@ def _of_intset(data: bytes) -> Iterator[bytes]:
         yield b"%d" % int.from_bytes(data[at : at + width], "little", signed=True)
 
 
-def of_listpack(data: bytes) -> Iterator[bytes]:
+def iter_listpack(data: bytes) -> Iterator[bytes]:
     """Each entry is a head, what it tells of, and how long both are, in a form that is read backwards."""
     at = 6
     while data[at : at + 1] not in (b"", b"\xff"):
@@ -308,53 +308,55 @@ def of_listpack(data: bytes) -> Iterator[bytes]:
         if head < 0x80:
             yield b"%d" % head
         elif head < 0xC0:
-            yield _cut(data, at, head & 0x3F)
+            yield _slice(data, at, head & 0x3F)
             at += head & 0x3F
         elif head < 0xE0:
-            number = (head & 0x1F) << 8 | _cut(data, at, 1)[0]
+            number = (head & 0x1F) << 8 | _slice(data, at, 1)[0]
             yield b"%d" % (number - (1 << 13) if number >= 1 << 12 else number)
             at += 1
         elif head < 0xF1:
             width = 1 if head < 0xF0 else 4
             size = (
-                (head & 0xF) << 8 | _cut(data, at, 1)[0] if width == 1 else int.from_bytes(_cut(data, at, 4), "little")
+                (head & 0xF) << 8 | _slice(data, at, 1)[0]
+                if width == 1
+                else int.from_bytes(_slice(data, at, 4), "little")
             )
-            yield _cut(data, at + width, size)
+            yield _slice(data, at + width, size)
             at += width + size
         elif head < 0xF5:
             width = (2, 3, 4, 8)[head - 0xF1]
-            yield b"%d" % int.from_bytes(_cut(data, at, width), "little", signed=True)
+            yield b"%d" % int.from_bytes(_slice(data, at, width), "little", signed=True)
             at += width
         else:
             refuse()
-        at += bytes_of_size(at - start)
+        at += backlen_size(at - start)
     if at != len(data) - 1:
         refuse()
 
 
-def bytes_of_size(size: int) -> int:
+def backlen_size(size: int) -> int:
     """In how many bytes a listpack says behind an entry how long it is. Where there are more than one, the greatest number of that many is
     written with one more."""
     return 1 + (size >= 1 << 7) + sum(size >= (1 << bits) - 1 for bits in (14, 21, 28))
 
 
-def _of_ziplist(data: bytes) -> Iterator[bytes]:
+def _iter_ziplist(data: bytes) -> Iterator[bytes]:
     """Each entry is how long the one before it is, a head, and what that tells of."""
     at = 10
     while data[at : at + 1] not in (b"", b"\xff"):
         at += 5 if data[at] == 0xFE else 1
-        head = _cut(data, at, 1)[0]
+        head = _slice(data, at, 1)[0]
         at += 1
         if head < 0xC0:
             width = (0, 1, 4)[head >> 6]
-            size = int.from_bytes(_cut(data, at, width)) | (0 if width == 4 else (head & 0x3F) << 8 * width)
-            yield _cut(data, at + width, size)
+            size = int.from_bytes(_slice(data, at, width)) | (0 if width == 4 else (head & 0x3F) << 8 * width)
+            yield _slice(data, at + width, size)
             at += width + size
         elif 0xF1 <= head <= 0xFD:
             yield b"%d" % (head - 0xF1)
         else:
             width = _WIDTHS.get(head) or refuse()
-            yield b"%d" % int.from_bytes(_cut(data, at, width), "little", signed=True)
+            yield b"%d" % int.from_bytes(_slice(data, at, width), "little", signed=True)
             at += width
     if at != len(data) - 1:
         refuse()
@@ -364,7 +366,7 @@ _WIDTHS: Final = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
 """How many bytes a number in a ziplist has, by its head."""
 
 
-def _cut(data: bytes, at: int, size: int) -> bytes:
+def _slice(data: bytes, at: int, size: int) -> bytes:
     found = data[at : at + size]
     return found if len(found) == size else refuse()
 
@@ -388,7 +390,7 @@ def _scored(reader: Reader) -> list[bytes]:
     return found
 
 
-def _timed(reader: Reader) -> list[bytes]:
+def _hash_with_ttls(reader: Reader) -> list[bytes]:
     """Fields, values, and when each field is due: how long after the first one that ever is, and 1 more, or 0 for never."""
     first_ms = int.from_bytes(reader.take(8), "little")
     found: list[bytes] = []
@@ -398,18 +400,18 @@ def _timed(reader: Reader) -> list[bytes]:
     return found
 
 
-def _packed_timed(reader: Reader) -> list[bytes]:
+def _listpack_with_ttls(reader: Reader) -> list[bytes]:
     """The same, with the times themselves."""
     reader.take(8)  # when the first one is due
-    return reader.packed(of_listpack, 3)
+    return reader.packed(iter_listpack, 3)
 
 
-def _nodes(reader: Reader) -> list[bytes]:
+def _quicklist(reader: Reader) -> list[bytes]:
     """A list of ziplists."""
-    return [element for _ in reader.nodes() for element in reader.packed(_of_ziplist, 1)]
+    return [element for _ in reader.nodes() for element in reader.packed(_iter_ziplist, 1)]
 
 
-def _marked_nodes(reader: Reader) -> list[bytes]:
+def _quicklist_2(reader: Reader) -> list[bytes]:
     """A list of listpacks, and of elements that are too long for one."""
     found: list[bytes] = []
     for _ in reader.nodes():
@@ -417,29 +419,29 @@ def _marked_nodes(reader: Reader) -> list[bytes]:
             reader.add(1)
             found.append(reader.string())
         else:
-            found += reader.packed(of_listpack, 1)
+            found += reader.packed(iter_listpack, 1)
     return found
 
 
-_FORMS: Final[dict[int, tuple[int, Callable[[Reader], list[bytes]]]]] = {
+_RDB_TYPES: Final[dict[int, tuple[int, Callable[[Reader], list[bytes]]]]] = {
     0: (STRING, lambda reader: [reader.string()]),
     1: (LIST, _strings(1)),
     2: (SET, _strings(1)),
     4: (HASH, _strings(2)),
     5: (SORTED_SET, _scored),
-    10: (LIST, _packed(_of_ziplist)),
-    11: (SET, _packed(_of_intset)),
-    12: (SORTED_SET, _packed(_of_ziplist, 2)),
-    13: (HASH, _packed(_of_ziplist, 2)),
-    14: (LIST, _nodes),
-    16: (HASH, _packed(of_listpack, 2)),
-    17: (SORTED_SET, _packed(of_listpack, 2)),
-    18: (LIST, _marked_nodes),
-    20: (SET, _packed(of_listpack)),
-    24: (HASH, _timed),
-    25: (HASH, _packed_timed),
+    10: (LIST, _packed(_iter_ziplist)),
+    11: (SET, _packed(_iter_intset)),
+    12: (SORTED_SET, _packed(_iter_ziplist, 2)),
+    13: (HASH, _packed(_iter_ziplist, 2)),
+    14: (LIST, _quicklist),
+    16: (HASH, _packed(iter_listpack, 2)),
+    17: (SORTED_SET, _packed(iter_listpack, 2)),
+    18: (LIST, _quicklist_2),
+    20: (SET, _packed(iter_listpack)),
+    24: (HASH, _hash_with_ttls),
+    25: (HASH, _listpack_with_ttls),
 }
 """By what begins it, the type of a value and how it is read."""
 
-_WITH_TIMES: Final = (24, 25)
+_WITH_TTLS: Final = (24, 25)
 """The forms of hashes with fields that expire, which Redis writes since 7.4."""

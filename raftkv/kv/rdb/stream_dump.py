@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.kv.keyspace import Changes, Keyspace
-from raftkv.kv.rdb.stream_format import Delivered, GroupContent, Member, StreamContent
+from raftkv.kv.rdb.stream_format import ConsumerContent, Delivered, GroupContent, StreamContent
 from raftkv.kv.replies import fail
 from raftkv.kv.types.stream import GREATEST_ID, LEAST_ID, Fields, Id, Stream, append, entries, find, open_stream, save
 from raftkv.kv.types.stream_groups import (
@@ -27,36 +27,36 @@ _PENDING_BYTES: Final = 48
 """About what a pending entry takes where it is dumped: two IDs and a time."""
 
 
-def stream_content(keys: Keyspace, key: bytes, most_bytes: int) -> StreamContent:
+def stream_content(keys: Keyspace, key: bytes, max_bytes: int) -> StreamContent:
     """What is in the stream at `key`, which is one.
 
     Raises:
-        CommandError: it has more than `most_bytes`.
+        CommandError: it has more than `max_bytes`.
     """
     stream = find(keys, key)
     if stream is None:
         return StreamContent([], LEAST_ID, LEAST_ID, 0, [])
     size = 0
     found: list[tuple[Id, Fields]] = []
-    for place, fields in entries(keys, stream, LEAST_ID, GREATEST_ID):
+    for entry_id, fields in entries(keys, stream, LEAST_ID, GREATEST_ID):
         size += _ENTRY_BYTES + sum(map(len, fields))
-        if size > most_bytes:
-            fail(f"DUMP found more than {most_bytes} bytes; read the value in parts")
-        found.append((place, fields))
+        if size > max_bytes:
+            fail(f"DUMP found more than {max_bytes} bytes; read the value in parts")
+        found.append((entry_id, fields))
     groups = list(all_groups(keys, stream))
-    if size + _PENDING_BYTES * sum(group.pending + group.consumers for group in groups) > most_bytes:
-        fail(f"DUMP found more than {most_bytes} bytes; read the value in parts")
+    if size + _PENDING_BYTES * sum(group.pending + group.consumers for group in groups) > max_bytes:
+        fail(f"DUMP found more than {max_bytes} bytes; read the value in parts")
     return StreamContent(found, stream.last, stream.deleted, stream.added, [_group(keys, group) for group in groups])
 
 
 def _group(keys: Keyspace, group: Group) -> GroupContent:
-    places: dict[bytes, list[Id]] = {}
+    entry_ids: dict[bytes, list[Id]] = {}
     delivered: dict[Id, Delivered] = {}
-    for place, each in pending(keys, group, LEAST_ID, GREATEST_ID):
-        places.setdefault(each.consumer, []).append(place)
-        delivered[place] = Delivered(keys.to_wall_time(each.delivered_ms), each.deliveries)
+    for entry_id, each in pending(keys, group, LEAST_ID, GREATEST_ID):
+        entry_ids.setdefault(each.consumer, []).append(entry_id)
+        delivered[entry_id] = Delivered(keys.to_wall_time(each.delivered_ms), each.deliveries)
     members = [
-        Member(each.name, keys.to_wall_time(each.seen_ms), places.get(each.number, []))
+        ConsumerContent(each.name, keys.to_wall_time(each.seen_ms), entry_ids.get(each.number, []))
         for each in all_consumers(keys, group)
     ]
     return GroupContent(group.name, group.last, group.read, delivered, members)
@@ -72,8 +72,8 @@ def write_stream(changes: Changes, key: bytes, content: StreamContent) -> None:
     changes.budget.step(len(sizes) + 2 * sum(len(group.pending) for group in content.groups))
     changes.budget.write(key, sum(sizes))
     stream = open_stream(changes, key)
-    for place, fields in content.entries:
-        append(changes, stream, place, fields)
+    for entry_id, fields in content.entries:
+        append(changes, stream, entry_id, fields)
     stream.last, stream.deleted, stream.added = content.last, content.deleted, content.added
     save(changes, stream)
     for each in content.groups:
@@ -86,13 +86,13 @@ def _write_batch(changes: Changes, stream: Stream, content: GroupContent) -> Non
     for member in content.members:
         consumer = create_consumer(changes, group, member.name)
         consumer.seen_ms = changes.to_log_time(member.seen_ms)
-        for place in member.places:
-            known = content.pending[place]
+        for entry_id in member.entry_ids:
+            known = content.pending[entry_id]
             deliver(
                 changes,
                 group,
                 consumer,
-                place,
+                entry_id,
                 None,
                 Pending(consumer.number, changes.to_log_time(known.ms), known.deliveries),
             )

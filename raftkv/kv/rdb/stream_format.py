@@ -19,21 +19,21 @@ from raftkv.kv.arguments import INT64_MAX
 from raftkv.kv.rdb.format import (
     Counter,
     Reader,
-    bytes_of_size,
-    length,
-    of_listpack,
-    opened,
+    backlen_size,
+    encode_length,
+    encode_string,
+    iter_listpack,
+    open_payload,
     refuse,
-    sealed,
-    string_of,
     uncounted,
+    with_footer,
 )
-from raftkv.kv.types.stream import LEAST_ID, MOST, Fields, Id
+from raftkv.kv.types.stream import LEAST_ID, MAX_ID_PART, Fields, Id
 
-FORMS: Final = (b"\x0f", b"\x13", b"\x15")
+RDB_TYPES: Final = (b"\x0f", b"\x13", b"\x15")
 """What the forms begin with, the oldest first."""
 
-_FIRST, _WRITTEN, _LAST = (form[0] for form in FORMS)
+_FIRST, _WRITTEN, _LAST = (form[0] for form in RDB_TYPES)
 _ENTRIES_PER_NODE: Final = 100
 _DELETED: Final = 1
 _SHARES_FIELDS: Final = 2
@@ -57,12 +57,12 @@ class Delivered(Struct, frozen=True):
     deliveries: int
 
 
-class Member(Struct, frozen=True):
+class ConsumerContent(Struct, frozen=True):
     """A consumer: when it was seen, and the IDs of what is pending for it."""
 
     name: bytes
     seen_ms: int
-    places: list[Id]
+    entry_ids: list[Id]
 
 
 class GroupContent(Struct, frozen=True):
@@ -72,7 +72,7 @@ class GroupContent(Struct, frozen=True):
     last: Id
     read: int | None
     pending: dict[Id, Delivered]
-    members: list[Member]
+    members: list[ConsumerContent]
 
 
 class StreamContent(Struct, frozen=True):
@@ -88,29 +88,31 @@ class StreamContent(Struct, frozen=True):
 # Writing.
 
 
-def dumped_stream(content: StreamContent) -> bytes:
+def encode_stream_dump(content: StreamContent) -> bytes:
     """What DUMP answers of a stream."""
     entries = content.entries
     nodes = [entries[at : at + _ENTRIES_PER_NODE] for at in range(0, len(entries), _ENTRIES_PER_NODE)]
-    parts = [bytes([_WRITTEN]), length(len(nodes))]
+    parts = [bytes([_WRITTEN]), encode_length(len(nodes))]
     for node in nodes:
-        parts += (string_of(_id.pack(*node[0][0])), string_of(_packed(node)))
+        parts += (encode_string(_id.pack(*node[0][0])), encode_string(_packed(node)))
     first = entries[0][0] if entries else LEAST_ID
-    parts += map(length, (len(entries), *content.last, *first, *content.deleted, content.added, len(content.groups)))
+    parts += map(
+        encode_length, (len(entries), *content.last, *first, *content.deleted, content.added, len(content.groups))
+    )
     for group in content.groups:
         parts += _group(group)
-    return sealed(parts)
+    return with_footer(parts)
 
 
 def _group(group: GroupContent) -> Iterator[bytes]:
-    yield string_of(group.name)
-    yield from map(length, (*group.last, (group.read or 0) & MOST, len(group.pending)))
-    for place, each in group.pending.items():
-        yield from (_id.pack(*place), _ms.pack(each.ms), length(each.deliveries))
-    yield length(len(group.members))
+    yield encode_string(group.name)
+    yield from map(encode_length, (*group.last, (group.read or 0) & MAX_ID_PART, len(group.pending)))
+    for entry_id, each in group.pending.items():
+        yield from (_id.pack(*entry_id), _ms.pack(each.ms), encode_length(each.deliveries))
+    yield encode_length(len(group.members))
     for member in group.members:
-        yield from (string_of(member.name), _ms.pack(member.seen_ms), length(len(member.places)))
-        yield from (_id.pack(*place) for place in member.places)
+        yield from (encode_string(member.name), _ms.pack(member.seen_ms), encode_length(len(member.entry_ids)))
+        yield from (_id.pack(*entry_id) for entry_id in member.entry_ids)
 
 
 def _packed(node: list[tuple[Id, Fields]]) -> bytes:
@@ -124,11 +126,11 @@ def _packed(node: list[tuple[Id, Fields]]) -> bytes:
             words += (_SHARES_FIELDS, *distance, *fields[1::2], _WORDS_OF_ENTRY + len(names))
         else:
             words += (0, *distance, len(fields) // 2, *fields, _WORDS_OF_ENTRY + 1 + len(fields))
-    data = b"".join(map(_spelled, words))
+    data = b"".join(map(_listpack_entry, words))
     return _listpack.pack(_listpack.size + len(data) + 1, min(len(words), 0xFFFF)) + data + b"\xff"
 
 
-def _spelled(word: int | bytes) -> bytes:
+def _listpack_entry(word: int | bytes) -> bytes:
     """An entry of a listpack, with its length behind it, seven bits in a byte and the lowest last."""
     if isinstance(word, int):
         data = bytes([word]) if 0 <= word < 1 << 7 else b"\xf4" + _word.pack((word + (1 << 63)) % (1 << 64) - (1 << 63))
@@ -141,18 +143,18 @@ def _spelled(word: int | bytes) -> bytes:
     size = len(data)
     if size < 1 << 7:
         return data + bytes([size])
-    last = bytes_of_size(size) - 1
+    last = backlen_size(size) - 1
     return data + bytes([size >> 7 * last, *(size >> 7 * at & 0x7F | 0x80 for at in range(last - 1, -1, -1))])
 
 
 # Reading.
 
 
-def restored_stream(
-    data: bytes, most_bytes: int, most_elements: int, step: Counter = uncounted, work: Counter = uncounted
+def decode_stream_dump(
+    data: bytes, max_bytes: int, max_elements: int, step: Counter = uncounted, work: Counter = uncounted
 ) -> StreamContent:
     """The stream that `data` was made of; arguments and errors are those of `kv.rdb.format.restored`."""
-    reader = opened(data, most_bytes, most_elements, step, work)
+    reader = open_payload(data, max_bytes, max_elements, step, work)
     form = reader.take(1)[0]
     if form not in (_FIRST, _WRITTEN, _LAST):
         refuse()
@@ -164,8 +166,8 @@ def restored_stream(
         deleted, added = _numbers(reader), min(reader.number(), INT64_MAX)
     groups = [_read_group(reader, form) for _ in reader.counted()]
     reader.end()
-    places = [LEAST_ID, *(place for place, _ in entries), last]
-    rising = all(one < other for one, other in pairwise(places[:-1])) and places[-2] <= last
+    entry_ids = [LEAST_ID, *(entry_id for entry_id, _ in entries), last]
+    rising = all(one < other for one, other in pairwise(entry_ids[:-1])) and entry_ids[-2] <= last
     if count != len(entries) or not rising or not _all_differ(each.name for each in groups):
         refuse()
     return StreamContent(entries, last, deleted, added, groups)
@@ -175,12 +177,12 @@ def _numbers(reader: Reader) -> Id:
     return reader.number(), reader.number()
 
 
-def _place(reader: Reader) -> Id:
+def _raw_id(reader: Reader) -> Id:
     ms, sequence = _id.unpack(reader.take(_id.size))
     return ms, sequence
 
 
-def _moment(reader: Reader) -> int:
+def _timestamp(reader: Reader) -> int:
     [ms] = _ms.unpack(reader.take(_ms.size))
     return max(int(ms), 0)
 
@@ -210,7 +212,7 @@ def _node(reader: Reader) -> Iterator[tuple[Id, Fields]]:
         if not flags & _DELETED:
             reader.add(1)
             reader.grow(sum(map(len, fields)))
-            yield ((base_ms + ms) & MOST, (base_sequence + sequence) & MOST), fields
+            yield ((base_ms + ms) & MAX_ID_PART, (base_sequence + sequence) & MAX_ID_PART), fields
     if next(words, None) is not None:
         refuse()
 
@@ -218,7 +220,7 @@ def _node(reader: Reader) -> Iterator[tuple[Id, Fields]]:
 def _words(reader: Reader) -> Iterator[bytes]:
     """What is in a listpack, each of which takes its time."""
     words: list[bytes] = []
-    found = of_listpack(reader.string())
+    found = iter_listpack(reader.string())
     while some := list(islice(found, _WORDS_AT_ONCE)):
         reader.step(_STEPS_PER_WORD * len(some))
         words += some
@@ -242,10 +244,12 @@ def _read_group(reader: Reader, form: int) -> GroupContent:
     name, last = reader.string(), _numbers(reader)
     read = None if form == _FIRST else reader.number()
     if read is not None and read > INT64_MAX:
-        read -= MOST + 1
-    pending = {_place(reader): Delivered(_moment(reader), min(reader.number(), INT64_MAX)) for _ in reader.counted()}
-    members = [_member(reader, form) for _ in reader.counted()]
-    owned = [place for member in members for place in member.places]
+        read -= MAX_ID_PART + 1
+    pending = {
+        _raw_id(reader): Delivered(_timestamp(reader), min(reader.number(), INT64_MAX)) for _ in reader.counted()
+    }
+    members = [_read_consumer(reader, form) for _ in reader.counted()]
+    owned = [entry_id for member in members for entry_id in member.entry_ids]
     if len(owned) != len(pending) or set(owned) != pending.keys() or not _all_differ(each.name for each in members):
         refuse()
     if read is not None and read < -1:
@@ -253,8 +257,8 @@ def _read_group(reader: Reader, form: int) -> GroupContent:
     return GroupContent(name, last, read, pending, members)
 
 
-def _member(reader: Reader, form: int) -> Member:
-    name, seen_ms = reader.string(), _moment(reader)
+def _read_consumer(reader: Reader, form: int) -> ConsumerContent:
+    name, seen_ms = reader.string(), _timestamp(reader)
     if form == _LAST:
-        _moment(reader)  # when it was given something last
-    return Member(name, seen_ms, [_place(reader) for _ in reader.counted()])
+        _timestamp(reader)  # when it was given something last
+    return ConsumerContent(name, seen_ms, [_raw_id(reader) for _ in reader.counted()])

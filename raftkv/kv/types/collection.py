@@ -19,7 +19,7 @@ from typing import Final
 
 from xxhash import xxh3_64_digest
 
-from raftkv.kv.encoding import ELEMENTS, LIST, SORTED_SET, STREAM, Value, cut_off
+from raftkv.kv.encoding import ELEMENTS, LIST, SORTED_SET, STREAM, Value, raise_truncated
 
 NUMBER_BYTES: Final = 12
 PREFIX_BYTES: Final = 1 + NUMBER_BYTES
@@ -85,7 +85,7 @@ class Collection:
     @property
     def end(self) -> bytes:
         """The exclusive upper bound of the collection's row keys."""
-        return following(self.prefix)
+        return prefix_end(self.prefix)
 
     @property
     def bounds(self) -> tuple[bytes, bytes]:
@@ -104,12 +104,12 @@ def number_of(revision: int, ordinal: int) -> bytes:
 def decode_collection(key: bytes, value: Value) -> Collection:
     """Decode the collection that `value` describes."""
     if len(value.data) != _VALUE.size:
-        cut_off(value.data)
+        raise_truncated(value.data)
     number, count, first = _VALUE.unpack(value.data)
     return Collection(key, value.type, number, count, first, value.expiry_ms)
 
 
-def following(prefix: bytes) -> bytes:
+def prefix_end(prefix: bytes) -> bytes:
     """Return the smallest key above all keys that start with `prefix`, which must not be all 0xFF."""
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes([stripped[-1] + 1])

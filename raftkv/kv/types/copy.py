@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from raftkv.kv.encoding import HASH, LIST, STREAM, Value, cut_off
+from raftkv.kv.encoding import HASH, LIST, STREAM, Value, raise_truncated
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
-from raftkv.kv.types.hash_ttl import copy_times
+from raftkv.kv.types.hash_ttl import copy_field_ttls
 from raftkv.kv.types.list import row_at
 from raftkv.kv.types.stream_groups import all_rows
 
@@ -29,7 +29,7 @@ def copy_collection(changes: Changes, source: Collection, to: bytes, displaced: 
     # Never read past the last row: finding the next one may mean skipping millions of tombstones.
     rows = list(islice(_rows_of(changes, source), count))
     if len(rows) != count:
-        cut_off(b"")
+        raise_truncated(b"")
     if displaced is not None:
         changes.delete(to, displaced)
     made = changes.open(to, source.kind)
@@ -39,7 +39,7 @@ def copy_collection(changes: Changes, source: Collection, to: bytes, displaced: 
     if source.kind != HASH:
         made.first = source.first
     elif source.first:
-        copy_times(changes, source, made)
+        copy_field_ttls(changes, source, made)
     changes.save(made)
     changes.pushed[to] = None
 

@@ -9,7 +9,7 @@ from raftkv.kv.encoding import HASH_BYTES
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import fail
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
-from raftkv.kv.types.hash_ttl import is_due, keep_for_ever
+from raftkv.kv.types.hash_ttl import is_expired, persist_fields
 
 MAX_NAME_BYTES: Final = 64 << 10
 """The maximum length of a hash field or set member. Like a key, it is part of a row key."""
@@ -39,7 +39,7 @@ def put_named(changes: Changes, collection: Collection, row: bytes, value: bytes
 def add_named(changes: Changes, collection: Collection, row: bytes) -> None:
     """Add an element without a value, unless it exists. The caller must save the collection if its count grew."""
     if changes.row(row) is None:
-        changes.budget.look(row)
+        changes.budget.check_read(row)
         changes.put_element(collection, row, b"")
         collection.count += 1
 
@@ -53,17 +53,17 @@ def remove_named(changes: Changes, collection: Collection, names: Sequence[bytes
     return len(there)
 
 
-def forget_due(changes: Changes, collection: Collection, fields: Iterable[bytes]) -> bool:
+def remove_expired(changes: Changes, collection: Collection, fields: Iterable[bytes]) -> bool:
     """Remove the expired ones among `fields` before they are written. If this returns True, the caller must reopen the
     hash."""
     if not 0 < collection.first < changes.clock_ms:
         return False
-    return remove_named(changes, collection, [field for field in fields if is_due(changes, collection, field)]) > 0
+    return remove_named(changes, collection, [field for field in fields if is_expired(changes, collection, field)]) > 0
 
 
 def remove_present(changes: Changes, collection: Collection, names: Sequence[bytes]) -> None:
     """Remove the elements `names`, which must exist, without reading them. The caller must save the collection."""
     for row in sorted(map(collection.hashed, names)):
         changes.put_element(collection, row, None)
-    keep_for_ever(changes, collection, names)
+    persist_fields(changes, collection, names)
     collection.count -= len(names)

@@ -19,7 +19,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from raftkv.kv.keyspace import Changes, Keyspace
-from raftkv.kv.types.collection import PREFIX_BYTES, Collection, following
+from raftkv.kv.types.collection import PREFIX_BYTES, Collection, prefix_end
 
 _DUE: Final = b"d"
 _FIELD: Final = b"f"
@@ -32,12 +32,12 @@ def due_ms(keys: Keyspace, collection: Collection, field: bytes) -> int:
     return int.from_bytes(keys.row(collection.expiries.prefix + _FIELD + field) or b"") if collection.first else 0
 
 
-def is_due(keys: Keyspace, collection: Collection, field: bytes) -> bool:
+def is_expired(keys: Keyspace, collection: Collection, field: bytes) -> bool:
     """Return whether `field` has expired. Its row may still exist until `kv.expiry` deletes it."""
     return 0 < collection.first < keys.clock_ms and 0 < due_ms(keys, collection, field) < keys.clock_ms
 
 
-def let_expire(changes: Changes, collection: Collection, field: bytes, due_ms: int) -> None:
+def set_field_expiry(changes: Changes, collection: Collection, field: bytes, due_ms: int) -> None:
     """Set the existing `field` to expire at `due_ms` on the log clock; 0 removes its TTL."""
     expiries = collection.expiries
     name = expiries.prefix + _FIELD + field
@@ -54,14 +54,14 @@ def let_expire(changes: Changes, collection: Collection, field: bytes, due_ms: i
         changes.put_element(expiries, name, None)
 
 
-def keep_for_ever(changes: Changes, collection: Collection, fields: Iterable[bytes]) -> None:
+def persist_fields(changes: Changes, collection: Collection, fields: Iterable[bytes]) -> None:
     """Remove the TTLs of `fields`, which were overwritten or deleted."""
     if collection.first:
         for field in fields:
-            let_expire(changes, collection, field, 0)
+            set_field_expiry(changes, collection, field, 0)
 
 
-def copy_times(changes: Changes, source: Collection, made: Collection) -> None:
+def copy_field_ttls(changes: Changes, source: Collection, made: Collection) -> None:
     """Copy the field TTLs of `source` to its copy `made`.
 
     Raises:
@@ -73,11 +73,11 @@ def copy_times(changes: Changes, source: Collection, made: Collection) -> None:
     changes.note_first_due(made, source.first)
 
 
-def next_due(changes: Changes, collection: Collection, limit: int) -> tuple[list[bytes], int]:
+def expired_fields(changes: Changes, collection: Collection, limit: int) -> tuple[list[bytes], int]:
     """Return the first `limit` expired fields, and the expiry time of the next field (0 if there is none)."""
     start = collection.expiries.prefix + _DUE
     fields: list[bytes] = []
-    for row, _ in changes.walk(start, following(start)):
+    for row, _ in changes.walk(start, prefix_end(start)):
         due_ms = int.from_bytes(row[PREFIX_BYTES + 1 : _FIELD_AT])
         if len(fields) == limit or due_ms >= changes.clock_ms:
             return fields, due_ms

@@ -26,7 +26,7 @@ from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
 from raftkv.kv.types.collection import Collection
 
-MOST_STEPS: Final = 100_000
+MAX_LIST_STEPS: Final = 100_000
 """Steps that one write may spend on searching, removing or moving: one per element, plus one per 512 bytes. A step
 takes about 2 microseconds on a small machine, and followers start an election after 1 second without the leader."""
 
@@ -91,7 +91,7 @@ def bounded(
         StateDamaged: a row is missing.
     """
     changes.budget.step(0)
-    left = MOST_STEPS
+    left = MAX_LIST_STEPS
     walks = (
         (changes.walk(row_at(elements, start), row_at(elements, stop), backwards=backwards), start, stop)
         for start, stop in spans
@@ -107,13 +107,13 @@ def bounded(
 
 def expect(changes: Changes, count: int, each: int = 1) -> None:
     """Fail now if `bounded` would fail on `count` elements."""
-    if count * each > MOST_STEPS:
+    if count * each > MAX_LIST_STEPS:
         _refuse()
     changes.budget.expect(count * each)
 
 
 def _refuse() -> NoReturn:
-    fail(f"the command would visit or move more elements than one write may: it takes more than {MOST_STEPS} steps")
+    fail(f"the command would visit or move more elements than one write may: it takes more than {MAX_LIST_STEPS} steps")
 
 
 def push(changes: Changes, elements: Collection, values: Sequence[bytes], *, left: bool) -> None:

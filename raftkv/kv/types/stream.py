@@ -26,12 +26,12 @@ import msgspec
 
 from raftkv.errors import StateDamaged
 from raftkv.kv.arguments import INT64_MAX, parse_integer
-from raftkv.kv.encoding import STREAM, cut_off
+from raftkv.kv.encoding import STREAM, raise_truncated
 from raftkv.kv.keyspace import FEW_ELEMENTS, Changes, Keyspace
 from raftkv.kv.replies import fail
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 
-MOST: Final = 2**64 - 1
+MAX_ID_PART: Final = 2**64 - 1
 """The maximum of each part of an ID."""
 
 NOT_AN_ID: Final = "Invalid stream ID specified as stream command argument"
@@ -43,9 +43,9 @@ Fields = list[bytes]
 """Alternating fields and values."""
 
 LEAST_ID: Final = (0, 0)
-GREATEST_ID: Final = (MOST, MOST)
+GREATEST_ID: Final = (MAX_ID_PART, MAX_ID_PART)
 
-_MEMORY_ROW: Final = b"h"
+_METADATA_ROW: Final = b"h"
 _ENTRIES: Final = b"i"
 _ENTRY_AT: Final = PREFIX_BYTES + 1
 _FEW_FIELDS: Final = 16
@@ -55,7 +55,7 @@ slow to decode and return."""
 _LONGEST_ID: Final = 127
 _NUMBER: Final = re.compile(rb"[ \t\n\v\f\r]*([+-]?[0-9]+)")
 
-_memory = struct.Struct(">QQQQQQQ")
+_metadata = struct.Struct(">QQQQQQQ")
 _id = struct.Struct(">QQ")
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(list[bytes])
@@ -77,9 +77,9 @@ class Stream:
             self.last = self.first = self.deleted = LEAST_ID
             self.added = 0
             return
-        if len(row) != _memory.size:
-            cut_off(row)
-        *numbers, self.added = _memory.unpack(row)
+        if len(row) != _metadata.size:
+            raise_truncated(row)
+        *numbers, self.added = _metadata.unpack(row)
         self.last, self.first, self.deleted = ((numbers[at], numbers[at + 1]) for at in (0, 2, 4))
 
     @property
@@ -121,7 +121,7 @@ def parse_bound(data: bytes, missing: int) -> tuple[Id, bool]:
     return parse_id(data, missing), False
 
 
-def spell_id(found: Id) -> bytes:
+def format_id(found: Id) -> bytes:
     """Format an ID as `ms-sequence`."""
     return b"%d-%d" % found
 
@@ -129,9 +129,9 @@ def spell_id(found: Id) -> bytes:
 def following_id(found: Id) -> Id | None:
     """Return the next possible ID, or None."""
     ms, sequence = found
-    if sequence < MOST:
+    if sequence < MAX_ID_PART:
         return ms, sequence + 1
-    return (ms + 1, 0) if ms < MOST else None
+    return (ms + 1, 0) if ms < MAX_ID_PART else None
 
 
 def preceding_id(found: Id) -> Id | None:
@@ -139,7 +139,7 @@ def preceding_id(found: Id) -> Id | None:
     ms, sequence = found
     if sequence:
         return ms, sequence - 1
-    return (ms - 1, MOST) if ms else None
+    return (ms - 1, MAX_ID_PART) if ms else None
 
 
 def _parts(data: bytes) -> tuple[int, bytes | None]:
@@ -160,7 +160,7 @@ def _number(data: bytes) -> int:
     if found is None:
         return _refuse_id()
     number = int(found[1])
-    return number % 2**64 if abs(number) <= MOST else _refuse_id()
+    return number % 2**64 if abs(number) <= MAX_ID_PART else _refuse_id()
 
 
 def _refuse_id() -> NoReturn:
@@ -179,7 +179,7 @@ def find(keys: Keyspace, key: bytes) -> Stream | None:
     found = keys.collection(key, STREAM)
     if found is None:
         return None
-    row = keys.row(found.prefix + _MEMORY_ROW)
+    row = keys.row(found.prefix + _METADATA_ROW)
     if row is None:
         raise StateDamaged(
             "a stream does not say what it remembers; restart the node, and another one that has it sends it"
@@ -193,7 +193,7 @@ def own_rows(changes: Changes, collection: Collection) -> Iterator[tuple[bytes, 
     Raises:
         CommandError: during the iteration, when the budget is exhausted.
     """
-    name = collection.prefix + _MEMORY_ROW
+    name = collection.prefix + _METADATA_ROW
     row = changes.row(name)
     if row is None:
         return
@@ -217,19 +217,19 @@ def save(changes: Changes, stream: Stream) -> None:
     """Write the metadata row and the value row of a changed stream."""
     collection = stream.collection
     collection.count = max(collection.count, 1)
-    row = _memory.pack(*stream.last, *stream.first, *stream.deleted, stream.added)
-    changes.put_element(collection, collection.prefix + _MEMORY_ROW, row)
+    row = _metadata.pack(*stream.last, *stream.first, *stream.deleted, stream.added)
+    changes.put_element(collection, collection.prefix + _METADATA_ROW, row)
     changes.save(collection)
 
 
-def append(changes: Changes, stream: Stream, place: Id, fields: Sequence[bytes]) -> None:
+def append(changes: Changes, stream: Stream, entry_id: Id, fields: Sequence[bytes]) -> None:
     """Append an entry. `entry_id` must be greater than all earlier IDs."""
     if not stream.length:
-        stream.first = place
-    stream.last = place
+        stream.first = entry_id
+    stream.last = entry_id
     stream.added = min(stream.added + 1, INT64_MAX)  # XSETID may have set it to the maximum
     stream.collection.count = max(stream.collection.count, 1) + 1
-    changes.put_element(stream.collection, _row(stream, place), _encoder.encode(fields))
+    changes.put_element(stream.collection, _row(stream, entry_id), _encoder.encode(fields))
     changes.pushed[stream.collection.key] = None
 
 
@@ -241,31 +241,31 @@ def entries(
         yield _id_at(name), _fields(keys, value)
 
 
-def find_entry(keys: Keyspace, stream: Stream, place: Id) -> Fields | None:
+def find_entry(keys: Keyspace, stream: Stream, entry_id: Id) -> Fields | None:
     """Return the fields of the entry `entry_id`, or None.
 
     Raises:
         CommandError: the budget is exhausted.
     """
-    row = keys.long_row(_row(stream, place)) if stream.first <= place <= stream.last and stream.length else None
+    row = keys.long_row(_row(stream, entry_id)) if stream.first <= entry_id <= stream.last and stream.length else None
     keys.visit(0 if row is None else len(row))
     return None if row is None else _fields(keys, row)
 
 
-def remove(changes: Changes, stream: Stream, place: Id) -> bool:
+def remove(changes: Changes, stream: Stream, entry_id: Id) -> bool:
     """Remove the entry `entry_id`, and return whether it existed."""
-    name = _row(stream, place)
-    if not stream.length or place < stream.first or changes.long_row(name) is None:
+    name = _row(stream, entry_id)
+    if not stream.length or entry_id < stream.first or changes.long_row(name) is None:
         return False
     changes.put_element(stream.collection, name, None)
     stream.collection.count -= 1
-    stream.deleted = max(stream.deleted, place)
-    if place == stream.first:
-        stream.first = _first_from(changes, stream, place)
+    stream.deleted = max(stream.deleted, entry_id)
+    if entry_id == stream.first:
+        stream.first = _first_from(changes, stream, entry_id)
     return True
 
 
-def cut_to_length(changes: Changes, stream: Stream, length: int, limit: int = 0) -> int:
+def trim_to_length(changes: Changes, stream: Stream, length: int, limit: int = 0) -> int:
     """Remove the oldest entries beyond `length`, at most `limit` unless that is 0. Return how many were removed.
 
     Raises:
@@ -276,15 +276,15 @@ def cut_to_length(changes: Changes, stream: Stream, length: int, limit: int = 0)
         count = min(count, limit)
     staying = stream.length - count
     if not count or not staying:
-        return _cut(changes, stream, count, None)
+        return _trim(changes, stream, count, None)
     from_end = staying < count
     changes.expect(min(staying, count))
     rows = _rows(changes, stream, stream.first, stream.last, backwards=from_end)
     name, _ = next(islice(rows, staying - 1 if from_end else count, None))
-    return _cut(changes, stream, count, _id_at(name))
+    return _trim(changes, stream, count, _id_at(name))
 
 
-def cut_before(changes: Changes, stream: Stream, least: Id, limit: int = 0) -> int:
+def trim_before(changes: Changes, stream: Stream, least: Id, limit: int = 0) -> int:
     """Remove the entries with IDs below `least`, at most `limit` unless that is 0. Return how many were removed.
 
     Raises:
@@ -293,12 +293,12 @@ def cut_before(changes: Changes, stream: Stream, least: Id, limit: int = 0) -> i
     count = 0
     for name, _ in _rows(changes, stream, stream.first, stream.last):
         if _id_at(name) >= least or (limit and count == limit):
-            return _cut(changes, stream, count, _id_at(name))
+            return _trim(changes, stream, count, _id_at(name))
         count += 1
-    return _cut(changes, stream, count, None)
+    return _trim(changes, stream, count, None)
 
 
-def _cut(changes: Changes, stream: Stream, count: int, first: Id | None) -> int:
+def _trim(changes: Changes, stream: Stream, count: int, first: Id | None) -> int:
     """Remove the first `count` entries. `first` is the first one that remains, or None if none does."""
     if not count:
         return 0
@@ -310,26 +310,26 @@ def _cut(changes: Changes, stream: Stream, count: int, first: Id | None) -> int:
         for name, _ in list(changes.elements(_row(stream, stream.first), end)):
             changes.put_element(collection, name, None)
     collection.count -= count
-    stream.first = first or _behind(stream.last)
+    stream.first = first or _after(stream.last)
     return count
 
 
-def _first_from(keys: Keyspace, stream: Stream, place: Id) -> Id:
+def _first_from(keys: Keyspace, stream: Stream, entry_id: Id) -> Id:
     """Return the first existing ID from `entry_id` on, or the ID after `stream.last` if there is none."""
-    for name, _ in _rows(keys, stream, place, stream.last):
+    for name, _ in _rows(keys, stream, entry_id, stream.last):
         return _id_at(name)
-    return _behind(stream.last)
+    return _after(stream.last)
 
 
-def _behind(last: Id) -> Id:
+def _after(last: Id) -> Id:
     return following_id(last) or last
 
 
 # Rows
 
 
-def _row(stream: Stream, place: Id) -> bytes:
-    return stream.collection.prefix + _ENTRIES + _id.pack(*place)
+def _row(stream: Stream, entry_id: Id) -> bytes:
+    return stream.collection.prefix + _ENTRIES + _id.pack(*entry_id)
 
 
 def _rows(
@@ -344,7 +344,7 @@ def _rows(
 
 def _id_at(name: bytes) -> Id:
     if len(name) != _ENTRY_AT + _id.size:
-        cut_off(name)
+        raise_truncated(name)
     ms, sequence = _id.unpack_from(name, _ENTRY_AT)
     return ms, sequence
 
@@ -353,7 +353,7 @@ def _fields(keys: Keyspace, value: bytes) -> Fields:
     try:
         fields = _decoder.decode(value)
     except msgspec.DecodeError:
-        return cut_off(value)
+        return raise_truncated(value)
     if len(fields) > _FEW_FIELDS:
         keys.work(len(fields) >> 2)
     return fields

@@ -28,9 +28,9 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from raftkv.kv.arguments import INT64_MAX
-from raftkv.kv.encoding import cut_off
+from raftkv.kv.encoding import raise_truncated
 from raftkv.kv.keyspace import FEW_ELEMENTS, Changes, Keyspace
-from raftkv.kv.types.collection import Collection, following
+from raftkv.kv.types.collection import Collection, prefix_end
 from raftkv.kv.types.stream import GREATEST_ID, LEAST_ID, Id, Stream, own_rows
 
 UNKNOWN: Final = -1
@@ -101,7 +101,7 @@ class Group:
 
     def __init__(self, stream: Stream, name: bytes, row: bytes) -> None:
         if len(row) != _group.size:
-            cut_off(row)
+            raise_truncated(row)
         self.stream = stream
         self.name = name
         number, *numbers, read, consumers, pending = _group.unpack(row)
@@ -139,7 +139,7 @@ def find_group(keys: Keyspace, stream: Stream, name: bytes) -> Group | None:
 def all_groups(keys: Keyspace, stream: Stream) -> Iterator[Group]:
     """Iterate over the groups of a stream, ordered by name."""
     start = stream.collection.prefix + _NAMES
-    for name, row in keys.elements(start, following(start)):
+    for name, row in keys.elements(start, prefix_end(start)):
         yield Group(stream, name[len(start) :], row)
 
 
@@ -156,7 +156,7 @@ def destroy_group(changes: Changes, group: Group) -> None:
     """Delete a group with its consumers and pending entries, at a bounded cost."""
     collection = group.stream.collection
     changes.put_element(collection, collection.prefix + _NAMES + group.name, None)
-    start, end = group.prefix, following(group.prefix)
+    start, end = group.prefix, prefix_end(group.prefix)
     if group.rows > FEW_ELEMENTS:
         changes.drop_range(collection, start, end)
     else:
@@ -179,7 +179,7 @@ def save_group(changes: Changes, group: Group) -> None:
         changes.put_element(collection, name, _consumer.pack(consumer.seen_ms, consumer.pending) + consumer.name)
     group.changed.clear()
     if group.gone:
-        group.first = next((place for place, _ in pending(changes, group, group.first, GREATEST_ID)), LEAST_ID)
+        group.first = next((entry_id for entry_id, _ in pending(changes, group, group.first, GREATEST_ID)), LEAST_ID)
         group.gone = False
     row = _group.pack(group.number, *group.last, *group.first, group.read, group.consumers, group.pending)
     changes.put_element(collection, collection.prefix + _NAMES + group.name, row)
@@ -196,10 +196,10 @@ def all_rows(changes: Changes, collection: Collection) -> Iterator[tuple[bytes, 
     """
     yield from own_rows(changes, collection)
     names = collection.prefix + _NAMES
-    for name, row in changes.elements(names, following(names)) if collection.first else ():
+    for name, row in changes.elements(names, prefix_end(names)) if collection.first else ():
         yield name, row
         prefix = collection.prefix + _ROWS + row[: len(collection.number)]
-        yield from changes.elements(prefix, following(prefix))
+        yield from changes.elements(prefix, prefix_end(prefix))
 
 
 # Consumers
@@ -218,14 +218,14 @@ def consumer_at(keys: Keyspace, group: Group, number: bytes) -> Consumer:
         return known
     row = keys.long_row(group.prefix + _CONSUMERS + number) or b""
     if len(row) < _consumer.size:
-        cut_off(row)
+        raise_truncated(row)
     return Consumer(number, row[_consumer.size :], *_consumer.unpack_from(row))
 
 
 def all_consumers(keys: Keyspace, group: Group) -> Iterator[Consumer]:
     """Iterate over the consumers of a group, ordered by name."""
     start = group.prefix + _CONSUMER_NAMES
-    for _, number in keys.elements(start, following(start)):
+    for _, number in keys.elements(start, prefix_end(start)):
         yield consumer_at(keys, group, number)
 
 
@@ -238,7 +238,7 @@ def create_consumer(changes: Changes, group: Group, name: bytes) -> Consumer:
     return made
 
 
-def seen_consumer(changes: Changes, group: Group, name: bytes) -> Consumer:
+def touch_consumer(changes: Changes, group: Group, name: bytes) -> Consumer:
     """Return the consumer `name`, creating it if necessary, and update the time at which it was last seen."""
     found = find_consumer(changes, group, name)
     if found is None:
@@ -256,7 +256,7 @@ def delete_consumer(changes: Changes, group: Group, consumer: Consumer) -> None:
     """
     collection = group.stream.collection
     area = group.prefix + _OWNED + consumer.number
-    names = [name for name, _ in changes.elements(area, following(area))] if consumer.pending else []
+    names = [name for name, _ in changes.elements(area, prefix_end(area))] if consumer.pending else []
     changes.budget.step(_STEPS_PER_REMOVAL * len(names))
     for name in names:
         changes.put_element(collection, _pending_row(group, _id_at(name)), None)
@@ -272,9 +272,9 @@ def delete_consumer(changes: Changes, group: Group, consumer: Consumer) -> None:
 # Pending entries
 
 
-def find_pending(keys: Keyspace, group: Group, place: Id) -> Pending | None:
+def find_pending(keys: Keyspace, group: Group, entry_id: Id) -> Pending | None:
     """Return the PEL record of `entry_id`, or None if it is not pending."""
-    row = keys.row(_pending_row(group, place)) if group.pending else None
+    row = keys.row(_pending_row(group, entry_id)) if group.pending else None
     return None if row is None else _decode(row)
 
 
@@ -300,40 +300,40 @@ def owned(keys: Keyspace, group: Group, consumer: Consumer, start: Id, end: Id) 
         return
     area = group.prefix + _OWNED + consumer.number
     for name, _ in islice(keys.elements(area + _id.pack(*start), area + _id.pack(*end) + b"\0"), consumer.pending):
-        place = _id_at(name)
-        yield place, _decode(keys.row(_pending_row(group, place)) or b"")
+        entry_id = _id_at(name)
+        yield entry_id, _decode(keys.row(_pending_row(group, entry_id)) or b"")
 
 
 def deliver(
-    changes: Changes, group: Group, consumer: Consumer, place: Id, before: Pending | None, now: Pending
+    changes: Changes, group: Group, consumer: Consumer, entry_id: Id, before: Pending | None, now: Pending
 ) -> None:
     """Make `entry_id` pending for `consumer`. `before` is its previous PEL record and `now` the new one."""
     if before is not None and before.consumer != consumer.number:
-        release(changes, group, place, before)
+        release(changes, group, entry_id, before)
         before = None
     if before is None:
-        group.first = min(group.first, place) if group.pending else place
+        group.first = min(group.first, entry_id) if group.pending else entry_id
         group.pending += 1
         consumer.pending += 1
         group.changed[consumer.number] = consumer
-        changes.put_element(group.stream.collection, group.prefix + _OWNED + consumer.number + _id.pack(*place), b"")
+        changes.put_element(group.stream.collection, group.prefix + _OWNED + consumer.number + _id.pack(*entry_id), b"")
     row = _pending.pack(consumer.number, now.delivered_ms, min(now.deliveries, INT64_MAX))
-    changes.put_element(group.stream.collection, _pending_row(group, place), row)
+    changes.put_element(group.stream.collection, _pending_row(group, entry_id), row)
 
 
-def release(changes: Changes, group: Group, place: Id, before: Pending) -> None:
+def release(changes: Changes, group: Group, entry_id: Id, before: Pending) -> None:
     """Remove `entry_id`, whose PEL record is `before`, from the pending entries."""
     consumer = consumer_at(changes, group, before.consumer)
     consumer.pending -= 1
     group.changed[consumer.number] = consumer
     group.pending -= 1
-    group.gone |= place == group.first
-    changes.put_element(group.stream.collection, _pending_row(group, place), None)
-    changes.put_element(group.stream.collection, group.prefix + _OWNED + consumer.number + _id.pack(*place), None)
+    group.gone |= entry_id == group.first
+    changes.put_element(group.stream.collection, _pending_row(group, entry_id), None)
+    changes.put_element(group.stream.collection, group.prefix + _OWNED + consumer.number + _id.pack(*entry_id), None)
 
 
-def _pending_row(group: Group, place: Id) -> bytes:
-    return b"".join((group.prefix, _PENDING, _id.pack(*place)))
+def _pending_row(group: Group, entry_id: Id) -> bytes:
+    return b"".join((group.prefix, _PENDING, _id.pack(*entry_id)))
 
 
 def _id_at(name: bytes) -> Id:
@@ -344,29 +344,29 @@ def _id_at(name: bytes) -> Id:
 
 def _decode(row: bytes) -> Pending:
     if len(row) != _pending.size:
-        cut_off(row)
+        raise_truncated(row)
     return Pending(*_pending.unpack(row))
 
 
 # Read counters and lag
 
 
-def entries_read(stream: Stream, place: Id) -> int:
+def entries_read(stream: Stream, entry_id: Id) -> int:
     """Return how many entries had been added to the stream up to `entry_id`, or `UNKNOWN`.
 
     Deletions from the middle make this unknowable, because only the greatest deleted ID is recorded.
     """
     if not stream.added:
         return 0
-    if not stream.length and place <= stream.last:
+    if not stream.length and entry_id <= stream.last:
         return stream.added
-    if place == stream.last:
+    if entry_id == stream.last:
         return stream.added
-    if place > stream.last or (stream.deleted != LEAST_ID and stream.deleted >= stream.first):
+    if entry_id > stream.last or (stream.deleted != LEAST_ID and stream.deleted >= stream.first):
         return UNKNOWN
-    if place < stream.first:
+    if entry_id < stream.first:
         return stream.added - stream.length
-    return stream.added - stream.length + 1 if place == stream.first else UNKNOWN
+    return stream.added - stream.length + 1 if entry_id == stream.first else UNKNOWN
 
 
 def has_gaps(stream: Stream, start: Id) -> bool:
@@ -374,14 +374,14 @@ def has_gaps(stream: Stream, start: Id) -> bool:
     return bool(stream.length) and stream.deleted >= max(start, stream.first) and stream.deleted != LEAST_ID
 
 
-def advance(group: Group, place: Id) -> None:
+def advance(group: Group, entry_id: Id) -> None:
     """Make `entry_id` the group's last delivered entry, and update its read counter."""
     stream = group.stream
-    if group.read != UNKNOWN and not has_gaps(stream, place):
+    if group.read != UNKNOWN and not has_gaps(stream, entry_id):
         group.read = min(group.read + 1, INT64_MAX)
     elif stream.added:
-        group.read = entries_read(stream, place)
-    group.last = place
+        group.read = entries_read(stream, entry_id)
+    group.last = entry_id
 
 
 def lag(group: Group) -> int | None:

@@ -20,9 +20,9 @@ from typing import Final
 from msgspec import Struct
 from xxhash import xxh3_64_digest
 
-from raftkv.kv.algorithms.floats import SCORE_BYTES, after, bound, decode, encode, ordered, unordered
+from raftkv.kv.algorithms.floats import SCORE_BYTES, bound, decode, encode, from_sortable, sortable_after, to_sortable
 from raftkv.kv.arguments import integer
-from raftkv.kv.encoding import SORTED_SET, cut_off
+from raftkv.kv.encoding import SORTED_SET, raise_truncated
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
@@ -38,7 +38,7 @@ _PAGE_ROWS: Final = 512
 _BEFORE: Final = -1
 _CLOSED: Final = 0
 _OPEN: Final = 1
-_BEHIND: Final = 2
+_AFTER: Final = 2
 
 Element = tuple[bytes, float]
 """A member and its score."""
@@ -68,12 +68,12 @@ class ByScore(Struct, frozen=True, array_like=True, tag=2, gc=False):
     def rows(self, found: Collection) -> tuple[bytes, bytes]:
         """Return the half-open range of order rows."""
         prefix = found.prefix + SCORES
-        low = after(self.low) if self.low_open else ordered(self.low)
-        high = ordered(self.high) if self.high_open else after(self.high)
+        low = sortable_after(self.low) if self.low_open else to_sortable(self.low)
+        high = to_sortable(self.high) if self.high_open else sortable_after(self.high)
         return prefix + low, prefix + high
 
 
-class Edge(Struct, frozen=True, array_like=True, gc=False):
+class LexBound(Struct, frozen=True, array_like=True, gc=False):
     """One bound of a lexicographic range. `kind` is 0 for `[member`, 1 for `(member`, -1 for `-` and 2 for `+`."""
 
     kind: int
@@ -81,13 +81,13 @@ class Edge(Struct, frozen=True, array_like=True, gc=False):
 
     def is_above(self, member: bytes) -> bool:
         """Return whether `member` satisfies this bound, taken as the upper one."""
-        if self.kind in (_BEFORE, _BEHIND):
-            return self.kind == _BEHIND
+        if self.kind in (_BEFORE, _AFTER):
+            return self.kind == _AFTER
         return member < self.member if self.kind == _OPEN else member <= self.member
 
     def is_below(self, member: bytes) -> bool:
         """Return whether `member` satisfies this bound, taken as the lower one."""
-        if self.kind in (_BEFORE, _BEHIND):
+        if self.kind in (_BEFORE, _AFTER):
             return self.kind == _BEFORE
         return member > self.member if self.kind == _OPEN else member >= self.member
 
@@ -99,14 +99,14 @@ class ByMember(Struct, frozen=True, array_like=True, tag=3, gc=False):
     range, skips the offset, and continues while members are within the range.
     """
 
-    low: Edge
-    high: Edge
+    low: LexBound
+    high: LexBound
 
     def is_empty(self) -> bool:
         """Return whether the range can contain no member."""
         low, high = self.low, self.high
-        if low.kind in (_BEFORE, _BEHIND) or high.kind in (_BEFORE, _BEHIND):
-            return low.kind == _BEHIND or high.kind == _BEFORE
+        if low.kind in (_BEFORE, _AFTER) or high.kind in (_BEFORE, _AFTER):
+            return low.kind == _AFTER or high.kind == _BEFORE
         return low.member > high.member or (low.member == high.member and _OPEN in (low.kind, high.kind))
 
 
@@ -126,17 +126,17 @@ def by_score(low: bytes, high: bytes) -> ByScore:
 
 def by_member(low: bytes, high: bytes) -> ByMember:
     """Parse a lexicographic range."""
-    return ByMember(_edge(low), _edge(high))
+    return ByMember(_lex_bound(low), _lex_bound(high))
 
 
-def _edge(data: bytes) -> Edge:
+def _lex_bound(data: bytes) -> LexBound:
     if data[:2] in (b"-", b"-\0"):
-        return Edge(_BEFORE, b"")
+        return LexBound(_BEFORE, b"")
     if data[:2] in (b"+", b"+\0"):
-        return Edge(_BEHIND, b"")
+        return LexBound(_AFTER, b"")
     if data[:1] not in (b"(", b"["):
         fail("min or max not valid string range item")
-    return Edge(_OPEN if data.startswith(b"(") else _CLOSED, data[1:])
+    return LexBound(_OPEN if data.startswith(b"(") else _CLOSED, data[1:])
 
 
 # Single members
@@ -176,21 +176,21 @@ def put(changes: Changes, found: Collection, member: bytes, before: float | None
         found.count += 1
         changes.pushed[found.key] = None
     else:
-        drop_place(changes, found, member, before)
+        drop_order_row(changes, found, member, before)
     changes.put_element(found, _member_row(found, member), encode(score))
-    changes.put_element(found, _place_row(found, member, score), b"")
+    changes.put_element(found, _order_row(found, member, score), b"")
 
 
 def remove(changes: Changes, found: Collection, member: bytes, score: float) -> None:
     """Remove `member`, which has `score`."""
     found.count -= 1
     changes.put_element(found, _member_row(found, member), None)
-    drop_place(changes, found, member, score)
+    drop_order_row(changes, found, member, score)
 
 
-def drop_place(changes: Changes, found: Collection, member: bytes, score: float) -> None:
+def drop_order_row(changes: Changes, found: Collection, member: bytes, score: float) -> None:
     """Delete the order row of `member` at `score`."""
-    changes.put_element(found, _place_row(found, member, score), None)
+    changes.put_element(found, _order_row(found, member, score), None)
 
 
 def remove_all(changes: Changes, found: Collection, elements: Sequence[Element]) -> None:
@@ -212,7 +212,7 @@ def remove_whole(changes: Changes, found: Collection) -> None:
         changes.delete(found.key, before)
 
 
-def store_found(changes: Changes, key: bytes, elements: Sequence[Element]) -> int:
+def store_charged(changes: Changes, key: bytes, elements: Sequence[Element]) -> int:
     """Like `store`, but charge for the elements, which come from the state.
 
     Raises:
@@ -238,7 +238,7 @@ def store(changes: Changes, key: bytes, elements: Iterable[Element]) -> int:
 # Ranges
 
 
-def part(
+def range_elements(
     keys: Keyspace, found: Collection, span: Span, backwards: bool, offset: int = 0, limit: int = -1
 ) -> Iterator[Element]:
     """Iterate over the elements in `span`. With `backwards`, ranks count from the highest score.
@@ -258,15 +258,15 @@ def part(
     )
 
 
-def is_whole(keys: Keyspace, found: Collection, span: Span) -> bool:
+def covers_all(keys: Keyspace, found: Collection, span: Span) -> bool:
     """Return True only if `span` covers every member. False is not conclusive."""
     if isinstance(span, ByRank):
         start, stop = span.within(found.count)
         return start == 0 and stop == found.count
     if isinstance(span, ByMember):
-        return span.low.kind == _BEFORE and span.high.kind == _BEHIND
+        return span.low.kind == _BEFORE and span.high.kind == _AFTER
     start_row, end_row = span.rows(found)
-    first, last = (_place_row(found, *_end(keys, found, backwards)) for backwards in (False, True))
+    first, last = (_order_row(found, *_end(keys, found, backwards)) for backwards in (False, True))
     return start_row <= first and last < end_row
 
 
@@ -278,7 +278,7 @@ def rank_of(keys: Keyspace, found: Collection, member: bytes, backwards: bool) -
     score = score_of(keys, found, member)
     if score is None:
         return None
-    own = _place_row(found, member, score)
+    own = _order_row(found, member, score)
     start, end = _rows(found)
     before, behind = _Side(keys, start, own, False), _Side(keys, own + b"\0", end, True)
     while True:
@@ -344,9 +344,9 @@ def _members(keys: Keyspace, found: Collection, span: ByMember, backwards: bool,
     start, end = _rows(found)
     if lowest == highest:
         if low.kind != _BEFORE:
-            start = _place_row(found, low.member, lowest)
-        if high.kind != _BEHIND:
-            end = _place_row(found, high.member, lowest) + b"\0"
+            start = _order_row(found, low.member, lowest)
+        if high.kind != _AFTER:
+            end = _order_row(found, high.member, lowest) + b"\0"
     begun = False
     for name, _ in keys.elements(start, end, backwards=backwards):
         member, score = _element(name)
@@ -368,7 +368,7 @@ def _end(keys: Keyspace, found: Collection, backwards: bool) -> Element:
     """Return the first element, or with `backwards` the last."""
     for name, _ in keys.elements(*_rows(found), backwards=backwards):
         return _element(name)
-    return cut_off(b"")
+    return raise_truncated(b"")
 
 
 def elements_of(keys: Keyspace, found: Collection, *, backwards: bool = False) -> Iterator[Element]:
@@ -387,13 +387,13 @@ def _member_row(found: Collection, member: bytes) -> bytes:
     return found.prefix + MEMBERS + xxh3_64_digest(member) + member
 
 
-def _place_row(found: Collection, member: bytes, score: float) -> bytes:
-    return found.prefix + SCORES + ordered(score) + member
+def _order_row(found: Collection, member: bytes, score: float) -> bytes:
+    return found.prefix + SCORES + to_sortable(score) + member
 
 
 def _element(name: bytes) -> Element:
-    return name[_MEMBER_AT:], unordered(name[_SCORE_AT:_MEMBER_AT])
+    return name[_MEMBER_AT:], from_sortable(name[_SCORE_AT:_MEMBER_AT])
 
 
 def _score(row: bytes) -> float:
-    return decode(row) if len(row) == SCORE_BYTES else cut_off(row)
+    return decode(row) if len(row) == SCORE_BYTES else raise_truncated(row)

@@ -14,30 +14,30 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.kv.types.collection import PREFIX_BYTES, following
+from raftkv.kv.types.collection import PREFIX_BYTES, prefix_end
 
-MOST: Final = 1024
+MAX_CACHED_AREAS: Final = 1024
 """How many areas stay cached between entries. The most recently changed are kept."""
 
 _AREA_BYTES: Final = PREFIX_BYTES + 1
 
-Ends = tuple[bytes, bytes]
+Bounds = tuple[bytes, bytes]
 """The first and the last row key that may exist, inclusive."""
 
 
-class Edges:
+class BoundsCache:
     """One entry's view of the cache, with its own updates.
 
     Args:
         before: the cache before the entry.
     """
 
-    def __init__(self, before: dict[bytes, Ends]) -> None:
+    def __init__(self, before: dict[bytes, Bounds]) -> None:
         self._before = before
-        self._now: dict[bytes, Ends] = {}
+        self._now: dict[bytes, Bounds] = {}
         self._changes = 0
 
-    def within(self, start: bytes, end: bytes) -> Ends:
+    def within(self, start: bytes, end: bytes) -> Bounds:
         """Narrow the range start <= row < end to the cached bounds."""
         known = self._find(start[:_AREA_BYTES])
         if known is None:
@@ -55,28 +55,28 @@ class Edges:
 
     def looking(self, start: bytes, end: bytes) -> int | None:
         """Return a token to pass to `found` for a scan of this range, or None if the range is not a whole area."""
-        return self._changes if len(start) == _AREA_BYTES and end == following(start) else None
+        return self._changes if len(start) == _AREA_BYTES and end == prefix_end(start) else None
 
     def found(self, looking: int, area: bytes, row: bytes, *, backwards: bool) -> Callable[[], None] | None:
         """Record `row`, the first result of a scan of `area`, as a bound. Return an undo function if it was recorded."""
         if looking != self._changes:
             return None  # the scan may have missed rows added since it began
-        first, last = self._find(area) or (area, following(area))
+        first, last = self._find(area) or (area, prefix_end(area))
         return self._set(area, (first, row) if backwards else (row, last))
 
-    def after(self) -> dict[bytes, Ends]:
+    def after(self) -> dict[bytes, Bounds]:
         """Return the cache to use once the entry has been written."""
         if not self._now:
             return self._before
         known = {area: ends for area, ends in self._before.items() if area not in self._now} | self._now
-        for area in list(known)[:-MOST]:
+        for area in list(known)[:-MAX_CACHED_AREAS]:
             del known[area]
         return known
 
-    def _find(self, area: bytes) -> Ends | None:
+    def _find(self, area: bytes) -> Bounds | None:
         return self._now.get(area) or self._before.get(area)
 
-    def _set(self, area: bytes, ends: Ends) -> Callable[[], None]:
+    def _set(self, area: bytes, ends: Bounds) -> Callable[[], None]:
         before = self._now.get(area)
 
         def undo() -> None:

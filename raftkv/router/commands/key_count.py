@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftkv.kv.commands.keyspace import DescribeKeys
+from raftkv.kv.commands.generic import DescribeKeys
 from raftkv.kv.replies import Reply
 from raftkv.router.interfaces import ReplicaInterface
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final, NoReturn
 
 from raftkv.kv.arguments import printable
-from raftkv.kv.commands.scripting import POSSIBLE, is_known, sha1_of
+from raftkv.kv.commands.scripting import SUPPORTED_SCRIPTS_HINT, is_known, sha1_of
 from raftkv.kv.replies import OK, Reply, fail
 from raftkv.router.connection import Connection, Handler
 
@@ -23,7 +23,7 @@ def _flush_scripts(connection: Connection, args: Sequence[bytes]) -> Reply:
 
 def _load_script(connection: Connection, args: Sequence[bytes]) -> Reply:
     script = sha1_of(args[0])
-    return script.encode() if is_known(script) else fail(f"this script cannot be run: {POSSIBLE}")
+    return script.encode() if is_known(script) else fail(f"this script cannot be run: {SUPPORTED_SCRIPTS_HINT}")
 
 
 def _kill(connection: Connection, args: Sequence[bytes]) -> Reply:
@@ -60,7 +60,7 @@ def _list_libraries(connection: Connection, args: Sequence[bytes]) -> Reply:
 
 
 def _load_library(connection: Connection, args: Sequence[bytes]) -> NoReturn:
-    fail(f"there are no functions here: {POSSIBLE}")
+    fail(f"there are no functions here: {SUPPORTED_SCRIPTS_HINT}")
 
 
 def _is_mode(option: bytes) -> bool:

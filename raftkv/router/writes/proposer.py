@@ -14,9 +14,9 @@ from collections import deque
 from collections.abc import Iterator
 
 from raftkv.errors import Busy, NotLeader, Unavailable
-from raftkv.kv.batch import FORMAT_VERSION, Batch, Group, WallOffsets, encode_batch
+from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, WallOffsets, encode_batch
 from raftkv.kv.commands.table import MAX_NESTING, may_enter_log
-from raftkv.kv.state_machine import GroupReplies
+from raftkv.kv.state_machine import SessionBatchReplies
 from raftkv.kv.versions import FIRST_VERSION
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.interfaces import ClockInterface, ReplicaInterface, RouterSettings
@@ -47,7 +47,7 @@ class _Source:
 
     def __init__(self, node: NodeId) -> None:
         self.node = node
-        self.groups: deque[Group] = deque()
+        self.groups: deque[SessionBatch] = deque()
         self.session = b""
         self.expected: int | None = None
 
@@ -108,7 +108,7 @@ class Proposer:
 
     # Groups of other nodes.
 
-    def accept(self, node: NodeId, group: Group) -> str | None:
+    def accept(self, node: NodeId, group: SessionBatch) -> str | None:
         """Take a group of `node`, or say why not."""
         size = len(group.commands) + OVERHEAD_BYTES
         source = self._sources.setdefault(node, _Source(node))
@@ -146,7 +146,7 @@ class Proposer:
             return "too much waits at the leader"
         return None
 
-    def give_back(self) -> Iterator[tuple[NodeId, Group]]:
+    def give_back(self) -> Iterator[tuple[NodeId, SessionBatch]]:
         """Forget what waits of other nodes; the first group of each, which its node is to be told."""
         for node, source in self._sources.items():
             if source.groups:
@@ -162,7 +162,7 @@ class Proposer:
         if source is not None:
             source.expected = None
 
-    def applied(self, replies: GroupReplies) -> None:
+    def applied(self, replies: SessionBatchReplies) -> None:
         """A group that the machine rejected will come again, from wherever its node begins."""
         if replies.problem is not None:
             for source in self._sources.values():
@@ -188,8 +188,8 @@ class Proposer:
     def _propose_one(self, now_ms: int) -> Outcome:
         """Propose one batch; when it is refused, everything is as before."""
         own: list[PendingBatch] = []
-        foreign: list[tuple[_Source, Group]] = []
-        groups: list[Group] = []
+        foreign: list[tuple[_Source, SessionBatch]] = []
+        groups: list[SessionBatch] = []
         for taken in self._collect(now_ms):
             if isinstance(taken, PendingBatch):
                 own.append(taken)
@@ -213,7 +213,7 @@ class Proposer:
                 self.waiting_bytes += len(group.commands) + OVERHEAD_BYTES
         return outcome
 
-    def _hand_over(self, groups: list[Group], now_ms: int) -> Outcome:
+    def _hand_over(self, groups: list[SessionBatch], now_ms: int) -> Outcome:
         versions, machine = self._replica.versions, self._replica.machine
         if not (self._clock_runs or self.clock_runs(now_ms)) or self._clock.is_paused(now_ms):
             self._blocked = True  # until the next heartbeat or applied entry
@@ -244,7 +244,7 @@ class Proposer:
         self._last_index = entry.index
         return Outcome.DONE
 
-    def _collect(self, now_ms: int) -> Iterator[PendingBatch | tuple[_Source, Group]]:
+    def _collect(self, now_ms: int) -> Iterator[PendingBatch | tuple[_Source, SessionBatch]]:
         """Take groups for one batch from all sources in turn, until the batch is full or nothing waits."""
         settings = self._settings
         sources: deque[_Source | None] = deque([None, *[source for source in self._sources.values() if source.groups]])
@@ -253,7 +253,7 @@ class Proposer:
         size = count = 0
         while sources:
             source = sources.popleft()
-            taken: PendingBatch | tuple[_Source, Group]
+            taken: PendingBatch | tuple[_Source, SessionBatch]
             if source is None:
                 sealed = None if self._own.paused(now_ms) else self._own.take(now_ms)
                 if sealed is None:

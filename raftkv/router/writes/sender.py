@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftkv.codec.peer_messages import ForwardWrites, WritesRefused
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.replies import Failure
 from raftkv.raft.types import NodeId
 from raftkv.router.interfaces import RouterSettings
@@ -53,7 +53,7 @@ class WriteSender:
         elif leader is not None and not self._writes.paused(now_ms):
             self._forward(leader, now_ms)
 
-    def forwarded(self, node: NodeId, group: Group, leader: NodeId | None, *, leading: bool) -> None:
+    def forwarded(self, node: NodeId, group: SessionBatch, leader: NodeId | None, *, leading: bool) -> None:
         """Have `group`, of another `node`, proposed with the next, or tell why not. The other arguments are those of `flush`."""
         reason = self._proposals.accept(node, group) if leading else "not the leader"
         if reason is not None:
@@ -91,7 +91,7 @@ class WriteSender:
             for node, group in self._proposals.give_back():
                 self._refuse(node, group, reason, leader)
 
-    def _refuse(self, node: NodeId, group: Group, reason: str, leader: NodeId | None) -> None:
+    def _refuse(self, node: NodeId, group: SessionBatch, reason: str, leader: NodeId | None) -> None:
         self._send(node, WritesRefused(group.session, group.first, reason[:1000], leader))
 
     def _forward(self, leader: NodeId, now_ms: int) -> None:

@@ -1,6 +1,6 @@
 """The writes of this node's clients, from their arrival to their answer: the session that makes a retry apply once.
 
-A write waits in the queue until it can leave. Then consecutive ones are *sealed* into a `Group`: only there do they get their
+A write waits in the queue until it can leave. Then consecutive ones are *sealed* into a `SessionBatch`: only there do they get their
 sequence numbers, and from there they may happen. What always holds:
 
 - Every number from 1 to the last one given out belongs to exactly one command of the session, for ever. Groups are sealed and
@@ -26,12 +26,12 @@ from typing import Final, Protocol
 import msgspec
 
 from raftkv.errors import InvariantBroken
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.command import Command
 from raftkv.kv.commands.table import decode_logged, encode_commands
 from raftkv.kv.deferral import count_applied, is_unconditional
 from raftkv.kv.replies import OK, Failure, Reply
-from raftkv.kv.state_machine import GroupReplies
+from raftkv.kv.state_machine import SessionBatchReplies
 from raftkv.raft.types import Index, Term
 from raftkv.router.interfaces import MachineInterface, RouterSettings
 from raftkv.router.overload.admission_queue import COMMAND_COST, QueuedWrite
@@ -128,7 +128,7 @@ class PendingBatch:
     )
 
     def __init__(
-        self, group: Group, runs: list[WriteRun], commands: list[Command], sizes: list[int], size: int
+        self, group: SessionBatch, runs: list[WriteRun], commands: list[Command], sizes: list[int], size: int
     ) -> None:
         self.group = group
         self.runs = runs
@@ -426,7 +426,7 @@ class WriteSession:
         self._queued_bytes -= size
         first = self._next_sequence
         floor = (self._window[0].group.first if self._window else first) - 1
-        group = Group(0, self.session, first, floor, count, encoded)
+        group = SessionBatch(0, self.session, first, floor, count, encoded)
         self._next_sequence = first + count
         runs = self._take_runs(count)
         self._last_runs = len(runs)
@@ -545,7 +545,7 @@ class WriteSession:
 
     # Answers.
 
-    def answered(self, replies: GroupReplies, index: Index, now_ms: int) -> None:
+    def answered(self, replies: SessionBatchReplies, index: Index, now_ms: int) -> None:
         """The state machine has come to a group of this session, in the entry `index`."""
         if not self._window or replies.session != self.session or replies.first < self._window[0].group.first:
             return
@@ -604,7 +604,7 @@ class WriteSession:
         for sealed in self._window:
             sealed.undeferrable = 0
 
-    def _rejected(self, replies: GroupReplies, now_ms: int) -> None:
+    def _rejected(self, replies: SessionBatchReplies, now_ms: int) -> None:
         """The machine has not seen what comes before the group: that is sent again if it is here, else the session is lost."""
         lowest = self._window[0].group.first
         if (replies.problem == "gap" and lowest < replies.first) or (

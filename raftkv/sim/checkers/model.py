@@ -15,18 +15,15 @@ import heapq
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 
-from raftkv.kv.batch import Group, decode_batch
+from raftkv.kv.batch import SessionBatch, decode_batch
 from raftkv.kv.command import Read, Write
 from raftkv.kv.commands.blocking import BlockingPop
-from raftkv.kv.commands.expiry import Expire
-from raftkv.kv.commands.generic import Delete
-from raftkv.kv.commands.hash_expiry import ExpireFields
-from raftkv.kv.commands.hashes import DeleteFields, SetFields
+from raftkv.kv.commands.generic import Delete, Expire
+from raftkv.kv.commands.hashes import DeleteFields, ExpireFields, SetFields
 from raftkv.kv.commands.lists import ListPop, ListPush
 from raftkv.kv.commands.sessions import Once, OpenSession
 from raftkv.kv.commands.sorted_sets import AddMembers, AddToScore, RemoveMembers
-from raftkv.kv.commands.string_counters import IncrementBy
-from raftkv.kv.commands.strings import Get, Set, SetWith
+from raftkv.kv.commands.strings import Get, IncrementBy, Set, SetWith
 from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.deferral import ENTRY_LOAD
@@ -155,7 +152,7 @@ class Model:
             for name in [name for name, session in table.items() if session.used_ms < limit_ms]:
                 del table[name]
 
-    def _apply_group(self, group: Group, applied: int) -> None:
+    def _apply_group(self, group: SessionBatch, applied: int) -> None:
         """Commands after the first `applied` are deferred: they use up their numbers and do nothing."""
         session = self._sessions.get(group.session)
         if session is None:

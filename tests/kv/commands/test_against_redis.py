@@ -10,7 +10,6 @@ from fractions import Fraction
 
 import pytest
 
-from raftkv.kv.commands import hash_expiry
 from raftkv.kv.commands.table import SPECS, Kind
 from raftkv.kv.replies import Reply
 from tests.kv.driver import Driver
@@ -32,7 +31,11 @@ NUMBERS = [
 TIMES = {b"ttl": 1, b"pttl": 1000, b"expiretime": 1, b"pexpiretime": 1000}
 """Commands that answer a time, and how much of it is a second."""
 SET_OPTIONS = [b"nx", b"XX", b"get", b"KeepTTL", b"ex", b"px", b"exat", b"pxat", b"junk"]
-NEWER = {"delex", "digest"} | {spec.name for spec in hash_expiry.SPECS}
+NEWER = {"delex", "digest"} | {
+    name
+    for name in SPECS
+    if name.startswith("h") and name.endswith(("expire", "expireat", "ttl", "expiretime", "persist"))
+}
 """Commands of Redis 7.4 and 8.4."""
 FLOATS = [
     b"1.5",

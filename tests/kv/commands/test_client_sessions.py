@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.command import Command
 from raftkv.kv.commands.sessions import ENDED, GAP, NO_SESSION, REPLY_LOST, Once, OpenSession
 from raftkv.kv.commands.table import encode_commands, parse_request
@@ -76,7 +76,7 @@ def test_the_last_attempt_of_a_pop_uses_its_number_up() -> None:
     pop = parse_request(once(1, "blmove q r left left 10").encode().split())
     assert isinstance(pop, Once)
     last = msgspec.structs.replace(pop, waits=False)
-    [answer] = driver.groups(Group(0, OTHER_NODE, 1, 0, 2, encode_commands([pop, last])))
+    [answer] = driver.groups(SessionBatch(0, OTHER_NODE, 1, 0, 2, encode_commands([pop, last])))
     assert answer.replies == [None, None]
     assert driver.write("rpush q x", once(1, "blmove q r left left 10"), once(2, "llen q")) == [
         1,
@@ -171,7 +171,7 @@ def test_commands_of_sessions_are_part_of_nothing() -> None:
         Once(bytes.fromhex(ID), 3, 0, b"\xc1"),
         OpenSession(b"short"),
     ]
-    [answer] = driver.groups(Group(0, SESSION, 2, 0, len(commands), encode_commands(commands)))
+    [answer] = driver.groups(SessionBatch(0, SESSION, 2, 0, len(commands), encode_commands(commands)))
     nested = Failure("ERR", "commands of sessions cannot be part of another command")
     assert answer.replies == [nested, nested, Failure("ERR", "this is not one write; it had no effect"), NO_SESSION]
 

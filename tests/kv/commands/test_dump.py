@@ -10,15 +10,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftkv.kv.algorithms.floats import spell
+from raftkv.kv.algorithms.floats import format_score
 from raftkv.kv.arguments import INT64_MAX
-from raftkv.kv.commands.string_ranges import MAX_STRING_BYTES
-from raftkv.kv.cost_limits import MAX_STEPS, TakesLong
+from raftkv.kv.commands.strings import MAX_STRING_BYTES
+from raftkv.kv.cost_limits import MAX_STEPS, TooSlowForLoop
 from raftkv.kv.encoding import HASH, LIST, SORTED_SET, STRING
 from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND
 from raftkv.kv.rdb import crc64 as checksums
 from raftkv.kv.rdb.crc64 import crc64
-from raftkv.kv.rdb.format import MOST_PIECES, Content, dumped, restored
+from raftkv.kv.rdb.format import MAX_LZF_TOKENS, Content, decode_dump, encode_dump
 from raftkv.kv.replies import OK, CommandError, Failure, Pairs, Reply, SetReply
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
@@ -70,7 +70,7 @@ def test_the_checksum_is_that_of_redis() -> None:
 )
 def test_what_older_versions_of_redis_wrote_is_read(body: bytes, content: Content) -> None:
     """Ziplists, which Redis has written until 6.2, and strings that are compressed."""
-    assert restored(signed(body), 1000, 10) == content
+    assert decode_dump(signed(body), 1000, 10) == content
 
 
 def test_a_ziplist_has_numbers_of_any_width() -> None:
@@ -94,18 +94,18 @@ def test_a_ziplist_has_numbers_of_any_width() -> None:
     )
     numbers = [-123, -(2**15), -(2**23), -(2**31), -(2**63)]
     wanted = [*(b"%d" % number for number in numbers), b"y" * 256, long]
-    assert restored(signed(b"\x0a\x80" + len(packed).to_bytes(4) + packed), 10**6, 10) == Content(LIST, wanted)
+    assert decode_dump(signed(b"\x0a\x80" + len(packed).to_bytes(4) + packed), 10**6, 10) == Content(LIST, wanted)
 
 
 @given(st.binary(max_size=200), st.sampled_from([0, 1, 2, 4, 5, 10, 11, 12, 13, 14, 16, 17, 18, 20, 24, 25]))
 def test_anything_is_a_value_or_refused(body: bytes, form: int) -> None:
     """Whatever the bytes are: no other error comes of them, and nothing larger than allowed."""
     try:
-        content = restored(signed(bytes([form]) + body), 100, 10)
+        content = decode_dump(signed(bytes([form]) + body), 100, 10)
     except CommandError:
         return
     assert sum(map(len, content.elements)) <= 300  # numbers in a few bytes have some digits
-    assert restored(dumped(content), 10**6, 10**6) == content
+    assert decode_dump(encode_dump(content), 10**6, 10**6) == content
 
 
 def test_few_bytes_make_no_large_value() -> None:
@@ -131,8 +131,10 @@ def test_a_value_has_bounds() -> None:
         (MAX_STRING_BYTES, OK),
         (MAX_STRING_BYTES + 1, Failure("ERR", "the value is longer than one command may write")),
     ):
-        assert driver.write([b"restore", b"k", b"0", dumped(Content(STRING, [bytes(size)])), b"replace"]) == [reply]
-    many = dumped(Content(LIST, [b""] * (ELEMENTS_PER_COMMAND + 1)))
+        assert driver.write([b"restore", b"k", b"0", encode_dump(Content(STRING, [bytes(size)])), b"replace"]) == [
+            reply
+        ]
+    many = encode_dump(Content(LIST, [b""] * (ELEMENTS_PER_COMMAND + 1)))
     assert driver.write([b"restore", b"l", b"0", many]) == [
         Failure("ERR", "the value has more elements than one command may write")
     ]
@@ -141,13 +143,13 @@ def test_a_value_has_bounds() -> None:
 def test_a_value_in_too_many_pieces_is_refused() -> None:
     """Each takes its time: as many as a long text has are read, and counted among the steps of the entry."""
     steps: list[int] = []
-    for pieces in (MOST_PIECES, MOST_PIECES + 1):
+    for pieces in (MAX_LZF_TOKENS, MAX_LZF_TOKENS + 1):
         body = b"\0\xc3\x80" + (2 * pieces).to_bytes(4) + b"\x80" + pieces.to_bytes(4) + b"\0x" * pieces
-        if pieces == MOST_PIECES:
-            assert restored(signed(body), pieces, 1, steps.append) == Content(STRING, [b"x" * pieces])
+        if pieces == MAX_LZF_TOKENS:
+            assert decode_dump(signed(body), pieces, 1, steps.append) == Content(STRING, [b"x" * pieces])
             continue
         with pytest.raises(CommandError, match="too many pieces"):
-            restored(signed(body), pieces, 1, steps.append)
+            decode_dump(signed(body), pieces, 1, steps.append)
     assert MAX_STEPS // 4 < sum(steps) < MAX_STEPS
 
 
@@ -155,9 +157,9 @@ def test_there_are_no_more_nodes_than_elements_may_be() -> None:
     """Though nodes without any are left out, as Redis does."""
     node = b"\2\7" + bytes(6) + b"\xff"
     last = b"\2\x0a" + bytes(6) + b"\x81a\2\xff"
-    assert restored(signed(b"\x12\5" + 4 * node + last), 100, 5) == Content(LIST, [b"a"])
+    assert decode_dump(signed(b"\x12\5" + 4 * node + last), 100, 5) == Content(LIST, [b"a"])
     with pytest.raises(CommandError, match="more elements than"):
-        restored(signed(b"\x12\6" + 5 * node + last), 100, 5)
+        decode_dump(signed(b"\x12\6" + 5 * node + last), 100, 5)
 
 
 # The commands.
@@ -167,9 +169,9 @@ def test_a_long_value_is_dumped_in_another_thread() -> None:
     """Its checksum takes long."""
     driver = Driver()
     driver.write([b"set", b"k", bytes(1 << 20)])
-    with pytest.raises(TakesLong):
+    with pytest.raises(TooSlowForLoop):
         driver.read("dump k")
-    assert driver.run("dump k") == dumped(Content(STRING, [bytes(1 << 20)]))
+    assert driver.run("dump k") == encode_dump(Content(STRING, [bytes(1 << 20)]))
 
 
 def test_an_end_that_cannot_be_told_is_refused() -> None:
@@ -177,11 +179,11 @@ def test_an_end_that_cannot_be_told_is_refused() -> None:
     driver = Driver()
     driver.write("set k v")
     for request in ([b"restore", b"new", b"%d" % INT64_MAX], [b"restore", b"k", b"%d" % INT64_MAX]):
-        refused = driver.write([*request, dumped(Content(STRING, [b"w"])), b"replace"])
+        refused = driver.write([*request, encode_dump(Content(STRING, [b"w"])), b"replace"])
         assert refused == [Failure("ERR", "Invalid TTL value, must be >= 0")]
     assert driver.read("exists k new") == 1
     assert driver.write(
-        [b"restore", b"k", b"%d" % INT64_MAX, dumped(Content(STRING, [b"w"])), b"replace", b"absttl"]
+        [b"restore", b"k", b"%d" % INT64_MAX, encode_dump(Content(STRING, [b"w"])), b"replace", b"absttl"]
     ) == [OK]
 
 
@@ -280,7 +282,7 @@ def shown(kind: bytes, reply: Reply) -> object:
         reply = [
             half
             for member, score in reply.pairs
-            for half in (member, spell(score) if isinstance(score, float) else score)
+            for half in (member, format_score(score) if isinstance(score, float) else score)
         ]
     if not isinstance(reply, list):
         return reply

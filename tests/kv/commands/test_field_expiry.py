@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftkv.kv.commands.hash_expiry import LATEST_MS, MOST_FIELDS
+from raftkv.kv.commands.hashes import LATEST_MS, MAX_EXPIRY_FIELDS
 from raftkv.kv.commands.table import parse_request
 from raftkv.kv.encoding import ELEMENTS, FIELD_EXPIRIES
 from raftkv.kv.expiry import MAX_PER_BATCH
@@ -156,10 +156,10 @@ def test_no_field_is_due_later_than_in_redis(name: str, ms: int) -> None:
 def test_as_many_fields_as_may_be_named_are_changed() -> None:
     """More are refused before anything is done."""
     driver = Driver()
-    fields = [b"%d" % number for number in range(MOST_FIELDS + 1)]
+    fields = [b"%d" % number for number in range(MAX_EXPIRY_FIELDS + 1)]
     driver.write([b"hset", b"h", *[part for field in fields for part in (field, b"v")]])
     for request in ([b"hexpire", b"h", b"9", b"fields"], [b"hpersist", b"h", b"fields"]):
-        assert driver.write([*request, b"%d" % MOST_FIELDS, *fields[:-1]]) == [[1] * MOST_FIELDS]
+        assert driver.write([*request, b"%d" % MAX_EXPIRY_FIELDS, *fields[:-1]]) == [[1] * MAX_EXPIRY_FIELDS]
         with pytest.raises(CommandError, match="at most 10000 fields"):
             parse_request([*request, b"%d" % len(fields), *fields])
 

@@ -14,16 +14,16 @@ import pytest
 from raftkv.kv import keyspace, v1_rules
 from raftkv.kv.algorithms import sampling
 from raftkv.kv.algorithms.sampling import WINDOW, Draws, draw_one, draw_signed, draw_some
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.command import MAX_REPLY_BYTES, Read, Write
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.hashes import RandomFields
 from raftkv.kv.commands.sets import PopMembers
 from raftkv.kv.commands.table import encode_commands, keys_of, parse_request, spec_of
 from raftkv.kv.commands.transactions import Transaction
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.encoding import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END, SET
-from raftkv.kv.keyspace import ELEMENTS_PER_TURN, Changes, Keyspace
+from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, Changes, Keyspace
 from raftkv.kv.replies import Failure, Pairs, Reply, SetReply
 from raftkv.kv.types import hash_set
 from raftkv.kv.types.collection import Collection, number_of
@@ -428,12 +428,12 @@ def test_long_elements_count_for_more(monkeypatch: pytest.MonkeyPatch) -> None:
     """So that a few of them are not read on the event loop, and a transaction does not read them again and again."""
     driver = Driver(version=1)
     for number in range(4):
-        driver.write([b"hset", b"h", b"%d" % number, b"x" * (ELEMENTS_PER_TURN << 7)])
-    with pytest.raises(TakesLong):
+        driver.write([b"hset", b"h", b"%d" % number, b"x" * (MAX_INLINE_ELEMENTS << 7)])
+    with pytest.raises(TooSlowForLoop):
         driver.read("hgetall h")
     monkeypatch.setattr(v1_rules, "MAX_STEPS", 100_000)  # before the replies are too many
     whole = Transaction((), encode_commands([parse_request(arguments("hvals h"))] * 60))
-    [answer] = driver.groups(Group(0, driver.session, driver.next, 0, 1, encode_commands([whole])))
+    [answer] = driver.groups(SessionBatch(0, driver.session, driver.next, 0, 1, encode_commands([whole])))
     [reply] = answer.replies
     assert isinstance(reply, Failure)
     assert "visit too many elements" in reply.message
@@ -485,7 +485,7 @@ def test_a_batch_of_pops_has_steps_enough() -> None:
     driver.write([b"sadd", b"s", *(b"%d" % number for number in range(6000))])
     rng = random.Random(1)
     pops = [parse_request([b"spop", b"s"], lambda: rng.getrandbits(63)) for _ in range(RouterSettings().batch_commands)]
-    [answer] = driver.groups(Group(0, driver.session, driver.next, 0, len(pops), encode_commands(pops)))
+    [answer] = driver.groups(SessionBatch(0, driver.session, driver.next, 0, len(pops), encode_commands(pops)))
     assert len({*answer.replies}) == len(pops)
     assert driver.run("scard s") == 6000 - len(pops)
 

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import OK, Failure
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer
@@ -61,7 +61,7 @@ def test_what_it_takes_to_merge_is_counted() -> None:
     refused = driver.run([b"pfmerge", b"all", *names])
     assert isinstance(refused, Failure)
     assert "would visit more than" in refused.message
-    with pytest.raises(TakesLong):
+    with pytest.raises(TooSlowForLoop):
         driver.read([b"pfcount", *names[:60]])
 
 

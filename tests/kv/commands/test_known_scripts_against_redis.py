@@ -18,7 +18,7 @@ from redis import Redis
 from rq import Queue, rate_limit, scripts
 
 from raftkv.kv.commands.known_scripts import PROGRAMS
-from raftkv.kv.commands.scripting import POSSIBLE, is_known, sha1_of
+from raftkv.kv.commands.scripting import SUPPORTED_SCRIPTS_HINT, is_known, sha1_of
 from raftkv.kv.deferral import DEFERRED
 from raftkv.kv.replies import Failure, Reply
 from tests.kv.driver import Driver
@@ -356,7 +356,9 @@ def test_scripts_are_refused_that_are_called_otherwise() -> None:
         reply = driver.run([b"eval", text, *args])
         assert isinstance(reply, Failure), args
         assert reply.message.startswith("this script is known with"), args
-    assert driver.run([b"eval", text + b" ", b"0"]) == Failure("ERR", f"this script cannot be run: {POSSIBLE}")
+    assert driver.run([b"eval", text + b" ", b"0"]) == Failure(
+        "ERR", f"this script cannot be run: {SUPPORTED_SCRIPTS_HINT}"
+    )
 
 
 def test_a_queue_too_long_to_be_emptied_at_once_stays() -> None:

@@ -12,7 +12,6 @@ from hypothesis import strategies as st
 from raftkv.errors import StateDamaged
 from raftkv.kv import keyspace, v1_rules
 from raftkv.kv.command import MAX_KEY_BYTES, Write
-from raftkv.kv.commands import list_search
 from raftkv.kv.commands import lists as list_commands
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.table import Command, CommandError, encode_commands, find_spec, keys_of, parse_request
@@ -21,8 +20,8 @@ from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.store import Ranges, Writes
 from raftkv.kv.types import list as list_elements
-from raftkv.kv.types.collection import following
-from raftkv.kv.types.list import MOST_STEPS, MOVE_STEPS, row_at
+from raftkv.kv.types.collection import prefix_end
+from raftkv.kv.types.list import MAX_LIST_STEPS, MOVE_STEPS, row_at
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 from tests.kv.commands.test_transactions import Client, transaction
@@ -61,8 +60,8 @@ def test_commands_are_encoded_as_the_format_says(request_text: str, encoded: str
 def test_every_command_on_lists_has_a_known_encoding() -> None:
     """None is missing above."""
     classes: set[type[Command]] = {type(parse_request(arguments(text))) for text in ENCODED}
-    assert classes == {*list_commands.COMMANDS, *list_search.COMMANDS}
-    assert {text.split()[0] for text in ENCODED} == {spec.name for spec in (*list_commands.SPECS, *list_search.SPECS)}
+    assert classes == set(list_commands.COMMANDS)
+    assert {text.split()[0] for text in ENCODED} == {spec.name for spec in list_commands.SPECS}
 
 
 class CountingStore(ModelStore):
@@ -314,23 +313,23 @@ def test_a_search_goes_so_far_and_no_further() -> None:
     """A write that searches visits a bounded number of elements, fewer when they are long; more is an error, and nothing has changed."""
     driver = Driver()
     driver.write(
-        [b"rpush", b"a", *[b"x"] * (MOST_STEPS - 1), b"y", b"z"],
-        [b"rpush", b"b", *[b"x" * 4096] * (MOST_STEPS // 5), b"y"],
+        [b"rpush", b"a", *[b"x"] * (MAX_LIST_STEPS - 1), b"y", b"z"],
+        [b"rpush", b"b", *[b"x" * 4096] * (MAX_LIST_STEPS // 5), b"y"],
     )
     assert too_much(driver.run("lrem a 1 z"))
     assert too_much(driver.run("linsert a before z w"))
     assert too_much(driver.run("linsert b before y w"))
     assert driver.run("lrem a -1 z") == 1
     assert driver.run("lrem a 1 y") == 1
-    assert driver.run("llen a") == MOST_STEPS - 1
-    assert too_much(driver.run([b"rpop", b"b", b"%d" % MOST_STEPS]))
+    assert driver.run("llen a") == MAX_LIST_STEPS - 1
+    assert too_much(driver.run([b"rpop", b"b", b"%d" % MAX_LIST_STEPS]))
     assert driver.run("lrem b -1 y") == 1
 
 
 def test_so_many_elements_are_moved_and_no_more() -> None:
     """The shorter side of what is inserted or removed in the middle is moved, if it has no more elements than one write may move."""
     driver = Driver()
-    most = MOST_STEPS // MOVE_STEPS
+    most = MAX_LIST_STEPS // MOVE_STEPS
     driver.write([b"rpush", b"a", *[b"x"] * (most - 1), b"y", *[b"x"] * (most + 1)])
     assert driver.run("linsert a before y w") == 2 * most + 2
     assert too_much(driver.run("lrem a 1 y"))
@@ -440,5 +439,5 @@ def test_a_short_list_is_deleted_without_a_way_past_what_was_popped(monkeypatch:
     assert driver.write("del l") == [1]
     [(start, end)] = [each for each in asked if each[0].startswith(ELEMENTS)]
     assert start == rows[0][0]
-    assert rows[-1][0] < end <= following(rows[-1][0])
+    assert rows[-1][0] < end <= prefix_end(rows[-1][0])
     assert driver.store.count(ELEMENTS, ELEMENTS_END) == 0

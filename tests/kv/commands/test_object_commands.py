@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.kv.commands.object import Inspect, MemoryUsage, Question
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.commands.generic import Inspect, MemoryUsage, ObjectSubcommand
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET
-from raftkv.kv.keyspace import ELEMENTS_PER_TURN, Changes, Keyspace
+from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, Changes, Keyspace
 from raftkv.kv.replies import CommandError
 from tests.kv.driver import empty_store
 from tests.kv.types.test_collections import fill
@@ -26,10 +26,10 @@ def filled(kind: int, count: int) -> Changes:
 def test_collections_have_the_encodings_of_large_ones(kind: int, name: bytes) -> None:
     """Each element of a collection is on its own, as in the encodings that Redis uses for large ones; nobody else refers to it."""
     keys = filled(kind, 3)
-    assert Inspect(b"c", Question.ENCODING).read(keys) == name
-    assert Inspect(b"c", Question.REFCOUNT).read(keys) == 1
+    assert Inspect(b"c", ObjectSubcommand.ENCODING).read(keys) == name
+    assert Inspect(b"c", ObjectSubcommand.REFCOUNT).read(keys) == 1
     with pytest.raises(CommandError, match="idle times are not kept"):
-        Inspect(b"c", Question.IDLETIME).read(keys)
+        Inspect(b"c", ObjectSubcommand.IDLETIME).read(keys)
 
 
 def test_memory_of_a_collection_is_that_of_its_elements() -> None:
@@ -49,9 +49,9 @@ def test_a_sample_of_everything_is_for_another_thread() -> None:
     """To look at all elements of a large collection takes longer than a turn of the event loop may."""
     store = empty_store()
     changes = Changes(store, 1, 0, 1)
-    fill(changes, b"c", {b"%d" % number: b"" for number in range(ELEMENTS_PER_TURN + 1)}, SET)
+    fill(changes, b"c", {b"%d" % number: b"" for number in range(MAX_INLINE_ELEMENTS + 1)}, SET)
     store.write(changes.rows, changes.ranges)
-    keys = Keyspace(store, 0, visits=ELEMENTS_PER_TURN)
+    keys = Keyspace(store, 0, visits=MAX_INLINE_ELEMENTS)
     assert MemoryUsage(b"c").read(keys)
-    with pytest.raises(TakesLong):
+    with pytest.raises(TooSlowForLoop):
         MemoryUsage(b"c", 0).read(keys)

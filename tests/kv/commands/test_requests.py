@@ -13,28 +13,47 @@ from hypothesis import strategies as st
 from raftkv.errors import InvariantBroken, ProtocolError
 from raftkv.kv.algorithms.cursor import MAX_PATTERN_BYTES
 from raftkv.kv.command import MAX_KEY_BYTES, ConnectionCommand, Read, Write
-from raftkv.kv.commands import bitmaps, expiry, generic, keyspace, lcs, string_counters, string_ranges
+from raftkv.kv.commands import bitmaps, generic, lcs
 from raftkv.kv.commands import strings as string_commands
 from raftkv.kv.commands.bitmaps import CombineBits, CountBits, FindBit, GetBit, SetBit
-from raftkv.kv.commands.expiry import Expire, ExpireAt, ExpiryTime, Persist, TimeToLive
 from raftkv.kv.commands.families import decode_members
-from raftkv.kv.commands.generic import Copy, Delete, Exists, Rename, TypeOf
-from raftkv.kv.commands.keyspace import Clear, CountKeys, FindKeys, RandomKey, Scan, SwapDatabase
+from raftkv.kv.commands.generic import (
+    Clear,
+    Copy,
+    CountKeys,
+    Delete,
+    Exists,
+    Expire,
+    ExpireAt,
+    ExpiryTime,
+    FindKeys,
+    Persist,
+    RandomKey,
+    Rename,
+    Scan,
+    SwapDatabase,
+    TimeToLive,
+    TypeOf,
+)
 from raftkv.kv.commands.lcs import CommonSubsequence
-from raftkv.kv.commands.string_counters import IncrementBy, IncrementByDecimal
-from raftkv.kv.commands.string_ranges import Append, GetRange, Length, SetRange
 from raftkv.kv.commands.strings import (
+    Append,
     DeleteIf,
     Digest,
     Get,
     GetAndDelete,
     GetAndExpire,
     GetMany,
+    GetRange,
+    IncrementBy,
+    IncrementByDecimal,
+    Length,
     Set,
     SetFor,
     SetIf,
     SetIfAbsent,
     SetMany,
+    SetRange,
     SetWith,
 )
 from raftkv.kv.commands.table import (
@@ -47,7 +66,7 @@ from raftkv.kv.commands.table import (
     keys_of,
     parse_request,
 )
-from raftkv.kv.commands.unsupported import ABSENT
+from raftkv.kv.commands.unsupported import UNSUPPORTED
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pairs, Reply, SetReply, Simple, decode_replies, encode_replies
 from tests.documents.commands_table import OF_REDIS
@@ -298,9 +317,14 @@ def test_every_command_on_strings_and_keys_has_its_bytes_above() -> None:
     """None comes into the log, or goes to another node, without a test of its encoding."""
     shown = {Set, SetWith, IncrementBy, Delete, Expire, Clear, *(type(PARSED[request]) for request in ENCODED)}
     written_first = {Get, Exists, TimeToLive, CountKeys, Scan}
-    strings = (string_commands, string_counters, string_ranges, bitmaps, lcs)
-    families = (*strings, generic, expiry, keyspace)
-    assert {command for family in families for command in family.COMMANDS} == shown | written_first
+    elsewhere = {
+        bitmaps.ReadFields,
+        bitmaps.ChangeFields,
+        generic.Inspect,
+        generic.MemoryUsage,
+    }  # BITFIELD, OBJECT and MEMORY have their own tests
+    families = (string_commands, bitmaps, lcs, generic)
+    assert {command for family in families for command in family.COMMANDS} - elsewhere == shown | written_first
 
 
 @settings(max_examples=scaled(200), deadline=None)
@@ -470,5 +494,5 @@ def test_the_common_reply_is_short() -> None:
 
 def test_what_is_said_to_be_absent_is() -> None:
     """Nobody is told to do without a command that is there; and of those that Redis has and raftkv has not, each says what to do."""
-    assert not ABSENT.keys() & SPECS.keys()
-    assert {name for names in OF_REDIS.values() for name in names.split()} <= SPECS.keys() | ABSENT.keys()
+    assert not UNSUPPORTED.keys() & SPECS.keys()
+    assert {name for names in OF_REDIS.values() for name in names.split()} <= SPECS.keys() | UNSUPPORTED.keys()

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from raftkv.kv.algorithms.cursor import MAX_COUNT, MAX_STEPS
 from raftkv.kv.algorithms.glob import Pattern
-from raftkv.kv.commands.keyspace import Scan
+from raftkv.kv.commands.generic import Scan
 from raftkv.kv.commands.table import parse_request
 from raftkv.kv.encoding import HASH_BYTES, header, value_key
 from raftkv.kv.keyspace import Keyspace

@@ -9,7 +9,7 @@ import pytest
 from raftkv.kv import keyspace, v1_rules
 from raftkv.kv.commands import sort
 from raftkv.kv.commands.sort import Order, Sort, SortedElements
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.encoding import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Failure, Reply
@@ -170,7 +170,7 @@ def check_what_is_visited(monkeypatch: pytest.MonkeyPatch, options: str) -> None
     if "store" not in options:
         keys = Keyspace(driver.store, driver.now_ms, visits=each - 1)
         order = sort._parse(f"sort k{options}".encode().split(), may_store=False)[0]
-        with pytest.raises(TakesLong):
+        with pytest.raises(TooSlowForLoop):
             SortedElements(b"k", order).read(keys)
 
 

@@ -12,12 +12,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftkv.kv import cost_limits, keyspace
-from raftkv.kv.algorithms.floats import after, encode, ordered, unordered
+from raftkv.kv.algorithms.floats import encode, from_sortable, sortable_after, to_sortable
 from raftkv.kv.commands.sorted_sets import PopMembers
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.encoding import SORTED_SET
-from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, ELEMENTS_PER_TURN, Changes, Keyspace
+from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, MAX_INLINE_ELEMENTS, Changes, Keyspace
 from raftkv.kv.replies import Failure, Pairs, Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.types.hash_set import MAX_NAME_BYTES
@@ -32,12 +32,12 @@ any_score = st.floats(allow_nan=False)
 @given(any_score, any_score)
 def test_the_bytes_of_scores_sort_as_the_scores(one: float, other: float) -> None:
     """They are equal for equal scores, 0 and -0 among them, read back, and what is behind one is not behind the next."""
-    assert (ordered(one) < ordered(other)) == (one < other)
-    assert (ordered(one) == ordered(other)) == (one == other)
-    assert unordered(ordered(one)) == one
-    assert ordered(one) < after(one)
+    assert (to_sortable(one) < to_sortable(other)) == (one < other)
+    assert (to_sortable(one) == to_sortable(other)) == (one == other)
+    assert from_sortable(to_sortable(one)) == one
+    assert to_sortable(one) < sortable_after(one)
     if one < other:
-        assert after(one) <= ordered(other)
+        assert sortable_after(one) <= to_sortable(other)
 
 
 def check_rows(driver: Driver) -> None:
@@ -55,7 +55,7 @@ def check_rows(driver: Driver) -> None:
             assert isinstance(score, float)
             own = found.prefix + b"m"
             expected[own + found.hashed(member)[len(found.prefix) :]] = struct.pack(">d", score)
-            expected[found.prefix + b"s" + ordered(score) + member] = b""
+            expected[found.prefix + b"s" + to_sortable(score) + member] = b""
     assert dict(driver.store.scan(b"e", b"f")) == expected
 
 
@@ -144,7 +144,7 @@ def test_a_look_at_the_first_member_does_not_pass_over_what_was_popped(
 
     monkeypatch.setattr(driver.store, "scan", watched)
     assert driver.read(request_) == [b"000040"]
-    assert [start.endswith(ordered(39) + b"000039") for start in asked] == [True]
+    assert [start.endswith(to_sortable(39) + b"000039") for start in asked] == [True]
 
 
 def test_what_a_failed_command_found_at_an_edge_is_forgotten() -> None:
@@ -236,9 +236,9 @@ def test_a_range_of_members_with_one_score_visits_what_is_in_it() -> None:
 
 def test_a_read_of_many_members_is_for_another_thread() -> None:
     """So is the rank of a member far from both ends."""
-    driver = with_members(2 * ELEMENTS_PER_TURN + 2000)
+    driver = with_members(2 * MAX_INLINE_ELEMENTS + 2000)
     for request in ("zrange a 0 -1", "zcount a -inf inf", "zrank a 003000", "zunion 1 a", "zintercard 2 a a"):
-        with pytest.raises(TakesLong):
+        with pytest.raises(TooSlowForLoop):
             driver.read(request)
         view = driver.machine.view()
         assert not isinstance(view.read(parse_request(arguments(request))), Failure)

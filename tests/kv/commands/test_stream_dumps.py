@@ -16,7 +16,14 @@ from raftkv.codec.resp import encode_reply
 from raftkv.kv.commands import dump
 from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND
 from raftkv.kv.rdb.crc64 import crc64
-from raftkv.kv.rdb.stream_format import Delivered, GroupContent, Member, StreamContent, dumped_stream, restored_stream
+from raftkv.kv.rdb.stream_format import (
+    ConsumerContent,
+    Delivered,
+    GroupContent,
+    StreamContent,
+    decode_stream_dump,
+    encode_stream_dump,
+)
 from raftkv.kv.replies import OK, CommandError, Failure
 from tests.kv.commands.test_stream_groups_against_redis import request
 from tests.kv.driver import Driver
@@ -101,20 +108,20 @@ OF_REDIS_7_2 = StreamContent(
     (1, 1),
     (0, 0),
     1,
-    [GroupContent(b"g", (1, 1), 1, {(1, 1): Delivered(5, 2)}, [Member(b"c", 7, [(1, 1)])])],
+    [GroupContent(b"g", (1, 1), 1, {(1, 1): Delivered(5, 2)}, [ConsumerContent(b"c", 7, [(1, 1)])])],
 )
 
 
 def test_the_forms_of_other_versions_are_read() -> None:
     """Redis 7.2 says also when a consumer was given something last; Redis 5 says nothing of what was deleted, added and read."""
-    body = dumped_stream(OF_REDIS_7_2)[:-10]
+    body = encode_stream_dump(OF_REDIS_7_2)[:-10]
     seen = (7).to_bytes(8, "little")
     newer = b"\x15" + body[1:].replace(seen, 2 * seen)
-    assert restored_stream(signed(newer), 1000, 10) == OF_REDIS_7_2
+    assert decode_stream_dump(signed(newer), 1000, 10) == OF_REDIS_7_2
     remembered = b"\1\1\1" + b"\1\1\0\0\1"
     assert body.count(remembered) == 1
     older = b"\x0f" + body[1:].replace(remembered, b"\1\1\1").replace(b"\1g\1\1\1", b"\1g\1\1")
-    found = restored_stream(signed(older), 1000, 10)
+    found = decode_stream_dump(signed(older), 1000, 10)
     assert (found.entries, found.added, found.groups[0].read) == (OF_REDIS_7_2.entries, 1, None)
     driver = Driver()
     assert driver.run([b"restore", b"k", b"0", signed(older)]) == OK
@@ -133,14 +140,14 @@ def test_a_stream_that_cannot_be_is_refused() -> None:
         replace(whole, entries=[((0, 0), [b"f", b"v"])]),
         replace(whole, groups=[group, group]),
         replace(whole, groups=[replace(group, members=[])]),
-        replace(whole, groups=[replace(group, members=[*group.members, Member(b"d", 0, [(1, 1)])])]),
-        replace(whole, groups=[replace(group, members=[*group.members, Member(b"c", 0, [])])]),
+        replace(whole, groups=[replace(group, members=[*group.members, ConsumerContent(b"d", 0, [(1, 1)])])]),
+        replace(whole, groups=[replace(group, members=[*group.members, ConsumerContent(b"c", 0, [])])]),
         replace(whole, groups=[replace(group, pending={})]),
     ]
-    assert restored_stream(dumped_stream(whole), 1000, 10) == whole
+    assert decode_stream_dump(encode_stream_dump(whole), 1000, 10) == whole
     for content in wrong:
         with pytest.raises(CommandError, match="Bad data format"):
-            restored_stream(dumped_stream(content), 1000, 10)
+            decode_stream_dump(encode_stream_dump(content), 1000, 10)
 
 
 @pytest.mark.parametrize(
@@ -160,21 +167,21 @@ def test_what_is_short_counts_too(monkeypatch: pytest.MonkeyPatch, request_of: C
 def test_a_stream_to_which_all_was_added_can_grow() -> None:
     """Whatever is said of how many entries it was given: no number becomes too great for its row."""
     driver = Driver()
-    assert driver.run([b"restore", b"k", b"0", dumped_stream(replace(OF_REDIS_7_2, added=2**64 - 1))]) == OK
+    assert driver.run([b"restore", b"k", b"0", encode_stream_dump(replace(OF_REDIS_7_2, added=2**64 - 1))]) == OK
     assert driver.run("xadd k 2-0 f v") == b"2-0"
 
 
 @given(st.integers(0, 200), st.binary(min_size=1, max_size=3), st.sampled_from([b"\x0f", b"\x13", b"\x15"]))
 def test_anything_is_a_stream_or_refused(at: int, other: bytes, form: bytes) -> None:
     """Whatever is changed in one: no other error comes of it, and what is taken can be written again."""
-    body = form + dumped_stream(OF_REDIS_7_2)[1:-10]
+    body = form + encode_stream_dump(OF_REDIS_7_2)[1:-10]
     at %= len(body)
     try:
-        content = restored_stream(signed(body[:at] + other + body[at + len(other) :]), 1000, 10)
+        content = decode_stream_dump(signed(body[:at] + other + body[at + len(other) :]), 1000, 10)
     except CommandError:
         return
     known = replace(content, groups=[replace(group, read=group.read or 0) for group in content.groups])
-    assert restored_stream(dumped_stream(known), 10_000, 100) == known
+    assert decode_stream_dump(encode_stream_dump(known), 10_000, 100) == known
 
 
 @pytest.mark.long
@@ -183,7 +190,7 @@ def test_a_stream_has_bounds() -> None:
     driver = Driver()
     entries = [((number, 0), [b"f", b""]) for number in range(1, ELEMENTS_PER_COMMAND + 2)]
     for count, done in ((20_000, True), (ELEMENTS_PER_COMMAND + 1, False)):
-        data = dumped_stream(StreamContent(entries[:count], (count, 0), (0, 0), count, []))
+        data = encode_stream_dump(StreamContent(entries[:count], (count, 0), (0, 0), count, []))
         reply = driver.run([b"restore", b"k", b"0", data, b"replace"])
         assert reply == OK if done else isinstance(reply, Failure)
         assert driver.run("xlen k") == 20_000

@@ -11,14 +11,14 @@ import pytest
 
 from raftkv.errors import StateDamaged
 from raftkv.kv import keyspace, pending_keys
-from raftkv.kv.commands import consumer_claims, consumer_groups
+from raftkv.kv.commands import consumer_groups
 from raftkv.kv.commands.consumer_groups import group_of
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.encoding import ELEMENTS, ELEMENTS_END, STRING, VALUES, VALUES_END, decode_value
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Named
-from raftkv.kv.state_machine import Turn
+from raftkv.kv.state_machine import ApplyPhase
 from raftkv.kv.types import stream_groups
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.stream import Id
@@ -178,7 +178,7 @@ def test_what_would_take_too_long_is_refused_or_for_another_thread(monkeypatch: 
     """XGROUP DELCONSUMER and XREADGROUP of more than a command may visit change nothing; XPENDING of very many is not read on the loop."""
     driver = Driver()
     delivered(driver, 3000)
-    with pytest.raises(TakesLong):
+    with pytest.raises(TooSlowForLoop):
         driver.read("XPENDING s g - + 100000")
     monkeypatch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 100)
     driver.write("XGROUP CREATE s h 0")
@@ -198,14 +198,13 @@ def test_streams_with_nothing_new_cost_time_too(line: str, new: bytes) -> None:
     assert driver.run(many) == NO_ARRAY
     assert isinstance(driver.run(too_many), Failure)
     payload = batch([group(driver.session, driver.next, [many])], driver.now_ms)
-    assert next(driver.machine.apply_in_turns(driver.machine.applied_index + 1, 1, payload)) is Turn.COMPUTES
+    assert next(driver.machine.apply_in_slices(driver.machine.applied_index + 1, 1, payload)) is ApplyPhase.COMPUTE
 
 
 def test_much_is_given_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     """One command gives so many entries, or so many bytes; who asks again gets the next. Of a stream whose turn did not come
     nothing is told, for an empty answer would say that there is nothing."""
-    monkeypatch.setattr(consumer_groups, "MOST_GIVEN", 5)
-    monkeypatch.setattr(consumer_claims, "MOST_GIVEN", 5)
+    monkeypatch.setattr(consumer_groups, "MAX_DELIVERED", 5)
     driver = Driver()
     for key in ("s", "t"):
         driver.write(f"XGROUP CREATE {key} g 0 MKSTREAM", *[f"XADD {key} {number} f v" for number in range(1, 9)])

@@ -11,11 +11,11 @@ from raftkv.errors import StateDamaged
 from raftkv.kv import keyspace
 from raftkv.kv.commands import streams as stream_commands
 from raftkv.kv.commands.streams import Append
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Failure, Named
 from raftkv.kv.types import stream as streams
-from raftkv.kv.types.stream import MOST, Id, Stream
+from raftkv.kv.types.stream import MAX_ID_PART, Id, Stream
 from tests.kv.driver import Driver, rows_of
 
 Plant = Callable[[pytest.MonkeyPatch], None]
@@ -112,8 +112,8 @@ def test_what_was_cut_off_is_not_looked_at_in_the_same_entry() -> None:
 def test_what_was_cut_off_is_deleted_only_once() -> None:
     """Also the entry with the greatest ID, behind which no other could begin."""
     driver = Driver()
-    driver.write(*[f"XADD s {number}-1 f v" for number in range(1, 80)], f"XADD s {MOST}-{MOST} f v")
-    assert driver.write("XTRIM s MAXLEN 0", f"XDEL s {MOST}-{MOST}", "XLEN s") == [80, 0, 0]
+    driver.write(*[f"XADD s {number}-1 f v" for number in range(1, 80)], f"XADD s {MAX_ID_PART}-{MAX_ID_PART} f v")
+    assert driver.write("XTRIM s MAXLEN 0", f"XDEL s {MAX_ID_PART}-{MAX_ID_PART}", "XLEN s") == [80, 0, 0]
 
 
 def test_a_cut_in_the_middle_of_very_many_is_refused() -> None:
@@ -135,7 +135,7 @@ def test_long_reads_are_for_another_thread() -> None:
     driver = Driver()
     added(driver, 5_000)
     for request in ("XRANGE s - +", "XREAD STREAMS s 0"):
-        with pytest.raises(TakesLong):
+        with pytest.raises(TooSlowForLoop):
             driver.read(request)
     assert isinstance(driver.read("XRANGE s - + COUNT 5"), list)
     assert isinstance(driver.read("XREAD COUNT 5 STREAMS s 0"), Named)
@@ -173,7 +173,7 @@ def test_a_stream_without_its_memory_is_damage() -> None:
 
 def keep_the_beginning(monkeypatch: pytest.MonkeyPatch) -> None:
     """A stream that was cut is still looked at from where it began."""
-    cut = streams._cut
+    cut = streams._trim
 
     def faulty(changes: Changes, stream: Stream, count: int, first: Id | None) -> int:
         before = stream.first
@@ -181,12 +181,12 @@ def keep_the_beginning(monkeypatch: pytest.MonkeyPatch) -> None:
         stream.first = before
         return removed
 
-    monkeypatch.setattr(streams, "_cut", faulty)
+    monkeypatch.setattr(streams, "_trim", faulty)
 
 
 def go_by_the_clock_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     """An entry gets the time for its ID, whatever was there before it."""
-    monkeypatch.setattr(Append, "_place", lambda self, last, clock_ms: (clock_ms, 0))
+    monkeypatch.setattr(Append, "_new_id", lambda self, last, clock_ms: (clock_ms, 0))
 
 
 def end_with_the_last_entry(monkeypatch: pytest.MonkeyPatch) -> None:

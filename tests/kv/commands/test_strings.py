@@ -12,14 +12,14 @@ from hypothesis import strategies as st
 
 from raftkv.kv import v1_rules
 from raftkv.kv.algorithms import decimals
-from raftkv.kv.algorithms.decimals import LARGEST, parse_decimal, spell
-from raftkv.kv.batch import Group
+from raftkv.kv.algorithms.decimals import LARGEST, format_decimal, parse_decimal
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.command import MAX_REPLY_BYTES
 from raftkv.kv.commands import strings
 from raftkv.kv.commands.bitmaps import MAX_COMBINED_BYTES
-from raftkv.kv.commands.keyspace import RandomKey
+from raftkv.kv.commands.generic import RandomKey
 from raftkv.kv.commands.lcs import MAX_STEPS
-from raftkv.kv.commands.string_ranges import MAX_STRING_BYTES
+from raftkv.kv.commands.strings import MAX_STRING_BYTES
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.cost_limits import Budget
@@ -491,7 +491,7 @@ def test_the_largest_sums() -> None:
     assert driver.read("exists m") == 0
     smallest = parse_decimal(b"4e-4951")
     assert smallest is not None
-    assert spell(smallest) == b"0"
+    assert format_decimal(smallest) == b"0"
 
 
 def test_zero_has_any_exponent() -> None:
@@ -531,7 +531,7 @@ def test_a_sum_in_the_context_of_the_thread_is_noticed(monkeypatch: pytest.Monke
 
 def test_a_comparison_after_the_write_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """If SET IFEQ writes whatever is there, two clients both believe to have been first."""
-    monkeypatch.setattr(strings, "holds", lambda *_: True)
+    monkeypatch.setattr(strings, "comparison_holds", lambda *_: True)
     with pytest.raises(AssertionError):
         test_set_and_delex_compare_the_value_first("ifeq v", "w", allowed=False)
 
@@ -581,7 +581,7 @@ def test_a_transaction_compares_a_bounded_number_of_strings() -> None:
     for count in (6, 5, 1):
         whole = Transaction((), encode_commands([parse_request([b"lcs", b"a", b"b", b"len"])] * count))
         applied = driver.apply(
-            batch([Group(0, driver.session, driver.next, 0, 1, encode_commands([whole]))], driver.now_ms)
+            batch([SessionBatch(0, driver.session, driver.next, 0, 1, encode_commands([whole]))], driver.now_ms)
         )
         driver.next += 1
         [reply] = applied.groups[0].replies

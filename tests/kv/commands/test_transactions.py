@@ -9,13 +9,13 @@ import pytest
 
 from raftkv.errors import InvariantBroken
 from raftkv.kv import v1_rules
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.command import Command, Write
 from raftkv.kv.commands import families, sessions, table, transactions
-from raftkv.kv.commands.string_counters import IncrementBy
+from raftkv.kv.commands.strings import IncrementBy
 from raftkv.kv.commands.table import decode_logged, encode_commands, may_enter_log, parse_request
-from raftkv.kv.commands.transactions import LEFT_OUT, Revisions, Transaction
-from raftkv.kv.cost_limits import TakesLong
+from raftkv.kv.commands.transactions import REPLY_OMITTED, Revisions, Transaction
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Reply
 from tests.kv.driver import Driver, Request, arguments, rows_of
@@ -34,7 +34,7 @@ class Client(Driver):
 
     def do(self, *commands: Command) -> list[Reply]:
         """Apply commands in one group."""
-        group = Group(0, self.session, self.next, self.next - 1, len(commands), encode_commands(commands))
+        group = SessionBatch(0, self.session, self.next, self.next - 1, len(commands), encode_commands(commands))
         self.next += len(commands)
         [answer] = self.groups(group)
         assert answer.problem is None
@@ -241,7 +241,7 @@ def test_a_retry_of_a_transaction_is_answered_what_it_was() -> None:
     """The session makes it happen once, and its list of replies is kept."""
     client = Client()
     client.write("set text x")
-    sent = Group(0, b"other session   ", 1, 0, 1, encode_commands([transaction("incr n", "incr text")]))
+    sent = SessionBatch(0, b"other session   ", 1, 0, 1, encode_commands([transaction("incr n", "incr text")]))
     assert client.groups(sent) == client.groups(sent)
     assert client.groups(sent)[0].replies == [[1, NOT_AN_INTEGER]]
     assert client.read("get n") == b"1"
@@ -304,7 +304,7 @@ def test_a_transaction_compares_no_long_names_with_long_patterns() -> None:
     [replies] = client.do(transaction(slow, "hscan h 0 match *b*"))
     assert "more than 100000 elements" in replies[0].message
     assert replies[1] == [b"0", []]
-    with pytest.raises(TakesLong):
+    with pytest.raises(TooSlowForLoop):
         client.read(slow)
 
 
@@ -316,10 +316,10 @@ def test_the_replies_take_a_bounded_amount_of_memory(monkeypatch: pytest.MonkeyP
     [replies] = client.do(
         transaction("get large", "set large y get", "get large", "set large " + "z" * 400, "get large", "incr n")
     )
-    assert replies == [b"x" * 200, LEFT_OUT, b"y", OK, LEFT_OUT, 1]
+    assert replies == [b"x" * 200, REPLY_OMITTED, b"y", OK, REPLY_OMITTED, 1]
     assert client.read("get large") == b"z" * 400
     [replies] = client.do(transaction("get large", "get large", "set n 5 get"))
-    assert replies == [LEFT_OUT, LEFT_OUT, b"1"]
+    assert replies == [REPLY_OMITTED, REPLY_OMITTED, b"1"]
 
 
 def test_a_watched_key_that_came_and_was_flushed_twice_in_one_entry_has_changed() -> None:

@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 
 from raftkv.kv import v1_rules
 from raftkv.kv.commands.generic import Copy
-from raftkv.kv.cost_limits import Budget, TakesLong
+from raftkv.kv.cost_limits import Budget, TooSlowForLoop
 from raftkv.kv.encoding import COLLECTIONS_ROW, DELETIONS, ELEMENTS, HASH, SET, STRING, deletion_key
-from raftkv.kv.keyspace import ELEMENTS_PER_TURN, FEW_ELEMENTS, Changes, Keyspace
+from raftkv.kv.keyspace import FEW_ELEMENTS, MAX_INLINE_ELEMENTS, Changes, Keyspace
 from raftkv.kv.replies import CommandError, Failure
-from raftkv.kv.types.collection import Collection, following
+from raftkv.kv.types.collection import Collection, prefix_end
 from raftkv.sim.env.store import ModelView
 from tests.kv.driver import Driver, empty_store
 from tests.scale import scaled
@@ -183,7 +183,8 @@ def test_a_walk_passes_over_few_rows_that_are_gone() -> None:
     take(changes, b"a", names[1:])
     assert len(list(changes.elements(collection.prefix, collection.end))) == 1
     assert (
-        len(list(changes._put_names.between(changes.rows, collection.prefix, collection.prefix, collection.end))) == 1
+        len(list(changes._pending_keys.between(changes.rows, collection.prefix, collection.prefix, collection.end)))
+        == 1
     )
 
 
@@ -252,15 +253,15 @@ def test_a_read_of_many_elements_is_for_another_thread() -> None:
     """One turn of the event loop visits a bounded number of elements."""
     store = empty_store()
     changes = Changes(store, 1, 0, 1)
-    fill(changes, b"a", {b"%d" % number: b"" for number in range(ELEMENTS_PER_TURN + 1)})
+    fill(changes, b"a", {b"%d" % number: b"" for number in range(MAX_INLINE_ELEMENTS + 1)})
     store.write(changes.rows, changes.ranges)
-    keys = Keyspace(store, 0, visits=ELEMENTS_PER_TURN)
+    keys = Keyspace(store, 0, visits=MAX_INLINE_ELEMENTS)
     collection = keys.collection(b"a", HASH)
     assert collection is not None
     found = keys.elements(collection.prefix, collection.end)
-    for _ in range(ELEMENTS_PER_TURN):
+    for _ in range(MAX_INLINE_ELEMENTS):
         next(found)
-    with pytest.raises(TakesLong):
+    with pytest.raises(TooSlowForLoop):
         next(found)
 
 
@@ -319,5 +320,5 @@ def test_elements_that_are_read_to_be_refused_are_noticed(monkeypatch: pytest.Mo
 def test_what_follows_a_prefix_is_behind_all_that_begins_with_it(prefix: bytes) -> None:
     """And nothing else is between them."""
     prefix = b"e" + prefix
-    assert prefix + b"\xff" * 9 < following(prefix)
-    assert following(prefix)[:-1] == prefix[: len(following(prefix)) - 1]
+    assert prefix + b"\xff" * 9 < prefix_end(prefix)
+    assert prefix_end(prefix)[:-1] == prefix[: len(prefix_end(prefix)) - 1]

@@ -15,9 +15,9 @@ from typing import cast
 
 import pytest
 
-from raftkv.kv.commands.local_node_specs import SPECS as SPECS_OF_NODES
-from raftkv.kv.commands.local_specs import SPECS as CONNECTION_SPECS
-from raftkv.kv.commands.object import SPECS as OBJECT_SPECS
+from raftkv.kv.commands.connection_specs import SPECS as CONNECTION_SPECS
+from raftkv.kv.commands.generic import SPECS as GENERIC_SPECS
+from raftkv.kv.commands.server_specs import SPECS as SPECS_OF_NODES
 from raftkv.kv.replies import Failure, Reply, SetReply, Simple, Verbatim
 from raftkv.router.commands.cluster import slot_of
 from tests.kv.redis_server import RedisServer
@@ -25,6 +25,7 @@ from tests.router.harness import Stand
 
 pytestmark = pytest.mark.skipif(shutil.which("redis-server") is None, reason="redis-server is not installed")
 
+OBJECT_SPECS = [spec for spec in GENERIC_SPECS if spec.name in ("object", "memory")]
 NODE_SPECS = [
     spec for spec in (*CONNECTION_SPECS, *SPECS_OF_NODES, *OBJECT_SPECS) if not spec.name.startswith("raftkv.")
 ]

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.strings import Get, Set
 from raftkv.kv.commands.table import encode_commands
 from raftkv.kv.replies import OK, Failure
@@ -115,7 +115,7 @@ def test_writes_of_other_nodes_count() -> None:
     stand.follow("n2")
     stand.do(f"SET first {HUGE}")
     stand.now_ms += TOOK_MS
-    stand.commit_groups(Group(0, b"o" * 16, 1, 0, 1, encode_commands([Set(b"short", b"1")])), *stand.forwarded())
+    stand.commit_groups(SessionBatch(0, b"o" * 16, 1, 0, 1, encode_commands([Set(b"short", b"1")])), *stand.forwarded())
     stand.do(f"SET second {HUGE}")
     assert stand.forwarded() == []
     stand.pass_time(TOOK_MS)

@@ -6,7 +6,7 @@ import pytest
 
 from raftkv.codec.peer_messages import ForwardWrites, WritesRefused
 from raftkv.errors import Busy, Unavailable
-from raftkv.kv.batch import Group
+from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.replies import OK
 from raftkv.raft.ready import Role
@@ -16,10 +16,10 @@ THEIRS = b"\x22" * 16
 OTHERS = b"\x33" * 16
 
 
-def group(first: int, *lines: str, session: bytes = THEIRS) -> Group:
+def group(first: int, *lines: str, session: bytes = THEIRS) -> SessionBatch:
     """A group as another node makes it."""
     commands = [parse_request(line.encode().split()) for line in lines]
-    return Group(0, session, first, first - 1, len(commands), encode_commands(commands))
+    return SessionBatch(0, session, first, first - 1, len(commands), encode_commands(commands))
 
 
 def contents(stand: Stand) -> list[list[tuple[bytes, int, int]]]:
@@ -229,13 +229,13 @@ def test_a_reader_who_waits_behind_long_ids_is_taken_by_the_leader() -> None:
     leader.lead()
     other = b"o" * 16
     add = [[b"xadd", b"k%0*d" % (252, number), b"%d-%d" % (2**63, 2**63), b"f", b"v"] for number in range(count)]
-    follower.commit_groups(Group(0, other, 1, 0, count, encode_commands([parse_request(each) for each in add])))
+    follower.commit_groups(SessionBatch(0, other, 1, 0, count, encode_commands([parse_request(each) for each in add])))
     arguments = [b"XREAD", b"BLOCK", b"0", b"STREAMS", *[each[1] for each in add], *[b"$"] * count]
     assert limit - 1_000 < sum(map(len, arguments)) <= limit
     follower.do(arguments)
     follower.commit_groups(*follower.forwarded())
     again = parse_request([b"xadd", add[0][1], b"*", b"f", b"v"])
-    follower.commit_groups(Group(0, other, count + 1, count, 1, encode_commands([again])))
+    follower.commit_groups(SessionBatch(0, other, count + 1, count, 1, encode_commands([again])))
     [sent] = follower.forwarded()
     leader.receive("n2", ForwardWrites(sent))
     assert contents(leader) == [[(OWN, 2, 1)]]
@@ -322,9 +322,9 @@ def test_nonsense_of_another_node_is_counted_and_dropped() -> None:
     """A group that cannot be is not proposed."""
     stand = Stand()
     stand.lead()
-    stand.receive("n2", ForwardWrites(Group(0, THEIRS, 0, 0, 1, b"")))
-    stand.receive("n2", ForwardWrites(Group(0, THEIRS, 1, 0, 0, b"\x90")))
-    stand.receive("n2", ForwardWrites(Group(7, THEIRS, 1, 0, 1, b"\x90")))
+    stand.receive("n2", ForwardWrites(SessionBatch(0, THEIRS, 0, 0, 1, b"")))
+    stand.receive("n2", ForwardWrites(SessionBatch(0, THEIRS, 1, 0, 0, b"\x90")))
+    stand.receive("n2", ForwardWrites(SessionBatch(7, THEIRS, 1, 0, 1, b"\x90")))
     assert stand.router.refused_frames == 3
     assert stand.batches() == []
 
@@ -336,7 +336,7 @@ def test_what_is_nested_too_deeply_does_not_enter_the_log() -> None:
     stand.lead()
     sound = group(1, "SET b 1")
     nested = b"\x91\x94" + sound.commands[2:] + b"\x91" * 1_000 + b"\xc0"  # one field more, and what a field it is
-    stand.receive("n2", ForwardWrites(Group(0, THEIRS, 1, 0, 1, nested)))
+    stand.receive("n2", ForwardWrites(SessionBatch(0, THEIRS, 1, 0, 1, nested)))
     stand.receive("n2", ForwardWrites(group(2, "SET b 2")))
     stand.flush()
     stand.commit()

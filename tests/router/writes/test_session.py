@@ -6,12 +6,11 @@ import pytest
 
 from raftkv.codec.peer_messages import WritesRefused
 from raftkv.errors import Busy, InvariantBroken, Unavailable
-from raftkv.kv.batch import Group
-from raftkv.kv.commands.string_ranges import MAX_STRING_BYTES
-from raftkv.kv.commands.strings import Set
+from raftkv.kv.batch import SessionBatch
+from raftkv.kv.commands.strings import MAX_STRING_BYTES, Set
 from raftkv.kv.commands.table import MAX_KEY_BYTES, decode_logged
 from raftkv.kv.replies import OK, Failure
-from raftkv.kv.state_machine import GroupReplies, KvMachine
+from raftkv.kv.state_machine import KvMachine, SessionBatchReplies
 from raftkv.raft.ready import Role
 from tests.router.harness import Stand
 from tests.router.memory_store import MemoryRows
@@ -26,15 +25,15 @@ def code(reply: object) -> str:
     return reply.code
 
 
-def spans(groups: list[Group]) -> list[tuple[int, int]]:
+def spans(groups: list[SessionBatch]) -> list[tuple[int, int]]:
     """First number and count of each group."""
     return [(group.first, group.count) for group in groups]
 
 
-def rejected(first: int, problem: str, session: bytes = SESSION) -> list[GroupReplies]:
+def rejected(first: int, problem: str, session: bytes = SESSION) -> list[SessionBatchReplies]:
     """What the machine says of a group that it did not apply."""
     assert problem in ("gap", "unknown_session")
-    return [GroupReplies(session, first, [], "gap" if problem == "gap" else "unknown_session")]
+    return [SessionBatchReplies(session, first, [], "gap" if problem == "gap" else "unknown_session")]
 
 
 # Groups.
@@ -585,13 +584,13 @@ def test_a_machine_that_answers_part_of_a_group_stops_the_node() -> None:
     stand.do("INCR a", "INCR a")
     stand.take_sent()
     with pytest.raises(InvariantBroken):
-        stand.router.applied(1, [GroupReplies(SESSION, 1, [1])], stand.now_ms)
+        stand.router.applied(1, [SessionBatchReplies(SESSION, 1, [1])], stand.now_ms)
 
 
 # A snapshot takes the place of the state.
 
 
-def jump(stand: Stand, *groups: Group) -> None:
+def jump(stand: Stand, *groups: SessionBatch) -> None:
     """The state becomes one that has applied `groups`, whose entries this node never saw."""
     other = Stand()
     other.follow()
@@ -623,7 +622,7 @@ def test_replies_that_are_not_kept_any_more_leave_the_outcome_open() -> None:
     (first,) = stand.forwarded()
     stand.do("INCR a")
     (second,) = stand.forwarded()
-    jump(stand, first, Group(0, SESSION, 2, 1, 1, second.commands))
+    jump(stand, first, SessionBatch(0, SESSION, 2, 1, 1, second.commands))
     assert [code(reply) for reply in stand.answers()[:1]] == ["UNCERTAIN"]
     assert stand.answers()[1:] == [2]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.kv.command import Spec, Subcommand, subcommand
-from raftkv.kv.commands.local_specs import NONDETERMINISTIC, node_spec
+from raftkv.kv.commands.connection_specs import NONDETERMINISTIC, node_spec
 
 _FLAGS: Final = "loading stale"
 _FAST: Final = "loading stale fast"

@@ -50,7 +50,9 @@ NONDETERMINISTIC: Final = ("nondeterministic_output",)
 _PUBSUB: Final = "pubsub noscript loading stale"
 _PUBLISH: Final = "pubsub loading stale fast"
 _PATTERN: Final = "a pattern has at most 4096 bytes"
-_HERE: Final = "every node delivers it, and the answer counts those who got it at this node, as in a cluster of Redis"
+_PUBLISH_NOTE: Final = (
+    "every node delivers it, and the answer counts those who got it at this node, as in a cluster of Redis"
+)
 
 _FLAGS: Final = "noscript loading stale"
 _ADMIN: Final = "admin noscript loading stale"
@@ -153,7 +155,9 @@ SPECS: Final = (
     ),
     node_spec("ping", -1, "Ping the node", "fast", tips=("request_policy:all_shards", "response_policy:all_succeeded")),
     node_spec("psubscribe", -2, "Listen to the channels that match patterns", _PUBSUB, "pubsub", differs=_PATTERN),
-    node_spec("publish", 3, "Send a message to those who listen to a channel", _PUBLISH, "pubsub", differs=_HERE),
+    node_spec(
+        "publish", 3, "Send a message to those who listen to a channel", _PUBLISH, "pubsub", differs=_PUBLISH_NOTE
+    ),
     node_spec(
         "pubsub",
         -2,
@@ -187,7 +191,7 @@ SPECS: Final = (
         _PUBLISH,
         "pubsub",
         keys=(1, 1, 1),
-        differs=_HERE,
+        differs=_PUBLISH_NOTE,
     ),
     node_spec("ssubscribe", -2, "Listen to shard channels", _PUBSUB, "pubsub", keys=(1, -1, 1)),
     node_spec("subscribe", -2, "Listen to channels", _PUBSUB, "pubsub"),
