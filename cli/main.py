@@ -120,7 +120,7 @@ class RootGroup(click.Group):
 )
 @click.version_option(raftkv.__version__, prog_name="raftkv")
 def main() -> None:
-    r"""A replicated, durable key-value store that works with any Redis client.
+    """A replicated, durable key-value store that works with any Redis client.
 
     \b
     Exit codes:

@@ -16,7 +16,7 @@ VARIABLE: Final = "_RAFTKV_COMPLETE"
 @click.argument("name", metavar="SHELL", type=click.Choice(["bash", "zsh", "fish"]))
 @click.pass_context
 def completion(ctx: click.Context, name: str) -> None:
-    r"""Print a script that enables tab completion of raftkv in SHELL.
+    """Print a script that enables tab completion of raftkv in SHELL.
 
     SHELL is bash, zsh or fish. To install the script:
 

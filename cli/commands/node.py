@@ -130,7 +130,7 @@ def settings_from(ctx: click.Context, *, stop_at_end_of_input: bool = False) -> 
         limits=Limits(**given(Limits)),
         tuning=Tuning(**given(Tuning)),
         stop_at_end_of_input=stop_at_end_of_input,
-        source_name=call,
+        called=call,
     )
 
 
