@@ -32,7 +32,7 @@ import heapq
 import itertools
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -44,25 +44,23 @@ from raftkv.kv.encoding import SORTED_SET
 from raftkv.kv.replies import NO_ARRAY, Failure, Reply
 from raftkv.kv.v1_rules import is_budget_refusal
 from raftkv.raft.types import Index
-
-if TYPE_CHECKING:
-    from raftkv.router.connection import Connection
+from raftkv.router.connection import Connection
 
 UNBLOCKED: Final = Failure("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
 
-Place = bytes | tuple[bytes, bytes | None]
+QueueKey = bytes | tuple[bytes, bytes | None]
 """What a line is for: a key; a key and a consumer group; or a key and None, for who waits for a sorted set there: whoever waits for another
 type must not stand before him."""
 
 Watched = Mapping[bytes, Callable[[], None]]
 """Who is told when elements may have come to a key, besides those who stand in line. Who holds it may add to it, in any thread."""
 
-WAITING_KEY_BYTES: Final = 448
+QUEUE_ENTRY_BYTES: Final = 448
 """About what a place in the line for a key takes beyond the key, where nobody else waits for it."""
 
-_LEAST_REBUILT: Final = 64
+_MIN_STALE_DEADLINES: Final = 64
 
-_MOST_REFUSED: Final = 100
+_MAX_REFUSALS: Final = 100
 """So often in a row an attempt may be refused for what others cost."""
 
 
@@ -78,10 +76,10 @@ def blocking_in(command: Command) -> Blocking | None:
 
 def queue_entries(command: Blocking) -> int:
     """How many entries of a table its client takes while he waits in line."""
-    return len(command.sources) * (1 if _by_key(command) else 2)
+    return len(command.sources) * (1 if _queues_by_key(command) else 2)
 
 
-def _by_key(command: Blocking) -> bool:
+def _queues_by_key(command: Blocking) -> bool:
     return command.group is None and (command.shares or command.of != SORTED_SET)
 
 
@@ -94,7 +92,7 @@ class Waiter:
 
     __slots__ = (
         "_last",
-        "_line",
+        "_owner",
         "command",
         "connection",
         "deadline_ms",
@@ -102,7 +100,7 @@ class Waiter:
         "held_bytes",
         "once",
         "parked",
-        "places",
+        "queue_keys",
         "refused",
         "size",
         "ticket",
@@ -111,22 +109,22 @@ class Waiter:
 
     def __init__(
         self,
-        line: BlockedClients,
+        owner: BlockedClients,
         connection: Connection,
         ticket: int,
-        asked: Command,
+        request: Command,
         command: Blocking,
         size: int,
         held_bytes: int,
         deadline_ms: int | None,
     ) -> None:
-        self._line = line
-        self.once = asked if isinstance(asked, Once) else None
-        self.places: tuple[Place, ...] = (
-            command.sources if _by_key(command) else tuple((key, command.group) for key in command.sources)
+        self._owner = owner
+        self.once = request if isinstance(request, Once) else None
+        self.queue_keys: tuple[QueueKey, ...] = (
+            command.sources if _queues_by_key(command) else tuple((key, command.group) for key in command.sources)
         )
         if self.once is not None:
-            self.places = (*self.places, self.once.session)
+            self.queue_keys = (*self.queue_keys, self.once.session)
         self._last = self.once is None
         self.connection = connection
         self.ticket = ticket
@@ -159,17 +157,17 @@ class Waiter:
         return self.connection.closed
 
     @property
-    def gave_up(self) -> bool:
+    def timed_out(self) -> bool:
         """Whether the attempt was not answered in its time."""
-        return self.connection.gave_up
+        return self.connection.timed_out
 
-    @gave_up.setter
-    def gave_up(self, value: bool) -> None:
-        self.connection.gave_up = value
+    @timed_out.setter
+    def timed_out(self, value: bool) -> None:
+        self.connection.timed_out = value
 
     def writes_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
         """The attempt has come to an end."""
-        self._line.attempt_ended(self, replies[0], index)
+        self._owner.attempt_ended(self, replies[0], index)
 
 
 class BlockedClients:
@@ -181,13 +179,15 @@ class BlockedClients:
     def __init__(self) -> None:
         self.refusal: Failure | None = None
         self.watched: Watched = {}
-        self._lines: dict[Place, OrderedDict[Waiter, None]] = {}
+        self.waiters: dict[Connection, Waiter] = {}
+        """The blocking command of each connection that has one, parked or not."""
+        self._queues: dict[QueueKey, OrderedDict[Waiter, None]] = {}
         """Who would take elements away, in order."""
-        self._groups: dict[bytes, dict[Place, None]] = {}
+        self._groups: dict[bytes, dict[QueueKey, None]] = {}
         """By key, the lines of consumer groups."""
-        self._readers: dict[Place, OrderedDict[Waiter, None]] = {}
+        self._readers: dict[QueueKey, OrderedDict[Waiter, None]] = {}
         """Who would take nothing, but look at the elements of a key."""
-        self._trying: Counter[Place] = Counter()
+        self._trying: Counter[QueueKey] = Counter()
         """How many in a line are trying."""
         self.woken: list[Waiter] = []
         """Who is to try again, or was and has gone."""
@@ -202,21 +202,25 @@ class BlockedClients:
         """How many stand in line."""
         return len(self._parked)
 
+    def is_parked(self, connection: Connection) -> bool:
+        """Return whether `connection` is waiting in a queue."""
+        return self.waiters.get(connection) in self._parked
+
     def begin(
         self,
         connection: Connection,
         ticket: int,
-        asked: Command,
+        request: Command,
         command: Blocking,
         size: int,
         held_bytes: int,
         now_ms: int,
     ) -> Waiter:
-        """A client asks for an element, with `command` in `asked`: the first attempt is for the caller to make. `ticket` is the request, of
+        """A client asks for an element, with `command` in `request`: the first attempt is for the caller to make. `ticket` is the request, of
         `size` bytes, which takes `held_bytes` until it is answered."""
         deadline_ms = now_ms + command.timeout_ms if command.timeout_ms else None
-        connection.waiter = waiter = Waiter(
-            self, connection, ticket, asked, command.begin(), size, held_bytes, deadline_ms
+        self.waiters[connection] = waiter = Waiter(
+            self, connection, ticket, request, command.begin(), size, held_bytes, deadline_ms
         )
         self.held_bytes += held_bytes
         return waiter
@@ -232,7 +236,7 @@ class BlockedClients:
             for key in keys:
                 if key in self.watched:
                     self.watched[key]()
-        if self._lines or self._readers:
+        if self._queues or self._readers:
             for key in keys:
                 self._wake_first((key, *self._groups.get(key, ())))
                 for waiter in tuple(self._readers.get(key, ())):
@@ -241,9 +245,9 @@ class BlockedClients:
 
     def skipped(self) -> None:
         """Entries were skipped: any key may have gained elements."""
-        for tell in tuple(self.watched.values()):
-            tell()
-        self._wake_first(self._lines)
+        for notify in tuple(self.watched.values()):
+            notify()
+        self._wake_first(self._queues)
         self.pushed([key for key in self._readers if isinstance(key, bytes)])
 
     def take_woken(self) -> list[Waiter]:
@@ -253,7 +257,7 @@ class BlockedClients:
 
     def attempt_ended(self, waiter: Waiter, reply: Reply, index: Index) -> None:
         """An attempt of `waiter` was answered `reply`, by the state machine in the entry `index`, or because it could not be made (0)."""
-        if self._tries_on(waiter, reply):
+        if self._should_retry(waiter, reply):
             self.woken.append(waiter)
             return
         tried_again, waiter.trying = waiter.parked, False
@@ -276,34 +280,34 @@ class BlockedClients:
             elif waiter.connection.ended:
                 self.client_ended(waiter.connection)
         if not nothing and tried_again and not waiter.command.shares:
-            self._wake_first(waiter.places)
+            self._wake_first(waiter.queue_keys)
 
     @staticmethod
-    def _tries_on(waiter: Waiter, reply: Reply) -> bool:
+    def _should_retry(waiter: Waiter, reply: Reply) -> bool:
         """Whether the attempt is as if it had not been made. In a session its number is used up."""
         waiter.refused = waiter.refused + 1 if is_budget_refusal(reply) else 0
-        return 0 < waiter.refused <= _MOST_REFUSED and waiter.parked and waiter.end is None and waiter.once is None
+        return 0 < waiter.refused <= _MAX_REFUSALS and waiter.parked and waiter.end is None and waiter.once is None
 
     def _park(self, waiter: Waiter) -> None:
         """Stand in line."""
         waiter.parked = True
         self._parked[waiter] = None
-        lines = self._lines_of(waiter)
-        for place in waiter.places:
-            lines.setdefault(place, OrderedDict())[waiter] = None
-            if isinstance(place, tuple):
-                self._groups.setdefault(place[0], {})[place] = None
+        queues = self._queues_of(waiter)
+        for queue_key in waiter.queue_keys:
+            queues.setdefault(queue_key, OrderedDict())[waiter] = None
+            if isinstance(queue_key, tuple):
+                self._groups.setdefault(queue_key[0], {})[queue_key] = None
         if waiter.deadline_ms is not None:
             heapq.heappush(self._deadlines, (waiter.deadline_ms, next(self._numbers), waiter))
 
-    def _lines_of(self, waiter: Waiter) -> dict[Place, OrderedDict[Waiter, None]]:
-        return self._readers if waiter.command.shares else self._lines
+    def _queues_of(self, waiter: Waiter) -> dict[QueueKey, OrderedDict[Waiter, None]]:
+        return self._readers if waiter.command.shares else self._queues
 
-    def _wake_first(self, places: Iterable[Place]) -> None:
+    def _wake_first(self, queue_keys: Iterable[QueueKey]) -> None:
         """In each of these lines the first one tries, unless somebody does."""
-        for place in places:
-            if place in self._lines and not self._trying[place]:
-                self._wake(next(iter(self._lines[place])))
+        for queue_key in queue_keys:
+            if queue_key in self._queues and not self._trying[queue_key]:
+                self._wake(next(iter(self._queues[queue_key])))
 
     def _wake(self, waiter: Waiter) -> None:
         waiter.trying = True
@@ -314,15 +318,15 @@ class BlockedClients:
         """One more, or one less, is trying of those who take elements away."""
         if waiter.command.shares:
             return
-        for place in dict.fromkeys(waiter.places):
-            self._trying[place] += difference
-            if not self._trying[place]:
-                del self._trying[place]
+        for queue_key in dict.fromkeys(waiter.queue_keys):
+            self._trying[queue_key] += difference
+            if not self._trying[queue_key]:
+                del self._trying[queue_key]
 
     def _answer(self, waiter: Waiter, reply: Reply, index: Index = 0) -> None:
         self._leave(waiter)
         self.held_bytes -= waiter.held_bytes
-        waiter.connection.waiter = None
+        self.waiters.pop(waiter.connection, None)
         waiter.connection.writes_answered(waiter.ticket, [reply], index)
 
     def _leave(self, waiter: Waiter) -> None:
@@ -331,24 +335,24 @@ class BlockedClients:
             return
         waiter.parked = False
         del self._parked[waiter]
-        lines = self._lines_of(waiter)
-        for place in dict.fromkeys(waiter.places):
-            line = lines[place]
-            del line[waiter]
-            if not line:
-                del lines[place]
-                if isinstance(place, tuple):
-                    self._leave_group(place)
-        if len(self._deadlines) > 2 * len(self._parked) + _LEAST_REBUILT:
+        queues = self._queues_of(waiter)
+        for queue_key in dict.fromkeys(waiter.queue_keys):
+            queue = queues[queue_key]
+            del queue[waiter]
+            if not queue:
+                del queues[queue_key]
+                if isinstance(queue_key, tuple):
+                    self._leave_group(queue_key)
+        if len(self._deadlines) > 2 * len(self._parked) + _MIN_STALE_DEADLINES:
             self._deadlines = [each for each in self._deadlines if each[2].parked]
             heapq.heapify(self._deadlines)
 
-    def _leave_group(self, place: tuple[bytes, bytes | None]) -> None:
+    def _leave_group(self, queue_key: tuple[bytes, bytes | None]) -> None:
         """Nobody is in this line any more."""
-        groups = self._groups[place[0]]
-        del groups[place]
+        groups = self._groups[queue_key[0]]
+        del groups[queue_key]
         if not groups:
-            del self._groups[place[0]]
+            del self._groups[queue_key[0]]
 
     # How waiting ends without an element.
 
@@ -361,7 +365,7 @@ class BlockedClients:
 
     def unblock(self, connection: Connection, *, error: bool) -> bool:
         """CLIENT UNBLOCK; whether the connection was waiting."""
-        waiter = connection.waiter
+        waiter = self.waiters.get(connection)
         if waiter is None:
             return False
         self._end(waiter, UNBLOCKED if error else NO_ARRAY)
@@ -385,21 +389,20 @@ class BlockedClients:
     def client_ended(self, connection: Connection) -> None:
         """The client will ask nothing more. Redis takes him for gone, and so he waits for nothing."""
         connection.ended = True
-        waiter = connection.waiter
+        waiter = self.waiters.get(connection)
         if waiter is not None and not waiter.trying:
             connection.closing = True
-            connection.touch()
+            connection.mark_dirty()
 
     def forget(self, connection: Connection) -> None:
         """The connection is closed. If it was trying to pop, the next one does: its attempt may never be made."""
-        waiter = connection.waiter
+        waiter = self.waiters.pop(connection, None)
         if waiter is None:
             return
-        connection.waiter = None
         self.held_bytes -= waiter.held_bytes
         tried_again = waiter.parked and waiter.trying
         if tried_again:
             self._count(waiter, -1)
         self._leave(waiter)
         if tried_again and not waiter.command.shares:
-            self._wake_first(waiter.places)
+            self._wake_first(waiter.queue_keys)

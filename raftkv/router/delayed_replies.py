@@ -111,9 +111,15 @@ class DelayedReplies:
         try:
             if command.name == "wait":
                 nodes, timeout_ms = wait_arguments(command.args)
-                if connection.lost_term or connection.in_doubt or self.nodes_with(connection.newest) >= nodes:
+                if (
+                    connection.lost_term
+                    or connection.last_write_uncertain
+                    or self.nodes_with(connection.newest_write) >= nodes
+                ):
                     return None
-                return _Held(connection, connection.newest, nodes, now_ms + timeout_ms if timeout_ms else _FOR_EVER)
+                return _Held(
+                    connection, connection.newest_write, nodes, now_ms + timeout_ms if timeout_ms else _FOR_EVER
+                )
             if command.name == "debug" and command.args[0].lower() == b"sleep":
                 pause_ms = sleep_argument(command.args[1:])
                 return _Held(connection, 0, _FOR_EVER, now_ms + pause_ms) if pause_ms else None
@@ -137,7 +143,7 @@ class DelayedReplies:
             ready = (counted and held.for_count) or self.nodes_with(held.index) >= held.nodes
             if ready or self._released or held.deadline_ms <= now_ms:
                 held.over = True
-                held.connection.touch()
+                held.connection.mark_dirty()
             else:
                 self._soonest_ms = min(self._soonest_ms, held.deadline_ms)
 
@@ -148,7 +154,7 @@ class DelayedReplies:
             return False
         held.over = True
         held.failure = UNBLOCKED if error else None
-        held.connection.touch()
+        held.connection.mark_dirty()
         return True
 
     def forget(self, connection: Connection) -> None:

@@ -1,10 +1,10 @@
-"""Requests of clients who wait for nothing else, as most clients do: they ask, read the reply, and ask again.
+"""The fast path, for the common client that sends one request and waits for its reply.
 
-Such a request has no place in an order, and needs nothing that keeps one: those that have come in an iteration of the loop are taken up
-together, and each reply leaves as it was made. All that is kept of a request is a `FastRequest` at its connection. When anything else is to happen
-there before the reply has left, the request gets its place (`Connection.leave_fast_path`), and the reply goes the long way.
+Such a request needs none of the bookkeeping that keeps a pipeline in order. All that arrived in one loop iteration are
+dispatched together, and each is recorded only as a `FastRequest` on its connection. If anything else happens on the
+connection before the reply is delivered, `Connection.leave_fast_path` moves the request to the general path.
 
-What always holds: a client cannot tell which way his request has gone, and neither can INFO.
+Invariant: neither a client nor INFO can tell which path a request took.
 """
 
 from __future__ import annotations
@@ -17,31 +17,32 @@ from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import fits, needed_version, parse_as
 from raftkv.kv.replies import Reply
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.router.commands.stats import CommandStatistics
 from raftkv.router.connection import Connection, FastRequest
-from raftkv.router.interfaces import ARGUMENT_BYTES, ReplicaInterface, RouterSettings, SingleRequest
-from raftkv.router.issuer import OverloadControl
-from raftkv.router.overload.admission_queue import COMMAND_COST
+from raftkv.router.interfaces import ReplicaInterface, RouterSettings, SingleRequest
+from raftkv.router.overload.control import OverloadControl
+from raftkv.router.overload.limits import ARGUMENT_BYTES, COMMAND_COST
 from raftkv.router.pipeline_batching import SIMPLE_COMMANDS
 from raftkv.router.reads import ReadRun, ReadScheduler
-from raftkv.router.writes.session import WriteRun, WriteSession
+from raftkv.router.stats import CommandStatistics
+from raftkv.router.write_run import WriteRun
+from raftkv.router.writes.session import WriteSession
 
 _WRITE: Final = Kind.WRITE
 
 
 class FastPath:
-    """The short way.
+    """Dispatches single requests and delivers their replies.
 
     Args:
-        replica: tells whether it may serve.
-        settings: the bounds.
-        connections: the clients.
-        room: what is held already.
-        writes: the session of this node's writes.
-        reads: the reads that wait.
-        statistics: counts what is answered.
-        draw: draws a random number, for commands that need one.
-        hand_over: takes the replies to a connection; the last argument says whether it ends.
+        replica: this node's replica.
+        settings: the limits.
+        connections: all connections, by id.
+        overload: holds the memory budget.
+        writes: takes the writes.
+        reads: takes the reads.
+        statistics: counts the replies.
+        draw: returns a random number, for commands that need one.
+        send_replies: passes replies to the server; the last argument says whether to close the connection.
     """
 
     def __init__(
@@ -49,84 +50,79 @@ class FastPath:
         replica: ReplicaInterface,
         settings: RouterSettings,
         connections: Mapping[int, Connection],
-        room: OverloadControl,
+        overload: OverloadControl,
         writes: WriteSession,
         reads: ReadScheduler,
         statistics: CommandStatistics,
         draw: Callable[[], int],
-        hand_over: Callable[[Connection, list[Reply], bool], None],
+        send_replies: Callable[[Connection, list[Reply], bool], None],
     ) -> None:
         self._replica = replica
         self._settings = settings
         self._connections = connections
-        self._max_bytes = min(
-            settings.max_entry_bytes, settings.large_write_cost - COMMAND_COST, MAX_KEY_BYTES
-        )  # see `parse_as`
-        self._room = room
+        # A request up to this size needs no check of entry size or key length, and no admission control.
+        self._max_bytes = min(settings.max_entry_bytes, MAX_KEY_BYTES, settings.large_write_cost - COMMAND_COST)
+        self._overload = overload
         self._writes = writes
         self._reads = reads
         self._statistics = statistics
         self._draw = draw
-        self._hand_over = hand_over
+        self._send_replies = send_replies
         self.answered: list[Connection] = []
-        """Whose request has a reply that has not left."""
+        """The connections whose fast request has a reply to deliver."""
 
-    def take(self, asked: Sequence[SingleRequest], now_ms: int) -> Sequence[SingleRequest]:
-        """Take up what clients have `asked` for, each for one thing, where nothing else is under way for the client, and nothing about it
-        is unusual. The others are returned: they have to go the long way, of which nothing has been done then."""
+    def dispatch(self, requests: Sequence[SingleRequest], now_ms: int) -> Sequence[SingleRequest]:
+        """Dispatch the requests that qualify, and return the others, untouched, for the general path."""
         if not self._replica.ready_to_serve:
-            return asked
+            return requests
         others: list[SingleRequest] = []
         commands: list[Command] = []
         sizes: list[int] = []
         runs: list[WriteRun] = []
-        connections, tally_of, add_reads = self._connections, self._statistics.tally_of, self._reads.add
-        deadline_ms = now_ms + self._settings.timeout_ms
-        room, most, version = self._room, self._settings, self._replica.machine.machine_version
-        for one in asked:
+        connections, counters_for = self._connections, self._statistics.counters_for
+        add_reads, latest_reads = self._reads.add, self._reads.latest
+        overload, settings, version = self._overload, self._settings, self._replica.machine.machine_version
+        deadline_ms = now_ms + settings.timeout_ms
+        for one in requests:
             connection_id, request = one
             connection = connections.get(connection_id)
             spec = SIMPLE_COMMANDS.get(request[0])
             if (
                 connection is None
                 or spec is None
-                or connection.lone is not None
-                or not (connection.plain or connection.look())
+                or connection.in_flight
+                or not (connection.fast_path_ok or connection.check_fast_path())
             ):
                 others.append(one)
                 continue
             size = sum(map(len, request))
-            held = size + ARGUMENT_BYTES * len(request)
-            has_concurrent_writers = (
-                room.commands >= most.max_commands or room.bytes + held > most.max_bytes
-            )  # the long way may make room
-            if (
-                has_concurrent_writers
-                or size > self._max_bytes
-                or (command := self._parse(spec, request, version)) is None
-            ):
+            memory = size + ARGUMENT_BYTES * len(request)
+            # `has_capacity` and `charge` of OverloadControl are inlined here, to save two calls per request.
+            no_capacity = overload.commands >= settings.max_commands or overload.bytes + memory > settings.max_bytes
+            if no_capacity or size > self._max_bytes or (command := self._parse(spec, request, version)) is None:
                 others.append(one)
                 continue
-            room.commands += 1
-            room.bytes += held
+            overload.commands += 1
+            overload.bytes += memory
+            connection.in_flight = 1
+            connection.in_flight_bytes = memory
             connection.command = request[0]
-            writes = spec.kind is _WRITE
-            connection.lone = FastRequest(held, tally_of(request), now_ms, writes)
-            if writes:
+            is_write = spec.kind is _WRITE
+            connection.fast_request = FastRequest(counters_for(request), now_ms, is_write)
+            if is_write:
                 commands.append(command)
                 sizes.append(size)
                 runs.append(WriteRun(connection, connection.next_ticket, 1, deadline_ms, connection.id))
             else:
-                connection.last_reads = reads = ReadRun(
-                    connection, connection.next_ticket, [command], deadline_ms, connection.freshness
-                )
+                reads = ReadRun(connection, connection.next_ticket, [command], deadline_ms, connection.freshness)
+                latest_reads[connection] = reads
                 add_reads(reads, now_ms)
         if runs:
             self._writes.add_runs(runs, commands, sizes, sum(sizes), deadline_ms)
         return others
 
     def _parse(self, spec: Spec, request: Sequence[bytes], version: int) -> Command | None:
-        """The command, if it is a usual one that the machine `version` knows. No key of so short a request is too long."""
+        """Return the command, or None if it is invalid, slow, blocking or too new for machine version `version`."""
         if spec.arity != len(request) and not fits(spec.arity, len(request)):
             return None
         try:
@@ -138,15 +134,16 @@ class FastPath:
         return None if command.slow or (type(command) is Once and command.waits) else command
 
     def deliver(self, now_ms: int) -> None:
-        """Let the replies leave that have been made."""
-        count = held = 0
+        """Deliver the replies that are ready."""
+        count = memory = 0
         for connection in self.answered:
-            lone, connection.lone = connection.lone, None
-            if lone is None:  # something else has come, and it has its place
+            request, connection.fast_request = connection.fast_request, None
+            if request is None:  # it has moved to the general path
                 continue
             count += 1
-            held += lone.held
-            self._statistics.answered_one(lone.tally, lone.reply, now_ms - lone.came_ms)
-            self._hand_over(connection, [lone.reply], False)
-        self._room.take(-count, -held)
+            memory += connection.in_flight_bytes
+            connection.in_flight = connection.in_flight_bytes = 0
+            self._statistics.answered_one(request.counters, request.reply, now_ms - request.arrived_ms)
+            self._send_replies(connection, [request.reply], False)
+        self._overload.release(count, memory)
         self.answered.clear()

@@ -6,8 +6,8 @@ here does anything.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Final, Protocol
+from collections.abc import Callable, MutableSequence, Sequence
+from typing import Protocol
 
 from msgspec import Struct
 
@@ -17,9 +17,6 @@ from raftkv.kv.command import Command
 from raftkv.kv.replies import Reply
 from raftkv.raft.ready import Role
 from raftkv.raft.types import EntryId, Index, NodeId, Term
-
-ARGUMENT_BYTES: Final = 48
-"""What an argument takes in memory besides its bytes: a short one takes many times what it says."""
 
 SingleRequest = tuple[int, list[bytes]]
 """A client who waits for nothing, by the number of his connection, and the one thing that he asks for."""
@@ -51,6 +48,10 @@ class MachineInterface(Protocol):
     @property
     def offsets(self) -> WallOffsets:
         """The offsets of the wall clocks to the log's clock."""
+
+    @property
+    def faults(self) -> MutableSequence[Exception]:
+        """Unexpected exceptions that the replica has yet to log."""
 
     read_bytes: int
     """Bytes of the values that `read` has read since the start."""
@@ -229,14 +230,14 @@ class PeerFacts(Struct, frozen=True, kw_only=True):
 
 
 class SocketFacts(Struct, frozen=True, kw_only=True):
-    """What the server knows of a connection and the router does not, for CLIENT LIST. `arriving_bytes` are those of a request that is not
+    """What the server knows of a connection and the router does not, for CLIENT LIST. `input_bytes` are those of a request that is not
     complete yet, `unsent_bytes` those of replies that the client has not taken."""
 
     local_address: str = ""
     descriptor: int = -1
     age_seconds: int = 0
     idle_seconds: int = 0
-    arriving_bytes: int = 0
+    input_bytes: int = 0
     unsent_bytes: int = 0
 
 
@@ -284,10 +285,10 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
 
 class ReplyCallback(Protocol):
     """Takes replies to a connection: in order, in RESP version `protocol`; with `close`, the connection ends after them. As many as
-    `unasked` of them are pushes that answer no request."""
+    `pushes` of them are pushes that answer no request."""
 
     def __call__(
-        self, connection_id: int, replies: list[Reply], protocol: int, close: bool, unasked: int = 0
+        self, connection_id: int, replies: list[Reply], protocol: int, close: bool, pushes: int = 0, /
     ) -> None: ...
 
 
@@ -304,6 +305,10 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     """Requests of all clients of this node that are not answered yet."""
     max_bytes: int = 256 << 20
     """Bytes of those requests."""
+    max_commands_per_connection: int = 10_000
+    """The requests in flight of one connection at which the server stops reading from it."""
+    backpressure_commands: int = 200_000
+    """The requests in flight of all connections at which each is limited to one."""
     reply_window_bytes: int = 32 << 20
     """Expected size of the replies to one connection's writes in flight at which its next pops wait (reply_window.py)."""
     max_entry_bytes: int = 9 << 20
@@ -362,6 +367,6 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
             )
 
     @property
-    def patience_ms(self) -> int:
+    def target_delay_ms(self) -> int:
         """How long a bulk write may wait under overload, and how much time it must have left to be begun."""
         return max(self.timeout_ms // 5, 1)

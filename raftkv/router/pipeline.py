@@ -7,7 +7,7 @@ one turn of the node.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 
 from raftkv.errors import RaftkvError
 from raftkv.kv.command import Command, ConnectionCommand, Kind
@@ -23,7 +23,9 @@ from raftkv.router.commands.transactions import Transactions
 from raftkv.router.connection import Connection
 from raftkv.router.delayed_replies import DelayedReplies
 from raftkv.router.interfaces import RouterSettings
-from raftkv.router.issuer import REFUSED, Issuer
+from raftkv.router.issuer import Issuer
+from raftkv.router.overload.control import REFUSED
+from raftkv.router.overload.limits import SLOW_COMMANDS_PER_ITERATION
 from raftkv.router.pipeline_batching import collect_run
 from raftkv.router.version_gate import WAIT, VersionGate, refused_in_session
 
@@ -33,14 +35,11 @@ REQUEST_FAILED = Failure(
     "ERR", "internal error while handling the request; the node has logged it and closes the connection"
 )
 
-_QUICK = frozenset(spec.name for spec in SPECS.values() if spec.kind is _CONNECTION and "fast" in spec.flags)
-_SLOW_PER_TURN = 10
-"""How many other commands about a connection or the node, but for greetings, are executed before others have their turn: the documentation
-of all commands takes a millisecond."""
+_FAST = frozenset(spec.name for spec in SPECS.values() if spec.kind is _CONNECTION and "fast" in spec.flags)
 
-_ARGUMENTS_OF_ONE = 20
+_ARGUMENTS_PER_SLOW_COMMAND = 20
 """So many arguments more count as one more."""
-_PATTERNS_OF_ONE = 2_000
+_PATTERNS_PER_SLOW_COMMAND = 2_000
 """A message that is compared with so many patterns counts as one of them."""
 
 
@@ -62,33 +61,35 @@ class PipelineDispatcher:
     def __init__(
         self,
         settings: RouterSettings,
-        issuing: Issuer,
-        desk: LocalCommands,
-        channels: PubSub,
-        postponed: DelayedReplies,
+        issuer: Issuer,
+        local_commands: LocalCommands,
+        pubsub: PubSub,
+        delayed: DelayedReplies,
+        blocked: Container[Connection],
         draw: Callable[[], int],
         size_of: Callable[[Command], int],
         report: Callable[[Exception], None],
         gate: VersionGate,
     ) -> None:
-        self._issuing = issuing
-        self._desk = desk
-        self._channels = channels
-        self._postponed = postponed
+        self._issuer = issuer
+        self._local = local_commands
+        self._pubsub = pubsub
+        self._delayed = delayed
+        self._blocked = blocked
         self._draw = draw
         self._size_of = size_of
         self._report = report
         self._gate = gate
-        local = desk.names | PUBLISHING
+        local = local_commands.names | PUBLISHING
         self.transactions = Transactions(
-            settings, local, self._attend_now, issuing.write_queued, issuing.read, draw, report
+            settings, local, self._execute_local, issuer.write_transaction, issuer.read, draw, report
         )
         self.slow_commands = 0
         """How many have been executed in this turn; the router begins the next."""
-        self.next_turn: dict[Connection, bool] = {}
+        self.next_iteration: dict[Connection, bool] = {}
         """Whose next request has to wait for that, and who of them had something of this turn: the others come first in the next."""
 
-    def take(
+    def dispatch(
         self,
         connection: Connection,
         requests: list[list[bytes]],
@@ -103,11 +104,11 @@ class PipelineDispatcher:
         With `refusal`, nothing is taken up but what concerns the connection or the node.
         """
         begin, end = position, len(requests)
-        connection.settle()
+        connection.run_conversions()
         transaction, version = connection.transaction, self._gate.version
-        while position < end and not connection.closing and connection.waiter is None:
-            if self.slow_commands >= _SLOW_PER_TURN:
-                self.next_turn.setdefault(connection, position > begin)
+        while position < end and not connection.closing and connection not in self._blocked:
+            if self.slow_commands >= SLOW_COMMANDS_PER_ITERATION:
+                self.next_iteration.setdefault(connection, position > begin)
                 break
             failure = refusal
             if version < MACHINE_VERSION and refusal is None:
@@ -115,7 +116,7 @@ class PipelineDispatcher:
                 if failure is WAIT:
                     break
             if transaction.items is not None:
-                if not self.transactions.take_inside(
+                if not self.transactions.dispatch_in_multi(
                     connection, requests[position], sizes[position], deadline_ms, failure
                 ):
                     break
@@ -140,7 +141,7 @@ class PipelineDispatcher:
                     position += 1
                 break
             if command.kind is _CONNECTION:
-                if not self._attend(connection, command, deadline_ms, now_ms, refusal):
+                if not self._dispatch_local(connection, command, deadline_ms, now_ms, refusal):
                     break
                 position += 1
                 continue
@@ -153,14 +154,16 @@ class PipelineDispatcher:
             if not (connection.may_write if command.kind is _WRITE else connection.may_read):
                 break
             if command.kind is _WRITE and (blocking := blocking_in(command)) is not None:
-                self._issuing.block(connection, command, blocking, sizes[position], deadline_ms, now_ms)
+                self._issuer.block(connection, command, blocking, sizes[position], deadline_ms, now_ms)
                 return position + 1
             if command.kind is _WRITE:
-                commands = self._run_of(connection, requests, position, command, version)
-                self._issuing.write(connection, commands, sizes[position : position + len(commands)], deadline_ms)
+                commands = self._collect_run(connection, requests, position, command, version)
+                self._issuer.write(connection, commands, sizes[position : position + len(commands)], deadline_ms)
             else:
-                commands = [command] if command.slow else self._run_of(connection, requests, position, command, version)
-                self._issuing.read(connection, commands, deadline_ms)
+                commands = (
+                    [command] if command.slow else self._collect_run(connection, requests, position, command, version)
+                )
+                self._issuer.read(connection, commands, deadline_ms)
             position += len(commands)
         return position
 
@@ -172,7 +175,7 @@ class PipelineDispatcher:
             connection.reply(failure)
         return failure is not None
 
-    def _run_of(
+    def _collect_run(
         self, connection: Connection, requests: list[list[bytes]], position: int, command: Command, version: int
     ) -> list[Command]:
         rewritten_bytes = connection.rewritten_bytes if connection.writes_out else 0
@@ -182,7 +185,7 @@ class PipelineDispatcher:
         )
         return run
 
-    def _attend(
+    def _dispatch_local(
         self, connection: Connection, command: Command, deadline_ms: int, now_ms: int, refusal: Failure | None
     ) -> bool:
         """Execute a command that concerns the connection or the node, once everything before it has been answered. What changes how replies
@@ -190,21 +193,21 @@ class PipelineDispatcher:
         if not isinstance(command, ConnectionCommand):
             raise TypeError(f"{type(command).__name__} is not a command of a connection")
         if command.name in TRANSACTION_NAMES:
-            return self.transactions.take(connection, command, deadline_ms, refusal)
+            return self.transactions.dispatch(connection, command, deadline_ms, refusal)
         if not connection.idle:
             return False
         if not connection.delivered and changes_replies(command):
-            connection.held_back = True
+            connection.awaits_delivery = True
             return False
         try:
-            if not self._postponed.may_answer(connection, command, now_ms):
-                connection.gave_up = (
+            if not self._delayed.may_answer(connection, command, now_ms):
+                connection.timed_out = (
                     False  # it waits because it was asked to: what is behind it has its time after that
                 )
                 if connection.ended:
                     self.end_waiting(connection)
                 return False
-            connection.reply(self._attend_now(connection, command))
+            connection.reply(self._execute_local(connection, command))
         except CommandError as error:
             connection.reply(error.failure)
         return True
@@ -213,16 +216,16 @@ class PipelineDispatcher:
     def end_waiting(connection: Connection) -> None:
         """The client will ask nothing more, and waits for what may never come: he is taken for gone, as by Redis."""
         connection.closing = True
-        connection.touch()
+        connection.mark_dirty()
 
-    def _attend_now(self, connection: Connection, command: ConnectionCommand) -> Reply:
-        if not (command.name in _QUICK or is_greeting(command)):
-            self.slow_commands += 1 + len(command.args) // _ARGUMENTS_OF_ONE
+    def _execute_local(self, connection: Connection, command: ConnectionCommand) -> Reply:
+        if not (command.name in _FAST or is_greeting(command)):
+            self.slow_commands += 1 + len(command.args) // _ARGUMENTS_PER_SLOW_COMMAND
         try:
-            if command.name in self._channels.names:
-                self.slow_commands += self._channels.patterns // _PATTERNS_OF_ONE
-                return self._channels.attend(connection, command)
-            return self._desk.attend(connection, command)
+            if command.name in self._pubsub.names:
+                self.slow_commands += self._pubsub.patterns // _PATTERNS_PER_SLOW_COMMAND
+                return self._pubsub.execute(connection, command)
+            return self._local.execute(connection, command)
         except (CommandError, RaftkvError, MemoryError, OSError):  # a reply, or a failure of the node itself
             raise
         except Exception as error:

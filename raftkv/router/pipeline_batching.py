@@ -22,6 +22,7 @@ from raftkv.kv.commands.table import SPECS, needed_version, parse_as, parse_requ
 from raftkv.kv.cost_limits import LONG_BYTES
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.router.blocked_clients import blocking_in
+from raftkv.router.overload.limits import REWRITTEN_BYTES
 from raftkv.router.overload.reply_window import ReplyWindow, returns_values
 
 POINT_READS: Final = frozenset(
@@ -46,9 +47,6 @@ SIMPLE_COMMANDS: Final[dict[bytes, Spec]] = {
     for spelling in (name.encode(), name.upper().encode())
 }
 """Reads and writes whose cost is that of one command, as most clients spell them."""
-
-REWRITTEN_BYTES: Final = 16 << 20
-"""So many bytes of long strings one client may have written anew at a time: some hundredths of a second."""
 
 MAX_READS_BETWEEN_WRITES: Final = 16
 """So many reads in a row may stand between two writes. For more of them a round of their own is cheaper than the log."""

@@ -35,10 +35,7 @@ from raftkv.raft.types import Index, NodeId
 from raftkv.router.connection import Connection, FastRequest
 from raftkv.router.consistency import LINEARIZABLE, Freshness, Level
 from raftkv.router.interfaces import ReplicaInterface, RouterSettings
-
-READ_BYTES_PER_CLIENT: Final = 1 << 20
-"""So many bytes of values the reads of one client read before it is another's turn: a few milliseconds. A long value is read whole, however
-little of it is asked for."""
+from raftkv.router.overload.limits import READ_BYTES_PER_CLIENT, READ_BYTES_PER_ITERATION
 
 UNREACHED: Final = 1 << 63
 """An entry that no state has."""
@@ -46,13 +43,10 @@ UNREACHED: Final = 1 << 63
 NO_LOCAL_READ: Final[Reply] = Failure("CLUSTERDOWN", "the state of this node will not do")
 """No reply to anybody."""
 
-READ_BYTES_PER_ITERATION: Final = 4 << 20
-"""So many bytes the reads of all clients read in one turn of the loop."""
-
 
 class ReadRun(Struct, eq=False):
     """Consecutive reads of one connection; a slow one is on its own. `commands` are those not answered yet, `before` the reads of the
-    connection before them as long as they wait. `away` says that the first of them is being executed in another thread. Times to live count
+    connection before them as long as they wait. `in_background` says that the first of them is being executed in another thread. Times to live count
     from `clock_ms` (0: from the log's clock). `freshness` is what the connection asked for."""
 
     connection: Connection
@@ -61,28 +55,28 @@ class ReadRun(Struct, eq=False):
     deadline_ms: int
     freshness: Freshness
     before: ReadRun | None = None
-    away: bool = False
+    in_background: bool = False
     clock_ms: int = 0
 
     @property
     def least(self) -> Index:
         """The entry that the state must have in any case."""
-        return max(self.freshness.index, self.connection.newest)
+        return max(self.freshness.index, self.connection.newest_write)
 
     @property
-    def over(self) -> bool:
+    def finished(self) -> bool:
         """Whether nobody waits for it any more."""
         return not self.commands or self.connection.closed
 
     @property
-    def may_go_on(self) -> bool:
+    def may_run(self) -> bool:
         """Whether it is the turn of the first of these reads."""
         if self.before is not None:
-            if not self.before.over:
+            if not self.before.finished:
                 return False
             self.before = None
         connection = self.connection
-        return not (self.away or connection.closed or connection.output_full) and bool(self.commands)
+        return not (self.in_background or connection.closed or connection.output_full) and bool(self.commands)
 
     def answer(self, replies: list[Reply]) -> None:
         """Hand over the replies to the first of the reads, in order."""
@@ -95,9 +89,9 @@ class ReadRun(Struct, eq=False):
 
     def fail(self, failure: Failure) -> None:
         """Answer everything that is left with `failure`."""
-        if not self.over:
+        if not self.finished:
             self.answer([failure] * len(self.commands))
-            self.connection.gave_up = True
+            self.connection.timed_out = True
 
 
 class _Round:
@@ -148,6 +142,8 @@ class ReadScheduler:
         self._wake = wake
         self._next_id = seed
         self._clock_ms = clock_ms
+        self.latest: dict[Connection, ReadRun] = {}
+        """The newest run of each connection, which its next run must wait for."""
         self._early: list[ReadRun] = []
         """What the state does not have the least entry for yet."""
         self._early_at: Index = -1
@@ -187,11 +183,11 @@ class ReadScheduler:
     @property
     def in_flight(self) -> int:
         """Reads of this node's clients that wait."""
-        return sum(len(reads.commands) for reads in (*self._waiting(), *self._lined_up()) if not reads.over)
+        return sum(len(reads.commands) for reads in (*self._waiting(), *self._lined_up()) if not reads.finished)
 
     def add(self, reads: ReadRun, now_ms: int) -> None:
         """Reads of a client of this node have come in."""
-        if reads.freshness is LINEARIZABLE and not (reads.connection.logged or self._missed):
+        if reads.freshness is LINEARIZABLE and not (reads.connection.logged_index or self._missed):
             self._collected.append(
                 reads
             )  # a read point is as new as all that the client was told is on a majority's disks
@@ -200,7 +196,7 @@ class ReadScheduler:
         elif self._may_read_locally(reads.freshness, now_ms):
             self._line_up([reads], self._clock_ms(now_ms))
             self._execute(reads)
-            if reads.over:
+            if reads.finished:
                 self._line.pop()
             else:
                 self._wake()
@@ -215,7 +211,7 @@ class ReadScheduler:
         reads.connection.forget_lost(machine.applied_index, machine.applied_term)
         return reads.least > machine.applied_index
 
-    def here(self, connection: Connection, command: Command, now_ms: int) -> Reply:
+    def read_locally(self, connection: Connection, command: Command, now_ms: int) -> Reply:
         """What the state answers to `command` as it is; `NO_LOCAL_READ` if it will not do for `connection`, the answer takes long, or this turn
         of the loop has no time left for it."""
         replica = self._replica
@@ -225,7 +221,7 @@ class ReadScheduler:
             or self._spent_bytes.get(connection, 0) > READ_BYTES_PER_CLIENT
         ):
             return NO_LOCAL_READ
-        newest = max(connection.freshness.index, connection.newest)
+        newest = max(connection.freshness.index, connection.newest_write)
         if newest > replica.applied_index or not self._may_read_locally(connection.freshness, now_ms):
             return NO_LOCAL_READ
         before = replica.machine.read_bytes
@@ -428,7 +424,7 @@ class ReadScheduler:
                     reads
                 )
         self._waited = len(self._line)
-        if any(reads.may_go_on for reads in self._line):
+        if any(reads.may_run for reads in self._line):
             self._wake()
 
     def _execute_some(self, line: list[ReadRun], least_bytes: int) -> int:
@@ -437,19 +433,19 @@ class ReadScheduler:
             if self._left_bytes <= least_bytes:
                 return served
             connection = reads.connection
-            if connection.lone is None or connection.output_full or reads.away or not reads.commands:
+            if connection.fast_request is None or connection.output_full or reads.in_background or not reads.commands:
                 self._execute(reads)
             else:
-                self._execute_lone(reads, connection, connection.lone)
+                self._execute_lone(reads, connection, connection.fast_request)
         return len(line)
 
-    def _execute_lone(self, reads: ReadRun, connection: Connection, lone: FastRequest) -> None:
+    def _execute_lone(self, reads: ReadRun, connection: Connection, fast_request: FastRequest) -> None:
         """As `_execute`, for the only request of a client (lone.py): he is there, nothing is before it, and nothing else was read for
         him in this turn."""
         machine = self._replica.machine
         before = machine.read_bytes
         try:
-            connection.lone_answered(lone, machine.read(reads.commands[0], reads.clock_ms))
+            connection.fast_request_answered(fast_request, machine.read(reads.commands[0], reads.clock_ms))
             reads.commands = []
         except TooSlowForLoop:
             self._execute_slow(reads)
@@ -460,7 +456,7 @@ class ReadScheduler:
         """Answer as many of `reads` as this turn of the loop has time for, if it is their turn."""
         connection = reads.connection
         spent_bytes = self._spent_bytes.get(connection, 0)
-        if not reads.may_go_on or spent_bytes > READ_BYTES_PER_CLIENT or self._left_bytes <= 0:
+        if not reads.may_run or spent_bytes > READ_BYTES_PER_CLIENT or self._left_bytes <= 0:
             return
         machine = self._replica.machine
         before = machine.read_bytes
@@ -479,11 +475,11 @@ class ReadScheduler:
 
     def _execute_slow(self, reads: ReadRun) -> None:
         def done(reply: Reply) -> None:
-            reads.away = False
+            reads.in_background = False
             reads.answer([reply])
             self._wake()
 
-        reads.away = True
+        reads.in_background = True
         self._replica.read_in_background(reads.commands[0], done)
 
     def _read(self, commands: Sequence[Command], clock_ms: int, most_bytes: int) -> list[Reply]:
@@ -530,10 +526,10 @@ class ReadScheduler:
                 reads.fail(late)
         if applied < self._lined_at:
             for reads in self._lined_up():
-                if reads.deadline_ms <= now_ms and not reads.away:
+                if reads.deadline_ms <= now_ms and not reads.in_background:
                     reads.fail(self._behind_failure(self._lined_at))
-        self._early = [reads for reads in self._early if not reads.over]
-        self._collected = [reads for reads in self._collected if not reads.over]
+        self._early = [reads for reads in self._early if not reads.finished]
+        self._collected = [reads for reads in self._collected if not reads.finished]
         if self._asked is not None and now_ms - self._asked.asked_ms >= self._settings.stall_ms:
             self._give_up_question()
 

@@ -2,7 +2,7 @@
 
 The router stands between the client connections and the replica. It is pure: no sockets, threads or clocks; every time is a
 monotonic number of milliseconds that is passed in, and replies and frames leave through callables. The server calls `flush` once
-after all the input of an iteration of its event loop: that is when collected writes are proposed or forwarded, reads are asked,
+after all the input of an iteration of its event loop: that is when collected writes are proposed or forwarded, reads are requests,
 and replies leave.
 
 What always holds:
@@ -45,12 +45,10 @@ from raftkv.router.commands.dispatch import LocalCommands
 from raftkv.router.commands.info import Counts
 from raftkv.router.commands.monitor import Monitors
 from raftkv.router.commands.pubsub import PubSub
-from raftkv.router.commands.stats import CommandStatistics
 from raftkv.router.connection import Connection, PendingRequests
 from raftkv.router.delayed_replies import DelayedReplies
 from raftkv.router.fast_path import FastPath
 from raftkv.router.interfaces import (
-    ARGUMENT_BYTES,
     ClockInterface,
     NodeFacts,
     NoOperations,
@@ -61,12 +59,14 @@ from raftkv.router.interfaces import (
     SingleRequest,
     SocketFacts,
 )
-from raftkv.router.issuer import OVERLOADED, Issuer, OverloadControl, placeholder_for
-from raftkv.router.overload.large_writes import WriteAdmission
+from raftkv.router.issuer import Issuer
+from raftkv.router.overload.control import OVERLOADED, OverloadControl, placeholder_for
+from raftkv.router.overload.limits import ARGUMENT_BYTES
 from raftkv.router.overload.reply_window import ReplyWindow, returns_values
 from raftkv.router.pipeline import PipelineDispatcher
 from raftkv.router.pipeline_batching import SIMPLE_COMMANDS
 from raftkv.router.reads import ReadScheduler
+from raftkv.router.stats import CommandStatistics
 from raftkv.router.version_gate import VersionGate
 from raftkv.router.writes.ack_levels import ReplicationWaits
 from raftkv.router.writes.proposer import Proposer
@@ -121,9 +121,16 @@ class Router:
         self._send = send
         self._reply = reply
         self._connections: dict[int, Connection] = {}
-        self._changed: list[Connection] = []
-        self._postponed = DelayedReplies(replica)
-        self._room = OverloadControl(settings, self._connections, self._postponed)
+        self._dirty: list[Connection] = []
+        self._delayed = DelayedReplies(replica)
+        self._blocked = BlockedClients()
+        self._overload = OverloadControl(
+            settings,
+            self._connections,
+            self._blocked.waiters,
+            self._delayed.holds,
+            lambda delay_ms: after(delay_ms, wake),
+        )
         self._wake = wake
         self._stopping = False
         self._leader: NodeId | None = None
@@ -132,55 +139,47 @@ class Router:
         self._term = 0
         self._leading = False
         self._leaderless_since_ms: int | None = None
-        self._bulk = WriteAdmission(settings, lambda delay_ms: after(delay_ms, wake))
-        self._writes = WriteSession(settings, session, new_session, self._bulk)
-        self._proposals = Proposer(replica, settings, clock, self._writes)
+        self._writes = WriteSession(settings, session, new_session, self._overload.writes)
+        self._proposer = Proposer(replica, settings, clock, self._writes)
         self._reads = ReadScheduler(replica, settings, send, wake, int.from_bytes(session[:6]) << 15, self._clock_ms)
         self._draw = partial(Random(session).getrandbits, 63)
-        self._line = BlockedClients()
-        self._everywhere = ReplicationWaits(replica)
-        self._issuing = Issuer(settings, self._room, self._writes, self._reads, self._line, self._everywhere)
-        self._dispatch = WriteSender(settings, self._writes, self._proposals, send, wake)
-        self._channels = PubSub(settings, send, (int.from_bytes(session[:8]) >> 1) or 1, self._close_subscribers)
-        self._broadcast = self._channels.broadcast
+        self._replication_waits = ReplicationWaits(replica)
+        self._issuer = Issuer(
+            settings, self._overload, self._writes, self._reads, self._blocked, self._replication_waits
+        )
+        self._sender = WriteSender(settings, self._writes, self._proposer, send, wake)
+        self._pubsub = PubSub(settings, send, (int.from_bytes(session[:8]) >> 1) or 1, self._close_subscribers)
+        self._broadcast = self._pubsub.broadcast
         self._subscribers_closed = 0
         self.on_subscribers_closed: Callable[[int, str], None] = lambda count, reason: None
         """Called when subscribers were closed because they may have missed messages."""
         self._statistics = CommandStatistics()
         self._monitors = Monitors(facts)
-        self._lone = FastPath(
+        self._fast_path = FastPath(
             replica,
             settings,
             self._connections,
-            self._room,
+            self._overload,
             self._writes,
             self._reads,
             self._statistics,
             self._draw,
-            self._hand_over,
+            self._send_replies,
         )
-        desk = LocalCommands(
-            CommandContext(
-                replica=replica,
-                facts=facts,
-                sockets=sockets,
-                counts=self.counts,
-                operations=operations or NoOperations(),
-                connections=self._connections,
-                disconnect=self._disconnect,
-                unblock=self._unblock,
-                postponed=self._postponed,
-                channels=self._channels,
-                statistics=self._statistics,
-                monitors=self._monitors,
-            )
+        local = self._local_commands(facts, sockets, operations or NoOperations())
+        self._version_gate = VersionGate(replica, settings.timeout_ms)
+        self._dispatcher = PipelineDispatcher(
+            settings,
+            self._issuer,
+            local,
+            self._pubsub,
+            self._delayed,
+            self._blocked.waiters,
+            self._draw,
+            self._reads.size_of,
+            self._report,
+            self._version_gate,
         )
-        self._version_gate = gate = VersionGate(replica, settings.timeout_ms)
-        size_of = self._reads.size_of
-        self._order = PipelineDispatcher(
-            settings, self._issuing, desk, self._channels, self._postponed, self._draw, size_of, self._report, gate
-        )
-        self.busy = self._writes.busy
         self._late_read = Failure(
             "CLUSTERDOWN", f"the read was not answered within {settings.timeout_ms / 1000:g} s; a read has no effect"
         )
@@ -189,51 +188,80 @@ class Router:
         self.last_reply_error: Exception | None = None
         """What the last `reply` that failed raised. Its connection was given up."""
 
+    def _local_commands(
+        self, facts: Callable[[], NodeFacts], sockets: Callable[[int], SocketFacts], operations: OperationsInterface
+    ) -> LocalCommands:
+        context = CommandContext(
+            replica=self._replica,
+            facts=facts,
+            sockets=sockets,
+            counts=self.counts,
+            operations=operations,
+            connections=self._connections,
+            disconnect=self._disconnect,
+            unblock=self._unblock,
+            is_parked=self._blocked.is_parked,
+            delayed=self._delayed,
+            pubsub=self._pubsub,
+            statistics=self._statistics,
+            monitors=self._monitors,
+        )
+        return LocalCommands(context)
+
     def _report(self, error: Exception) -> None:
         """Have an unexpected exception in a request logged, as the state machine does with those in reads."""
         self._replica.machine.faults.append(error)
 
     def _clock_ms(self, now_ms: int) -> int:
         """What the log's clock shows, as far as this node can tell; 0: not better than the state."""
-        return self._proposals.clock_ms(now_ms) if self._leading else 0
+        return self._proposer.clock_ms(now_ms) if self._leading else 0
 
     # Clients.
 
-    def open(self, connection_id: int, address: str) -> None:
-        """A client has connected."""
-        transaction = self._order.transactions.open()
+    def open(self, connection_id: int, address: str) -> Connection:
+        """Register a new connection, and return its state for the server to read."""
+        transaction = self._dispatcher.transactions.open()
         window = ReplyWindow(self._settings.reply_window_bytes)
-        self._connections[connection_id] = Connection(
-            connection_id, address, self._changed, self._lone.answered, transaction, window
-        )
+        connection = Connection(connection_id, address, self._dirty, self._fast_path.answered, transaction, window)
+        self._connections[connection_id] = connection
+        return connection
+
+    def request_allowance(self, connection_id: int) -> int:
+        """Return how many more requests the server may submit for a connection."""
+        connection = self._connections.get(connection_id)
+        return 0 if connection is None else self._overload.request_allowance(connection)
+
+    def busy(self) -> bool:
+        """Return whether the write path is saturated, so that more requests would only queue."""
+        return self._overload.is_saturated(*self._writes.unanswered())
 
     def closed(self, connection_id: int) -> None:
         """A client is gone. Its writes that never left are dropped; the others run on."""
         connection = self._connections.pop(connection_id, None)
         if connection is not None:
-            self._give_up(connection)
+            self._close(connection)
 
     def ended(self, connection_id: int) -> None:
         """A client will ask nothing more. What he asked before is answered, unless it waits for something that may never come."""
         connection = self._connections.get(connection_id)
         if connection is not None:
-            self._line.client_ended(connection)
-            if self._postponed.holds(connection_id):
-                self._order.end_waiting(connection)
+            self._blocked.client_ended(connection)
+            if self._delayed.holds(connection_id):
+                self._dispatcher.end_waiting(connection)
 
     def output_full(self, connection_id: int) -> None:
         """So much waits to be written to a client that he is asked to read first: nothing more is read for him until `output_drained`."""
         connection = self._connections.get(connection_id)
         if connection is not None:
             connection.output_full = True
-            connection.plain = False
+            connection.fast_path_ok = False
 
     def output_drained(self, connection_id: int) -> None:
         """A client who was `full` has read what waited for him."""
         connection = self._connections.get(connection_id)
         if connection is not None:
             connection.output_full = False
-            connection.touch()
+            connection.mark_dirty()
             self._wake()
 
     def must_deliver(self, connection_id: int) -> bool:
@@ -247,8 +275,8 @@ class Router:
     def _disconnect(self, connection: Connection) -> None:
         """End a connection that is not being served now. What it asked for and was not answered is as if its client had gone."""
         del self._connections[connection.id]
-        self._give_up(connection)
-        self._hand_over(connection, [], close=True)
+        self._close(connection)
+        self._send_replies(connection, [], close=True)
 
     def _close_subscribers(self, connection_ids: Sequence[int], reason: str) -> None:
         for connection_id in connection_ids:
@@ -257,16 +285,16 @@ class Router:
             self._subscribers_closed += len(connection_ids)
             self.on_subscribers_closed(len(connection_ids), reason)
 
-    def _give_up(self, connection: Connection) -> None:
+    def _close(self, connection: Connection) -> None:
         connection.leave_fast_path()
-        self._room.leave(connection)
+        self._overload.forget(connection)
         if connection.writes_out:
             self._writes.client_gone()
-        self._bulk.forget(connection.id)
-        self._postponed.forget(connection)
-        self._channels.forget(connection)
+        self._reads.latest.pop(connection, None)
+        self._delayed.forget(connection)
+        self._pubsub.forget(connection)
         self._monitors.forget(connection)
-        self._line.forget(connection)
+        self._blocked.forget(connection)
         connection.close()
 
     def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
@@ -274,22 +302,22 @@ class Router:
         Then it need not be parsed: `SKIPPED` may be submitted in its place, and is answered so."""
         spec = SIMPLE_COMMANDS.get(name)
         writes = spec is not None and spec.kind is Kind.WRITE
-        return writes and self._bulk.sheds(connection_id, size, now_ms + self._settings.timeout_ms)
+        return writes and self._overload.writes.sheds(connection_id, size, now_ms + self._settings.timeout_ms)
 
     def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:
         """A client asks for `requests`, each a list of at least one argument, in this order."""
         if len(requests) == 1:
             self.submit_each([(connection_id, requests[0])], now_ms)
         elif requests:
-            if self._bulk.timed is not None:
-                self._bulk.asked([connection_id])
+            if self._overload.writes.timed is not None:
+                self._overload.writes.note_requests([connection_id])
             self._submit(connection_id, requests, now_ms)
 
-    def submit_each(self, asked: Sequence[SingleRequest], now_ms: int) -> None:
+    def submit_each(self, requests: Sequence[SingleRequest], now_ms: int) -> None:
         """Each of several clients has `asked` for one thing."""
-        others = asked if self._stopping or self._monitors.watching else self._lone.take(asked, now_ms)
-        if self._bulk.timed is not None:
-            self._bulk.asked(connection_id for connection_id, _ in asked)
+        others = requests if self._stopping or self._monitors.watching else self._fast_path.dispatch(requests, now_ms)
+        if self._overload.writes.timed is not None:
+            self._overload.writes.note_requests(connection_id for connection_id, _ in requests)
         for connection_id, request in others:
             self._submit(connection_id, [request], now_ms)
 
@@ -298,30 +326,30 @@ class Router:
         if connection is None or connection.closing or connection.closed:
             return
         if self._monitors.watching:
-            self._monitors.asked(connection, requests)
+            self._monitors.show(connection, requests)
         connection.command = requests[-1][0][:_NAME_BYTES]
         connection.leave_fast_path()
-        self._statistics.asked(connection.asked, requests, now_ms)
+        self._statistics.arrived(connection.arrivals, requests, now_ms)
         sizes = [sum(map(len, request)) for request in requests]
-        held = [size + ARGUMENT_BYTES * len(request) for size, request in zip(sizes, requests, strict=True)]
-        count, total = len(sizes), sum(held)
+        memory = [size + ARGUMENT_BYTES * len(request) for size, request in zip(sizes, requests, strict=True)]
+        count, total = len(sizes), sum(memory)
         deadline_ms = now_ms + self._settings.timeout_ms
-        refusal = None if self._room.has(count, total) else OVERLOADED
-        if refusal is not None and (connection.chunks or not connection.idle):
-            connection.hold([0] * count)
-            connection.chunks.append(
+        refusal = None if self._overload.has_capacity(count, total) else OVERLOADED
+        if refusal is not None and (connection.backlog or not connection.idle):
+            self._overload.charge(connection, [0] * count, 0)
+            connection.backlog.append(
                 PendingRequests(list(map(placeholder_for, requests)), [0] * count, deadline_ms, 0, refusal)
             )
-            self._room.take(count, 0)
             return
-        self._room.take(count, total)
-        connection.hold(held)
-        if connection.chunks or connection.output_full:
-            connection.chunks.append(PendingRequests(requests, sizes, deadline_ms, 0, refusal))
+        self._overload.charge(connection, memory, total)
+        if connection.backlog or connection.output_full:
+            connection.backlog.append(PendingRequests(requests, sizes, deadline_ms, 0, refusal))
             return
-        position = self._order.take(connection, requests, sizes, 0, deadline_ms, now_ms, self._refusal or refusal)
+        position = self._dispatcher.dispatch(
+            connection, requests, sizes, 0, deadline_ms, now_ms, self._refusal or refusal
+        )
         if position < count and not connection.closing:
-            connection.chunks.append(PendingRequests(requests, sizes, deadline_ms, position, refusal))
+            connection.backlog.append(PendingRequests(requests, sizes, deadline_ms, position, refusal))
 
     # Taking up requests in their order.
 
@@ -332,120 +360,121 @@ class Router:
             return STOPPING
         return None if self._replica.ready_to_serve else REBUILDING
 
-    def _advance(self, connection: Connection, now_ms: int) -> None:
+    def _dispatch_backlog(self, connection: Connection, now_ms: int) -> None:
         """Take up whatever may be taken up now of the requests that waited."""
-        while connection.chunks and not connection.closing and (self._stopping or not connection.output_full):
-            chunk = connection.chunks[0]
-            if not connection.gave_up:  # what was before it has been answered just now: its time begins
-                chunk.deadline_ms = now_ms + self._settings.timeout_ms
-            late = self._dispatch.unsent(self._leader, leading=self._leading) if chunk.deadline_ms <= now_ms else None
-            refusal = self._refusal or chunk.refusal or late
-            position = self._order.take(
-                connection, chunk.requests, chunk.sizes, chunk.position, chunk.deadline_ms, now_ms, refusal
+        while connection.backlog and not connection.closing and (self._stopping or not connection.output_full):
+            pending = connection.backlog[0]
+            if not connection.timed_out:  # what was before it has been answered just now: its time begins
+                pending.deadline_ms = now_ms + self._settings.timeout_ms
+            late = self._sender.unsent(self._leader, leading=self._leading) if pending.deadline_ms <= now_ms else None
+            refusal = self._refusal or pending.refusal or late
+            position = self._dispatcher.dispatch(
+                connection, pending.requests, pending.sizes, pending.position, pending.deadline_ms, now_ms, refusal
             )
-            if position < len(chunk.requests):
-                chunk.position = position
+            if position < len(pending.requests):
+                pending.position = position
                 return
-            connection.chunks.pop(0)
+            connection.backlog.pop(0)
 
     def _unblock(self, connection_id: int, error: bool) -> bool:
         connection = self._connections.get(connection_id)
         if connection is None:
             return False
-        return self._line.unblock(connection, error=error) or self._postponed.unblock(connection_id, error=error)
+        return self._blocked.unblock(connection, error=error) or self._delayed.unblock(connection_id, error=error)
 
     # The end of an iteration.
 
     def flush(self, now_ms: int) -> None:
         """Serve reads, take up what may be taken up now, propose or forward what was collected, and deliver replies."""
-        changed = self._changed
-        if not changed and self._at_rest:
+        dirty = self._dirty
+        if not dirty and self._nothing_to_flush:
             return
-        self._order.slow_commands = 0
-        if self._postponed.held or self._postponed.keys.over:
-            self._postponed.look(now_ms)
-        if self._everywhere.kept:
-            self._everywhere.look(now_ms)
+        self._dispatcher.slow_commands = 0
+        if self._delayed.held or self._delayed.keys.over:
+            self._delayed.look(now_ms)
+        if self._replication_waits.kept:
+            self._replication_waits.look(now_ms)
         self._reads.serve(now_ms)
         while True:
-            for connection in changed:  # the list grows when what is taken up is answered at once
-                connection.touched()
-                if connection.chunks:
-                    self._advance(connection, now_ms)
-            taken_up = len(changed)
-            if self._line.woken:
-                for waiter in self._line.take_woken():
-                    self._issuing.attempt(waiter, now_ms + self._settings.timeout_ms)
-            if self._writes.waiting or self._proposals.waiting_bytes:
-                self._dispatch.flush(self._leader, now_ms, leading=self._leading)
+            for connection in dirty:  # the list grows when what is taken up is answered at once
+                connection.clear_dirty()
+                if connection.backlog:
+                    self._dispatch_backlog(connection, now_ms)
+            dispatched = len(dirty)
+            if self._blocked.woken:
+                for waiter in self._blocked.take_woken():
+                    self._issuer.attempt(waiter, now_ms + self._settings.timeout_ms)
+            if self._writes.waiting or self._proposer.waiting_bytes:
+                self._sender.flush(self._leader, now_ms, leading=self._leading)
             if self._reads.may_ask(now_ms):
-                self._ask_read_point(now_ms)
-            if self._lone.answered:
-                self._lone.deliver(now_ms)
+                self._request_read_index(now_ms)
+            if self._fast_path.answered:
+                self._fast_path.deliver(now_ms)
             later: list[Connection] = []
-            for connection in (
-                changed
-            ):  # it grows here too: a transaction's reply is made as it leaves, and may end another's waiting
-                connection.touched()
+            # The list grows here too: delivering an EXEC reply runs its local commands, which may unblock others.
+            for connection in dirty:
+                connection.clear_dirty()
                 if connection.closed:
-                    connection.settle()
+                    connection.run_conversions()
                 else:
                     self._deliver(connection, now_ms)
-                if connection.held_back:
-                    connection.held_back = False
+                if connection.awaits_delivery:
+                    connection.awaits_delivery = False
                     later.append(connection)
-            later += changed[taken_up:]
-            changed.clear()
+            later += dirty[dispatched:]
+            dirty.clear()
             for connection in later:
-                if connection.chunks:
-                    connection.touch()
-            if not changed:
+                if connection.backlog:
+                    connection.mark_dirty()
+            if not dirty:
                 break
-        for connection in sorted(self._order.next_turn, key=self._order.next_turn.__getitem__):
-            connection.touch()
-        if self._line.woken or self._order.next_turn or self._lone.answered:  # by those whom this flush has closed
-            self._order.next_turn.clear()
+        for connection in sorted(self._dispatcher.next_iteration, key=self._dispatcher.next_iteration.__getitem__):
+            connection.mark_dirty()
+        if (
+            self._blocked.woken or self._dispatcher.next_iteration or self._fast_path.answered
+        ):  # by those whom this flush has closed
+            self._dispatcher.next_iteration.clear()
             self._wake()
 
     def _deliver(self, connection: Connection, now_ms: int) -> None:
         replies, size = connection.deliverable()
         close = connection.closing
-        self._room.take(-len(replies), -size)
-        self._statistics.answered(connection.asked, replies, now_ms)
-        unasked = connection.take_pushes(replies) if connection.pushes else 0
+        self._overload.release(len(replies), size)
+        self._statistics.answered(connection.arrivals, replies, now_ms)
+        pushes = connection.take_pushes(replies) if connection.pushes else 0
         if replies or close:
-            self._hand_over(connection, replies, close, unasked)
+            self._send_replies(connection, replies, close, pushes)
         if close:
-            self._give_up(connection)
+            self._close(connection)
 
-    def _hand_over(self, connection: Connection, replies: list[Reply], close: bool, unasked: int = 0) -> None:
+    def _send_replies(self, connection: Connection, replies: list[Reply], close: bool, pushes: int = 0) -> None:
         try:
-            self._reply(connection.id, replies, connection.protocol, close, unasked)
+            self._reply(connection.id, replies, connection.protocol, close, pushes)
         except Exception as error:  # whatever a connection does, it concerns that connection only
             self.last_reply_error = error
-            self._give_up(connection)
+            self._close(connection)
 
     @property
-    def _at_rest(self) -> bool:
+    def _nothing_to_flush(self) -> bool:
         """Whether nobody waits for anything that a `flush` does, as at a node that has no clients and does not lead, and no turn before
         this one has spent what each may spend anew."""
         return not (
-            self._room.commands
+            self._overload.commands
             or self._writes.waiting
-            or self._proposals.waiting_bytes
-            or self._line.woken
-            or self._order.next_turn
-            or self._postponed.held
-            or self._postponed.keys.over
-            or self._everywhere.kept
-            or self._order.slow_commands
+            or self._proposer.waiting_bytes
+            or self._blocked.woken
+            or self._dispatcher.next_iteration
+            or self._delayed.held
+            or self._delayed.keys.over
+            or self._replication_waits.kept
+            or self._dispatcher.slow_commands
             or not self._reads.at_rest
         )
 
-    def _ask_read_point(self, now_ms: int) -> None:
+    def _request_read_index(self, now_ms: int) -> None:
         if self._leading:
-            if self._proposals.clock_runs(now_ms):
-                self._reads.ask_core(self._proposals.expiry_point(now_ms), self._proposals.clock_ms(now_ms), now_ms)
+            if self._proposer.clock_runs(now_ms):
+                self._reads.ask_core(self._proposer.expiry_point(now_ms), self._proposer.clock_ms(now_ms), now_ms)
         elif self._leader is not None:
             self._reads.ask_leader(self._leader, now_ms)
 
@@ -455,31 +484,31 @@ class Router:
         """A frame for the router has come from `node`."""
         match value:
             case ForwardWrites(group=group):
-                self._take_group(node, group)
+                self._receive_writes(node, group)
             case WritesRefused(session=session, first=first):
                 self._writes.refused(session, first, now_ms)
             case ReadIndexRequest():
-                self._take_question(node, value)
+                self._receive_read_request(node, value)
             case ReadIndexResponse(id=number, index=index, clock_ms=clock_ms):
                 self._reads.read_index_confirmed(number, index, clock_ms)
             case ReadsRefused(id=number):
                 self._reads.refused(number, now_ms)
             case Publish():
-                self._channels.received(node, value)
+                self._pubsub.received(node, value)
             case _:
                 raise TypeError(f"{type(value).__name__} is not a frame for the router")
 
-    def _take_group(self, node: NodeId, group: SessionBatch) -> None:
+    def _receive_writes(self, node: NodeId, group: SessionBatch) -> None:
         if group.count < 1 or group.first < 1 or group.machine != 0:
             self.refused_frames += 1
             return
-        self._dispatch.forwarded(node, group, self._leader, leading=self._leading)
+        self._sender.forwarded(node, group, self._leader, leading=self._leading)
 
-    def _take_question(self, node: NodeId, want: ReadIndexRequest) -> None:
+    def _receive_read_request(self, node: NodeId, request: ReadIndexRequest) -> None:
         if self._leading and self._replica.ready_to_serve:
-            self._reads.asked_by(node, want)
+            self._reads.asked_by(node, request)
         else:
-            self._send(node, ReadsRefused(want.id, "not the leader"))
+            self._send(node, ReadsRefused(request.id, "not the leader"))
 
     def peer_connected(self, node: NodeId) -> None:
         """There is a (new) connection to `node`."""
@@ -490,8 +519,8 @@ class Router:
     def peer_disconnected(self, node: NodeId) -> None:
         """The connection to `node` broke."""
         self._broadcast.peer_disconnected(node)
-        self._proposals.node_gone(node)
-        self._dispatch.refusals.pop(node, None)
+        self._proposer.node_gone(node)
+        self._sender.refusals.pop(node, None)
         if node == self._last_leader:
             self._send_again()
 
@@ -499,7 +528,7 @@ class Router:
         """`node` tells why it takes no write at present, if it leads; an empty `reason` says that it does. What has not been sent to
         it need not be, and so is refused for certain. Called for each health report, so it also shows that `node` is not silent."""
         self._broadcast.peer_heard(node)
-        self._dispatch.refusals[node] = reason
+        self._sender.refusals[node] = reason
 
     def _send_again(self) -> None:
         self._writes.resend()
@@ -514,13 +543,13 @@ class Router:
         self._leading = is_leading
         if was_leading and (not is_leading or new_term):
             self._reads.lose_lead()
-            self._proposals.forget()
+            self._proposer.forget()
             for connection in self._connections.values():
-                if connection.logged > self._replica.applied_index:
+                if connection.logged_index > self._replica.applied_index:
                     connection.lost_term = connection.logged_term
-                    self._postponed.unblock(connection.id, error=False)  # a WAIT is told at once
+                    self._delayed.unblock(connection.id, error=False)  # a WAIT is told at once
         if is_leading and (not was_leading or new_term):
-            self._proposals.lead(now_ms)
+            self._proposer.lead(now_ms)
         if new_term or was_leading != is_leading or change.leader not in (None, self._last_leader):
             self._send_again()
         elif change.leader not in (None, self._leader):
@@ -539,28 +568,28 @@ class Router:
             if replies.session == self._writes.session:
                 self._writes.answered(replies, index, now_ms)
             elif self._leading:
-                self._proposals.applied(replies)
-        if self._bulk.timed is not None:
-            self._bulk.applied(
+                self._proposer.applied(replies)
+        if self._overload.writes.timed is not None:
+            self._overload.writes.applied(
                 [(one.session, one.first) for one in groups if one.session != self._writes.session], now_ms
             )
         if self._version_gate.waiting:
             self._version_gate.wake()
         if pushed != ():
-            self._line.pushed(pushed)  # behind the answers: who was told that there is nothing waits by now
+            self._blocked.pushed(pushed)  # behind the answers: who was told that there is nothing waits by now
         if self._leading:
-            self._proposals.unblock()
-            self._proposals.expiry_point(now_ms)  # an entry deletes some of what is due, and the next some more
-            self._proposals.raise_version(now_ms)
+            self._proposer.unblock()
+            self._proposer.expiry_point(now_ms)  # an entry deletes some of what is due, and the next some more
+            self._proposer.raise_version(now_ms)
 
     def watch(self, watched: Watched) -> None:
         """Tell these, from now on, when elements may have come to their keys."""
-        self._line.watched = watched
+        self._blocked.watched = watched
 
     def snapshot_installed(self, now_ms: int) -> None:
         """The state has jumped: entries were skipped, with the replies of this node's writes in them."""
-        self._writes.state_jumped(self._replica.machine, now_ms)
-        self._line.skipped()
+        self._writes.snapshot_installed(self._replica.machine, now_ms)
+        self._blocked.skipped()
 
     def read_index_confirmed(self, context: int, index: Index) -> None:
         """The round `context` is confirmed: its reads may be executed once `index` is applied."""
@@ -569,90 +598,90 @@ class Router:
     @property
     def awaits_log(self) -> bool:
         """Whether a leader's clients or other nodes wait for what is on its way to its disk."""
-        return self._leading and (self._proposals.waiting_bytes > 0 or self._writes.awaits_log)
+        return self._leading and (self._proposer.waiting_bytes > 0 or self._writes.awaits_log)
 
     @property
     def awaited_match_index(self) -> Index:
         """The newest entry that other nodes are to have before a client is answered; 0 if nobody waits for that."""
         return (
-            max(self._postponed.awaited, self._everywhere.awaited)
-            if self._postponed.held or self._everywhere.kept
+            max(self._delayed.awaited, self._replication_waits.awaited)
+            if self._delayed.held or self._replication_waits.kept
             else 0
         )
 
     def appended(self, now_ms: int) -> None:
         """Everything proposed here is durable here: the next `flush` proposes what was collected meanwhile."""
         if self._leading:
-            self._writes.logged(self._proposals.last_index, self._term)
-            self._proposals.unblock()
+            self._writes.logged(self._proposer.last_index, self._term)
+            self._proposer.unblock()
 
     # Time and the end.
 
     def tick(self, now_ms: int) -> None:
         """Some time has passed: deadlines, silence, and what is due by the log's clock."""
-        self._room.relieved = False
+        self._overload.tick()
         if not self.idle or self._writes.waiting:
-            self._writes.expire(now_ms, self._dispatch.unsent(self._leader, leading=self._leading))
+            self._writes.expire(now_ms, self._sender.unsent(self._leader, leading=self._leading))
         self._reads.tick(now_ms, self._late_read)
-        self._proposals.unblock()
+        self._proposer.unblock()
         self._version_gate.wake()
-        self._look_after_line(now_ms)
+        self._expire_blocked(now_ms)
         self._broadcast.tick(now_ms, self._replica.lacking(_NO_INDEX), self._replica.majority)
         if not self._replica.ready_to_serve:
             self._writes.fail_queued(REBUILDING)
             self._reads.fail_all(REBUILDING)
         if self._leading:
-            self._proposals.follow_wall_clocks(now_ms)
-            self._proposals.expiry_point(now_ms)
-            self._proposals.raise_version(now_ms)
+            self._proposer.follow_wall_clocks(now_ms)
+            self._proposer.expiry_point(now_ms)
+            self._proposer.raise_version(now_ms)
         elif self._leader is not None:
             self._writes.check_stall(now_ms)
 
-    def _look_after_line(self, now_ms: int) -> None:
+    def _expire_blocked(self, now_ms: int) -> None:
         """End what has waited long enough, or cannot wait here: without a state, or without a leader for as long as a request may take."""
-        self._line.expire(now_ms)
+        self._blocked.expire(now_ms)
         if self._leader is None and self._leaderless_since_ms is None:
             self._leaderless_since_ms = now_ms
         if not self._replica.ready_to_serve:
-            self._line.end_all(REBUILDING)
+            self._blocked.end_all(REBUILDING)
         elif self._leaderless_since_ms is not None and now_ms - self._leaderless_since_ms >= self._settings.timeout_ms:
-            self._line.end_all(self._dispatch.unsent(self._leader, leading=self._leading))
+            self._blocked.end_all(self._sender.unsent(self._leader, leading=self._leading))
 
     def drain(self) -> bool:
         """Take up nothing new from now on; True when nobody waits for anything any more, and every reply has been delivered."""
         if not self._stopping:
             self._stopping = True
-            self._postponed.release()
-            self._line.refusal = STOPPING
-            self._line.end_all(STOPPING)
+            self._delayed.release()
+            self._blocked.refusal = STOPPING
+            self._blocked.end_all(STOPPING)
             if self._leader is None:
                 self._writes.fail_queued(STOPPING)
         self._reads.fail_hopeless(STOPPING, self._leader)
         for connection in filter(lambda connection: connection.output_full, self._connections.values()):
-            connection.touch()
-        return self._room.commands == 0 and not self._writes.awaited
+            connection.mark_dirty()
+        return self._overload.commands == 0 and not self._writes.awaited
 
     @property
     def idle(self) -> bool:
         """Whether no client of this node waits for anything, and every write that it has sent has an outcome."""
-        return self._room.commands == 0 and not self._writes.in_flight
+        return self._overload.commands == 0 and not self._writes.in_flight
 
     def counts(self) -> Counts:
         """What waits here, for INFO and metrics."""
         return Counts(
             clients=len(self._connections),
-            blocked=self._line.waiting + self._postponed.count,
+            blocked=self._blocked.waiting + self._delayed.count,
             errors=dict(self._statistics.errors),
             commands_processed=self._statistics.processed,
-            held=self._room.commands,
+            held=self._overload.commands,
             queued=self._writes.queued,
             in_flight=self._writes.in_flight,
             reads=self._reads.in_flight,
-            forwarded_bytes=self._proposals.waiting_bytes,
+            forwarded_bytes=self._proposer.waiting_bytes,
             refused_frames=self.refused_frames,
-            channels=self._channels.channels,
-            patterns=self._channels.patterns,
-            messages_dropped=self._broadcast.dropped + self._channels.unmatched,
+            channels=self._pubsub.channels,
+            patterns=self._pubsub.patterns,
+            messages_dropped=self._broadcast.dropped + self._pubsub.unmatched,
             messages_missed=self._broadcast.missed,
             subscribers_closed=self._subscribers_closed,
         )

@@ -71,7 +71,7 @@ class VersionGate:
     def wake(self) -> None:
         """Have the waiting requests checked again."""
         for connection in self.waiting:
-            connection.touch()
+            connection.mark_dirty()
         self.waiting.clear()
 
 

@@ -1,13 +1,29 @@
-"""One client's socket: what comes from it becomes requests, and replies leave through it, within the bounds of one client.
+"""Client sockets: parse their input into requests for the router, and encode and write the router's replies.
 
-How much all clients together may have is known by the `ClientServer`, who also says when it is whose turn.
+`ClientConnection` is one socket with its parser and buffers. `ClientConnections` is what all sockets of a node share.
+Neither knows any command or counts requests in flight: the router does, and says how many more it accepts.
+
+Invariants:
+
+- Requests reach the router in arrival order. The replies of one loop iteration are written at its end. A long reply is
+  encoded one chunk per iteration, so it delays only its own client.
+- Buffered input is bounded per client by the parser's limits, and for all clients by `max_bytes_in_flight`. Output is
+  bounded by backpressure. At a soft limit the socket is no longer read; at a hard limit the client is disconnected.
+- While a client leaves replies unread, its input is buffered but not parsed. The socket must still be read, because
+  many clients send a whole pipeline before they read, and would deadlock with a node that waited for them.
+- After a protocol error or a half-close, the client gets the replies to its earlier requests, then the error if any,
+  and is then disconnected.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from typing import TYPE_CHECKING, cast
+from collections.abc import Callable, Sequence
+from typing import Final, Protocol, cast
+
+import structlog
+from msgspec import Struct
 
 from raftkv.codec.resp import (
     BEFORE_AUTHENTICATION,
@@ -18,99 +34,134 @@ from raftkv.codec.resp import (
     whole_requests,
 )
 from raftkv.codec.resp_chunked import NESTED, ChunkedEncoder
-from raftkv.kv.replies import Reply
-from raftkv.router.interfaces import SocketFacts
-from raftkv.server.read_throttle import LARGE_READ_BYTES, SKIPPED_BYTES_DISCOUNT
+from raftkv.kv.replies import Failure, Reply
+from raftkv.router.interfaces import SingleRequest, SocketFacts
+from raftkv.server.read_throttle import LARGE_READ_BYTES, SKIPPED_BYTES_DISCOUNT, ReadThrottle, RequestThrottle
+from raftkv.server.settings import Limits
 from raftkv.server.sockets import as_text, has_hung_up
 
-if TYPE_CHECKING:
-    from raftkv.server.client_listener import ClientServer
+MAX_CLIENTS_REACHED: Final = Failure("ERR", "max number of clients reached")
+INPUT_LIMIT_REACHED: Final = Failure(
+    "OVERLOADED", "the node has reached its memory limit for incomplete requests; try again later"
+)
 
-FEWEST_AT_ONCE = 16
-"""Requests taken at once of what arrives, whatever others have sent; long ones count here too, but one is always taken."""
+OUTPUT_BYTES: Final = 256 << 10
+"""The unsent replies at which the router stops executing a client's requests."""
 
-_AMPLE = 4
-"""Where so many more requests may be in flight, one more changes nothing for anybody."""
+OUTPUT_HARD_FACTOR: Final = 64
+"""A client is disconnected when its unsent replies exceed `max_output_bytes` this many times. Backpressure keeps
+ordinary use far below that: by default it takes two full reply windows of values of the maximum size."""
 
-_LONG_SHIFT = 12
-"""A request counts as another one for each so many bytes of it, as a power of two."""
+SUBSCRIBER_OUTPUT_BYTES: Final = 32 << 20
+"""The unsent pushes at which a subscriber is disconnected. Backpressure cannot slow publishers down."""
 
-INFLIGHT_BYTES = 1 << 20
-"""Bytes of one client's unanswered requests at which the node stops reading from him."""
+ENCODE_BYTES: Final = 64 << 10
+"""Short replies that are queued after a long one are encoded together, up to this size per loop iteration."""
 
-SUBSCRIBER_OUTPUT_BYTES = 32 << 20
-"""Bytes that may wait for a client who is sent published messages: nothing else stops them from coming."""
+INPUT_BLOCK_BYTES: Final = 64 << 10
+"""Unparsed input is buffered in blocks of this size. One growing buffer would be copied repeatedly, which stalls the
+loop and fragments the heap."""
 
-OUTPUT_HARD_FACTOR = 64
-"""A client is disconnected when its unsent replies exceed `max_output_bytes` this many times. Backpressure keeps ordinary use far below
-that: by default it takes two full reply windows of values of the maximum size."""
+STALLED_SECONDS: Final = 60
+"""A client that reads none of its pending replies for this long is disconnected, unless they may hold popped values."""
 
-OUTPUT_BYTES = 256 << 10
-"""Bytes of unsent replies at which nothing more is executed for a client."""
+LINGER_SECONDS: Final = 5
+"""The same limit for a connection that is being closed."""
 
-TOGETHER_BYTES = 64 << 10
-"""Replies that wait behind a long one are encoded together until they have so many bytes."""
+AUTHENTICATION_SECONDS: Final = 10
+"""The time that a client has to authenticate, where that is required."""
 
-KEPT_AT_ONCE_BYTES = 64 << 10
-"""What a client has sent meanwhile is kept in pieces of this size, and one is parsed at a time. In one piece it would be moved again and
-again as it grows, while all others wait, and leave holes in the memory that are as large as itself."""
 
-STALLED_SECONDS = 60
-"""A client that has not read a byte of the replies waiting for him for so long is disconnected, unless it has popped values."""
-LINGER_SECONDS = 5
-"""The same for a client that is being disconnected."""
+class ConnectionState(Protocol):
+    """The part of the router's `Connection` that the server reads."""
 
-AUTHENTICATION_SECONDS = 10
-"""How long a client may take to authenticate where that is asked for."""
+    @property
+    def in_flight(self) -> int:
+        """The number of submitted requests whose replies the server has not received."""
+
+    @property
+    def output_full(self) -> bool:
+        """Whether `RequestSink.output_full` is in force."""
+
+
+class _NotOpened(Struct, frozen=True):
+    """The state of a socket that the router does not know."""
+
+    in_flight: int = 0
+    output_full: bool = False
+
+
+class RequestSink(Protocol):
+    """The router, as the sockets see it. It calls `ClientConnections.reply` with one reply per request, in order."""
+
+    def open(self, connection_id: int, address: str) -> ConnectionState:
+        """Register a new connection, and return a live view of its state."""
+
+    def request_allowance(self, connection_id: int) -> int:
+        """Return how many more requests may be submitted for the connection."""
+
+    def busy(self) -> bool:
+        """Return whether the write path is saturated, so that more requests would only queue."""
+
+    def sheds(self, connection_id: int, name: bytes, size: int, now_ms: int) -> bool:
+        """Return whether a long request that has begun to arrive is rejected. `SKIPPED` is then submitted for it."""
+
+    def submit(self, connection_id: int, requests: list[list[bytes]], now_ms: int) -> None:
+        """Take the next requests of a connection."""
+
+    def submit_each(self, requests: Sequence[SingleRequest], now_ms: int) -> None:
+        """Take one request from each of several connections."""
+
+    def ended(self, connection_id: int) -> None:
+        """Note that the client has closed its sending side. It can still receive replies."""
+
+    def output_full(self, connection_id: int) -> None:
+        """Stop producing replies for a client that has too many unread ones."""
+
+    def output_drained(self, connection_id: int) -> None:
+        """Resume after `output_full`."""
+
+    def must_deliver(self, connection_id: int) -> bool:
+        """Return whether the client's unsent replies may be the only copy of popped values."""
+
+    def closed(self, connection_id: int) -> None:
+        """Forget a connection that has been closed."""
 
 
 class ClientConnection(asyncio.Protocol):
-    """One connection.
+    """One client socket, with its parser and its input and output buffers."""
 
-    `in_flight` counts requests that were taken and not answered, `alone` says that there is one, and nothing else to do for the client;
-    `ending` says that nothing more is read, because the client closed his side or broke the protocol, or was told goodbye. `full` says that
-    the router was told so, and `kept` is what came meanwhile and has not been parsed. `throttled` says that he has sent much, and is not
-    read from before it is his turn (`Intake`).
-    """
-
-    def __init__(self, server: ClientServer) -> None:
+    def __init__(self, server: ClientConnections) -> None:
+        self._server = server
         self.id = 0
-        self.in_flight = 0
-        self.in_flight_bytes = 0
-        self.in_line = False
-        self.throttled = False
-        self._granted_bytes = 0  # what he may still send in his turn
-        self._passes_over = False  # whether what was read last is of a request that is refused
-        self.output: list[bytes] = []
-        self.output_bytes = 0
-        self.encoding: deque[tuple[ChunkedEncoder, int]] = (
-            deque()
-        )  # replies that are not all in `output` yet, and how many requests they answer
-        self.arriving_bytes = 0
+        self.state: ConnectionState = _NotOpened()
+        self.transport = cast(asyncio.Transport, None)  # set by `connection_made`, before any other call
         self.authenticated = not server.requires_authentication
         self.opened = 0.0
-        self.heard_ms = 0
-        self.transport: asyncio.Transport = cast(
-            asyncio.Transport, None
-        )  # set by connection_made, before any other call
-        self._server = server
-        self._parser = RequestParser(
-            server.request_limits if self.authenticated else BEFORE_AUTHENTICATION, self._is_refused
-        )
-        self._most = server.max_in_flight if self.authenticated else 1  # requests in flight
-        self._chunks: deque[list[int]] = deque()  # [requests not answered, bytes] of each submission
-        self._reading = True
-        self._output_full = False
-        self._full = False
-        self._kept: list[bytearray] = []
-        self._kept_bytes = 0
-        self._ending = False
-        self.stopped = False
-        self.alone = False
+        self.last_request_ms = 0
+        self.stopped = False  # no further replies are accepted
         self._closing = False
+
+        limits = server.request_limits if self.authenticated else BEFORE_AUTHENTICATION
+        self._parser = RequestParser(limits, self._is_shed)
+        self._unparsed: list[bytearray] = []  # input that arrived while the output was full
+        self._unparsed_bytes = 0
+        self.input_bytes = 0  # all buffered input, in the parser and in `_unparsed`
+        self._reading = True
+        self._input_closed = False  # after EOF, a protocol error or `stop_reading`
+        self.throttled = False  # waiting in the `ReadThrottle`
+        self._granted_bytes = 0  # what may be read before the `ReadThrottle` is asked again
+        self._skipping = False  # the last socket read was part of a shed request
+
+        self.output: list[bytes] = []
+        self.output_bytes = 0
+        self.encoding: deque[tuple[ChunkedEncoder, bool]] = deque()  # each with whether it answers a request
+        self._writing_paused = False
         self._written_bytes = 0
-        self._replies_end = 0  # offset in the output stream at which the newest reply to a request ends
-        self._taken = (-1, 0.0)  # bytes that the client has taken of those, and since when it has been so many
+        self._replies_end = 0  # the offset in the output stream at which the newest reply to a request ends
+        self._progress = (-1, 0.0)  # the bytes that the client has read, and the time when that last changed
+
+    # asyncio.Protocol.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -121,353 +172,557 @@ class ClientConnection(asyncio.Protocol):
         self._server.client_lost(self)
 
     def data_received(self, data: bytes) -> None:
-        if self._ending:
+        if self._input_closed:
             return
-        if not (self.in_flight or self.arriving_bytes or self._full) and self._ask(data):
+        state = self.state
+        if not (state.in_flight or self.input_bytes or state.output_full) and self._try_fast_path(data):
             return
-        self.alone = False
-        self._passes_over = bool(self._parser.skipping)
-        if self._full or self._kept:
-            self._keep(data)
-            self._server.arriving(self, self.arriving_bytes + len(data))
-            self._read(on=False)
-            self._server.mark(self)  # others have their turn before more is read from him
+        self._skipping = bool(self._parser.skipping)
+        if state.output_full or self._unparsed:
+            self._buffer(data)
+            self._server.set_input_bytes(self, self.input_bytes + len(data))
+            self._set_reading(on=False)
+            self._server.mark_dirty(self)  # reading resumes after the other clients have been served
         else:
-            self._take(data)
+            self._parse(data)
         self._throttle(len(data))
 
-    def _keep(self, data: bytes) -> None:
-        kept, left = self._kept, memoryview(data)
-        self._kept_bytes += len(data)
-        while left:
-            if not kept or len(kept[-1]) == KEPT_AT_ONCE_BYTES:
-                kept.append(bytearray())
-            room = KEPT_AT_ONCE_BYTES - len(kept[-1])
-            kept[-1] += left[:room]
-            left = left[room:]
-
-    def _throttle(self, size: int) -> None:
-        """`size` bytes have been read: if that is much, more are when it is his turn. A turn lasts to the end of the argument that he has
-        begun, for halves of many values would fill the memory, and be of use to nobody."""
-        self._granted_bytes -= size
-        if self._granted_bytes >= 0 or size <= LARGE_READ_BYTES or self._ending:
-            return
-        self._granted_bytes = self._parser.missing_bytes
-        cost = size // SKIPPED_BYTES_DISCOUNT if self._passes_over else size
-        if not self._server.intake.admits(cost + self._granted_bytes, self._unthrottle):
-            self.throttled = True
-            self._read(on=False)
-
-    def _unthrottle(self) -> None:
-        self.throttled = False
-        self._regulate()
-
-    def _ask(self, data: bytes) -> bool:
-        """Submit `data`, which comes from a client who waits for nothing, if it is one short request, as mostly, and no bound is near."""
-        server = self._server
-        if not self.authenticated or server.free_in_flight < _AMPLE or not (requests := whole_requests(data, 1)):
-            return False
-        self.alone = True
-        self.in_flight = 1
-        server.free_in_flight -= 1
-        server.taken += 1
-        server.inbox.append((self.id, requests[0]))
-        if len(server.inbox) == 1:
-            server.inbox_begins()
-        self.heard_ms = server.inbox_ms
-        return True
-
     def eof_received(self) -> bool:
-        """The client sends nothing more; what he has sent is still answered."""
-        self._ending = True
+        """Keep the socket open until the requests received so far have been answered."""
+        self._input_closed = True
         self._server.client_ended(self)
         return True
 
     def pause_writing(self) -> None:
-        self._output_full = True
-        self._judge_output()
-        self._regulate()
+        self._writing_paused = True
+        self._report_output_level()
+        self._update_reading()
 
     def resume_writing(self) -> None:
-        self._output_full = False
-        self._server.mark(self)
+        self._writing_paused = False
+        self._server.mark_dirty(self)
+
+    # Input.
+
+    def _try_fast_path(self, data: bytes) -> bool:
+        """Put `data` into the inbox if it is exactly one short request. The caller has checked the client is idle."""
+        server = self._server
+        inbox = server.inbox
+        if not self.authenticated or self.id in inbox or not (requests := whole_requests(data, 1)):
+            return False
+        server.request_throttle.spent += 1
+        inbox[self.id] = requests[0]
+        if len(inbox) == 1:
+            server.inbox_started()
+        self.last_request_ms = server.inbox_ms
+        return True
+
+    def _buffer(self, data: bytes) -> None:
+        blocks, left = self._unparsed, memoryview(data)
+        self._unparsed_bytes += len(data)
+        while left:
+            if not blocks or len(blocks[-1]) == INPUT_BLOCK_BYTES:
+                blocks.append(bytearray())
+            free = INPUT_BLOCK_BYTES - len(blocks[-1])
+            blocks[-1] += left[:free]
+            left = left[free:]
+
+    def _throttle(self, size: int) -> None:
+        """Charge a large socket read of `size` bytes to the `ReadThrottle`, and pause reading if it says so.
+
+        A grant extends to the end of the current argument. Otherwise memory would fill with halves of many values.
+        """
+        self._granted_bytes -= size
+        if self._granted_bytes >= 0 or size <= LARGE_READ_BYTES or self._input_closed:
+            return
+        self._granted_bytes = self._parser.missing_bytes
+        cost = size // SKIPPED_BYTES_DISCOUNT if self._skipping else size
+        if not self._server.read_throttle.admits(cost + self._granted_bytes, self._unthrottle):
+            self.throttled = True
+            self._set_reading(on=False)
+
+    def _unthrottle(self) -> None:
+        self.throttled = False
+        self._update_reading()
 
     def allow(self, limits: RequestLimits) -> None:
-        """The client has authenticated."""
+        """Apply the limits of an authenticated client."""
         self.authenticated = True
-        self._most = self._server.max_in_flight
         self._parser.limits = limits
 
-    @property
-    def _room(self) -> int:
-        """How many more requests may be in flight: never so many that fewer were left to all others than to this client, but always one."""
-        room = min(self._most - self.in_flight, (self._server.free_in_flight - self.in_flight) // 2)
-        return room if self.in_flight else max(room, 1)
+    def _allowance(self) -> int:
+        """Return how many more requests may be submitted. Before authentication, only one may be in flight."""
+        return self._server.sink.request_allowance(self.id) if self.authenticated else int(not self.state.in_flight)
 
-    def _take(self, data: bytes) -> None:
-        """Parse and submit as much as may be in flight."""
-        parser = self._parser
-        server = self._server
-        left = server.turn_left()
-        most = server.share if left > server.share else max(left, FEWEST_AT_ONCE - (len(data) >> _LONG_SHIFT), 1)
+    def _parse(self, data: bytes) -> None:
+        """Feed `data` to the parser, and submit as many requests as the router and the `RequestThrottle` allow."""
+        parser, server = self._parser, self._server
+        if self.id in server.inbox:  # that request comes first, and counts against the allowance
+            server.submit_inbox()
+        limit = min(self._allowance(), server.request_throttle.allowance(len(data)))
         try:
-            requests = parser.feed(data, min(self._room, most))
+            requests = parser.feed(data, limit)
         except Exception as error:  # a bug in the parser ends this connection, not the node
-            server.events.error("request_failed", client=server.address_of(self), reason=repr(error))
-            server.arriving(self, 0)
+            server.events.error("request_failed", client=self.address, reason=repr(error))
+            server.set_input_bytes(self, 0)
             self.stop_reading()
             return
-        arriving = parser.pending_bytes + self._kept_bytes
+        buffered = parser.pending_bytes + self._unparsed_bytes
         if requests:
-            size = max(self.arriving_bytes + len(data) - arriving, 0)
-            server.taken += len(requests) + (size >> _LONG_SHIFT)
-            if self.in_flight and not self._chunks:  # that of `_ask`
-                self._chunks.append([self.in_flight, 0])
-            self.in_flight += len(requests)
-            server.free_in_flight -= len(requests)
-            self.in_flight_bytes += size
-            self._chunks.append([len(requests), size])
-            self.heard_ms = server.now_ms()
-            server.submit_inbox()  # there may be something of his that comes first
-            server.sink.submit(self.id, requests, self.heard_ms)
+            server.request_throttle.spend(len(requests), max(self.input_bytes + len(data) - buffered, 0))
+            self.last_request_ms = server.now_ms()
+            server.submit_inbox()  # keeps the arrival order between clients
+            server.sink.submit(self.id, requests, self.last_request_ms)
             server.arrived()
-        if arriving != self.arriving_bytes:
-            server.arriving(self, arriving)
+        if buffered != self.input_bytes:
+            server.set_input_bytes(self, buffered)
         if parser.problem is not None:
-            if not self._ending:
-                self._read(on=True)  # whatever comes now is ignored, but for his end
-            self._ending = True
+            if not self._input_closed:
+                self._set_reading(on=True)  # further input is ignored, but EOF must be noticed
+            self._input_closed = True
             server.protocol_errors += 1
-            server.mark(self)
-        elif (parser.backlog or self._kept) and self._room > 0:
-            server.mark(self)
-        self._regulate()
+            server.mark_dirty(self)
+        elif (parser.backlog or self._unparsed) and self._allowance():
+            server.mark_dirty(self)
+        self._update_reading()
 
-    def _is_refused(self, name: bytes, size: int) -> bool:
-        refused = self._server.sink.sheds(self.id, name, size, self._server.now_ms())
-        self._passes_over |= refused
-        return refused
-
-    def go_on(self) -> None:
-        """It is this client's turn."""
-        self.in_line = False
-        if self._may_go_on and not self.transport.is_closing():
-            self._take_kept()
-        if self._ending:
-            self._server.mark(self)
+    def _is_shed(self, name: bytes, size: int) -> bool:
+        shed = self._server.sink.sheds(self.id, name, size, self._server.now_ms())
+        self._skipping |= shed
+        return shed
 
     @property
-    def _waits(self) -> bool:
-        """Whether something has come of which no request was made yet."""
-        return self._parser.problem is None and (self._parser.backlog or bool(self._kept))
+    def _has_unparsed_input(self) -> bool:
+        return self._parser.problem is None and (self._parser.backlog or bool(self._unparsed))
 
     @property
-    def _may_go_on(self) -> bool:
-        """Whether some of that may be taken when it is this client's turn."""
-        return self._waits and not self._full and self.in_flight_bytes < INFLIGHT_BYTES and self._room > 0
+    def _may_resume_parsing(self) -> bool:
+        return self._has_unparsed_input and not self.state.output_full and self._allowance() > 0
 
-    def _take_kept(self) -> None:
-        """Take some more of what has come already."""
-        data = b""
-        if not self._parser.backlog:
-            data = bytes(self._kept.pop(0))
-            self._kept_bytes -= len(data)
-            self._server.arriving(self, self.arriving_bytes - len(data))
-        self._take(data)
+    def _resume_parsing(self) -> None:
+        """Parse some of the buffered input. The `RequestThrottle` calls this."""
+        if self._may_resume_parsing and not self.transport.is_closing():
+            data = b""
+            if not self._parser.backlog:
+                data = bytes(self._unparsed.pop(0))
+                self._unparsed_bytes -= len(data)
+                self._server.set_input_bytes(self, self.input_bytes - len(data))
+            self._parse(data)
+        if self._input_closed:
+            self._server.mark_dirty(self)
 
-    def _regulate(self) -> None:
-        """Read from the client, or do not, as the bounds say."""
+    def _update_reading(self) -> None:
+        """Pause or resume reading the socket, as the limits require."""
         if self._parser.problem is not None:
             return
-        if self._full:
-            read = self.authenticated and self._server.may_keep(self)
+        if self.state.output_full:
+            read = self.authenticated and self._server.may_buffer(self)
         else:
-            waiting = self._parser.backlog or self._kept or self.in_flight_bytes >= INFLIGHT_BYTES
-            read = not waiting and (not self.in_flight or self._room > 0)
-        if (read and not (self._ending or self.throttled)) != self._reading:
-            self._read(on=not self._reading)
+            read = not (self._parser.backlog or self._unparsed) and (not self.state.in_flight or self._allowance() > 0)
+        if (read and not (self._input_closed or self.throttled)) != self._reading:
+            self._set_reading(on=not self._reading)
 
-    def _read(self, *, on: bool) -> None:
+    def _set_reading(self, *, on: bool) -> None:
         if on != self._reading and not self.transport.is_closing():
             self._reading = on
-            self.alone = False
             if on:
                 self.transport.resume_reading()
             else:
                 self.transport.pause_reading()
 
-    def answer_alone(self, reply: Reply, protocol: int) -> bool:
-        """Have the answer to the only request of a client, for whom there is nothing else to do, written at the end of the turn; False if
-        that is not so, and nothing was done."""
-        if self.output_bytes or type(reply) in NESTED:
+    # Output.
+
+    def try_fast_reply(self, reply: Reply, protocol: int) -> bool:
+        """Put `reply` into the outbox if it is flat and writing it is all there is to do for this client."""
+        state = self.state
+        if state.in_flight or state.output_full or self.output_bytes or type(reply) in NESTED:
             return False
-        self.alone = False
-        self.in_flight = 0
-        server = self._server
-        server.free_in_flight += 1
+        if self.input_bytes or self._input_closed or not self._reading:
+            return False
         data = encode_reply(reply, protocol)
-        self._written_bytes += len(data)
-        server.outbox.append((self, data))
+        self._replies_end = self._written_bytes = self._written_bytes + len(data)
+        self._server.outbox.append((self, data))
         return True
 
-    def answer(self, replies: list[Reply], protocol: int, unasked: int) -> None:
-        """Some more requests have been answered; the replies leave at the end of the turn. `unasked` of them answer no request.
+    def add_replies(self, replies: list[Reply], protocol: int, pushes: int) -> None:
+        """Buffer `replies` until the end of the loop iteration. `pushes` of them answer no request.
 
-        Replies are kept until the client reads them, because one may be the only copy of a popped element. The router limits them by
-        executing nothing more for the client. Published messages cannot be held back that way, so a subscriber that lags is disconnected.
+        Replies are kept until the client reads them, because one may be the only copy of a popped element. The router
+        limits them by executing nothing more for the client. Published messages cannot be held back that way, so a
+        subscriber that lags is disconnected.
         """
-        self.alone = False
-        unsent, limit = self.output_bytes + self.transport.get_write_buffer_size(), self._server.max_output_bytes
-        unsent_pushes = min(unsent, self._written_bytes + self.output_bytes - self._replies_end) if unasked else 0
+        unsent, limit = self._unsent_bytes, self._server.max_output_bytes
+        unsent_pushes = min(unsent, self._written_bytes + self.output_bytes - self._replies_end) if pushes else 0
         if unsent_pushes > min(SUBSCRIBER_OUTPUT_BYTES, limit) or unsent > OUTPUT_HARD_FACTOR * limit:
             self._server.slow_clients += 1
             self.abort("client_too_slow")
             return
+        answers_request = len(replies) > pushes
         if self.encoding or not NESTED.isdisjoint(map(type, replies)):
-            self.encoding.append((ChunkedEncoder(replies, protocol), len(replies) - unasked))
+            self.encoding.append((ChunkedEncoder(replies, protocol), answers_request))
             if len(self.encoding) == 1:
                 self._encode()
-            self._judge_output()
+            self._report_output_level()
             return
-        self._collect(encode_replies(replies, protocol), len(replies) - unasked)
+        self._append_output(encode_replies(replies, protocol), answers_request)
         if self.output_bytes > OUTPUT_BYTES:
-            self._judge_output()
+            self._report_output_level()
 
-    def _judge_output(self) -> None:
-        """Tell the router when the client is to read first, and when he has."""
-        full = self._output_full or bool(self.encoding) or self.output_bytes > OUTPUT_BYTES
-        if full != self._full:
-            self._full = full
+    @property
+    def _unsent_bytes(self) -> int:
+        return self.output_bytes + self.transport.get_write_buffer_size()
+
+    def _report_output_level(self) -> None:
+        """Notify the router when the output becomes full, and when it has drained."""
+        full = self._writing_paused or bool(self.encoding) or self.output_bytes > OUTPUT_BYTES
+        if full != self.state.output_full:
             if full:
                 self._server.sink.output_full(self.id)
             else:
                 self._server.sink.output_drained(self.id)
 
     def _encode(self) -> None:
-        """Encode the next piece of the replies that wait for it. Short ones go together, for in each turn there may be more of them."""
+        """Encode one chunk of a long reply, or several short replies: new ones may be queued in every iteration."""
         size = 0
-        while self.encoding and size < TOGETHER_BYTES:
-            pieces, count = self.encoding[0]
-            data = pieces.take()
+        while self.encoding and size < ENCODE_BYTES:
+            encoder, answers_request = self.encoding[0]
+            data = encoder.take()
             size += len(data)
-            if not pieces.done:
-                self._collect(data, 0)
+            self._append_output(data, answers_request and encoder.done)
+            if not encoder.done:
                 return
             self.encoding.popleft()
-            self._collect(data, count)
 
-    def _collect(self, data: bytes, answered: int) -> None:
-        """`data` is to be written; with it, so many more requests are answered."""
+    def _append_output(self, data: bytes, ends_reply: bool) -> None:
         self.output.append(data)
         self.output_bytes += len(data)
-        if answered:
+        if ends_reply:
             self._replies_end = self._written_bytes + self.output_bytes
-        self.in_flight -= answered
-        self._server.free_in_flight += answered
-        while answered and self._chunks:
-            first = self._chunks[0]
-            if first[0] > answered:
-                first[0] -= answered
-                return
-            answered -= first[0]
-            self.in_flight_bytes -= first[1]
-            self._chunks.popleft()
+
+    @property
+    def owes_replies(self) -> bool:
+        """Whether a request has been accepted whose reply is not yet in the output."""
+        return bool(self.encoding) or (not self.stopped and (self.state.in_flight > 0 or self.id in self._server.inbox))
 
     def flush(self) -> None:
-        """Write what was collected, then go on with what that makes possible."""
+        """Write the buffered output, then resume parsing or reading, or close the connection."""
         transport = self.transport
         if transport.is_closing():
             self._drop_output()
             return
         if self.encoding:
             self._encode()
-            self._server.mark(self)
+            self._server.mark_dirty(self)
         if self.output:
             data = b"".join(self.output)
             self.output.clear()
             self.output_bytes = 0
             self._written_bytes += len(data)
             transport.write(data)
-        if self._reading and not (self.in_flight or self.arriving_bytes or self._full or self._ending):
-            return  # he waits for nothing, and may ask
-        if self._full:
-            self._judge_output()
-        if (self._parser.backlog or self._kept) and self._may_go_on:
-            self._server.line_up(self)
-        if self._ending and not (self.in_flight or self.encoding or self._waits):
-            self._end()
+        state = self.state
+        if self._reading and not (state.in_flight or self.input_bytes or state.output_full or self._input_closed):
+            return
+        if state.output_full:
+            self._report_output_level()
+        if self._may_resume_parsing:
+            self._server.request_throttle.wait(self._resume_parsing)
+        if self._input_closed and not (self.owes_replies or self._has_unparsed_input):
+            if self._parser.problem is not None:
+                transport.write(encode_reply(self._parser.problem, 2))
+            self.close()
         else:
-            self._regulate()
+            self._update_reading()
 
-    def _end(self) -> None:
-        """Everything has been answered, and nothing more will be asked."""
-        if self._parser.problem is not None:
-            self.transport.write(encode_reply(self._parser.problem, 2))
-        self.close()
+    # Closing.
 
     def stop_reading(self) -> None:
         """Discard the input that was not submitted yet, and close when the submitted requests have been answered."""
-        self._ending = True
-        self.alone = False
+        self._input_closed = True
         self._parser = RequestParser(self._server.request_limits)
-        self._kept.clear()
-        self._kept_bytes = 0
-        self._server.mark(self)
+        self._unparsed.clear()
+        self._unparsed_bytes = 0
+        self._server.mark_dirty(self)
 
     def stop(self) -> None:
-        """Read, submit and answer nothing more, and close when what was collected has been written."""
+        """Accept no more input or replies, and close when the buffered output has been written."""
         self.stop_reading()
         self.stopped = True
-        coming = sum(count for _, count in self.encoding)
-        self._server.free_in_flight += self.in_flight - coming
-        self.in_flight = coming
 
     def close(self) -> None:
-        """Close when everything written has left."""
+        """Close the socket once the transport has sent everything."""
         self._closing = True
         self.transport.close()
 
     def abort(self, event: str) -> None:
-        """Close at once and say why in the log."""
-        unsent = self.output_bytes + self.transport.get_write_buffer_size()
+        """Close the socket at once, and log `event` as the reason."""
+        unsent = self._unsent_bytes
         self._drop_output()
-        self._server.events.info(event, client=self._server.address_of(self), unsent_bytes=unsent)
+        self._server.events.info(event, client=self.address, unsent_bytes=unsent)
         self.transport.abort()
 
     def _drop_output(self) -> None:
         self.output.clear()
         self.encoding.clear()
 
+    def sweep(self, now: float) -> None:
+        """Enforce the timeouts, and notice a hang-up while the socket is not being read. Called every second."""
+        if not self.authenticated and now - self.opened > AUTHENTICATION_SECONDS:
+            self.abort("client_did_not_authenticate")
+            return
+        self._update_reading()  # other clients may have freed some of the budget
+        if not (self._reading or self._input_closed) and has_hung_up(self.transport):
+            self._server.client_ended(self)  # otherwise its blocking command would wait forever
+        unsent = self.transport.get_write_buffer_size()
+        sent = self._written_bytes - unsent
+        limit = LINGER_SECONDS if self._closing else STALLED_SECONDS
+        if not unsent or sent != self._progress[0]:
+            self._progress = (sent, now)
+        elif now - self._progress[1] > limit and not self._server.sink.must_deliver(self.id):
+            self._server.slow_clients += 1
+            self.abort("client_stalled")
+
+    # Introspection.
+
+    @property
+    def address(self) -> str:
+        """The client's address, as text."""
+        return as_text(self.transport.get_extra_info("peername"))
+
     def facts(self) -> SocketFacts:
-        """What CLIENT LIST tells."""
+        """Return what CLIENT LIST shows about the socket."""
         transport = self.transport
         descriptor = transport.get_extra_info("socket")
-        idle_ms = self._server.now_ms() - self.heard_ms
         return SocketFacts(
             local_address=as_text(transport.get_extra_info("sockname")),
             descriptor=-1 if descriptor is None else descriptor.fileno(),
             age_seconds=int(self._server.time() - self.opened),
-            idle_seconds=idle_ms // 1000,
-            arriving_bytes=self.arriving_bytes,
-            unsent_bytes=self.output_bytes + transport.get_write_buffer_size(),
+            idle_seconds=(self._server.now_ms() - self.last_request_ms) // 1000,
+            input_bytes=self.input_bytes,
+            unsent_bytes=self._unsent_bytes,
         )
 
-    def sweep(self, now: float) -> None:
-        """Some time has passed: end what has lasted too long."""
-        if not self.authenticated and now - self.opened > AUTHENTICATION_SECONDS:
-            self.abort("client_did_not_authenticate")
+
+class ClientConnections:
+    """The client sockets of a node and the state that they share. `ClientServer` adds listening and shutdown.
+
+    All methods are for the event loop's thread. Set `sink` before the first client connects: it is not an argument
+    because the router needs `reply` first.
+
+    Args:
+        limits: the node's limits.
+        now_ms: the router's monotonic clock.
+        arrived: called when there are new requests. The caller must soon call `submit_inbox`, then flush the router.
+        requires_authentication: give each client small limits and one request at a time, until `authenticated`.
+        flush_soon: asks the caller to call `flush` soon. By default `flush` runs in the next loop iteration.
+        logger: receives the log events.
+    """
+
+    def __init__(
+        self,
+        limits: Limits,
+        now_ms: Callable[[], int],
+        arrived: Callable[[], None],
+        *,
+        requires_authentication: bool = False,
+        flush_soon: Callable[[], None] | None = None,
+        logger: structlog.typing.FilteringBoundLogger | None = None,
+    ) -> None:
+        self.sink = cast(RequestSink, None)
+        self.now_ms = now_ms
+        self.arrived = arrived
+        self.requires_authentication = requires_authentication
+        self.events: structlog.typing.FilteringBoundLogger = logger or structlog.get_logger("raftkv")
+
+        self.request_limits = RequestLimits(
+            max_arguments=limits.max_request_arguments,
+            max_bulk_bytes=min(limits.max_request_bytes, 512 << 20),
+            max_request_bytes=limits.max_request_bytes,
+        )
+        self.max_connections = limits.max_connections
+        self.max_output_bytes = limits.max_output_bytes
+        self._max_input_bytes = max(limits.max_bytes_in_flight, limits.max_request_bytes)
+        self._input_bytes = 0
+        self.read_throttle = ReadThrottle()
+        self.request_throttle = RequestThrottle(lambda: self.sink.busy())
+
+        self.connections_received = 0
+        self.connections_rejected = 0
+        self.protocol_errors = 0
+        self.slow_clients = 0
+
+        self._clients: dict[int, ClientConnection] = {}
+        self._all: set[ClientConnection] = set()  # includes rejected sockets that are still closing
+        self._next_id = 1
+        self.inbox: dict[int, list[bytes]] = {}
+        """The fast path's requests of this loop iteration, by connection id."""
+        self.inbox_ms = 0
+        """When the first of them arrived."""
+        self.outbox: list[tuple[ClientConnection, bytes]] = []
+        """The fast path's encoded replies of this loop iteration."""
+        self._dirty: dict[ClientConnection, None] = {}
+        self._made_progress = False  # a reply has arrived since the last `flush`
+        self._flush_soon = flush_soon or self._flush_next_iteration
+        self._flush_scheduled = False
+
+    # For the node and the router.
+
+    @property
+    def connected(self) -> int:
+        """The number of connected clients."""
+        return len(self._clients)
+
+    def submit_inbox(self) -> None:
+        """Submit the fast path's requests. One call for a whole loop iteration is much cheaper than one for each."""
+        if self.inbox:
+            requests = list(self.inbox.items())
+            self.inbox.clear()
+            self.sink.submit_each(requests, self.now_ms())
+
+    def reply(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, pushes: int = 0) -> None:
+        """Take a client's next replies, `pushes` of which answer no request. With `close`, disconnect it afterwards."""
+        client = self._clients.get(connection_id)
+        if client is None or client.stopped:
             return
-        self._regulate()  # others may have made room
-        if not (self._reading or self._ending) and has_hung_up(
-            self.transport
-        ):  # who waits for an element would wait for ever
-            self._server.client_ended(self)
-        unsent = self.transport.get_write_buffer_size()
-        taken = self._written_bytes - unsent
-        if not unsent or taken != self._taken[0]:
-            self._taken = (taken, now)
-        elif now - self._taken[1] > (
-            LINGER_SECONDS if self._closing else STALLED_SECONDS
-        ) and not self._server.sink.must_deliver(self.id):
-            self._server.slow_clients += 1
-            self.abort("client_stalled")
+        self._made_progress = True
+        if not self._flush_scheduled:
+            self._schedule_flush()
+        try:
+            if len(replies) == 1 and not (close or pushes) and client.try_fast_reply(replies[0], protocol):
+                return
+            if replies and not client.transport.is_closing():
+                client.add_replies(replies, protocol, pushes)
+        except Exception as error:
+            self._reply_failed(client, error)
+            raise
+        if close:
+            client.stop()
+        else:
+            self.mark_dirty(client)
+
+    def flush(self) -> None:
+        """Write the replies of this loop iteration, and resume the clients that have unparsed input."""
+        self._flush_scheduled = False
+        self._write_outbox()
+        dirty, self._dirty = self._dirty, {}
+        for client in dirty:
+            try:
+                client.flush()
+            except Exception as error:  # a failure affects only its own connection
+                self._reply_failed(client, error)
+        if self.request_throttle.begin_iteration(made_progress=self._made_progress):
+            self._schedule_flush()
+        self._made_progress = False
+
+    def authenticated(self, connection_id: int) -> None:
+        """Lift the limits that apply before authentication."""
+        client = self._clients.get(connection_id)
+        if client is not None:
+            client.allow(self.request_limits)
+
+    def facts_of(self, connection_id: int) -> SocketFacts:
+        """Return what CLIENT LIST shows about a connection's socket."""
+        client = self._clients.get(connection_id)
+        return SocketFacts() if client is None else client.facts()
+
+    # For the connections.
+
+    def time(self) -> float:
+        """Return the event loop's time, in seconds."""
+        return asyncio.get_running_loop().time()
+
+    def client_connected(self, client: ClientConnection) -> None:
+        """Register a new socket with the router, or reject it at `max_connections`."""
+        self._all.add(client)
+        client.opened = self.time()
+        client.last_request_ms = self.now_ms()
+        if len(self._clients) >= self.max_connections:
+            self.connections_rejected += 1
+            client.transport.write(encode_reply(MAX_CLIENTS_REACHED, 2))
+            client.stop()
+            client.close()
+            return
+        self.connections_received += 1
+        client.id = self._next_id
+        self._next_id += 1
+        self._clients[client.id] = client
+        client.state = self.sink.open(client.id, client.address)
+
+    def inbox_started(self) -> None:
+        """Note that the inbox has received its first request."""
+        self.inbox_ms = self.now_ms()
+        self.arrived()
+
+    def client_ended(self, client: ClientConnection) -> None:
+        """Report a half-close to the router, after the client's last request."""
+        self.submit_inbox()
+        self.mark_dirty(client)
+        if client.id in self._clients:
+            self.sink.ended(client.id)
+            self.arrived()
+
+    def client_lost(self, client: ClientConnection) -> None:
+        """Forget a closed socket."""
+        self._all.discard(client)
+        self._input_bytes -= client.input_bytes
+        client.input_bytes = 0
+        if self._clients.pop(client.id, None) is not None:
+            self.sink.closed(client.id)
+            self.arrived()
+
+    def set_input_bytes(self, client: ClientConnection, size: int) -> None:
+        """Record that `client` has `size` bytes of buffered input. If the node's total is too high, evict a client."""
+        self._input_bytes += size - client.input_bytes
+        client.input_bytes = size
+        if self._input_bytes <= self._max_input_bytes:
+            return
+        victim = self._client_to_evict()
+        self._input_bytes -= victim.input_bytes
+        victim.input_bytes = 0
+        if not victim.owes_replies:  # otherwise the error would pass for the reply to a request that may yet happen
+            victim.output.append(encode_reply(INPUT_LIMIT_REACHED, 2))
+        if self.sink.must_deliver(victim.id):
+            victim.stop_reading()
+        else:
+            victim.stop()
+        self.events.warning("too_much_arriving", client=victim.address)
+
+    def _client_to_evict(self) -> ClientConnection:
+        """Return the client with the most buffered input.
+
+        If throttled clients hold half of the budget, choose among those. Otherwise the victim would always be the
+        client that is being read, and no long request would ever complete.
+        """
+        throttled = [client for client in self._all if client.throttled]
+        dominate = 2 * sum([client.input_bytes for client in throttled]) > self._max_input_bytes
+        return max(throttled if dominate else self._all, key=lambda client: client.input_bytes)
+
+    def may_buffer(self, client: ClientConnection) -> bool:
+        """Return whether `client` may buffer more unparsed input: never more than it leaves for the others."""
+        return client.input_bytes < self._max_input_bytes - self._input_bytes
+
+    def mark_dirty(self, client: ClientConnection) -> None:
+        """Include `client` in the next `flush`."""
+        if not self._flush_scheduled:
+            self._schedule_flush()
+        self._dirty[client] = None
+
+    def _schedule_flush(self) -> None:
+        if not self._flush_scheduled:
+            self._flush_scheduled = True
+            self._flush_soon()
+
+    def _flush_next_iteration(self) -> None:
+        asyncio.get_running_loop().call_soon(self.flush)
+
+    def _write_outbox(self) -> None:
+        outbox, self.outbox = self.outbox, []
+        for client, data in outbox:
+            try:
+                if not client.transport.is_closing():
+                    client.transport.write(data)
+            except Exception as error:
+                self._reply_failed(client, error)
+
+    def _reply_failed(self, client: ClientConnection, error: Exception) -> None:
+        self.events.error("reply_failed", client=client.address, reason=repr(error))
+        client.transport.abort()

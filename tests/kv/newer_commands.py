@@ -34,7 +34,7 @@ def add_newer_commands(patch):
     for name, kind, flags in (("newset", NewSet, "write"), ("newget", NewGet, "readonly")):
         spec = machine_spec(name, 2, lambda args, kind=kind: kind(args[1]), "A command of version 2", "string", flags)
         patch.setitem(table._BY_SPELLING, name.upper().encode(), spec)
-        patch.setitem(pipeline_batching.PLAIN, name.upper().encode(), spec)
+        patch.setitem(pipeline_batching.SIMPLE_COMMANDS, name.upper().encode(), spec)
     for module, classes in ((families, "COMMANDS"), (table, "_CLASSES")):
         patch.setattr(module, classes, (*getattr(module, classes), NewSet, NewGet))
         patch.setattr(module, "_decoders", decoders_by_version(getattr(module, classes)))

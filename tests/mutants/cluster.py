@@ -332,7 +332,7 @@ def clients_are_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) ->
 
     def hasty(router: Router, index: Index, groups: Any, now_ms: int, pushed: Sequence[bytes] = ()) -> None:
         applied(router, index, groups, now_ms, pushed)
-        for connection in router._changed:
+        for connection in router._dirty:
             replies, _ = connection.deliverable()
             router._reply(connection.id, replies, connection.protocol, False)
 
@@ -367,9 +367,11 @@ def reads_before_the_first_commit_of_a_term(patch: pytest.MonkeyPatch) -> None:
 @plant("read-waits-for-apply", by=found(scenarios.SLOW_DISKS, "linearizable reads"))
 def reads_do_not_wait_for_their_index(patch: pytest.MonkeyPatch) -> None:
     """A confirmed read is executed whatever has been applied; entries that are applied in later turns are missing."""
-    read_point = ReadScheduler.read_point
+    read_index_confirmed = ReadScheduler.read_index_confirmed
     patch.setattr(
-        ReadScheduler, "read_point", lambda reads, number, index, clock_ms=None: read_point(reads, number, 0, clock_ms)
+        ReadScheduler,
+        "read_index_confirmed",
+        lambda reads, number, index, clock_ms=None: read_index_confirmed(reads, number, 0, clock_ms),
     )
 
 

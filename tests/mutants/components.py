@@ -44,7 +44,7 @@ from raftkv.replica.log_retention import LogRetention
 from raftkv.replica.snapshot_transfer import SnapshotSender
 from raftkv.router import router as router_module
 from raftkv.router.commands import pubsub, transactions
-from raftkv.router.issuer import REFUSED, OverloadControl
+from raftkv.router.overload.control import REFUSED, OverloadControl
 from raftkv.router.reads import ReadScheduler
 from raftkv.router.router import Router
 from raftkv.router.writes import proposer
@@ -601,7 +601,7 @@ def output_has_no_bound(patch: pytest.MonkeyPatch) -> None:
 @plant("bounded-output", by=Checks((test_backpressure.test_nothing_is_read_for_a_client_who_does_not_read,)))
 def reads_outrun_their_client(patch: pytest.MonkeyPatch) -> None:
     """Reads are executed while the replies to those before them wait for the client."""
-    patch.setattr(Router, "full", lambda router, connection_id: None)
+    patch.setattr(Router, "output_full", lambda router, connection_id: None)
 
 
 @plant("bounded-output", by=Checks((test_backpressure.test_nothing_is_read_for_a_client_who_does_not_read,)))
@@ -609,9 +609,9 @@ def who_reads_again_is_forgotten(patch: pytest.MonkeyPatch) -> None:
     """What waited for a client to read goes on only when something else happens."""
 
     def drained(router: Router, connection_id: int) -> None:
-        router._connections[connection_id].full = False
+        router._connections[connection_id].output_full = False
 
-    patch.setattr(Router, "drained", drained)
+    patch.setattr(Router, "output_drained", drained)
 
 
 @plant("bounded-patterns", by=Checks((test_scan.test_the_cost_of_a_pattern_ends_a_call,)))
@@ -684,7 +684,7 @@ def bulk_goes_first(patch: pytest.MonkeyPatch) -> None:
 def who_comes_first_takes_all(patch: pytest.MonkeyPatch) -> None:
     """What is bounded for all clients together may be one client's."""
     for module in (pubsub, transactions):
-        patch.setattr(module, "is_fair", lambda own, others, most: own + others <= most)
+        patch.setattr(module, "within_quota", lambda own, others, most: own + others <= most)
 
 
 @plant(
@@ -698,7 +698,7 @@ def what_waits_for_ever_is_kept(patch: pytest.MonkeyPatch) -> None:
 @plant("reply-order", by=Checks((test_limits.test_who_wants_no_replies_gets_none_of_refusals_either,)))
 def silence_is_refused(patch: pytest.MonkeyPatch) -> None:
     """CLIENT REPLY OFF is refused like any request where there is no room, and replies come that nobody reads."""
-    patch.setattr(router_module, "place_of", lambda request: REFUSED)
+    patch.setattr(router_module, "placeholder_for", lambda request: REFUSED)
 
 
 @plant(

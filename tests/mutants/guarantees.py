@@ -63,7 +63,7 @@ def whatever_is_on_disks_is_told(patch: pytest.MonkeyPatch) -> None:
 )
 def wait_counts_copies_of_an_earlier_write(patch: pytest.MonkeyPatch) -> None:
     """After a write whose outcome is not known, WAIT tells who has the one before it."""
-    patch.setattr(Connection, "in_doubt", False)
+    patch.setattr(Connection, "last_write_uncertain", False)
 
 
 @plant("incarnation", by=Checks((test_match_index.test_a_new_node_does_not_have_what_the_one_before_it_had,)))
@@ -95,7 +95,7 @@ def what_a_lost_leader_had_is_lost_at_once(patch: pytest.MonkeyPatch) -> None:
     def change(router: Router, role: RoleChange, now_ms: int) -> None:
         original(router, role, now_ms)
         for connection in router._connections.values():
-            connection.logged = 0
+            connection.logged_index = 0
 
     original = Router.role_changed
     patch.setattr(Router, "role_changed", change)

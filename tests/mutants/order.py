@@ -56,11 +56,11 @@ def a_failover_lets_reads_overtake(patch: pytest.MonkeyPatch) -> None:
 
     def again(router: Router) -> None:
         send_again(router)
-        changed.add(id(router._changed))
+        changed.add(id(router._dirty))
 
     patch.setattr(Router, "_send_again", again)
     patch.setattr(
-        Connection, "may_read", property(lambda connection: id(connection._changed) in changed or waits(connection))
+        Connection, "may_read", property(lambda connection: id(connection._dirty) in changed or waits(connection))
     )
 
 

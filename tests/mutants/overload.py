@@ -66,7 +66,7 @@ def the_rest_of_a_refused_value_is_parsed(patch: pytest.MonkeyPatch) -> None:
 @plant("atomic-transaction", by=Checks((test_load_shedding.test_what_was_skipped_is_refused_in_its_place,)))
 def a_transaction_goes_on_without_what_was_skipped(patch: pytest.MonkeyPatch) -> None:
     """What was refused unread does not spoil it."""
-    patch.setattr(ClientTransaction, "spoil", lambda transaction: None)
+    patch.setattr(ClientTransaction, "abort", lambda transaction: None)
 
 
 @plant("reply-window", by=Checks((partial(test_reply_window.test_pops_stop_while_the_client_does_not_read, "plain"),)))

@@ -149,7 +149,7 @@ def an_overloaded_node_forgets_what_it_refused(patch: pytest.MonkeyPatch) -> Non
 @plant("no-partial-transaction", by=Checks((partial(router.test_replies_are_those_of_redis, "unknown"),)))
 def a_wrong_command_spoils_nothing(patch: pytest.MonkeyPatch) -> None:
     """The rest of a transaction is done although one of its commands was refused."""
-    patch.setattr(ClientTransaction, "spoil", lambda transaction: None)
+    patch.setattr(ClientTransaction, "abort", lambda transaction: None)
 
 
 @plant(
@@ -170,7 +170,7 @@ def exec_is_answered_while_an_entry_is_applied(patch: pytest.MonkeyPatch) -> Non
 
     def at_once(connection: Connection, ticket: int, replies: list[Reply]) -> None:
         fill(connection, ticket, replies)
-        connection.settle()
+        connection.run_conversions()
 
     patch.setattr(Connection, "_fill", at_once)
 

@@ -184,7 +184,7 @@ class Node:
         """Slow reads are not asked here."""
         raise NotImplementedError
 
-    def reply(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, unasked: int = 0) -> None:
+    def reply(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, pushes: int = 0) -> None:
         """Replies reach their client."""
         client = self.clients.get(connection_id) or self.lines.get(connection_id)
         if client is not None:

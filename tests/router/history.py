@@ -105,7 +105,7 @@ class History:
         for client in self.clients:
             found += self._kinds(client)
             found += self._once(client, final)
-            found += self._order(client, final)
+            found += self._dispatcher(client, final)
         return found + self._counter(final)
 
     def _kinds(self, client: Client) -> list[str]:
@@ -133,7 +133,7 @@ class History:
                     found.append(f"{operation.key} was applied {times} times and answered {operation.reply!r}")
         return found
 
-    def _order(self, client: Client, final: Callable[[str], int]) -> list[str]:
+    def _dispatcher(self, client: Client, final: Callable[[str], int]) -> list[str]:
         """On one connection, nothing is undone, overtaken or forgotten."""
         found = []
         key = f"own:{client.id}"

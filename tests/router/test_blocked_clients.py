@@ -11,6 +11,7 @@ from raftkv.kv.commands.sessions import GAP, NO_SESSION
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Named, Pushes, Reply, Simple
 from raftkv.router.blocked_clients import UNBLOCKED
+from raftkv.router.overload.control import OVERLOADED
 from raftkv.router.router import REBUILDING, STOPPING
 from raftkv.router.writes.session import LATE
 from tests.router.harness import Stand
@@ -402,9 +403,7 @@ def test_waiters_count_among_what_is_held(node: Node) -> None:
     small = Node(max_commands=2)
     small.run("BLPOP q 0")
     small.run("BLPOP q 0", connection=2)
-    assert small.run("BLPOP q 0", connection=3) == [
-        Failure("OVERLOADED", "this node holds as many requests as it may; wait and try again")
-    ]
+    assert small.run("BLPOP q 0", connection=3) == [OVERLOADED]
     small.router.closed(1)
     assert small.run("PING", connection=3)
 
@@ -414,8 +413,8 @@ def test_the_memory_of_deadlines_is_bounded(node: Node) -> None:
     for _ in range(1000):
         node.run("BLPOP q 3600")
         node.run("RPUSH q x", connection=2)
-    assert len(node.router._line._deadlines) < 100
-    assert not node.router._line._lines
+    assert len(node.router._blocked._deadlines) < 100
+    assert not node.router._blocked._queues
 
 
 def test_what_blocks_ends_a_run_of_writes(node: Node) -> None:
@@ -547,7 +546,7 @@ def test_what_another_node_took_for_a_waiter_reaches_him() -> None:
     node.other("RPUSH q y")
     node.settle()
     assert node.answers(2) == [[b"q", b"y"]]
-    assert not node.router._line._lines
+    assert not node.router._blocked._queues
 
 
 def test_whose_waiting_has_ended_elsewhere_keeps_nobody_from_an_element() -> None:
@@ -593,7 +592,7 @@ def test_every_reader_of_a_stream_gets_what_is_added(node: Node) -> None:
     node.settle()
     assert [node.answers(number) for number in (1, 2, 3)] == [[added(b"s", (b"6-0", [b"f", b"v"]))]] * 3
     assert node.router.idle
-    assert not node.router._line._readers
+    assert not node.router._blocked._readers
 
 
 def test_a_reader_of_what_is_new_misses_nothing(node: Node) -> None:

@@ -144,7 +144,7 @@ def test_a_forwarded_write_is_waited_for() -> None:
     stand.flush()
     groups = stand.forwarded()
     stand.commit_groups(*groups)
-    assert stand.router._connections[1].written == 2
+    assert stand.router._connections[1].written_index == 2
     stand.ask("SET k x")
     stand.flush()
     (group,) = stand.forwarded()
@@ -154,7 +154,7 @@ def test_a_forwarded_write_is_waited_for() -> None:
     stand.router.snapshot_installed(stand.now_ms)
     stand.flush()
     assert stand.answers() == [OK, OK, OK]
-    assert stand.router._connections[1].written == 4
+    assert stand.router._connections[1].written_index == 4
 
 
 def test_those_who_wait_are_blocked_clients() -> None:
@@ -190,7 +190,7 @@ def test_where_nothing_may_wait_the_count_is_told() -> None:
     """Executed by itself, as in a transaction, WAIT answers at once."""
     stand = after_a_write()
     connection = stand.router._connections[1]
-    assert stand.router._order._desk.attend(connection, ConnectionCommand("wait", (b"4", b"0"))) == 2
+    assert stand.router._dispatcher._local.execute(connection, ConnectionCommand("wait", (b"4", b"0"))) == 2
 
 
 @pytest.mark.parametrize(("request_", "ms"), [("DEBUG SLEEP 0.5", 500), ("debug sleep 2", 2000)])
@@ -219,7 +219,7 @@ def test_no_time_is_no_sleep() -> None:
 
 def count_whoever_is_known(patch: pytest.MonkeyPatch) -> None:
     """Every node that is known is taken for one that holds the write."""
-    patch.setattr(DelayedReplies, "nodes_with", lambda postponed, index: len(postponed._replica.peer_match_indexes))
+    patch.setattr(DelayedReplies, "nodes_with", lambda delayed, index: len(delayed._replica.peer_match_indexes))
 
 
 def forget_what_was_written(patch: pytest.MonkeyPatch) -> None:
@@ -236,18 +236,18 @@ def claim_the_first_write(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         Connection,
         "writes_answered",
-        lambda client, ticket, replies, index: answered(client, ticket, replies, client.written or index),
+        lambda client, ticket, replies, index: answered(client, ticket, replies, client.written_index or index),
     )
 
 
 def wait_for_nobody(patch: pytest.MonkeyPatch) -> None:
     """WAIT is answered as soon as it is met."""
-    patch.setattr(DelayedReplies, "may_answer", lambda postponed, connection, command, now_ms: True)
+    patch.setattr(DelayedReplies, "may_answer", lambda delayed, connection, command, now_ms: True)
 
 
 def look_at_nothing_new(patch: pytest.MonkeyPatch) -> None:
     """Acknowledgements that arrive end no wait."""
-    patch.setattr(DelayedReplies, "look", lambda postponed, now_ms: None)
+    patch.setattr(DelayedReplies, "look", lambda delayed, now_ms: None)
 
 
 TESTS = (

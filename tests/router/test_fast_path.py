@@ -176,7 +176,7 @@ class Run:
             stand.flush,
         )
         seen += [step() for step in stopping]
-        return [*seen, stand.router.counts(), stand.replies, stand.unasked, stand.replica.log]
+        return [*seen, stand.router.counts(), stand.replies, stand.pushes, stand.replica.log]
 
 
 @pytest.mark.long
@@ -184,10 +184,10 @@ def test_both_ways_look_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients are answered the same, in the same order and at the same time, and the same is counted, held and written to the log, if every
     request goes the long way."""
     monkeypatch.setattr(
-        "raftkv.router.pipeline._SLOW_PER_TURN", 1 << 30
+        "raftkv.router.pipeline.SLOW_COMMANDS_PER_ITERATION", 1 << 30
     )  # only what goes the long way waits for a turn without so many
     short = [Run(seed).go() for seed in range(SEEDS)]
-    monkeypatch.setattr(FastPath, "take", lambda self, asked, now_ms: asked)
+    monkeypatch.setattr(FastPath, "dispatch", lambda self, asked, now_ms: asked)
     for seed, found in enumerate(short):
         assert Run(seed).go() == found, f"seed {seed}"
 
@@ -291,7 +291,7 @@ def test_the_short_way_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     stand = Stand()
     stand.lead()
     stand.do("RAFTKV.ACK leader", "RAFTKV.ACK quorum")
-    monkeypatch.setattr(Connection, "hold", lambda self, sizes: pytest.fail("went the long way"))
+    monkeypatch.setattr(Connection, "charge", lambda *_: pytest.fail("took the general path"))
     for line in ("SET a 1", "INCR a", "LPUSH l x"):
         stand.ask(line)
         stand.flush()

@@ -139,7 +139,7 @@ def take_what_a_snapshot_applied_for_new(monkeypatch: pytest.MonkeyPatch) -> Non
                 self._next_sequence += old.count
         self._next = 0
 
-    monkeypatch.setattr(WriteSession, "state_jumped", faulty)
+    monkeypatch.setattr(WriteSession, "snapshot_installed", faulty)
 
 
 def read_without_waiting_for_writes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -273,9 +273,9 @@ def test_a_callback_in_the_middle_of_applying_is_caught(monkeypatch: pytest.Monk
         self: Router, index: Index, groups: list[SessionBatchReplies], now_ms: int, pushed: Sequence[bytes] = ()
     ) -> None:
         applied(self, index, groups, now_ms, pushed)
-        for connection in self._lone.answered:
-            assert connection.lone is not None
-            self._reply(connection.id, [connection.lone.reply], connection.protocol, False)
+        for connection in self._fast_path.answered:
+            assert connection.fast_request is not None
+            self._reply(connection.id, [connection.fast_request.reply], connection.protocol, False)
 
     monkeypatch.setattr(Router, "applied", faulty)
     stand = Stand()

@@ -89,6 +89,6 @@ def test_a_parser_bug_aborts_its_transaction(stand):
 
 def test_a_bug_in_a_local_command_ends_only_its_connection(stand, monkeypatch):
     """Commands that the node answers itself parse their arguments as they run."""
-    monkeypatch.setattr(LocalCommands, "attend", lambda *args: 1 // 0)
+    monkeypatch.setattr(LocalCommands, "execute", lambda *args: 1 // 0)
     assert stand.do("PING", "PING") == [REQUEST_FAILED]
     assert stand.deliveries[-1][3]

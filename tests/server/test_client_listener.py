@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import socket
 import struct
-from typing import cast
 
 import pytest
 from hypothesis import given, settings
@@ -13,15 +12,18 @@ from hypothesis import strategies as st
 
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.replies import OK, Pushes, Reply
+from raftkv.router.interfaces import RouterSettings
+from raftkv.router.overload.limits import CONNECTION_BYTES
 from raftkv.server import client_listener
 from raftkv.server.client_connection import (
     AUTHENTICATION_SECONDS,
-    INFLIGHT_BYTES,
+    INPUT_LIMIT_REACHED,
     OUTPUT_HARD_FACTOR,
     STALLED_SECONDS,
     ClientConnection,
 )
 from raftkv.server.client_listener import ClientServer
+from raftkv.server.read_throttle import MAX_SHARE
 from raftkv.server.settings import Address, Limits
 from tests.scale import scaled
 from tests.server.conftest import Run
@@ -31,7 +33,14 @@ ANYWHERE = Address("127.0.0.1", 0)
 
 
 def make(sink: Sink, **limits: int) -> ClientServer:
-    server = ClientServer(Limits(**limits), lambda: 42, lambda: server.submit_inbox())
+    limit = Limits(**limits)
+    server = ClientServer(limit, lambda: 42, lambda: server.submit_inbox())
+    sink.configure(
+        RouterSettings(
+            max_commands_per_connection=limit.max_commands_per_connection,
+            backpressure_commands=limit.max_commands_in_flight,
+        )
+    )
     server.sink = sink
     sink.server = server
     return server
@@ -109,10 +118,10 @@ def test_large_requests_count_by_their_bytes(run: Run) -> None:
         reader, writer = await connect(address)
         value = bytes(100_000)
         writer.write(request(b"ECHO", value) * 100)
-        await sink.journal.wait(lambda _: sink.asked * 100_000 >= INFLIGHT_BYTES, "a megabyte of requests")
+        await sink.journal.wait(lambda _: sink.asked * 100_000 >= CONNECTION_BYTES, "a megabyte of requests")
         for _ in range(50):
             await asyncio.sleep(0)
-        assert sink.asked * 100_000 <= INFLIGHT_BYTES + (1 << 20)
+        assert sink.asked * 100_000 <= CONNECTION_BYTES + (1 << 20)
         for done in range(100):
             await sink.journal.wait(lambda _: bool(sink.waiting[1]), f"request {done}")
             sink.release(1, 1, lambda _: OK)
@@ -200,7 +209,7 @@ def test_a_client_that_vanishes(run: Run) -> None:
 
 
 @pytest.mark.parametrize(
-    "behind", [request(b"ECHO", bytes(INFLIGHT_BYTES)), b"*1\r\nx\r\n" + bytes(20 << 20)], ids=["much", "no request"]
+    "behind", [request(b"ECHO", bytes(CONNECTION_BYTES)), b"*1\r\nx\r\n" + bytes(20 << 20)], ids=["much", "no request"]
 )
 def test_a_client_who_goes_is_noticed_also_where_nothing_is_read(
     run: Run, monkeypatch: pytest.MonkeyPatch, behind: bytes
@@ -473,9 +482,7 @@ def test_incomplete_requests_are_bounded_together() -> None:
             client.data_received(request(b"ECHO", bytes(size))[:-1])
         await asyncio.sleep(0)
         assert [wire.closing for _, wire in pairs] == [False, True, False, False]
-        assert b"".join(pairs[1][1].writes).startswith(
-            b"-OVERLOADED the node holds as many bytes of incomplete requests as it may"
-        )
+        assert b"".join(pairs[1][1].writes).startswith(b"-OVERLOADED ")
         pairs[3][0].data_received(b"\n")
         await asyncio.sleep(0)
         assert pairs[3][1].writes == [bulk(bytes(400_000))]
@@ -523,7 +530,7 @@ def test_an_error_is_not_taken_for_a_reply() -> None:
         third, _ = attach(server)
         third.data_received(request(b"SET", b"k", bytes(500_000))[:-1])
         await asyncio.sleep(0)
-        assert b"".join(other_wire.writes) == b":1\r\n+OK\r\n" + encode_reply(client_listener.TOO_MUCH_ARRIVING, 2)
+        assert b"".join(other_wire.writes) == b":1\r\n+OK\r\n" + encode_reply(INPUT_LIMIT_REACHED, 2)
         assert other_wire.closing
 
     asyncio.run(main())
@@ -581,12 +588,12 @@ def test_one_client_does_not_keep_the_loop() -> None:
         server = make(sink)
         client, wire = attach(server)
         client.data_received(b"A\n" * 10_000 + b"\r\n" * 10_000 + b"*0\r\n" * 10_000 + b"B\n")
-        assert sink.asked == client_listener.REQUESTS_AT_ONCE
+        assert sink.asked == MAX_SHARE
         turns = 0
         while sink.asked < 10_001:
             await asyncio.sleep(0)
             turns += 1
-        assert turns >= 30_000 // client_listener.REQUESTS_AT_ONCE
+        assert turns >= 30_000 // MAX_SHARE
         await asyncio.sleep(0)
         assert b"".join(wire.writes) == bulk(b"A") * 10_000 + bulk(b"B")
         assert wire.reading
@@ -599,7 +606,7 @@ def test_a_client_that_does_not_authenticate_is_disconnected() -> None:
 
     async def main() -> None:
         server = ClientServer(Limits(), lambda: 42, lambda: server.submit_inbox(), requires_authentication=True)
-        server.sink = cast(client_listener.RequestSink, Sink(None))
+        server.sink = Sink(None)
         client, wire = attach(server)
         client.sweep(client.opened + AUTHENTICATION_SECONDS - 1)
         assert not wire.closing
@@ -630,8 +637,8 @@ def test_a_client_that_has_stopped_reading_is_disconnected() -> None:
     asyncio.run(main())
 
 
-def test_pushes_answer_no_request() -> None:
-    """What comes unasked is written in its place, and as many requests stay in flight as have no reply."""
+def test_pushes_keep_their_place_among_replies() -> None:
+    """Pushes are written in their place among the replies."""
 
     async def main() -> None:
         sink = Sink(None)
@@ -642,7 +649,7 @@ def test_pushes_answer_no_request() -> None:
         await asyncio.sleep(0)
         message = b">1\r\n" + bulk(b"message")
         assert b"".join(wire.writes) == message + bulk(b"1") + message
-        assert client.in_flight == 2
+        assert wire.reading
 
     asyncio.run(main())
 

@@ -6,9 +6,12 @@ import asyncio
 import socket
 
 from raftkv.codec.resp import SKIPPED
-from raftkv.server.client_connection import FEWEST_AT_ONCE
-from raftkv.server.client_listener import REQUESTS_PER_TURN
-from raftkv.server.read_throttle import BYTES_PER_ITERATION, SKIPPED_BYTES_DISCOUNT
+from raftkv.server.read_throttle import (
+    BYTES_PER_ITERATION,
+    GUARANTEED_REQUESTS,
+    REQUESTS_PER_ITERATION,
+    SKIPPED_BYTES_DISCOUNT,
+)
 from tests.server.conftest import Run
 from tests.server.sink import Sink
 from tests.server.test_client_listener import attach, make, request, start
@@ -29,11 +32,11 @@ def test_a_turn_takes_little_of_many_long_pipelines() -> None:
         for client in many:
             client.data_received(PIPELINE)
         attach(server)[0].data_received(request(b"GET", b"one"))
-        assert sink.asked <= REQUESTS_PER_TURN + len(many) * FEWEST_AT_ONCE
+        assert sink.asked <= REQUESTS_PER_ITERATION + len(many) * GUARANTEED_REQUESTS
         assert sink.waiting[101] == [[b"GET", b"one"]]
         before = sink.asked
         server.flush()
-        assert 0 < sink.asked - before <= REQUESTS_PER_TURN + 1_000
+        assert 0 < sink.asked - before <= REQUESTS_PER_ITERATION + 1_000
         for _ in range(100):
             await asyncio.sleep(0)
         assert sink.asked == 100 * 1_000 + 1
@@ -47,16 +50,16 @@ def test_a_busy_router_is_given_little_more() -> None:
     async def main() -> None:
         sink = Sink(None)
         server = make(sink)
-        sink.much_to_do = True
+        sink.saturated = True
         server.flush()
         clients = [attach(server)[0] for _ in range(2)]
         clients[0].data_received(PIPELINE)
         for _ in range(10):
             await asyncio.sleep(0)
         clients[1].data_received(request(b"GET", b"one"))
-        assert 0 < len(sink.waiting[1]) <= FEWEST_AT_ONCE
+        assert 0 < len(sink.waiting[1]) <= GUARANTEED_REQUESTS
         assert sink.waiting[2] == [[b"GET", b"one"]]
-        sink.much_to_do = False
+        sink.saturated = False
         sink.release(2, 1, lambda _: b"")
         for _ in range(10):
             await asyncio.sleep(0)
@@ -72,11 +75,11 @@ def test_who_keeps_the_router_busy_shuts_out_nobody() -> None:
     async def main() -> None:
         sink = Sink(None)
         server = make(sink)
-        sink.much_to_do = True
+        sink.saturated = True
         server.flush()
         patient, busy = attach(server)[0], attach(server)[0]
         patient.data_received(PIPELINE)
-        for _ in range(1_000 // FEWEST_AT_ONCE):
+        for _ in range(1_000 // GUARANTEED_REQUESTS):
             busy.data_received(request(b"SET", b"key", bytes(1_000)))
             sink.release(2, 1, lambda _: b"")
             await asyncio.sleep(0)
@@ -109,7 +112,7 @@ def test_long_requests_are_taken_one_by_one_when_the_turn_is_over() -> None:
     async def main() -> None:
         sink = Sink(None)
         server = make(sink)
-        sink.much_to_do = True
+        sink.saturated = True
         server.flush()
         attach(server)[0].data_received(request(b"SET", b"key", bytes(10_000)) * 20)
         assert sink.asked == 1
@@ -123,17 +126,16 @@ def test_who_leaves_the_line_by_disconnecting_takes_no_room_along() -> None:
     async def main() -> None:
         sink = Sink(None)
         server = make(sink)
-        before = server.free_in_flight
-        sink.much_to_do = True
+        sink.saturated = True
         server.flush()
         client, wire = attach(server)
         client.data_received(PIPELINE)
         await asyncio.sleep(0)
         wire.abort()
         client.connection_lost(None)
-        sink.much_to_do = False
+        sink.saturated = False
         server.flush()
-        assert server.free_in_flight == before
+        assert sink.overload.commands == 0
 
     asyncio.run(main())
 
@@ -206,7 +208,7 @@ def test_what_is_refused_is_read_sooner_than_what_is_kept() -> None:
         assert [client.throttled for client in clients] == [False] * SKIPPED_BYTES_DISCOUNT + [
             True
         ] * SKIPPED_BYTES_DISCOUNT
-        assert max(client.arriving_bytes for client in clients) == 1
+        assert max(client.input_bytes for client in clients) == 1
         clients[0].data_received(unwanted[BYTES_PER_ITERATION:] + request(b"GET", b"one"))
         assert sink.waiting[1] == [SKIPPED, [b"GET", b"one"]]
 

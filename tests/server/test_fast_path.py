@@ -66,20 +66,19 @@ def test_nothing_is_lost_or_counted_twice(
                 (client.pause_writing if full else client.resume_writing)()
             elif kind == "sweep":
                 client.sweep(client.opened)
-            assert client.in_flight == len(sink.waiting[1]) + len(server.inbox) <= most
-            assert server.free_in_flight + client.in_flight == most_of_all
+            assert len(sink.waiting[1]) + len(server.inbox) <= min(most, most_of_all)
         if rest:
             client.data_received(rest)
         if half_close:
             client.eof_received()
         server.submit_inbox()
-        while sink.waiting[1] or client.arriving_bytes:
+        while sink.waiting[1] or client.input_bytes:
             sink.release(1, 1, echo)
             for _ in range(3):
                 await asyncio.sleep(0)
         await asyncio.sleep(0)
         assert b"".join(wire.writes) == wanted
-        assert (client.in_flight, client.in_flight_bytes, server.free_in_flight) == (0, 0, most_of_all)
+        assert (sink.overload.commands, sink.overload.bytes) == (0, 0)
         assert wire.closing if half_close else wire.reading
 
     asyncio.run(main())
@@ -123,7 +122,7 @@ def test_a_reply_does_not_overtake_what_leaves_in_pieces() -> None:
         server = make(sink)
         client, wire = attach(server)
         client.data_received(request(b"ECHO", b"1"))
-        server.reply(1, [LONG], 2, close=False, unasked=1)
+        server.reply(1, [LONG], 2, close=False, pushes=1)
         await asyncio.sleep(0)
         sink.release(1, 1, echo)
         for _ in range(10):

@@ -51,7 +51,7 @@ def test_a_long_reply_ends_also_where_messages_keep_coming() -> None:
         for _ in range(20):
             server.reply(1, [Pushes([[b"message"]])], 3, False, 1)
             await asyncio.sleep(0)
-        assert (client.in_flight, sink.full_ones) == (0, set())
+        assert (client.owes_replies, sink.full_ones) == (False, set())
 
     asyncio.run(main())
 

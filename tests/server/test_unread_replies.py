@@ -37,7 +37,7 @@ def test_a_client_may_send_everything_before_he_reads() -> None:
         for _ in range(len(words) // 500):
             await asyncio.sleep(0)
         assert b"".join(wire.writes) == b"".join(map(bulk, words))
-        assert (client.arriving_bytes, wire.reading, sink.full_ones) == (0, True, set())
+        assert (client.input_bytes, wire.reading, sink.full_ones) == (0, True, set())
 
     asyncio.run(main())
 
@@ -56,7 +56,7 @@ def test_what_is_kept_leaves_room_for_others() -> None:
                 client.data_received(bytes(1 << 16))
                 assert not wire.reading  # others have their turn
                 await asyncio.sleep(0)
-            kept.append(client.arriving_bytes)
+            kept.append(client.input_bytes)
         assert kept == [3 << 19, 3 << 18]
         (first, _), (second, wire) = pairs
         second.sweep(server.time())
@@ -131,7 +131,7 @@ def test_requests_in_flight_leave_room_for_others() -> None:
         assert all(b"".join(wire.writes) == bulk(b"x") * 1000 for _, wire in pairs)
         for client, _ in pairs:
             client.connection_lost(None)
-        assert server.free_in_flight == 1000
+        assert sink.overload.commands == 0
 
     asyncio.run(main())
 

@@ -45,17 +45,18 @@ class ClientCommands:
     """Executes CLIENT.
 
     Args:
-        around: whose connections they are, and who ends them or their waiting.
+        context: whose connections they are, and who ends them or their waiting.
     """
 
-    def __init__(self, around: CommandContext) -> None:
-        self._connections = around.connections
-        self._sockets = around.sockets
-        self._disconnect = around.disconnect
-        self._unblock = around.unblock
-        self._postponed = around.postponed
-        self._channels = around.channels
-        self._monitors = around.monitors
+    def __init__(self, context: CommandContext) -> None:
+        self._connections = context.connections
+        self._sockets = context.sockets
+        self._disconnect = context.disconnect
+        self._unblock = context.unblock
+        self._delayed = context.delayed
+        self._is_parked = context.is_parked
+        self._pubsub = context.pubsub
+        self._monitors = context.monitors
         self.handlers: dict[str, Handler] = {
             "client|caching": self._caching,
             "client|getname": lambda connection, args: connection.name or None,
@@ -211,13 +212,13 @@ class ClientCommands:
     def _line(self, connection: Connection) -> bytes:
         """A connection in one line, as Redis writes it. There may be thousands of them, so it is made in one go."""
         socket = self._sockets(connection.id)
-        _, asked = connection.held
-        arriving, unsent = socket.arriving_bytes, socket.unsent_bytes
+        asked = connection.in_flight_bytes
+        arriving, unsent = socket.input_bytes, socket.unsent_bytes
         transaction = connection.transaction
-        blocked = self._postponed.holds(connection.id) or (connection.waiter is not None and connection.waiter.parked)
+        blocked = self._delayed.holds(connection.id) or self._is_parked(connection)
         flags = "O" * self._monitors.watches(connection) + "P" * connection.subscribed + "x" * (transaction.queued >= 0)
         flags += "b" * blocked + "c" * connection.closing + "r" * connection.readonly
-        channels, patterns, shards = self._channels.counts(connection)
+        channels, patterns, shards = self._pubsub.counts(connection)
         memory = arriving + asked + transaction.size + unsent
         return (
             f"id={connection.id} addr={connection.address} laddr={socket.local_address} fd={socket.descriptor} "

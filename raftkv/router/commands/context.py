@@ -9,10 +9,10 @@ from msgspec import Struct
 from raftkv.router.commands.info import Counts
 from raftkv.router.commands.monitor import Monitors
 from raftkv.router.commands.pubsub import PubSub
-from raftkv.router.commands.stats import CommandStatistics
 from raftkv.router.connection import Connection
 from raftkv.router.delayed_replies import DelayedReplies
 from raftkv.router.interfaces import NodeFacts, OperationsInterface, ReplicaInterface, SocketFacts
+from raftkv.router.stats import CommandStatistics
 
 
 class CommandContext(Struct, frozen=True, kw_only=True):
@@ -31,7 +31,8 @@ class CommandContext(Struct, frozen=True, kw_only=True):
     connections: Mapping[int, Connection]
     disconnect: Callable[[Connection], None]
     unblock: Callable[[int, bool], bool]
-    postponed: DelayedReplies
-    channels: PubSub
+    is_parked: Callable[[Connection], bool]
+    delayed: DelayedReplies
+    pubsub: PubSub
     statistics: CommandStatistics
     monitors: Monitors

@@ -36,26 +36,26 @@ _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 class LocalCommands:
     """Attends to these commands."""
 
-    def __init__(self, around: CommandContext) -> None:
-        self._replica = around.replica
-        self._facts = around.facts
-        self._counts = around.counts
-        self._operations = around.operations
-        self._postponed = around.postponed
-        self._channels = around.channels
-        self._statistics = around.statistics
-        self._monitors = around.monitors
+    def __init__(self, context: CommandContext) -> None:
+        self._replica = context.replica
+        self._facts = context.facts
+        self._counts = context.counts
+        self._operations = context.operations
+        self._delayed = context.delayed
+        self._pubsub = context.pubsub
+        self._statistics = context.statistics
+        self._monitors = context.monitors
         self._since = Since()
         self._told_index: Index = 0
         self._commands: dict[str, Handler] = {
-            **ClientCommands(around).handlers,
-            **Configuration(around.facts, around.replica, self._begin_anew).handlers,
-            **ClusterView(around.replica, around.facts).handlers,
+            **ClientCommands(context).handlers,
+            **Configuration(context.facts, context.replica, self._begin_anew).handlers,
+            **ClusterView(context.replica, context.facts).handlers,
             **CATALOGUE,
             **SCRIPTING,
-            **around.channels.handlers,
-            **around.monitors.handlers,
-            **diagnostics(around.facts),
+            **context.pubsub.handlers,
+            **context.monitors.handlers,
+            **diagnostics(context.facts),
             "auth": self._auth,
             "echo": lambda connection, args: args[0],
             "hello": self._hello,
@@ -86,7 +86,7 @@ class LocalCommands:
         """The same, and of containers what is in them, but for HELP."""
         return frozenset(self._commands)
 
-    def attend(self, connection: Connection, command: ConnectionCommand) -> Reply:
+    def execute(self, connection: Connection, command: ConnectionCommand) -> Reply:
         """Execute `command` for `connection`.
 
         Raises:
@@ -113,7 +113,7 @@ class LocalCommands:
 
     def _reset(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         connection.reset()
-        self._channels.forget(connection)
+        self._pubsub.forget(connection)
         self._monitors.forget(connection)
         return Simple("RESET")
 
@@ -146,24 +146,24 @@ class LocalCommands:
         wait_arguments(args)
         if connection.lost_term:
             if connection.logged_term == connection.lost_term:
-                connection.logged = 0
+                connection.logged_index = 0
             connection.lost_term = 0
             fail("writes that the leader alone had acknowledged may be lost, as its leadership is", "UNCERTAIN")
-        if connection.in_doubt:
-            connection.doubtful_after = -1
+        if connection.last_write_uncertain:
+            connection.uncertain_at = -1
             fail("the outcome of the newest write is not known, and so is who has it", "UNCERTAIN")
-        return self._postponed.nodes_with(connection.newest)
+        return self._delayed.nodes_with(connection.newest_write)
 
     def _index(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         """RAFTKV.INDEX. A state that takes the place of a wrong one may be older, and what was told stays true."""
         machine = self._replica.machine
         connection.forget_lost(machine.applied_index, machine.applied_term)
         self._told_index = max(self._told_index, machine.applied_index)
-        return max(connection.newest, self._told_index)
+        return max(connection.newest_write, self._told_index)
 
     def _info(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         text = info_text(
-            args, self._replica, self._facts(), self._counts(), self._since, self._statistics, self._postponed.keys.text
+            args, self._replica, self._facts(), self._counts(), self._since, self._statistics, self._delayed.keys.text
         )
         return Verbatim(text.encode())
 

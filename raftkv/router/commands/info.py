@@ -18,8 +18,8 @@ from msgspec import Struct
 from raftkv.kv.replies import Reply
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.ready import Role
-from raftkv.router.commands.stats import CommandStatistics
 from raftkv.router.interfaces import NodeFacts, PeerFacts, ReplicaInterface
+from raftkv.router.stats import CommandStatistics
 
 REDIS_VERSION = "7.0.15"
 """The version of Redis whose behaviour this node has."""

@@ -46,7 +46,7 @@ class Monitors:
         """Show it nothing more."""
         self.watching.pop(connection.id, None)
 
-    def asked(self, connection: Connection, requests: Sequence[Sequence[bytes]]) -> None:
+    def show(self, connection: Connection, requests: Sequence[Sequence[bytes]]) -> None:
         """A client asks for `requests`. Who watches is not shown himself."""
         if self.watches(connection):
             return

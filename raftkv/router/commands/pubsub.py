@@ -154,7 +154,7 @@ class PubSub:
         self._settings = settings
         self._disconnect = disconnect
         self.broadcast = Broadcast(origin, send, lambda: bool(self._size), self._on_gap, settings.timeout_ms)
-        self._channels = _Names("")
+        self._pubsub = _Names("")
         self._patterns = _Names("p")
         self._shards = _Names("s")
         self._compiled: dict[bytes, Pattern] = {}
@@ -163,10 +163,10 @@ class PubSub:
         self.unmatched = 0
         """Messages of other nodes that were not compared with the patterns here, because that would have taken too long."""
         self._commands: dict[str, Callable[[Connection, tuple[bytes, ...]], Reply]] = {
-            "subscribe": lambda connection, names: self._subscribe(self._channels, connection, names),
+            "subscribe": lambda connection, names: self._subscribe(self._pubsub, connection, names),
             "psubscribe": lambda connection, names: self._subscribe(self._patterns, connection, names),
             "ssubscribe": lambda connection, names: self._subscribe(self._shards, connection, names),
-            "unsubscribe": lambda connection, names: self._unsubscribe(self._channels, connection, names),
+            "unsubscribe": lambda connection, names: self._unsubscribe(self._pubsub, connection, names),
             "punsubscribe": lambda connection, names: self._unsubscribe(self._patterns, connection, names),
             "sunsubscribe": lambda connection, names: self._unsubscribe(self._shards, connection, names),
             "publish": lambda connection, args: self._publish(Publish(args[0], args[1])),
@@ -175,9 +175,9 @@ class PubSub:
         self.names = frozenset(self._commands)
         """The commands that are known here."""
         self.handlers: dict[str, Handler] = {
-            "pubsub|channels": lambda connection, args: self._list(self._channels, connection, args),
+            "pubsub|channels": lambda connection, args: self._list(self._pubsub, connection, args),
             "pubsub|numpat": lambda connection, args: self.patterns,
-            "pubsub|numsub": lambda connection, args: self._count_listeners(self._channels, args),
+            "pubsub|numsub": lambda connection, args: self._count_listeners(self._pubsub, args),
             "pubsub|shardchannels": lambda connection, args: self._list(self._shards, connection, args),
             "pubsub|shardnumsub": lambda connection, args: self._count_listeners(self._shards, args),
         }
@@ -186,14 +186,14 @@ class PubSub:
     @property
     def channels(self) -> int:
         """How many channels somebody listens to here."""
-        return len(self._channels.listeners)
+        return len(self._pubsub.listeners)
 
     @property
     def patterns(self) -> int:
         """The same for patterns."""
         return len(self._patterns.listeners)
 
-    def attend(self, connection: Connection, command: ConnectionCommand) -> Reply:
+    def execute(self, connection: Connection, command: ConnectionCommand) -> Reply:
         """Execute `command` for `connection`.
 
         Raises:
@@ -246,7 +246,7 @@ class PubSub:
 
     def _is_fair(self, names: _Names, connection: Connection, count: int, size: int) -> bool:
         """Whether `connection` may listen to so many more names, of `size` bytes together."""
-        kinds = (self._channels, self._patterns, self._shards)
+        kinds = (self._pubsub, self._patterns, self._shards)
         own = sum(self._weight(each, each.count(connection), each.sizes[connection.id]) for each in kinds)
         if not within_quota(
             own + self._weight(names, count, size), self._size - own, self._settings.max_subscription_bytes
@@ -261,22 +261,22 @@ class PubSub:
         """What a confirmation tells: channels and patterns together, or shard channels."""
         if names is self._shards:
             return names.count(connection)
-        return self._channels.count(connection) + self._patterns.count(connection)
+        return self._pubsub.count(connection) + self._patterns.count(connection)
 
     def _note(self, connection: Connection) -> None:
-        connection.subscribed = any(names.count(connection) for names in (self._channels, self._patterns, self._shards))
+        connection.subscribed = any(names.count(connection) for names in (self._pubsub, self._patterns, self._shards))
 
     def forget(self, connection: Connection) -> None:
         """The connection is gone, or is reset: it listens to nothing."""
         if connection.subscribed:
-            for names in (self._channels, self._patterns, self._shards):
+            for names in (self._pubsub, self._patterns, self._shards):
                 for name in tuple(names.of.get(connection.id, ())):
                     self._remove(names, connection, name)
             connection.subscribed = False
 
     def counts(self, connection: Connection) -> tuple[int, int, int]:
         """To how many channels, patterns and shard channels it listens."""
-        return self._channels.count(connection), self._patterns.count(connection), self._shards.count(connection)
+        return self._pubsub.count(connection), self._patterns.count(connection), self._shards.count(connection)
 
     # Publishing.
 
@@ -300,14 +300,14 @@ class PubSub:
             self.deliver(frame)
 
     def _on_gap(self, reason: str) -> None:
-        self._disconnect(sorted({*self._channels.of, *self._patterns.of, *self._shards.of}), reason)
+        self._disconnect(sorted({*self._pubsub.of, *self._patterns.of, *self._shards.of}), reason)
 
     def deliver(self, frame: Publish) -> int:
         """Hand a message to the subscribers at this node; how many times it was."""
         channel, message = frame.channel, frame.message
         if frame.shard:
             return self._shards.tell(channel, (b"smessage", channel, message))
-        reached = self._channels.tell(channel, (b"message", channel, message))
+        reached = self._pubsub.tell(channel, (b"message", channel, message))
         if self._too_costly(channel):
             self.unmatched += 1
             self._disconnect(

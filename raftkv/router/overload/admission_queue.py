@@ -1,20 +1,22 @@
-"""Where writes wait that would have others wait too long if they went into the log as they come. What always holds:
+"""A queue that admits writes to the log a window at a time, and sheds load when it stays long.
 
-- Writes are let in while those that were, and have no outcome yet, weigh less than `admission_window`. The others wait, in a fair queue.
-- What waits here has not happened. It is refused while that can be said for certain, rather than let in too late to be answered.
-- A burst may wait. But when a `shed_min_clients` is in the queue, and half of one has been for twice `patience_ms`, who would have to wait longer
-  than `patience_ms` is refused as he comes: a queue that stands serves nobody sooner (Nichols and Jacobson, "Controlling Queue Delay",
-  2012). A few clients are never refused so, for each sends little more before he is answered.
-- Who was refused within `patience_ms`, and is still connected, counts as if he stood in the queue, once; while anybody does, the queue
-  stands, however short it is. So the greater an overload, the shorter the queue, down to what keeps the cluster busy; and clients who could
-  all wait in it are not refused again for asking again.
+- Writes are admitted while the cost of those in flight is below `admission_window`. The rest wait in a fair queue.
+- A queued write has not happened, so refusing it is a definite error. It is refused rather than admitted with less than
+  `target_delay_ms` left before its deadline.
+- A burst may wait, but a standing queue only adds delay. So load is shed as in CoDel (Nichols and Jacobson,
+  "Controlling Queue Delay", 2012): if `shed_min_clients` connections are queued, and half as many have been for twice
+  the target delay, a write whose expected wait exceeds that delay is rejected on arrival. Fewer connections are never
+  shed, because backpressure already limits what each can send.
+- A connected client that was rejected within the target delay counts, once, as if it were queued, and the queue counts
+  as standing while there is such a client. So a greater overload gives a shorter queue, down to the length that keeps
+  the cluster busy, and retries alone do not prolong the shedding.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
@@ -22,209 +24,210 @@ from raftkv.kv.command import Command
 from raftkv.kv.replies import Failure
 from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.fair_queue import FairQueue
+from raftkv.router.write_run import WriteRun
 
-if TYPE_CHECKING:
-    from raftkv.router.writes.session import WriteRun
+WRITE_SHED: Final = Failure(
+    "OVERLOADED", "writes arrive faster than the cluster can apply them; the request did not happen"
+)
 
-COMMAND_COST: Final = 512
-"""What a command weighs beyond its bytes: so many of those take the cluster as long."""
-
-WRITE_SHED: Final = Failure("OVERLOADED", "more is written than the cluster can take; the request did not happen")
-
-_SHORT_PART: Final = 8
-"""Nobody is refused as he comes who would wait for less than one in so many parts of `patience_ms`."""
+_MIN_DELAY_DIVISOR: Final = 8
+"""A write is never shed if its real expected wait is below 1/8 of the target delay."""
 
 _UNBOUNDED: Final = 1 << 62
 
 
 class QueuedWrite(Struct, frozen=True):
-    """The writes of `run`, which the connection `sender` asked for, of `sizes` bytes each and `size` together. They cost as much as
-    `weight` bytes: see `COMMAND_COST`."""
+    """The commands of a write run, on their way through admission control."""
 
     sender: int
+    """The id of the connection."""
     run: WriteRun
     commands: list[Command]
     sizes: list[int]
     size: int
-    weight: int
+    """The sum of `sizes`."""
+    cost: int
+    """See limits.py."""
 
 
 class AdmissionQueue:
-    """One queue and its window. `commands` and `size` say how many wait, and with how many bytes."""
+    """One queue and its window. `commands` and `size` are the number and the bytes of the queued commands."""
 
     def __init__(self, settings: RouterSettings) -> None:
         self._settings = settings
-        self._patience_ms = settings.patience_ms
+        self._target_delay_ms = settings.target_delay_ms
         self._queue: FairQueue[QueuedWrite] = FairQueue()
-        self._under_way: deque[tuple[WriteRun, int]] = deque()
-        self._weight_under_way = 0
-        self._flow = _Flow(settings.patience_ms)
-        self._refused = _RejectedClients()
-        self._latest_ms = 0  # the latest deadline of all that have waited
-        self._excused_ms = (
-            0  # what that was when the leader changed last: who has no later one may have waited for the election
-        )
-        self._moved_ms: int | None = None  # when something was let in last that had waited
-        self._look_ms = _UNBOUNDED  # before this there is nothing for `expire` to do
+        self._in_flight: deque[tuple[WriteRun, int]] = deque()
+        self._in_flight_cost = 0
+        self._drain_rate = _DrainRate(settings.target_delay_ms)
+        self._rejected = _RejectedClients()
+        self._latest_deadline_ms = 0  # of all writes queued so far
+        self._exempt_until_ms = 0  # its value at the last leader change; writes up to it waited for the election
+        self._admitted_ms: int | None = None  # when a queued write was last admitted
+        self._next_expiry_ms = _UNBOUNDED  # `expire` has nothing to do before this time
         self.commands = 0
         self.size = 0
 
     @property
     def senders(self) -> int:
-        """How many connections have something here."""
+        """The number of connections with queued writes."""
         return len(self._queue.senders)
 
     def holds(self, sender: int) -> bool:
-        """Whether that connection has."""
+        """Return whether the connection `sender` has queued writes."""
         return sender in self._queue.senders
 
-    def passes(self, bulk: QueuedWrite) -> bool:
-        """Let `bulk` in at once if nobody waits and there is room; whether that was so."""
-        if self.commands or not self._has_room():
+    def try_admit(self, write: QueuedWrite) -> bool:
+        """Admit `write` at once if the queue is empty and the window is open. Return whether it was admitted."""
+        if self.commands or not self._window_is_open():
             return False
-        self._enters(bulk)
+        self._admit(write)
         return True
 
-    def sheds(self, sender: int, weight: int, deadline_ms: int) -> bool:
-        """Whether writes of so much `weight`, which come now and have time until `deadline_ms`, are to be refused. If so, they count as
-        refused."""
-        queue, refused, flow = self._queue, self._refused, self._flow.weight
-        refused.forget(sender)
-        refused.expire(deadline_ms - self._patience_ms)
-        if self.senders < self._settings.shed_min_clients or queue.ahead_of(sender, weight) <= max(
-            flow // _SHORT_PART, self._settings.admission_window
-        ):
+    def sheds(self, sender: int, cost: int, deadline_ms: int) -> bool:
+        """Return whether a write that arrives now must be rejected, and if so record the rejection."""
+        queue, rejected, drained = self._queue, self._rejected, self._drain_rate.cost
+        rejected.forget(sender)
+        rejected.expire(deadline_ms - self._target_delay_ms)
+        if self.senders < self._settings.shed_min_clients:
             return False
-        if queue.ahead_of(sender, weight, refused.senders, refused.weight) <= flow:
+        if queue.ahead_of(sender, cost) <= max(drained // _MIN_DELAY_DIVISOR, self._settings.admission_window):
             return False
-        refused.add(sender, weight, deadline_ms)
+        if queue.ahead_of(sender, cost, rejected.senders, rejected.cost) <= drained:
+            return False
+        rejected.add(sender, cost, deadline_ms)
         return True
 
-    def keep(self, bulk: QueuedWrite) -> None:
-        """Have `bulk` wait until `let_in` gives it, or refuse it now."""
-        if self.sheds(bulk.sender, bulk.weight, bulk.run.deadline_ms):
-            bulk.run.give_up(WRITE_SHED)
+    def enqueue(self, write: QueuedWrite) -> None:
+        """Queue `write` until `admit_queued` yields it, or reject it now."""
+        if self.sheds(write.sender, write.cost, write.run.deadline_ms):
+            write.run.fail(WRITE_SHED)
             return
-        if 2 * self.senders < self._settings.shed_min_clients and not self._refused.senders:
-            self._flow.forget()
-        self._queue.push(bulk.sender, bulk.weight, bulk)
-        self.commands += len(bulk.commands)
-        self.size += bulk.size
-        self._latest_ms = max(self._latest_ms, bulk.run.deadline_ms)
-        self._look_ms = min(self._look_ms, bulk.run.deadline_ms)
+        if 2 * self.senders < self._settings.shed_min_clients and not self._rejected.senders:
+            self._drain_rate.reset()
+        self._queue.push(write.sender, write.cost, write)
+        self.commands += len(write.commands)
+        self.size += write.size
+        self._latest_deadline_ms = max(self._latest_deadline_ms, write.run.deadline_ms)
+        self._next_expiry_ms = min(self._next_expiry_ms, write.run.deadline_ms)
 
-    def let_in(self, now_ms: int) -> Iterator[QueuedWrite]:
-        """What has waited, and finds room now."""
-        while self.commands and self._has_room():
-            bulk = self._queue.pop()
-            self._waits_no_more(bulk)
-            # Who has left is done with by this too: another gate may have it under way.
-            if bulk.run.survives(
-                lambda run: WRITE_SHED if self._excused_ms < run.deadline_ms < now_ms + self._patience_ms else None
-            ):
-                self._enters(bulk)
-                self._moved_ms = now_ms
-                self._flow.add(bulk.weight, now_ms)
-                yield bulk
+    def admit_queued(self, now_ms: int) -> Iterator[QueuedWrite]:
+        """Yield queued writes while the window is open, and reject those too close to their deadline."""
+
+        def too_late(run: WriteRun) -> Failure | None:
+            return WRITE_SHED if self._exempt_until_ms < run.deadline_ms < now_ms + self._target_delay_ms else None
+
+        while self.commands and self._window_is_open():
+            write = self._queue.pop()
+            self._uncount(write)
+            # This also finishes the run of a disconnected client, which may occupy the other queue's window.
+            if write.run.survives(too_late):
+                self._admit(write)
+                self._admitted_ms = now_ms
+                self._drain_rate.add(write.cost, now_ms)
+                yield write
 
     def leader_changed(self) -> None:
-        """That those who wait now are late is no sign of overload: they may use all of their time."""
-        self._excused_ms = self._latest_ms
-        self._flow.forget()
+        """Let the queued writes use their full timeout: an election delayed them, not an overload."""
+        self._exempt_until_ms = self._latest_deadline_ms
+        self._drain_rate.reset()
 
     def forget(self, sender: int) -> None:
-        """That connection has ended. Its client may ask again on another, and is not to count twice."""
-        self._refused.forget(sender)
+        """Forget the rejection of a closed connection, so that a client that reconnects is not counted twice."""
+        self._rejected.forget(sender)
 
     def client_gone(self) -> None:
-        """A client disconnected: the next `expire` drops what he has here."""
-        self._look_ms = 0
+        """Make the next `expire` drop the writes of disconnected clients."""
+        self._next_expiry_ms = 0
 
     def expire(self, now_ms: int, unsent: Failure) -> None:
-        """Refuse what has waited for all of its time: with `unsent`, unless others are let in, so that the leader is not to blame."""
-        moves = self._moved_ms is not None and now_ms - self._moved_ms < self._patience_ms
-        if not moves:
-            self._flow.forget()
-        if now_ms >= self._look_ms:
-            failure = WRITE_SHED if moves else unsent
-            self.sift(lambda run: failure if run.deadline_ms <= now_ms else None)
+        """Fail the writes whose deadline has passed: as shed if the queue is moving, otherwise with `unsent`."""
+        moving = self._admitted_ms is not None and now_ms - self._admitted_ms < self._target_delay_ms
+        if not moving:
+            self._drain_rate.reset()
+        if now_ms >= self._next_expiry_ms:
+            failure = WRITE_SHED if moving else unsent
+            self.prune(lambda run: failure if run.deadline_ms <= now_ms else None)
 
-    def sift(self, verdict: Callable[[WriteRun], Failure | None]) -> None:
-        """Keep what waits if `verdict` is None; answer the rest with it; forget that of clients who left."""
+    def prune(self, check: Callable[[WriteRun], Failure | None]) -> None:
+        """Fail the queued writes for which `check` returns an error, and drop those of disconnected clients."""
 
-        def stays(bulk: QueuedWrite) -> bool:
-            if bulk.run.survives(verdict):
-                self._look_ms = min(self._look_ms, bulk.run.deadline_ms)
+        def stays(write: QueuedWrite) -> bool:
+            if write.run.survives(check):
+                self._next_expiry_ms = min(self._next_expiry_ms, write.run.deadline_ms)
                 return True
-            self._waits_no_more(bulk)
+            self._uncount(write)
             return False
 
-        self._look_ms = _UNBOUNDED
+        self._next_expiry_ms = _UNBOUNDED
         self._queue.keep(stays)
 
-    def _has_room(self) -> bool:
-        while self._under_way and self._under_way[0][0].connection is None:
-            self._weight_under_way -= self._under_way.popleft()[1]
-        return self._weight_under_way < self._settings.admission_window
+    def _window_is_open(self) -> bool:
+        while self._in_flight and self._in_flight[0][0].target is None:
+            self._in_flight_cost -= self._in_flight.popleft()[1]
+        return self._in_flight_cost < self._settings.admission_window
 
-    def _enters(self, bulk: QueuedWrite) -> None:
-        self._under_way.append((bulk.run, bulk.weight))
-        self._weight_under_way += bulk.weight
+    def _admit(self, write: QueuedWrite) -> None:
+        self._in_flight.append((write.run, write.cost))
+        self._in_flight_cost += write.cost
 
-    def _waits_no_more(self, bulk: QueuedWrite) -> None:
-        self.commands -= len(bulk.commands)
-        self.size -= bulk.size
+    def _uncount(self, write: QueuedWrite) -> None:
+        self.commands -= len(write.commands)
+        self.size -= write.size
 
 
 class _RejectedClients:
-    """Who was refused lately: how many `senders`, and the `weight` of what each asked for last."""
+    """The recently rejected connections. `cost` is the total cost of the last write of each."""
 
     def __init__(self) -> None:
-        self._last: OrderedDict[int, tuple[int, int]] = OrderedDict()  # weight and deadline by sender, the oldest first
-        self.weight = 0
+        self._last: OrderedDict[int, tuple[int, int]] = OrderedDict()  # cost and deadline by sender, oldest first
+        self.cost = 0
 
     @property
     def senders(self) -> int:
-        """How many."""
+        """The number of connections."""
         return len(self._last)
 
-    def add(self, sender: int, weight: int, deadline_ms: int) -> None:
-        """One more, who is not here."""
-        self._last[sender] = weight, deadline_ms
-        self.weight += weight
+    def add(self, sender: int, cost: int, deadline_ms: int) -> None:
+        """Record a rejection. `sender` must not be recorded already."""
+        self._last[sender] = cost, deadline_ms
+        self.cost += cost
 
     def forget(self, sender: int) -> None:
-        """`sender` is not here any more."""
+        """Remove `sender`, if it is recorded."""
         if sender in self._last:
-            self.weight -= self._last.pop(sender)[0]
+            self.cost -= self._last.pop(sender)[0]
 
     def expire(self, before_ms: int) -> None:
-        """Nor is anybody whose deadline was before `before_ms`."""
+        """Remove the rejections of writes whose deadline was before `before_ms`."""
         last = self._last
         while last and next(iter(last.values()))[1] < before_ms:
-            self.weight -= last.popitem(last=False)[1][0]
+            self.cost -= last.popitem(last=False)[1][0]
 
 
-class _Flow:
-    """The `weight` that leaves a queue in `period_ms`, as it did in the better of the last two: a disk that stalls once is no measure. It
-    is unbounded until two have passed."""
+class _DrainRate:
+    """Measures the `cost` that leaves a queue per `period_ms`.
+
+    It is the higher of the last two periods, so that one disk stall does not count, and is unbounded until two periods
+    have passed.
+    """
 
     def __init__(self, period_ms: int) -> None:
         self._period_ms = period_ms
-        self.forget()
+        self.reset()
 
-    def forget(self) -> None:
-        """What has left so far tells nothing of what can."""
-        self.weight = self._latest = _UNBOUNDED
+    def reset(self) -> None:
+        """Discard the measurements."""
+        self.cost = self._last_period = _UNBOUNDED
         self._began_ms: int | None = None
-        self._left = 0
+        self._drained = 0
 
-    def add(self, weight: int, now_ms: int) -> None:
-        """So much leaves now."""
+    def add(self, cost: int, now_ms: int) -> None:
+        """Record that `cost` has left the queue."""
         if self._began_ms is None:
             self._began_ms = now_ms
         elif now_ms - self._began_ms >= self._period_ms:
-            latest = self._left * self._period_ms // (now_ms - self._began_ms)
-            self.weight, self._latest = max(latest, self._latest), latest
-            self._began_ms, self._left = now_ms, 0
-        self._left += weight
+            latest = self._drained * self._period_ms // (now_ms - self._began_ms)
+            self.cost, self._last_period = max(latest, self._last_period), latest
+            self._began_ms, self._drained = now_ms, 0
+        self._drained += cost

@@ -1,155 +1,160 @@
-"""Bulk writes, which are long values and long pipelines, wait before the log and not in it.
+"""Admission control for large writes (long values and long pipelines): they wait before the log, not in it.
 
-The log is first come, first served, and nothing can be taken out of it. If all were let in as they come, every short write would wait for
-them; and with more of them than the cluster does in the time of a request, each would be done when nobody waits for it any more. So they
-pass a gate (gate.py). Pipelines are cut into short entries; a *huge* command cannot be, and all others wait for as long as it takes. So
-these pass another gate first, which stays shut for a while after one during which others asked for anything. What always holds:
+The log is first come, first served, and an entry cannot be withdrawn. If every write were admitted on arrival, small
+writes would wait for the large ones, and under overload each write would complete only after its client had timed out.
+So writes that cost more than `large_write_cost` pass an `AdmissionQueue`.
 
-- Other writes do not wait here, unless their connection has some that do: the writes of a connection keep their order.
-- Time is shared as if all who wanted it took turns: each client of this node who writes huge values has one part of it, and so has each who
-  asked for something else meanwhile, up to `OTHERS_COUNTED`. Where nobody does, huge writes lose nothing. Of the clients of other nodes
-  only writes are seen, and each group of them counts as one.
+A pipeline can be split into short entries, but a single *huge* command (`huge_bytes`) cannot, and it delays every other
+request while it is replicated. So huge writes pass a second queue first. That queue pauses after a huge write during
+which other clients made requests.
+
+Invariants:
+
+- A small write waits here only if its connection has queued writes, so each connection keeps its order.
+- Time is shared as in round robin: each local connection that writes huge values gets one share, and so does each
+  client that made another request meanwhile, up to `OTHERS_COUNTED`. Without other clients there is no pause. Of other
+  nodes' clients only the writes are visible, and each session batch counts as one client.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftkv.kv.replies import Failure
 from raftkv.router.interfaces import RouterSettings
-from raftkv.router.overload.admission_queue import COMMAND_COST, AdmissionQueue, QueuedWrite
-
-if TYPE_CHECKING:
-    from raftkv.router.writes.session import WriteRun
+from raftkv.router.overload.admission_queue import AdmissionQueue, QueuedWrite
+from raftkv.router.overload.limits import COMMAND_COST
+from raftkv.router.write_run import WriteRun
 
 OTHERS_COUNTED: Final = 4
-"""So the gate is shut for four fifths of the time at most."""
+"""Limits the pauses to 4/5 of the time."""
 
 
 class WriteAdmission:
-    """Those of one node. `commands` says how many wait.
+    """The two admission queues of a node.
 
     Args:
-        settings: the bounds.
-        wake_in: asks for a `let_in` in so many milliseconds.
+        settings: the limits.
+        wake_in: schedules a call of `admit_queued` after the given number of milliseconds.
     """
 
     def __init__(self, settings: RouterSettings, wake_in: Callable[[int], None]) -> None:
         self._settings = settings
         self._wake_in = wake_in
         self._huge = AdmissionQueue(settings)
-        self._all = AdmissionQueue(settings)
-        self._shut_until_ms = 0
+        self._large = AdmissionQueue(settings)
+        self._paused_until_ms = 0
         self._timed_since_ms = 0
         self._timed_sender = 0
-        self._others: set[Hashable] = set()  # who has asked for something since then, as far as that matters
+        self._others: set[Hashable] = set()  # clients that have made requests since `_timed_since_ms`
         self.timed: WriteRun | None = None
-        """A huge write under way, of which `applied` is to see how long it takes."""
+        """The huge write in flight whose duration is being measured."""
         self.commands = 0
+        """The number of queued commands."""
 
     @property
-    def soon(self) -> tuple[int, int]:
-        """How many commands of how many bytes wait that more bulk would have to wait for: huge ones let it pass."""
-        return self._all.commands, self._all.size
+    def large_backlog(self) -> tuple[int, int]:
+        """The commands and bytes that a new large write would wait for. It overtakes queued huge writes."""
+        return self._large.commands, self._large.size
 
     def sheds(self, sender: int, size: int, deadline_ms: int) -> bool:
-        """Whether one command of `size` bytes is to be refused as it comes; see `AdmissionQueue`."""
-        weight = size + COMMAND_COST
-        if not self.commands or weight <= self._settings.large_write_cost:
+        """Return whether one command of `size` bytes must be rejected on arrival, and if so record the rejection."""
+        cost = size + COMMAND_COST
+        if not self.commands or cost <= self._settings.large_write_cost:
             return False
-        gate = self._huge if size >= self._settings.huge_bytes or self._huge.holds(sender) else self._all
-        return gate.sheds(sender, weight, deadline_ms)
+        queue = self._huge if size >= self._settings.huge_bytes or self._huge.holds(sender) else self._large
+        return queue.sheds(sender, cost, deadline_ms)
 
-    def holds_back(self, bulk: QueuedWrite) -> bool:
-        """Whether `bulk` is kept until `let_in` gives it, or has been refused. Otherwise it is let in now."""
-        if not self.commands and bulk.weight <= self._settings.large_write_cost:
+    def holds_back(self, write: QueuedWrite) -> bool:
+        """Return False if `write` is admitted now. Otherwise it has been queued or rejected."""
+        if not self.commands and write.cost <= self._settings.large_write_cost:
             return False
-        if self._is_huge(bulk) or self._huge.holds(bulk.sender):
-            self._others.discard(bulk.sender)
-            self._huge.keep(bulk)
-        elif self._passes(bulk):
+        if self._is_huge(write) or self._huge.holds(write.sender):
+            self._others.discard(write.sender)
+            self._huge.enqueue(write)
+        elif self._admit_or_enqueue(write):
             return False
-        self._count()
+        self._recount()
         return True
 
-    def let_in(self, now_ms: int) -> Iterator[QueuedWrite]:
-        """What has waited, and finds room now."""
-        passed = filter(self._passes, self._huge.let_in(now_ms)) if now_ms >= self._shut_until_ms else ()
-        for bulk in chain(passed, self._all.let_in(now_ms)):
-            if self.timed is None and self._is_huge(bulk):
-                self.timed, self._timed_sender, self._timed_since_ms = bulk.run, bulk.sender, now_ms
+    def admit_queued(self, now_ms: int) -> Iterator[QueuedWrite]:
+        """Yield the queued writes that may enter the log now."""
+        paused = now_ms < self._paused_until_ms
+        huge = () if paused else filter(self._admit_or_enqueue, self._huge.admit_queued(now_ms))
+        for write in chain(huge, self._large.admit_queued(now_ms)):
+            if self.timed is None and self._is_huge(write):
+                self.timed, self._timed_sender, self._timed_since_ms = write.run, write.sender, now_ms
                 self._others.clear()
-            yield bulk
-        self._count()
+            yield write
+        self._recount()
 
-    def asked(self, connections: Iterable[int]) -> None:
-        """These have asked for something. To be told while there is a `timed`."""
+    def note_requests(self, connections: Iterable[int]) -> None:
+        """Record that these connections have made requests. Only needed while `timed` is set."""
         if self.timed is not None and (self.timed.awaited or self.timed.logged):
-            self._meet(sender for sender in connections if sender != self._timed_sender)
-        else:  # it has ended, and not by an entry
+            self._note_others(sender for sender in connections if sender != self._timed_sender)
+        else:  # it failed or was dropped
             self.timed = None
 
-    def applied(self, foreign: list[Hashable], now_ms: int) -> None:
-        """An entry has been applied, with the groups `foreign` of other nodes. If `timed` has its outcome by now, it is the others'
-        turn."""
-        self._meet(foreign)
+    def applied(self, forwarded: list[Hashable], now_ms: int) -> None:
+        """Record an applied entry with other nodes' session batches `forwarded`. Pause if `timed` has completed."""
+        self._note_others(forwarded)
         timed = self.timed
-        if timed is None or timed.connection is not None:
+        if timed is None or timed.target is not None:
             return
         self.timed = None
-        if now_ms > timed.deadline_ms:  # it was given up, who knows when
+        if now_ms > timed.deadline_ms:  # it timed out, so its duration is unknown
             return
-        rest_ms = (now_ms - self._timed_since_ms) * len(self._others) // (self._huge.senders + 1)
-        if rest_ms := min(rest_ms, self._settings.patience_ms // 2):
-            self._shut_until_ms = now_ms + rest_ms
-            self._wake_in(rest_ms + 1)
+        pause_ms = (now_ms - self._timed_since_ms) * len(self._others) // (self._huge.senders + 1)
+        if pause_ms := min(pause_ms, self._settings.target_delay_ms // 2):
+            self._paused_until_ms = now_ms + pause_ms
+            self._wake_in(pause_ms + 1)
 
     def leader_changed(self) -> None:
-        """The time that this took is nobody's fault."""
+        """Discard the measurements, which now include an election."""
         self.timed = None
         self._huge.leader_changed()
-        self._all.leader_changed()
+        self._large.leader_changed()
 
     def forget(self, sender: int) -> None:
-        """See `AdmissionQueue`."""
+        """Forget the rejections of a closed connection."""
         self._huge.forget(sender)
-        self._all.forget(sender)
+        self._large.forget(sender)
 
     def client_gone(self) -> None:
-        """See `AdmissionQueue`."""
+        """Make the next `expire` drop the writes of disconnected clients."""
         self._huge.client_gone()
-        self._all.client_gone()
+        self._large.client_gone()
 
     def expire(self, now_ms: int, unsent: Failure) -> None:
-        """See `AdmissionQueue`."""
-        self._all.expire(now_ms, unsent)
+        """Fail the queued writes whose deadline has passed."""
+        self._large.expire(now_ms, unsent)
         self._huge.expire(now_ms, unsent)
-        self._count()
+        self._recount()
 
-    def sift(self, verdict: Callable[[WriteRun], Failure | None]) -> None:
-        """See `AdmissionQueue`."""
-        self._all.sift(verdict)
-        self._huge.sift(verdict)
-        self._count()
+    def prune(self, check: Callable[[WriteRun], Failure | None]) -> None:
+        """Fail the queued writes for which `check` returns an error, and drop those of disconnected clients."""
+        self._large.prune(check)
+        self._huge.prune(check)
+        self._recount()
 
-    def _meet(self, others: Iterable[Hashable]) -> None:
+    def _note_others(self, others: Iterable[Hashable]) -> None:
         for other in others:
             if len(self._others) == OTHERS_COUNTED:
                 return
             self._others.add(other)
 
-    def _is_huge(self, bulk: QueuedWrite) -> bool:
-        return max(bulk.sizes) >= self._settings.huge_bytes
+    def _is_huge(self, write: QueuedWrite) -> bool:
+        return max(write.sizes) >= self._settings.huge_bytes
 
-    def _passes(self, bulk: QueuedWrite) -> bool:
-        """Whether `bulk` passes the last gate at once. If not, that has it."""
-        short = bulk.weight <= self._settings.large_write_cost and not self._all.holds(bulk.sender)
-        if short or self._all.passes(bulk):
+    def _admit_or_enqueue(self, write: QueuedWrite) -> bool:
+        """Offer `write` to the queue for large writes, and return whether it is admitted at once."""
+        small = write.cost <= self._settings.large_write_cost and not self._large.holds(write.sender)
+        if small or self._large.try_admit(write):
             return True
-        self._all.keep(bulk)
+        self._large.enqueue(write)
         return False
 
-    def _count(self) -> None:
-        self.commands = self._huge.commands + self._all.commands
+    def _recount(self) -> None:
+        self.commands = self._huge.commands + self._large.commands

@@ -44,13 +44,13 @@ class _Stand:
         return self._connection.closed
 
     @property
-    def gave_up(self) -> bool:
+    def timed_out(self) -> bool:
         """Whether the write was not answered in its time."""
-        return self._connection.gave_up
+        return self._connection.timed_out
 
-    @gave_up.setter
-    def gave_up(self, value: bool) -> None:
-        self._connection.gave_up = value
+    @timed_out.setter
+    def timed_out(self, value: bool) -> None:
+        self._connection.timed_out = value
 
     def writes_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
         """The writes have an outcome."""
@@ -64,26 +64,28 @@ class AckedByLeader(_Stand):
 
     def is_logged(self, index: Index, term: Term) -> None:
         """They are in the log of the leader of `term`, up to the entry `index`, and so is what is left of all before them."""
-        self._connection.logged, self._connection.logged_term = index, term
+        self._connection.logged_index, self._connection.logged_term = index, term
 
 
 class AckedByAll(_Stand):
     """For writes that are acknowledged when all have them. `reads` are the requests among them that only read."""
 
-    __slots__ = ("_deadline_ms", "_everywhere", "_reads")
+    __slots__ = ("_deadline_ms", "_reads", "_replication_waits")
 
     def __init__(
         self, everywhere: ReplicationWaits, connection: Connection, deadline_ms: int, reads: frozenset[int]
     ) -> None:
         super().__init__(connection)
-        self._everywhere = everywhere
+        self._replication_waits = everywhere
         self._deadline_ms = deadline_ms
         self._reads = reads
 
     def writes_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
         """The writes have been applied, if there is an `index`."""
         if index:
-            self._everywhere.keep(_Kept(self._connection, ticket, replies, index, self._deadline_ms, self._reads))
+            self._replication_waits.keep(
+                _Kept(self._connection, ticket, replies, index, self._deadline_ms, self._reads)
+            )
         else:
             super().writes_answered(ticket, replies, index)
 
@@ -166,7 +168,7 @@ class ReplicationWaits:
                 self._kept_bytes -= kept.size
                 replies = kept.told(missing) if missing else kept.replies
                 kept.connection.writes_answered(kept.ticket, replies, kept.index)
-                kept.connection.gave_up |= bool(
+                kept.connection.timed_out |= bool(
                     missing
                 )  # what waits behind it has no more time than it had when it came
         self.kept = later

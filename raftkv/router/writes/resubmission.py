@@ -13,12 +13,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 from itertools import accumulate, takewhile
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftkv.kv.command import Command
-
-if TYPE_CHECKING:
-    from raftkv.router.writes.session import WriteRun
+from raftkv.router.write_run import WriteRun
 
 _MIN_COMMANDS: Final = 16
 

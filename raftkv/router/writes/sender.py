@@ -34,7 +34,7 @@ class WriteSender:
     ) -> None:
         self._settings = settings
         self._writes = writes
-        self._proposals = proposals
+        self._proposer = proposals
         self._send = send
         self._wake = wake
         self._gathered = 0
@@ -55,7 +55,7 @@ class WriteSender:
 
     def forwarded(self, node: NodeId, group: SessionBatch, leader: NodeId | None, *, leading: bool) -> None:
         """Have `group`, of another `node`, proposed with the next, or tell why not. The other arguments are those of `flush`."""
-        reason = self._proposals.accept(node, group) if leading else "not the leader"
+        reason = self._proposer.accept(node, group) if leading else "not the leader"
         if reason is not None:
             self._refuse(node, group, reason, leader)
 
@@ -73,7 +73,7 @@ class WriteSender:
     def _lingering(self) -> bool:
         """Whether the writes that wait are held back until the next turn, because others are likely to join them."""
         if (
-            not self._writes.take_news()
+            not self._writes.take_new_writes_flag()
             or not self._writes.has_concurrent_writers
             or self._gathered + 1 >= self._settings.gather_flushes
         ):
@@ -84,11 +84,11 @@ class WriteSender:
         return True
 
     def _propose(self, leader: NodeId | None, now_ms: int) -> None:
-        outcome = self._proposals.propose(now_ms)
-        if outcome is Outcome.BUSY and self._proposals.unavailable is not None:
-            reason = self._proposals.unavailable
+        outcome = self._proposer.propose(now_ms)
+        if outcome is Outcome.BUSY and self._proposer.unavailable is not None:
+            reason = self._proposer.unavailable
             self._writes.fail_queued(Failure("CLUSTERDOWN", reason))
-            for node, group in self._proposals.give_back():
+            for node, group in self._proposer.give_back():
                 self._refuse(node, group, reason, leader)
 
     def _refuse(self, node: NodeId, group: SessionBatch, reason: str, leader: NodeId | None) -> None:

@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from itertools import islice, takewhile
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 
@@ -34,79 +34,18 @@ from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.state_machine import SessionBatchReplies
 from raftkv.raft.types import Index, Term
 from raftkv.router.interfaces import MachineInterface, RouterSettings
-from raftkv.router.overload.admission_queue import COMMAND_COST, QueuedWrite
+from raftkv.router.overload.admission_queue import QueuedWrite
 from raftkv.router.overload.large_writes import WriteAdmission
+from raftkv.router.overload.limits import COMMAND_COST
+from raftkv.router.write_run import WriteRun
 from raftkv.router.writes.ack_levels import NOTHING, AckedByLeader
 from raftkv.router.writes.resubmission import Resubmission
 
 LATE = Failure("UNCERTAIN", "the time for this request is over and its outcome is not known; it may still happen")
 LOST = Failure("UNCERTAIN", "the outcome of this request was lost with its session; it may have happened")
 
-_BUSY_COMMANDS: Final = 8192
-"""Some tenths of a second, and enough for several groups that are large."""
-
-_BUSY_BYTES: Final = 32 << 20
-
 _SLOW_BYTES_PER_MS: Final = 64
 """The slowest replication, about 0.5 Mbit/s, that is not taken for a stall."""
-
-
-class ReplyTarget(Protocol):
-    """Who is answered: a connection, or what stands for one."""
-
-    gave_up: bool
-
-    @property
-    def closed(self) -> bool:
-        """Whether nobody wants an answer any more."""
-
-    def writes_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
-        """The replies to consecutive writes, the first of which is request `ticket`; the entry `index` brought them, or 0."""
-
-
-class WriteRun(msgspec.Struct, eq=False):
-    """Consecutive writes of one connection. `connection` is None once they were dropped, or their client has been told an outcome; `logged`
-    says that this was that the leader has them. `sender` is the connection's id."""
-
-    connection: ReplyTarget | None
-    ticket: int
-    count: int
-    deadline_ms: int
-    sender: int = 0
-    logged: bool = False
-
-    @property
-    def awaited(self) -> bool:
-        """Whether its client is there, and has not been told an outcome."""
-        return self.connection is not None and not self.connection.closed
-
-    def split(self, count: int) -> WriteRun:
-        """Remove the first `count` writes, and return them as a run of their own."""
-        head = WriteRun(self.connection, self.ticket, count, self.deadline_ms, self.sender)
-        self.ticket += count
-        self.count -= count
-        return head
-
-    def survives(self, verdict: Callable[[WriteRun], Failure | None]) -> bool:
-        """Whether it is awaited, and `verdict` has nothing against it. If that has, the client is told."""
-        if not self.awaited:
-            self.connection = None
-        elif (failure := verdict(self)) is not None:
-            self.give_up(failure)
-        return self.awaited
-
-    def answer(self, replies: list[Reply], index: Index) -> None:
-        """Hand `replies`, which the entry `index` brought (0 for none), to the client, unless it has been told already."""
-        if self.connection is not None:
-            self.connection.writes_answered(self.ticket, replies, index)
-            self.connection = None
-
-    def give_up(self, failure: Failure) -> None:
-        """Tell the client `failure`, unless it has been told something already."""
-        connection = self.connection
-        if connection is not None:
-            self.answer([failure] * self.count, 0)
-            connection.gave_up = True
 
 
 class PendingBatch:
@@ -161,7 +100,7 @@ class PendingBatch:
     def count_undeferrable(self) -> int:
         """See `undeferrable`."""
         if self.undeferrable is None:
-            if all(type(run.connection) is AckedByLeader for run in self.runs):
+            if all(type(run.target) is AckedByLeader for run in self.runs):
                 self.undeferrable = self.group.count
             else:
                 self.undeferrable = sum(1 for _ in takewhile(is_unconditional, decode_logged(self.group.commands)))
@@ -175,7 +114,7 @@ class PendingBatch:
             count -= self.runs[-1].count
         return list(runs)
 
-    def take_back_logged(self) -> None:
+    def blank_acknowledged(self) -> None:
         """What only an earlier leader was asked to have is not asked for again, for its client may have written the same anew since. If it
         did not get into the log, it is lost. Nothing takes the place of it, under the same numbers."""
         commands: list[Command] = list(decode_logged(self.group.commands))
@@ -190,16 +129,16 @@ class PendingBatch:
     def answer_all(self, failure: Failure) -> None:
         """Tell every client that still waits the same."""
         for run in self.runs:
-            run.give_up(failure)
+            run.fail(failure)
 
     def expire(self, now_ms: int) -> None:
         """Tell the clients whose time is over that the outcome is not known."""
         later: int | None = None
         for run in self.runs:
-            if run.connection is None:
+            if run.target is None:
                 continue
             if run.deadline_ms <= now_ms:
-                run.give_up(LATE)
+                run.fail(LATE)
             elif later is None or run.deadline_ms < later:
                 later = run.deadline_ms
         self.deadline_ms = later
@@ -216,7 +155,7 @@ class WriteSession:
     """
 
     def __init__(
-        self, settings: RouterSettings, session: bytes, new_session: Callable[[], bytes], bulk: WriteAdmission
+        self, settings: RouterSettings, session: bytes, new_session: Callable[[], bytes], admission: WriteAdmission
     ) -> None:
         self._settings = settings
         self._new_session = new_session
@@ -224,7 +163,7 @@ class WriteSession:
         self._next_sequence = 1
         self._used_ms = 0
         self._answered_ms = 0
-        self._bulk = bulk
+        self._admission = admission
         self._commands: list[Command] = []
         self._sizes: list[int] = []
         self._runs: deque[WriteRun] = deque()
@@ -236,8 +175,8 @@ class WriteSession:
         self._resume_ms = 0
         self._pause_ms = settings.retry_ms
         self._some_closed = False
-        self._news = False
-        self._early = False
+        self._has_new_writes = False
+        self._early_acks = False
         """Whether somebody may be waiting for the leader's disk only."""
         self._last_runs = 0
         self._resubmission = Resubmission(settings.group_commands)
@@ -247,12 +186,12 @@ class WriteSession:
     @property
     def waiting(self) -> bool:
         """Whether something has to be sent."""
-        return self._next < len(self._window) or bool(self._commands or self._bulk.commands)
+        return self._next < len(self._window) or bool(self._commands or self._admission.commands)
 
     @property
     def awaits_log(self) -> bool:
         """Whether something has to be sent, or is answered as soon as it is on this node's disk."""
-        return self.waiting or self._early
+        return self.waiting or self._early_acks
 
     @property
     def has_concurrent_writers(self) -> bool:
@@ -262,29 +201,26 @@ class WriteSession:
     @property
     def queued(self) -> int:
         """Commands without a sequence number."""
-        return len(self._commands) + self._bulk.commands
+        return len(self._commands) + self._admission.commands
 
     @property
     def in_flight(self) -> int:
         """Commands with a sequence number and without an answer."""
-        return sum(sealed.group.count for sealed in self._window)
+        return sum(batch.group.count for batch in self._window)
 
     @property
     def awaited(self) -> bool:
         """Whether the time of any of these is not over. Later nobody waits for them: their clients have been told UNCERTAIN."""
-        return any(sealed.deadline_ms is not None for sealed in self._window)
+        return any(batch.deadline_ms is not None for batch in self._window)
 
-    def busy(self) -> bool:
-        """Whether so many commands, or bytes, wait for an answer that more would only wait behind them. Those whose clients have been
-        told UNCERTAIN do not count: they stay for as long as nobody leads."""
-        commands, size = self._bulk.soon
-        commands += len(self._commands)
-        size += self._queued_bytes
-        for sealed in self._window:
-            if sealed.deadline_ms is not None:
-                commands += sealed.group.count
-                size += sealed.size
-        return commands >= _BUSY_COMMANDS or size >= _BUSY_BYTES
+    def unanswered(self) -> tuple[int, int]:
+        """Return the number and bytes of the admitted writes that clients are waiting for."""
+        commands, size = len(self._commands), self._queued_bytes
+        for batch in self._window:
+            if batch.deadline_ms is not None:
+                commands += batch.group.count
+                size += batch.size
+        return commands, size
 
     @property
     def ahead(self) -> int:
@@ -299,22 +235,22 @@ class WriteSession:
 
     def add(self, connection_id: int, run: WriteRun, commands: list[Command], sizes: list[int]) -> None:
         """Queue `run`, the consecutive writes `commands` of a connection, which have `sizes` bytes."""
-        if type(run.connection) is AckedByLeader:
-            self._early = True
+        if type(run.target) is AckedByLeader:
+            self._early_acks = True
         run.sender = connection_id
         size = sum(sizes)
-        bulk = QueuedWrite(connection_id, run, commands, sizes, size, size + COMMAND_COST * len(commands))
-        if not self._bulk.holds_back(bulk):
-            self._let_in(bulk)
+        write = QueuedWrite(connection_id, run, commands, sizes, size, size + COMMAND_COST * len(commands))
+        if not self._admission.holds_back(write):
+            self._enqueue(write)
 
-    def _let_in(self, bulk: QueuedWrite) -> None:
-        self.add_runs([bulk.run], bulk.commands, bulk.sizes, bulk.size, bulk.run.deadline_ms)
+    def _enqueue(self, write: QueuedWrite) -> None:
+        self.add_runs([write.run], write.commands, write.sizes, write.size, write.run.deadline_ms)
 
     def add_runs(
         self, runs: list[WriteRun], commands: list[Command], sizes: list[int], size: int, deadline_ms: int
     ) -> None:
         """Queue `runs`, of which `commands` are and which have the same deadline."""
-        self._news = True
+        self._has_new_writes = True
         self._runs += runs
         self._commands += commands
         self._sizes += sizes
@@ -322,23 +258,23 @@ class WriteSession:
         if self._queue_deadline_ms is None or deadline_ms < self._queue_deadline_ms:
             self._queue_deadline_ms = deadline_ms
 
-    def take_news(self) -> bool:
+    def take_new_writes_flag(self) -> bool:
         """Whether writes have come since this was asked last."""
-        news, self._news = self._news, False
+        news, self._has_new_writes = self._has_new_writes, False
         return news
 
     def client_gone(self) -> None:
         """A client disconnected: its queued writes are dropped before the next group is sealed."""
         self._some_closed = True
-        self._bulk.client_gone()
+        self._admission.client_gone()
 
     def fail_queued(self, failure: Failure) -> None:
         """Answer everything that never left with `failure`, which must be definite."""
-        self._sift(lambda run: failure)
-        self._bulk.sift(lambda run: failure)
+        self._prune(lambda run: failure)
+        self._admission.prune(lambda run: failure)
 
-    def _sift(self, verdict: Callable[[WriteRun], Failure | None]) -> None:
-        """Keep the runs of the queue for which `verdict` is None; answer the others with it; forget those of clients that left."""
+    def _prune(self, check: Callable[[WriteRun], Failure | None]) -> None:
+        """Keep the runs of the queue for which `check` is None; answer the others with it; forget those of clients that left."""
         commands: list[Command] = []
         sizes: list[int] = []
         runs: deque[WriteRun] = deque()
@@ -346,7 +282,7 @@ class WriteSession:
         start = 0
         for run in self._runs:
             end = start + run.count
-            if run.survives(verdict):
+            if run.survives(check):
                 commands += self._commands[start:end]
                 sizes += self._sizes[start:end]
                 runs.append(run)
@@ -367,56 +303,56 @@ class WriteSession:
         if self._window and self._window[0].transmissions and self._too_old(now_ms):
             self._abandon()
         if self._next < len(self._window):
-            sealed = self._window[self._next]
+            batch = self._window[self._next]
         else:
             if self._some_closed:
-                self._sift(lambda run: None)
-            if self._bulk.commands:
-                for bulk in self._bulk.let_in(now_ms):
-                    self._let_in(bulk)
+                self._prune(lambda run: None)
+            if self._admission.commands:
+                for write in self._admission.admit_queued(now_ms):
+                    self._enqueue(write)
             if not self._commands or len(self._window) >= self._settings.window_groups:
                 return None
             if self._resubmission.active:
                 if self._window:
                     return None
                 self._resubmission.reorder(self._runs, self._commands, self._sizes)
-            sealed = self._seal(now_ms)
-            self._window.append(sealed)
+            batch = self._make_batch(now_ms)
+            self._window.append(batch)
         self._next += 1
-        return sealed
+        return batch
 
-    def put_back(self, sealed: PendingBatch) -> None:
-        """`sealed`, the last one taken, did not leave this node."""
+    def put_back(self, batch: PendingBatch) -> None:
+        """`batch`, the last one taken, did not leave this node."""
         self._next -= 1
-        if self._window[self._next] is not sealed:
-            raise InvariantBroken(f"group {sealed.group.first} of the session was put back out of order")
-        if sealed.transmissions == 0:
+        if self._window[self._next] is not batch:
+            raise InvariantBroken(f"group {batch.group.first} of the session was put back out of order")
+        if batch.transmissions == 0:
             self._window.pop()
-            self._next_sequence = sealed.group.first
-            self._commands[:0] = sealed.commands
-            self._sizes[:0] = sealed.sizes
-            self._runs.extendleft(reversed(sealed.runs))
-            self._queued_bytes += sealed.size
-            for run in sealed.runs:
+            self._next_sequence = batch.group.first
+            self._commands[:0] = batch.commands
+            self._sizes[:0] = batch.sizes
+            self._runs.extendleft(reversed(batch.runs))
+            self._queued_bytes += batch.size
+            for run in batch.runs:
                 if self._queue_deadline_ms is None or run.deadline_ms < self._queue_deadline_ms:
                     self._queue_deadline_ms = run.deadline_ms
 
-    def transmitted(self, sealed: PendingBatch, now_ms: int) -> None:
-        """`sealed` may have left this node: from here on it may happen."""
-        if sealed.transmissions == 0:
-            sealed.first_sent_ms = now_ms
-            sealed.commands = []
-            sealed.sizes = []
-        sealed.transmissions += 1
-        sealed.sent_ms = self._used_ms = now_ms
+    def transmitted(self, batch: PendingBatch, now_ms: int) -> None:
+        """`batch` may have left this node: from here on it may happen."""
+        if batch.transmissions == 0:
+            batch.first_sent_ms = now_ms
+            batch.commands = []
+            batch.sizes = []
+        batch.transmissions += 1
+        batch.sent_ms = self._used_ms = now_ms
 
-    def _seal(self, now_ms: int) -> PendingBatch:
+    def _make_batch(self, now_ms: int) -> PendingBatch:
         settings = self._settings
         if not self._window and self._next_sequence > 1 and now_ms - self._used_ms > settings.session_renewal_ms:
             self._begin_session()
         count, size = len(self._commands), self._queued_bytes
         if count > self._resubmission.max_commands or size > settings.group_bytes:
-            count, size = self._cut()
+            count, size = self._batch_extent()
         encoded = encode_commands(self._commands[:count])
         while len(encoded) > settings.max_entry_bytes and count > 1:  # many short arguments take more than they have
             count //= 2
@@ -432,7 +368,7 @@ class WriteSession:
         self._last_runs = len(runs)
         return PendingBatch(group, runs, commands, sizes, size)
 
-    def _cut(self) -> tuple[int, int]:
+    def _batch_extent(self) -> tuple[int, int]:
         """How many commands, of how many bytes together, the next group holds: at least one."""
         size = 0
         limit = self._settings.group_bytes
@@ -465,11 +401,11 @@ class WriteSession:
 
     def resend(self) -> None:
         """Everything unanswered has to be sent again, now: another leader, or another connection to it."""
-        for sealed in self._window:
-            sealed.on_disk = None
-            if sealed.logged:
-                sealed.take_back_logged()
-        self._bulk.leader_changed()
+        for batch in self._window:
+            batch.on_disk = None
+            if batch.logged:
+                batch.blank_acknowledged()
+        self._admission.leader_changed()
         self._next = 0
         self._resume_ms = 0
         self._pause_ms = self._settings.retry_ms
@@ -484,8 +420,8 @@ class WriteSession:
         """The leader did not take the group that begins with `first`: it and what follows have to be sent again."""
         if session != self.session:
             return
-        for position, sealed in enumerate(self._window):
-            if sealed.group.first == first:
+        for position, batch in enumerate(self._window):
+            if batch.group.first == first:
                 self._next = min(self._next, position)
                 self.hold(now_ms)
                 return
@@ -493,26 +429,26 @@ class WriteSession:
     def logged(self, index: Index, term: Term) -> None:
         """This node leads in `term`, and all that is on its way is on its own disk, up to the entry `index`: answer those to whom that is
         enough. The groups stay in the window until they have been applied."""
-        if not self._early:
+        if not self._early_acks:
             return
-        for sealed in islice(self._window, self._next):
-            sealed.on_disk = index, term
+        for batch in islice(self._window, self._next):
+            batch.on_disk = index, term
         self._acknowledge_on_disk()
-        self._early = self.waiting
+        self._early_acks = self.waiting
 
     def _acknowledge_on_disk(self) -> None:
         """Acknowledge `RAFTKV.ACK leader` writes. One that follows a command which may be deferred could be deferred with it, and so waits
         until that command is applied."""
-        for sealed in self._window:
-            if sealed.on_disk is None:
+        for batch in self._window:
+            if batch.on_disk is None:
                 return
-            left = sealed.count_undeferrable()
-            for run in sealed.runs:
+            left = batch.count_undeferrable()
+            for run in batch.runs:
                 left -= run.count
-                if left >= 0 and type(run.connection) is AckedByLeader:
-                    run.connection.is_logged(*sealed.on_disk)
+                if left >= 0 and type(run.target) is AckedByLeader:
+                    run.target.is_logged(*batch.on_disk)
                     run.answer([OK] * run.count, 0)
-                    run.logged = sealed.logged = True
+                    run.logged = batch.logged = True
             if left < 0:
                 return
 
@@ -534,14 +470,14 @@ class WriteSession:
 
     def expire(self, now_ms: int, unsent: Failure) -> None:
         """Answer what has waited too long: `unsent`, which is definite, for what never left; UNCERTAIN for the rest."""
-        for sealed in self._window:
-            if sealed.deadline_ms is not None and sealed.deadline_ms <= now_ms:
-                sealed.expire(now_ms)
+        for batch in self._window:
+            if batch.deadline_ms is not None and batch.deadline_ms <= now_ms:
+                batch.expire(now_ms)
         if self._window and self._too_old(now_ms):
             self._abandon()
         if self._some_closed or (self._queue_deadline_ms is not None and self._queue_deadline_ms <= now_ms):
-            self._sift(lambda run: unsent if run.deadline_ms <= now_ms else None)
-        self._bulk.expire(now_ms, unsent)
+            self._prune(lambda run: unsent if run.deadline_ms <= now_ms else None)
+        self._admission.expire(now_ms, unsent)
 
     # Answers.
 
@@ -566,27 +502,27 @@ class WriteSession:
         self._used_ms = self._answered_ms = now_ms
         self._pause_ms = self._settings.retry_ms
 
-    def _answer(self, sealed: PendingBatch, replies: list[Reply], index: Index, now_ms: int) -> None:
-        """Hand out the replies to `sealed`, which has left the window, and queue its deferred commands again."""
+    def _answer(self, batch: PendingBatch, replies: list[Reply], index: Index, now_ms: int) -> None:
+        """Hand out the replies to `batch`, which has left the window, and queue its deferred commands again."""
         applied = count_applied(replies)
         if applied < len(replies):
-            self._requeue(sealed, applied, now_ms)
+            self._requeue(batch, applied, now_ms)
             replies = replies[:applied]
         elif self._resubmission.active:
             self._resubmission.fitted()
-        sealed.answer(replies, index)
+        batch.answer(replies, index)
         if self._window and self._window[0].on_disk is not None:
             self._acknowledge_on_disk()
 
-    def _requeue(self, sealed: PendingBatch, applied: int, now_ms: int) -> None:
-        """Return all but the first `applied` commands of `sealed` to the queue. The cluster is making progress, so every queued write gets
+    def _requeue(self, batch: PendingBatch, applied: int, now_ms: int) -> None:
+        """Return all but the first `applied` commands of `batch` to the queue. The cluster is making progress, so every queued write gets
         its full time again."""
         self._expect_deferrals()
-        returned = sealed.keep_first(applied)
-        commands = decode_logged(sealed.group.commands)[applied:]
+        returned = batch.keep_first(applied)
+        commands = decode_logged(batch.group.commands)[applied:]
         sizes = [len(encode_commands([command])) for command in commands]
         runs = list(self._runs)
-        place = self._resubmission.deferred(sealed.runs, returned, runs)
+        place = self._resubmission.deferred(batch.runs, returned, runs)
         start = sum(run.count for run in runs[:place])
         self._commands[start:start] = commands
         self._sizes[start:start] = sizes
@@ -595,14 +531,14 @@ class WriteSession:
         def extend(run: WriteRun) -> None:
             run.deadline_ms = max(run.deadline_ms, now_ms + self._settings.timeout_ms)
 
-        self._sift(extend)
-        self._bulk.sift(extend)
-        self._news = True
+        self._prune(extend)
+        self._admission.prune(extend)
+        self._has_new_writes = True
 
     def _expect_deferrals(self) -> None:
         """A command before the window was deferred, or may have been: then the whole window will be."""
-        for sealed in self._window:
-            sealed.undeferrable = 0
+        for batch in self._window:
+            batch.undeferrable = 0
 
     def _rejected(self, replies: SessionBatchReplies, now_ms: int) -> None:
         """The machine has not seen what comes before the group: that is sent again if it is here, else the session is lost."""
@@ -634,7 +570,7 @@ class WriteSession:
         self.session = self._new_session()
         self._next_sequence = 1
 
-    def state_jumped(self, machine: MachineInterface, now_ms: int) -> None:
+    def snapshot_installed(self, machine: MachineInterface, now_ms: int) -> None:
         """A snapshot took the place of the state, and entries were skipped: look up what became of the window.
 
         What the session says was applied is answered with the replies that it keeps; the rest is sent again. A session that the
@@ -647,10 +583,10 @@ class WriteSession:
                 self._abandon()
             return
         while self._window and self._window[0].group.first + self._window[0].group.count - 1 <= last:
-            sealed = self._pop()
-            replies = machine.stored_replies(self.session, sealed.group.first, sealed.group.count)
-            if replies is None or len(replies) != sealed.group.count:
-                sealed.answer_all(LOST)
+            batch = self._pop()
+            replies = machine.stored_replies(self.session, batch.group.first, batch.group.count)
+            if replies is None or len(replies) != batch.group.count:
+                batch.answer_all(LOST)
                 self._expect_deferrals()
             else:
-                self._answer(sealed, replies, machine.applied_index, now_ms)
+                self._answer(batch, replies, machine.applied_index, now_ms)

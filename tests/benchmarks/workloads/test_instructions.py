@@ -41,7 +41,7 @@ def test_the_same_requests_take_the_same_instructions(tmp_path: Path) -> None:
 
 def test_losing_the_fast_path_exceeds_the_budget(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The replies are the same without the fast path, so no other test would notice its loss."""
-    monkeypatch.setattr(FastPath, "take", lambda self, asked, now_ms: asked)
+    monkeypatch.setattr(FastPath, "dispatch", lambda self, asked, now_ms: asked)
     load = Load("SET", 64, 0.0)
     leader, _ = count(tmp_path, load)
     assert leader.calls > (1 + TOLERANCE) * CALLS[load.label][0]

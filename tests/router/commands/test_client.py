@@ -30,7 +30,7 @@ def test_a_list_tells_what_is_known_of_each_connection() -> None:
     """CLIENT LIST tells what the server knows of the sockets, and what the clients have said of themselves."""
     stand = two_clients()
     stand.sockets[2] = SocketFacts(
-        local_address="127.0.0.1:7001", descriptor=9, age_seconds=61, idle_seconds=3, arriving_bytes=5, unsent_bytes=7
+        local_address="127.0.0.1:7001", descriptor=9, age_seconds=61, idle_seconds=3, input_bytes=5, unsent_bytes=7
     )
     stand.do(
         "HELLO 3 SETNAME you",

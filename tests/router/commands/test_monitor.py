@@ -34,7 +34,7 @@ def test_requests_are_shown_as_they_arrive(stand: Stand) -> None:
     told = "1700000000.000012 [0 10.0.0.1:5] "
     name = r'"a \"b\\\n\x00\xff"'
     assert stand.answers()[1:] == [Simple(f'{told}"set" {name} "{"x" * 1024}"'), Simple(f'{told}"Client" "GetName"')]
-    assert stand.unasked[1] == 2
+    assert stand.pushes[1] == 2
     assert stand.do("CLIENT SETNAME watcher", "CLIENT LIST")[0] == OK
     listed = stand.answers()[-1]
     assert isinstance(listed, Verbatim)

@@ -163,7 +163,7 @@ def test_pushes_are_not_counted_as_answers() -> None:
     stand.ask("ECHO a")
     stand.do("PUBLISH c 1", "PUBLISH c 2", connection=2)
     [(_, replies, _, _)] = [delivery for delivery in stand.deliveries if delivery[0] == 1][-1:]
-    assert (len(replies), stand.unasked[1]) == (3, 2)
+    assert (len(replies), stand.pushes[1]) == (3, 2)
 
 
 def test_a_client_that_is_gone_is_told_nothing(stand: Stand) -> None:

@@ -176,7 +176,7 @@ def test_the_reads_of_a_client_who_does_not_read_cost_no_turn_anything(monkeypat
     stand.flush()
     settle(stand)
     with monkeypatch.context() as patch:
-        patch.setattr(reads.ReadRun, "may_go_on", property(lambda _: pytest.fail("a read that waits was looked at")))
+        patch.setattr(reads.ReadRun, "may_run", property(lambda _: pytest.fail("a read that waits was looked at")))
         stand.flush()
     assert stand.router.counts().reads == 200
     stand.router.output_drained(1)

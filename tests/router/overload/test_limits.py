@@ -8,10 +8,10 @@ from raftkv.errors import InvalidSettings
 from raftkv.kv.replies import MUTED, OK, Failure, Reply, Simple
 from raftkv.raft.ready import Role
 from raftkv.router import RouterSettings, pipeline, reads
-from raftkv.router.interfaces import ARGUMENT_BYTES
+from raftkv.router.overload.control import OVERLOADED
+from raftkv.router.overload.limits import ARGUMENT_BYTES
 from tests.router.harness import Stand
 
-OVERLOADED = Failure("OVERLOADED", "this node holds as many requests as it may; wait and try again")
 PONG = Simple("PONG")
 
 
@@ -49,7 +49,7 @@ def test_what_a_turn_has_spent_is_not_held_against_a_later_one(monkeypatch: pyte
 
 def test_messages_that_are_compared_with_many_patterns_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever subscribes to thousands makes each message take long; others are served between them."""
-    monkeypatch.setattr(pipeline, "_PATTERNS_OF_ONE", 1)
+    monkeypatch.setattr(pipeline, "_PATTERNS_PER_SLOW_COMMAND", 1)
     stand = Stand()
     stand.lead()
     stand.router.open(2, "")

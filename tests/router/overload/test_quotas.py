@@ -85,7 +85,7 @@ def test_who_waits_for_many_keys_leaves_room_for_requests() -> None:
     assert stand.answers(10) == []
     for number in range(1, 11):
         stand.router.closed(number)
-    assert stand.router._line.held_bytes == 0
+    assert stand.router._blocked.held_bytes == 0
 
 
 def test_long_patterns_leave_room_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -142,4 +142,4 @@ def test_what_waits_behind_a_wait_leaves_room_for_others(wait: str) -> None:
     assert last == OK
     for number in range(1, 11):
         stand.router.closed(number)
-    assert (stand.router._room.commands, stand.router._room.bytes) == (0, 0)
+    assert (stand.router._overload.commands, stand.router._overload.bytes) == (0, 0)

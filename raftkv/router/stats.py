@@ -28,7 +28,7 @@ _NOT_EXECUTED: Final = frozenset(("CLUSTERDOWN", "OVERLOADED"))
 """Errors that are said only of what did not happen."""
 
 
-class Tally:
+class CommandCounters:
     """What is counted of one command. `rejected` ones were not executed, and are not among the `calls`; `failed` ones are."""
 
     __slots__ = ("calls", "failed", "rejected", "waited_ms")
@@ -49,12 +49,12 @@ class Tally:
         )
 
 
-class Asked(Struct, gc=False):
-    """Requests for one command that came together, of which `count` are not answered; `came_ms` says when."""
+class Arrival(Struct, gc=False):
+    """Requests for one command that came together, of which `count` are not answered; `arrived_ms` says when."""
 
-    tally: Tally
+    counters: CommandCounters
     count: int
-    came_ms: int
+    arrived_ms: int
 
 
 class CommandStatistics:
@@ -64,28 +64,28 @@ class CommandStatistics:
     def __init__(self) -> None:
         self.processed = 0
         self.errors: dict[str, int] = {}
-        self._tallies: dict[str, Tally] = {}
-        self._unknown = Tally()
-        self._by_spelling: dict[bytes, Tally] = {}
+        self._counters: dict[str, CommandCounters] = {}
+        self._unknown = CommandCounters()
+        self._by_spelling: dict[bytes, CommandCounters] = {}
         for name, spec in SPECS.items():
             if not spec.subcommands and name != _WRAPPER:
-                self._by_spelling[name.encode()] = self._by_spelling[name.upper().encode()] = self._tallies[name] = (
-                    Tally()
+                self._by_spelling[name.encode()] = self._by_spelling[name.upper().encode()] = self._counters[name] = (
+                    CommandCounters()
                 )
 
-    def asked(self, waiting: deque[Asked], requests: Sequence[Sequence[bytes]], now_ms: int) -> None:
-        """Note behind `waiting` where `requests`, which come now, will be counted."""
+    def arrived(self, arrivals: deque[Arrival], requests: Sequence[Sequence[bytes]], now_ms: int) -> None:
+        """Note behind `arrivals` where `requests`, which come now, will be counted."""
         if len(requests) == 1:
-            waiting.append(Asked(self.tally_of(requests[0]), 1, now_ms))
+            arrivals.append(Arrival(self.counters_for(requests[0]), 1, now_ms))
             return
-        tallies = [self.tally_of(request) for request in requests]
-        waiting.extend([Asked(tally, len(list(same)), now_ms) for tally, same in groupby(tallies)])
+        all_counters = [self.counters_for(request) for request in requests]
+        arrivals.extend([Arrival(counters, len(list(same)), now_ms) for counters, same in groupby(all_counters)])
 
-    def tally_of(self, request: Sequence[bytes]) -> Tally:
+    def counters_for(self, request: Sequence[bytes]) -> CommandCounters:
         """Where `request` is counted."""
         return self._by_spelling.get(request[0]) or self._find(request)
 
-    def _find(self, request: Sequence[bytes]) -> Tally:
+    def _find(self, request: Sequence[bytes]) -> CommandCounters:
         """The same for a command that is spelled in another way, contained in another, or none."""
         spec, place = find_spec(request[0]), 0
         if spec is not None and spec.name == _WRAPPER and len(request) > _WRAPPED:
@@ -98,54 +98,54 @@ class CommandStatistics:
             if inside is None:
                 return self._unknown
             name = f"{name}|{inside.name}"
-        return self._tallies.setdefault(name, Tally())
+        return self._counters.setdefault(name, CommandCounters())
 
-    def answered(self, waiting: deque[Asked], replies: Sequence[Reply], now_ms: int) -> None:
-        """The first of the requests in `waiting` leave with these replies, and are taken out."""
+    def answered(self, arrivals: deque[Arrival], replies: Sequence[Reply], now_ms: int) -> None:
+        """The first of the requests in `arrivals` leave with these replies, and are taken out."""
         total = len(replies)
         self.processed += total
         start = 0
-        while waiting and start < total:
-            first = waiting[0]
-            tally, waited_ms = first.tally, now_ms - first.came_ms
+        while arrivals and start < total:
+            first = arrivals[0]
+            counters, waited_ms = first.counters, now_ms - first.arrived_ms
             end = start + first.count
             if end <= total:
-                waiting.popleft()
+                arrivals.popleft()
             else:
                 first.count = end - total
                 end = total
-            tally.calls += end - start
-            tally.waited_ms += (end - start) * waited_ms
+            counters.calls += end - start
+            counters.waited_ms += (end - start) * waited_ms
             for reply in replies[start:end]:
                 if type(reply) is Failure:
-                    self._failed(tally, reply, waited_ms)
+                    self._failed(counters, reply, waited_ms)
             start = end
 
-    def answered_one(self, tally: Tally, reply: Reply, waited_ms: int) -> None:
-        """A request that is counted in `tally` leaves with `reply`, after so long."""
+    def answered_one(self, counters: CommandCounters, reply: Reply, waited_ms: int) -> None:
+        """A request that is counted in `counters` leaves with `reply`, after so long."""
         self.processed += 1
-        tally.calls += 1
-        tally.waited_ms += waited_ms
+        counters.calls += 1
+        counters.waited_ms += waited_ms
         if type(reply) is Failure:
-            self._failed(tally, reply, waited_ms)
+            self._failed(counters, reply, waited_ms)
 
-    def _failed(self, tally: Tally, failure: Failure, waited_ms: int) -> None:
+    def _failed(self, counters: CommandCounters, failure: Failure, waited_ms: int) -> None:
         self.errors[failure.code] = self.errors.get(failure.code, 0) + 1
         # The few commands that find for themselves that they have too many arguments, as PING does, count as failed in Redis.
         if failure.code in _NOT_EXECUTED or failure.message.startswith("wrong number of arguments for "):
-            tally.rejected += 1
-            tally.calls -= 1
-            tally.waited_ms -= waited_ms
+            counters.rejected += 1
+            counters.calls -= 1
+            counters.waited_ms -= waited_ms
         else:
-            tally.failed += 1
+            counters.failed += 1
 
     def reset(self) -> None:
         """CONFIG RESETSTAT, as far as commands are told apart."""
-        for tally in self._tallies.values():
-            tally.reset()
+        for counters in self._counters.values():
+            counters.reset()
 
     def fields(self) -> Iterator[tuple[str, object]]:
         """Of INFO commandstats."""
-        for name, tally in sorted(self._tallies.items()):
-            if tally.calls or tally.rejected:
-                yield f"cmdstat_{name}", tally
+        for name, counters in sorted(self._counters.items()):
+            if counters.calls or counters.rejected:
+                yield f"cmdstat_{name}", counters

@@ -1,0 +1,172 @@
+"""`OverloadControl`: the router's interface to backpressure, the request memory budget and write admission."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Mapping
+from typing import Final
+
+from raftkv.kv.replies import Failure
+from raftkv.router.connection import Connection, PendingRequests
+from raftkv.router.interfaces import RouterSettings
+from raftkv.router.overload.large_writes import WriteAdmission
+from raftkv.router.overload.limits import CONNECTION_BYTES, SATURATED_BYTES, SATURATED_COMMANDS
+from raftkv.router.overload.quotas import guaranteed_quota
+
+OVERLOADED: Final = Failure("OVERLOADED", "this node has reached its limit on requests in flight; try again later")
+
+REFUSED: Final = [b"get", b""]
+"""The placeholder for a refused request whose content does not matter."""
+
+_EXEC: Final = [b"exec"]
+_WATCH: Final = [b"watch", b""]
+_MODE_CHANGES: Final = {
+    tuple(words): words
+    for words in (
+        [b"client", b"reply", b"off"],
+        [b"client", b"reply", b"on"],
+        [b"client", b"reply", b"skip"],
+        [b"discard"],
+        [b"multi"],
+        [b"quit"],
+        [b"reset"],
+    )
+}
+_MODE_CHANGE_BYTES: Final = 16
+"""No request in `_MODE_CHANGES` is longer."""
+
+_SMALL_REQUEST_RESERVE: Final = 32
+"""Large requests may not use the last 1/32 of the memory budget."""
+
+
+def placeholder_for(request: list[bytes]) -> list[bytes]:
+    """Return what to keep in a connection's backlog instead of a refused `request`.
+
+    Placeholders are shared constants, so they take no memory. Requests that change the meaning of later requests, or
+    which replies the client expects, are preserved and still take effect. EXEC and WATCH are refused, but must remain
+    recognizable, because their refusal ends or aborts a transaction.
+    """
+    name = request[0][:_MODE_CHANGE_BYTES].lower()
+    if name == b"exec":
+        return _EXEC
+    if name == b"watch":
+        return _WATCH
+    if len(request) > 3 or sum(map(len, request)) > _MODE_CHANGE_BYTES:
+        return REFUSED
+    return _MODE_CHANGES.get(tuple(map(bytes.lower, request)), REFUSED)
+
+
+class OverloadControl:
+    """Decides how much work a node accepts from its clients.
+
+    Args:
+        settings: the limits.
+        connections: all connections, by id.
+        blocked: the connections that are in a blocking command.
+        is_delayed: whether the first request in a connection's backlog, such as WAIT, may wait indefinitely.
+        wake_in: schedules a router flush after the given number of milliseconds.
+    """
+
+    __slots__ = ("_blocked", "_connections", "_is_delayed", "_scanned", "_settings", "bytes", "commands", "writes")
+
+    def __init__(
+        self,
+        settings: RouterSettings,
+        connections: Mapping[int, Connection],
+        blocked: Container[Connection],
+        is_delayed: Callable[[int], bool],
+        wake_in: Callable[[int], None],
+    ) -> None:
+        self._settings = settings
+        self._connections = connections
+        self._blocked = blocked
+        self._is_delayed = is_delayed
+        self._scanned = False
+        self.commands = 0
+        """The sum of `in_flight` over all connections."""
+        self.bytes = 0
+        """The sum of `in_flight_bytes` over all connections."""
+        self.writes = WriteAdmission(settings, wake_in)
+        """Admission control and load shedding for large writes."""
+
+    # Backpressure: what the server may read.
+
+    def request_allowance(self, connection: Connection) -> int:
+        """Return how many more requests the server may submit for `connection`. At 0 it stops reading the socket.
+
+        A client never has more requests in flight than it leaves to the others, but it may always have one.
+        """
+        backlog, in_flight = connection.backlog, connection.in_flight
+        if connection.in_flight_bytes >= CONNECTION_BYTES or (backlog and backlog[-1].refusal is not None):
+            return 0
+        free = self._settings.backpressure_commands - self.commands
+        allowance = min(self._settings.max_commands_per_connection - in_flight, (free - in_flight) // 2)
+        return max(allowance, 0 if in_flight else 1)
+
+    def is_saturated(self, commands: int, size: int) -> bool:
+        """Return whether more writes would only queue, given the admitted writes that are still unanswered."""
+        queued_commands, queued_bytes = self.writes.large_backlog
+        return commands + queued_commands >= SATURATED_COMMANDS or size + queued_bytes >= SATURATED_BYTES
+
+    # The memory budget: what the node may hold.
+
+    def has_capacity(self, commands: int, size: int) -> bool:
+        """Return whether `commands` more requests of `size` bytes fit in the budget."""
+        settings = self._settings
+        is_large = self.bytes and size > settings.large_write_cost
+        reserve = settings.max_bytes // _SMALL_REQUEST_RESERVE if is_large else 0
+        if self.commands + commands <= settings.max_commands and self.bytes + size + reserve <= settings.max_bytes:
+            return True
+        if self._scanned:  # the scan visits every connection, so it runs at most once per tick
+            return False
+        self._scanned = True
+        self._shed_blocked_backlogs()
+        return self.has_capacity(commands, size)
+
+    def charge(self, connection: Connection, sizes: list[int], total: int) -> None:
+        """Count new requests of `connection` as in flight. They take `sizes` bytes each and `total` together."""
+        connection.charge(sizes, total)
+        self.commands += len(sizes)
+        self.bytes += total
+
+    def charge_next(self, connection: Connection, size: int) -> None:
+        """Charge `size` more bytes to the request that `connection` dispatches next."""
+        connection.charge_next(size)
+        self.bytes += size
+
+    def release(self, commands: int, size: int) -> None:
+        """Free the budget of requests whose replies have been delivered."""
+        self.commands -= commands
+        self.bytes -= size
+
+    def forget(self, connection: Connection) -> None:
+        """Free the budget of a connection that is about to be closed."""
+        self.release(connection.in_flight, connection.in_flight_bytes)
+        self.writes.forget(connection.id)
+
+    def tick(self) -> None:
+        """Allow another scan for backlogs to shed."""
+        self._scanned = False
+
+    def _shed_blocked_backlogs(self) -> None:
+        """Refuse the requests pipelined after a BLPOP, WAIT or the like, which could hold their memory forever.
+
+        Only placeholders stay, and the client gets the OVERLOADED errors in order when its wait ends.
+        """
+        quota = guaranteed_quota(self._settings.max_bytes)
+        for connection in self._connections.values():
+            delayed = self._is_delayed(connection.id)  # a delayed request is itself the first of the backlog
+            if connection.backlog and (delayed or connection in self._blocked) and connection.backlog_bytes > quota:
+                self.bytes -= _shed_backlog(connection, keep=int(delayed))
+
+
+def _shed_backlog(connection: Connection, keep: int) -> int:
+    """Replace the backlog, except its first `keep` requests, with placeholders. Return the bytes freed."""
+    head = connection.backlog[0]
+    begin, end = head.position, head.position + keep
+    shed = [placeholder_for(one) for pending in connection.backlog for one in pending.requests[pending.position :]]
+    del shed[:keep]
+    connection.backlog[:] = [
+        PendingRequests(head.requests[begin:end], head.sizes[begin:end], head.deadline_ms, 0, head.refusal),
+        PendingRequests(shed, [0] * len(shed), head.deadline_ms, 0, OVERLOADED),
+    ]
+    return connection.refund_backlog(keep)

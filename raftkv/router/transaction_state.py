@@ -1,0 +1,121 @@
+"""What a connection has watched with WATCH and queued after MULTI. commands/transactions.py acts on this state."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.kv.command import ConnectionCommand, Read, Write
+from raftkv.kv.replies import Failure, Simple
+from raftkv.router.overload.limits import ARGUMENT_BYTES
+
+ITEM_BYTES: Final = 16
+"""The most that a queued command or a watched key takes in a log entry beyond its arguments."""
+
+WATCH_BYTES: Final = 160
+"""The memory that a watched key takes beyond its own bytes."""
+
+Item = Read | Write | ConnectionCommand | Simple | Failure
+"""A queued command, or the reply that EXEC gives in its place."""
+
+
+class TransactionTotals:
+    """The commands queued by all connections of a node, and the memory taken by them and by watched keys."""
+
+    __slots__ = ("commands", "held_bytes")
+
+    def __init__(self) -> None:
+        self.commands = 0
+        self.held_bytes = 0
+
+
+class ClientTransaction:
+    """The watched keys and queued commands of one connection."""
+
+    __slots__ = (
+        "_totals",
+        "aborted",
+        "epoch",
+        "held_bytes",
+        "items",
+        "local",
+        "sets",
+        "size",
+        "watch_lost",
+        "watched",
+    )
+
+    def __init__(self, totals: TransactionTotals) -> None:
+        self._totals = totals
+        self.size = 0
+        """The bytes that the queued commands and watched keys will take in a log entry."""
+        self.held_bytes = 0
+        """The memory that they take now."""
+        self.items: list[Item] | None = None
+        """None outside MULTI."""
+        self.local = 0
+        """How many of `items` are local commands."""
+        self.sets = 0
+        """The estimated time to apply `items`, as a number of short SETs."""
+        self.aborted = False
+        """Whether a request after MULTI was refused, so that EXEC will fail."""
+        self.watched: dict[bytes, int] = {}
+        """The revision of each watched key."""
+        self.watch_lost = False
+        """Whether a WATCH failed, so that the revisions of its keys are unknown."""
+        self.epoch = 0
+        """Incremented by `abandon`, so that the late reply to an earlier WATCH is ignored."""
+
+    @property
+    def queued(self) -> int:
+        """The number of queued commands; -1 outside MULTI, as in CLIENT LIST."""
+        return -1 if self.items is None else len(self.items)
+
+    def begin(self) -> None:
+        """Enter MULTI."""
+        self.items = []
+
+    def queue(self, item: Item, size: int, arguments: int, sets: int) -> None:
+        """Keep `item` until EXEC. Its request has `size` bytes in `arguments` arguments, and costs `sets` SETs."""
+        if self.items is None:
+            raise TypeError("nothing is queued outside of MULTI")
+        self.items.append(item)
+        self._totals.commands += 1
+        self.local += isinstance(item, ConnectionCommand)
+        self.sets += sets
+        self._charge(size + ITEM_BYTES, size + ARGUMENT_BYTES * arguments)
+
+    def abort(self) -> None:
+        """Make EXEC fail, and free the queued commands."""
+        if self.items is not None:
+            self.aborted = True
+            self._drop_items()
+
+    def watch(self, revisions: dict[bytes, int]) -> None:
+        """Watch keys at the given revisions. A key that is watched already keeps its older revision."""
+        for key, revision in revisions.items():
+            if key not in self.watched:
+                self.watched[key] = revision
+                self._charge(len(key) + ITEM_BYTES, len(key) + WATCH_BYTES)
+
+    def abandon(self) -> None:
+        """Leave MULTI and unwatch all keys."""
+        self._drop_items()
+        self._charge(-self.size, -self.held_bytes)
+        self.items = None
+        self.aborted = False
+        self.watched = {}
+        self.watch_lost = False
+        self.epoch += 1
+
+    def _charge(self, size: int, held_bytes: int) -> None:
+        self.size += size
+        self.held_bytes += held_bytes
+        self._totals.held_bytes += held_bytes
+
+    def _drop_items(self) -> None:
+        if self.items:
+            self._totals.commands -= len(self.items)
+            keys, count = sum(map(len, self.watched)), len(self.watched)
+            self._charge(keys + ITEM_BYTES * count - self.size, keys + WATCH_BYTES * count - self.held_bytes)
+            self.items = []
+            self.local = self.sets = 0
