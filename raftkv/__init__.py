@@ -1,4 +1,39 @@
-"""raftkv: a replicated, durable key-value store on a Raft engine of its own. These are its public names."""
+"""raftkv: a Raft-replicated, durable key-value store that speaks the Redis protocol.
+
+This package exports the public API: `connect` and `connect_async`, the embedded `Node`, the replicated objects,
+`Machine`, and the errors. The node and the objects are imported on first use.
+
+For applications::
+
+    client/           the blocking and asyncio clients
+    objects/          the embedded node, replicated objects, state machines and PySyncObj support
+    testing/          in-process clusters for tests
+    aio.py            the replicated objects for asyncio
+    errors.py         the exceptions, which say whether a request took effect
+    connecting.py     `connect` and `connect_async`
+    pytest_plugin.py  the `raftkv_cluster` fixture
+
+Inside a node::
+
+    raft/             the pure Raft core
+    kv/               the key-value state machine and its commands
+    codec/            wire and disk formats
+    storage/          the write-ahead log and the RocksDB state
+    replica/          connects Raft, the log and the state machine
+    membership/       joining a cluster, and the autopilot
+    recovery/         startup, log repair and disaster recovery
+    router/           routes client requests to the leader or the local state
+    node/             assembles a node and drives its loop
+    net/              name resolution and loopback ports
+    server/           sockets, settings and the process
+    sim/              the deterministic simulator
+
+Support::
+
+    __main__.py       `python -m raftkv`
+    _lazy.py          imports public names on first use
+    _moved.py         keeps the import paths of earlier releases working
+"""
 
 from __future__ import annotations
 

@@ -6,16 +6,17 @@ import sys
 from importlib import import_module
 from typing import Final
 
-_OF_OBJECTS: Final = frozenset(
+_FROM_OBJECTS: Final = frozenset(
     {
-        "Machine", "Node", "ReplicatedCounter", "ReplicatedDict", "ReplicatedList", "ReplicatedQueue", "ReplicatedSet", "command", "query",
+        "Machine", "Node", "ReplicatedCounter", "ReplicatedDict", "ReplicatedList", "ReplicatedQueue",
+        "ReplicatedSet", "command", "query",
     }
 )  # fmt: skip
 
 
 def __getattr__(name: str) -> object:
     """Import and return the lazy attribute `name` of the package."""
-    if name in _OF_OBJECTS:
+    if name in _FROM_OBJECTS:
         return getattr(import_module("raftkv.objects"), name)
     if name == "aio":
         return import_module("raftkv.aio")
@@ -24,4 +25,4 @@ def __getattr__(name: str) -> object:
 
 def __dir__() -> list[str]:
     """List the package's names, including the lazy ones, for tab completion."""
-    return sorted({*vars(sys.modules["raftkv"]), *_OF_OBJECTS, "aio"})
+    return sorted({*vars(sys.modules["raftkv"]), *_FROM_OBJECTS, "aio"})

@@ -1,26 +1,39 @@
-"""The Python clients: `Client` for threads, `AsyncClient` for asyncio, and what both are made of.
+"""The Python clients: `Client` for threads and `AsyncClient` for asyncio.
 
-::
+All protocol decisions are made in sans-I/O modules, which use no sockets, read no clock of their own and never wait.
+The two clients differ only in how they connect, transfer bytes and sleep.
 
-    url.py           what a URL says: the nodes, and settings
-    command.py       a command as a value; a method that is written once for clients, pipelines and transactions
-    strings.py  keys.py  hashes.py  lists.py  sets.py  sorted_sets.py  server.py
-                     the methods, by families of commands; commands.py has them all
-    replies.py       bytes to answers, answers to what a method returns
-    session.py       the numbers of the writes of one connection, which make a retry happen once
-    view.py          how new what is read must be, how safe what is written, where that is said of single calls
-    routes.py        which nodes there are, and which to ask; policies.py spreads reads over them
-    call.py          the fate of the commands of one call: what an answer means, what is sent (again), what is told in the end
-    core.py          one call from its first byte to its outcome, as steps that a shell carries out
-    transaction.py   what happens together or not at all, in the same way
-    subscription.py  what is published on channels, in the same way
-    conversation.py  a connection of one's own, for what changes a connection; verbatim.py tells how its answers were written
-    queue.py         commands that wait to be sent together
-    client.py  pool.py  dedicated.py    the shell of sockets and threads
-    aio.py           that of asyncio
+Clients and their I/O::
 
-All decisions are in the modules without sockets; they read no clock and wait for nothing by themselves. The two shells differ only in how
-they open a connection, move bytes and wait.
+    client.py              Client, with its pipelines, transactions and subscriptions
+    pool.py                blocking connections and their pool
+    dedicated.py           Dedicated: one connection for stateful commands
+    aio.py                 AsyncClient, with its connections and pool
+
+Commands and replies::
+
+    command.py             Command, and the descriptor that defines each command method once
+    commands/              the command methods, one module for each Redis command group
+    pipeline.py            the command queue of pipelines and transactions; raising errors
+    replies.py             RESP parsing and conversion of replies to results
+    raw_replies.py         a RESP parser that preserves wire types, for the shell
+
+The sans-I/O protocol::
+
+    protocol.py            one call: connect, find the leader, open a session, send, retry
+    retry.py               which commands to send or resend, and which error to report
+    session.py             sequence numbers that deduplicate retried writes
+    transaction.py         optimistic transactions
+    subscription.py        pub/sub with reconnection
+    dedicated_protocol.py  the state of a dedicated connection
+
+Configuration and routing::
+
+    url.py                 URL parsing and settings
+    address.py             a node's host and port
+    options.py             views: read consistency, write acknowledgement and load balancing
+    topology.py            the known members, the leader and node health
+    load_balancing.py      policies that choose a node for a read
 """
 
 from __future__ import annotations

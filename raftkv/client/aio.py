@@ -22,7 +22,7 @@ from typing import Any, Generic, Literal, SupportsIndex, TypeVar, cast, overload
 from raftkv.client.command import AnyCommand, Awaited, Key, Text, Value, encode, listed
 from raftkv.client.commands import Commands
 from raftkv.client.options import DEFAULT_VIEW, View, Views
-from raftkv.client.pipeline import CommandQueue, all_delivered, any_command, delivered, raise_error, whole
+from raftkv.client.pipeline import CommandQueue, any_command, decode_all, raise_error, unwrap, unwrap_transaction
 from raftkv.client.protocol import (
     CLOSED,
     KEEP_ALIVE_S,
@@ -36,10 +36,10 @@ from raftkv.client.protocol import (
     Outcome,
     Pause,
     Slot,
-    place_for,
+    choose_slot,
 )
 from raftkv.client.replies import Answer, ReplyReader
-from raftkv.client.subscription import ENDED, Listener, Message, Missed, heard
+from raftkv.client.subscription import ENDED, Listener, Message, Missed, decode_event
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import Address, check_timeout, parse_url
 from raftkv.errors import Busy, InvalidRequest, ProtocolError, Unavailable, WatchFailed
@@ -47,7 +47,7 @@ from raftkv.net.addresses import enable_keepalive, reach
 
 _RECEIVE_BYTES = 1 << 16
 _SEND_BYTES = 1 << 18
-_MOST_HEARD = 1024
+_MAX_PUSHES = 1024
 """Maximum replies parsed at once when their number is not known in advance."""
 
 _Result = TypeVar("_Result")
@@ -87,42 +87,42 @@ Connect = Callable[[], socket.socket]
 _Streams = tuple[_Reader, asyncio.StreamWriter]
 
 
-async def _connect(address: Address, timeout_s: float, here: Connect | None) -> _Streams:
-    """Connect through `here` if it is given, otherwise to the first address of the host that accepts.
+async def _connect(address: Address, timeout_s: float, connector: Connect | None) -> _Streams:
+    """Connect through `connector` if it is given, otherwise to the first address of the host that accepts.
 
     Raises:
         OSError: The connection failed.
     """
-    if here is not None:
+    if connector is not None:
         async with asyncio.timeout(timeout_s):
-            return await _open(address, here)
+            return await _open(address, connector)
     return await reach(address.host, address.port, timeout_s, lambda host, port: _open(Address(host, port), None))
 
 
-async def _open(address: Address, here: Connect | None) -> _Streams:
+async def _open(address: Address, connector: Connect | None) -> _Streams:
     loop = asyncio.get_running_loop()
     reader = _Reader()
     protocol = asyncio.StreamReaderProtocol(reader)
-    if here is None:
+    if connector is None:
         transport, _ = await loop.create_connection(lambda: protocol, address.host, address.port)
         enable_keepalive(transport.get_extra_info("socket"), KEEP_ALIVE_S, 2 * KEEP_ALIVE_S)
     else:
         # accepts a socket of any address family
-        transport, _ = await loop.connect_accepted_socket(lambda: protocol, here())
+        transport, _ = await loop.connect_accepted_socket(lambda: protocol, connector())
     return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
 
 
-class _Line:
+class _Connection:
     """A pool slot with its streams. It performs the effects that the core yields."""
 
-    def __init__(self, slot: Slot, epoch: int, here: Connect | None) -> None:
+    def __init__(self, slot: Slot, epoch: int, connector: Connect | None) -> None:
         self.slot = slot
         self.epoch = epoch
         """The pool's epoch when this connection was created."""
-        self._here = here
+        self._connector = connector
         self._streams: _Streams | None = None
         self._reader = ReplyReader()
-        _lines.add(self)
+        _connections.add(self)
 
     async def do(self, effect: Effect) -> Outcome:
         """Perform `effect` and return its outcome."""
@@ -130,13 +130,13 @@ class _Line:
             match effect:
                 case Open(address, timeout_s):
                     self.close()
-                    self._streams = await _connect(address, timeout_s, self._here)
+                    self._streams = await _connect(address, timeout_s, self._connector)
                     if self.slot.ended is not None:  # ended while connecting
                         self.close()
                         return Broken(self.slot.ended)
                     self._reader = ReplyReader()
-                    place = self._streams[1].get_extra_info("peername")
-                    return [place[0].encode(), place[1]] if isinstance(place, tuple) else None
+                    peer = self._streams[1].get_extra_info("peername")
+                    return [peer[0].encode(), peer[1]] if isinstance(peer, tuple) else None
                 case Exchange(data, count, timeout_s, limit_s):
                     return await self._exchange(data, count, timeout_s, limit_s)
                 case Listen(timeout_s):
@@ -188,7 +188,7 @@ class _Line:
         try:
             async with asyncio.timeout(timeout_s):
                 while True:
-                    self._reader.take(answers, _MOST_HEARD)
+                    self._reader.take(answers, _MAX_PUSHES)
                     if answers:
                         return answers
                     received = await reader.read(_RECEIVE_BYTES)
@@ -235,28 +235,28 @@ class _Line:
             with suppress(RuntimeError):  # the event loop is closed, so there is nothing left to abort
                 writer.transport.abort()
 
-    def leave_to_parent(self, nowhere: socket.socket) -> None:
-        """In a forked child, replace the socket's descriptor with that of the unconnected socket `nowhere`.
+    def release_in_child(self, placeholder: socket.socket) -> None:
+        """In a forked child, replace the socket's descriptor with that of the unconnected socket `placeholder`.
 
         This closes the connection in the child only. Closing it through the event loop would also unregister it in the
         parent, because both processes share the kernel's selector.
         """
         if self._streams is not None and not self._streams[1].is_closing():
-            os.dup2(nowhere.fileno(), self._streams[1].get_extra_info("socket").fileno(), inheritable=False)
+            os.dup2(placeholder.fileno(), self._streams[1].get_extra_info("socket").fileno(), inheritable=False)
 
 
-_lines: weakref.WeakSet[_Line] = weakref.WeakSet()
+_connections: weakref.WeakSet[_Connection] = weakref.WeakSet()
 """All connections of this process, including those in use."""
 
 
 class _Pool:
-    """A pool of at most `most` connections for non-blocking calls. See `pool.Pool` for the policy."""
+    """A pool of at most `max_size` connections for non-blocking calls. See `pool.Pool` for the policy."""
 
-    def __init__(self, core: Core, most: int) -> None:
+    def __init__(self, core: Core, max_size: int) -> None:
         self.core = core
-        self.here: Connect | None = None
+        self.connector: Connect | None = None
         """Opens connections to a node that has no network address."""
-        self._most = most
+        self._max_size = max_size
         self._closed = False
         self._epoch = 0
         self.begin()
@@ -268,17 +268,19 @@ class _Pool:
         Old connections are abandoned without being closed, because they are unusable without their loop.
         """
         self._loop: asyncio.AbstractEventLoop | None = None
-        self.idle: list[_Line] = []
-        self._free = asyncio.Semaphore(self._most)
-        self._busy: set[_Line] = set()
+        self.idle: list[_Connection] = []
+        self._free = asyncio.Semaphore(self._max_size)
+        self._busy: set[_Connection] = set()
         """Connections in use by ordinary calls."""
-        self._waiting: set[_Line] = set()
+        self._waiting: set[_Connection] = set()
         """Connections in use by blocking commands. Their number is not limited."""
-        self._kept: weakref.WeakSet[_Line] = weakref.WeakSet()
+        self._dedicated: weakref.WeakSet[_Connection] = weakref.WeakSet()
         """Connections of subscriptions."""
         self._epoch += 1
 
-    async def take(self, timeout_s: float, commands: Sequence[AnyCommand] = (), view: View = DEFAULT_VIEW) -> _Line:
+    async def take(
+        self, timeout_s: float, commands: Sequence[AnyCommand] = (), view: View = DEFAULT_VIEW
+    ) -> _Connection:
         """Borrow a connection for `commands`, preferring one to the node that `view` selects.
 
         Raises:
@@ -286,63 +288,63 @@ class _Pool:
             Unavailable: The client is closed.
             InvalidRequest: The client is bound to another event loop that is still open.
         """
-        self._belong()
-        counts = not any(command.waits_s for command in commands)
-        if counts:
+        self._bind_loop()
+        limited = not any(command.waits_s for command in commands)
+        if limited:
             try:
                 async with asyncio.timeout(timeout_s):
                     await self._free.acquire()
             except TimeoutError as error:
                 raise Busy(
-                    f"all {self._most} connections were in use for {timeout_s:g} s; the call did not happen"
+                    f"all {self._max_size} connections were in use for {timeout_s:g} s; the call did not happen"
                 ) from error
         if self._closed:
-            if counts:
+            if limited:
                 self._free.release()
             raise Unavailable(self.core.ended or CLOSED)
         target = self.core.target(commands, view)
-        room = not self.idle or len(self._busy) + len(self.idle) < self._most
-        place = place_for([line.slot for line in self.idle], target, room)
-        line = _Line(self.core.slot(), self._epoch, self.here) if place is None else self.idle.pop(place)
-        (self._busy if counts else self._waiting).add(line)
-        line.check()
-        line.target(target)
-        return line
+        room = not self.idle or len(self._busy) + len(self.idle) < self._max_size
+        position = choose_slot([conn.slot for conn in self.idle], target, room)
+        conn = (
+            _Connection(self.core.slot(), self._epoch, self.connector) if position is None else self.idle.pop(position)
+        )
+        (self._busy if limited else self._waiting).add(conn)
+        conn.check()
+        conn.target(target)
+        return conn
 
-    def _belong(self) -> None:
+    def _bind_loop(self) -> None:
         loop = asyncio.get_running_loop()
         if self._loop is not None and self._loop is not loop:
             if not self._loop.is_closed():
-                raise InvalidRequest(
-                    "this client is in use in another event loop, and belongs to it; make one for each loop"
-                )
+                raise InvalidRequest("this client belongs to another event loop; create one client for each loop")
             self.begin()
         self._loop = loop
 
-    def extra(self) -> _Line:
+    def dedicated(self) -> _Connection:
         """Return a long-lived connection that does not count towards the pool size.
 
         Raises:
             Unavailable: The client is closed.
             InvalidRequest: The client is bound to another event loop that is still open.
         """
-        self._belong()
+        self._bind_loop()
         if self._closed:
             raise Unavailable(self.core.ended or CLOSED)
-        line = _Line(self.core.slot(), self._epoch, self.here)
-        self._kept.add(line)
-        return line
+        conn = _Connection(self.core.slot(), self._epoch, self.connector)
+        self._dedicated.add(conn)
+        return conn
 
-    def give_back(self, line: _Line) -> None:
+    def give_back(self, conn: _Connection) -> None:
         """Return a borrowed connection to the pool. See `Pool.give_back`."""
-        if line.epoch != self._epoch:
+        if conn.epoch != self._epoch:
             return
-        if line in self._busy:
-            self._busy.remove(line)
+        if conn in self._busy:
+            self._busy.remove(conn)
             self._free.release()
-        self._waiting.discard(line)
-        self.idle.append(line)
-        while self.idle and (self._closed or len(self._busy) + len(self.idle) > self._most + len(self._waiting)):
+        self._waiting.discard(conn)
+        self.idle.append(conn)
+        while self.idle and (self._closed or len(self._busy) + len(self.idle) > self._max_size + len(self._waiting)):
             self.idle.pop(0).drop()
 
     def close(self, failed: bool = False) -> None:
@@ -350,38 +352,38 @@ class _Pool:
         self._closed = True
         self._free.release()  # wake one waiter, which wakes the next
         idle, self.idle = self.idle, []
-        for line in idle:
-            line.close()
-        for line in tuple(self._kept):
+        for conn in idle:
+            conn.close()
+        for conn in tuple(self._dedicated):
             if failed:
-                line.drop()
+                conn.drop()
             else:
-                line.end(self.core.ended or CLOSED)
+                conn.end(self.core.ended or CLOSED)
 
-    async def drive(self, line: _Line, flow: Generator[Effect, Outcome, _Returned]) -> _Returned:
-        """Run the generator `flow` to completion, performing its effects on `line`, and return its result.
+    async def drive(self, conn: _Connection, flow: Generator[Effect, Outcome, _Returned]) -> _Returned:
+        """Run the generator `flow` to completion, performing its effects on `conn`, and return its result.
 
         Raises:
             Unavailable: The connection belongs to another event loop or process.
         """
-        if line.epoch != self._epoch:
+        if conn.epoch != self._epoch:
             raise Unavailable(
-                "this transaction or subscription began in another event loop or process; nothing of it happens here"
+                "this transaction or subscription began in another event loop or process and cannot continue here"
             )
         effect: Effect | None = None
         outcome: Outcome = None
         try:
             while True:
                 effect = flow.send(outcome)
-                outcome = await line.do(effect)
+                outcome = await conn.do(effect)
         except StopIteration as stop:
             return cast("_Returned", stop.value)
         except BaseException as error:  # cancelled midway: late replies would be matched to other requests
             flow.close()
             listened = isinstance(error, asyncio.CancelledError) and isinstance(effect, Listen)
             # A cancelled Listen has no request outstanding, so its connection stays usable.
-            if not listened or line.slot.address is None:
-                line.drop()
+            if not listened or conn.slot.address is None:
+                conn.drop()
             raise
 
 
@@ -389,24 +391,24 @@ _pools: weakref.WeakSet[_Pool] = weakref.WeakSet()
 """All pools of this process."""
 
 
-_of_the_parent: list[_Line] = []
+_inherited: list[_Connection] = []
 """Connections inherited from the parent process. They stay referenced, because garbage collection would close them
 through the event loop."""
 
 
-def _begin_anew() -> None:
-    _of_the_parent.extend(_lines)
-    _lines.clear()
+def _reset_after_fork() -> None:
+    _inherited.extend(_connections)
+    _connections.clear()
     for pool in tuple(_pools):
         pool.begin()
     # without a spare socket, they stay open until this process exits
-    with suppress(OSError), socket.socket() as nowhere:
-        for line in _of_the_parent:
-            line.leave_to_parent(nowhere)
+    with suppress(OSError), socket.socket() as placeholder:
+        for conn in _inherited:
+            conn.release_in_child(placeholder)
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_begin_anew)
+    os.register_at_fork(after_in_child=_reset_after_fork)
 
 
 class AsyncClient(Awaited[Text], Commands, Views):
@@ -469,7 +471,7 @@ class AsyncClient(Awaited[Text], Commands, Views):
 
     def connect_by(self, connect: Connect) -> None:
         """Open all future connections with `connect`, for a node that has no network address."""
-        self._pool.here = connect
+        self._pool.connector = connect
 
     def within(self, timeout: float) -> AsyncClient[Text]:
         """Return a view of this client with a timeout of `timeout` seconds per call.
@@ -490,7 +492,7 @@ class AsyncClient(Awaited[Text], Commands, Views):
     async def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:  # noqa: ASYNC109
         """Run a `Command` and return its result. `timeout`, in seconds, overrides the client's timeout."""
         [outcome] = await self._perform([command], timeout)
-        return delivered(outcome, self._decode)
+        return unwrap(outcome, self._decode)
 
     async def execute(self, *args: Value, timeout: float | None = None) -> Any:  # noqa: ASYNC109
         """Run any command by name. See `raftkv.client.Client.execute`."""
@@ -547,13 +549,13 @@ class AsyncClient(Awaited[Text], Commands, Views):
         pool, view = self._pool, self._view
         timeout_s = self._seconds(timeout)
         began_s = monotonic()
-        line = await pool.take(timeout_s, commands, view)
+        conn = await pool.take(timeout_s, commands, view)
         try:
             return await pool.drive(
-                line, pool.core.perform(line.slot, commands, timeout_s - (monotonic() - began_s), view)
+                conn, pool.core.perform(conn.slot, commands, timeout_s - (monotonic() - began_s), view)
             )
         finally:
-            pool.give_back(line)
+            pool.give_back(conn)
 
 
 class AsyncPipeline(CommandQueue):
@@ -576,7 +578,7 @@ class AsyncPipeline(CommandQueue):
         """Send the queued commands and return their results. See `raftkv.client.Pipeline.execute`."""
         commands = self.take()
         outcomes = await self._client._perform(commands, self._timeout) if commands else []
-        results = all_delivered(outcomes, self._client._decode)
+        results = decode_all(outcomes, self._client._decode)
         if raise_on_error:
             raise_error([*map(self._client._pool.core.with_kind, commands)], results)
         return results
@@ -593,42 +595,42 @@ class AsyncTransaction(CommandQueue, Generic[Text]):
         self._watch = tuple(map(encode, watch))
         self._timeout_s = client._seconds(timeout)
         self._end_s = end_s
-        self._place: tuple[_Line, Attempt] | None = None
-        self._turn = asyncio.Lock()  # concurrent reads share one connection
+        self._active: tuple[_Connection, Attempt] | None = None
+        self._lock = asyncio.Lock()  # concurrent reads share one connection
         self.results: list[Any] = []
         """The result of each queued command, available after the block."""
 
     async def __aenter__(self) -> AsyncTransaction[Text]:
         pool = self._client._pool
-        line = await pool.take(self._timeout_s)
-        attempt = Attempt(pool.core, line.slot, self._watch, self._timeout_s, self._client._view, self._end_s)
-        self._place = line, attempt
+        conn = await pool.take(self._timeout_s)
+        attempt = Attempt(pool.core, conn.slot, self._watch, self._timeout_s, self._client._view, self._end_s)
+        self._active = conn, attempt
         try:
-            whole(await pool.drive(line, attempt.begin()))
+            unwrap_transaction(await pool.drive(conn, attempt.begin()))
         except BaseException:
-            self._leave(line)
+            self._leave(conn)
             raise
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if self._place is None:
+        if self._active is None:
             return
-        line, attempt = self._place
+        conn, attempt = self._active
         pool = self._client._pool
         commands = self.take()
         try:
-            async with self._turn:  # a task that was not awaited may still be reading
+            async with self._lock:  # a task that was not awaited may still be reading
                 if error is None:
-                    outcomes = whole(await pool.drive(line, attempt.commit(commands)))
-                    self.results = all_delivered(outcomes, self._client._decode)
+                    outcomes = unwrap_transaction(await pool.drive(conn, attempt.commit(commands)))
+                    self.results = decode_all(outcomes, self._client._decode)
                 else:
                     # Another event loop or process has nothing to undo; let `error` propagate.
                     with suppress(Unavailable):
-                        await pool.drive(line, attempt.abandon())
+                        await pool.drive(conn, attempt.abandon())
         finally:
-            self._leave(line)
+            self._leave(conn)
         if error is None:
             raise_error(commands, self.results)
 
@@ -637,24 +639,24 @@ class AsyncTransaction(CommandQueue, Generic[Text]):
         """A view whose commands run immediately, for the reads that the transaction depends on."""
         return AsyncNow(self)
 
-    def _leave(self, line: _Line) -> None:
-        self._place = None
+    def _leave(self, conn: _Connection) -> None:
+        self._active = None
         # If the lock is held, the exit was cancelled during a read, and the reading task returns the connection.
-        if not self._turn.locked():
-            self._client._pool.give_back(line)
+        if not self._lock.locked():
+            self._client._pool.give_back(conn)
 
-    async def _look(self, command: AnyCommand) -> Any:
-        async with self._turn:
-            if self._place is None:
-                raise Unavailable("the transaction is over, or has not begun")
-            line, attempt = self._place
+    async def _run_now(self, command: AnyCommand) -> Any:
+        async with self._lock:
+            if self._active is None:
+                raise Unavailable("the transaction has ended or has not begun")
+            conn, attempt = self._active
             try:
-                [outcome] = whole(await self._client._pool.drive(line, attempt.look(command)))
+                [outcome] = unwrap_transaction(await self._client._pool.drive(conn, attempt.look(command)))
             finally:
-                if self._place is None:
-                    line.drop()  # UNWATCH was never sent on it
-                    self._client._pool.give_back(line)
-        return delivered(outcome, self._client._decode)
+                if self._active is None:
+                    conn.drop()  # UNWATCH was never sent on it
+                    self._client._pool.give_back(conn)
+        return unwrap(outcome, self._client._decode)
 
 
 class AsyncSubscription(Generic[Text]):
@@ -665,13 +667,13 @@ class AsyncSubscription(Generic[Text]):
     ) -> None:
         self._pool = client._pool
         self._decode = client._decode
-        self._line = line = self._pool.extra()
+        self._conn = conn = self._pool.dedicated()
         self._listener = Listener(
-            self._pool.core, line.slot, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s
+            self._pool.core, conn.slot, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s
         )
 
     async def __aenter__(self) -> AsyncSubscription[Text]:
-        await self._pool.drive(self._line, self._listener.begin())
+        await self._pool.drive(self._conn, self._listener.begin())
         return self
 
     async def __aexit__(
@@ -692,12 +694,12 @@ class AsyncSubscription(Generic[Text]):
 
     async def get(self, timeout: float | None = None) -> Message[Text] | Missed | None:  # noqa: ASYNC109
         """Return the next event, or None after `timeout` seconds. See `raftkv.client.Subscription.get`."""
-        event = await self._pool.drive(self._line, self._listener.next(timeout))
-        return cast("Message[Text] | Missed | None", heard(event, self._decode))
+        event = await self._pool.drive(self._conn, self._listener.next(timeout))
+        return cast("Message[Text] | Missed | None", decode_event(event, self._decode))
 
     def close(self) -> None:
         """End the subscription and any running iteration."""
-        self._line.end(ENDED)
+        self._conn.end(ENDED)
 
 
 class AsyncNow(Awaited[Text], Commands):
@@ -708,4 +710,4 @@ class AsyncNow(Awaited[Text], Commands):
 
     async def run(self, command: AnyCommand) -> Any:
         """Run `command` immediately and return its result."""
-        return await self._transaction._look(command)
+        return await self._transaction._run_now(command)

@@ -19,10 +19,10 @@ from typing import Any, Generic, Literal, TypeVar, cast, overload
 from raftkv.client.command import AnyCommand, Blocking, Key, Text, Value, encode, listed
 from raftkv.client.commands import Commands
 from raftkv.client.options import View, Views
-from raftkv.client.pipeline import CommandQueue, all_delivered, any_command, delivered, raise_error, whole
-from raftkv.client.pool import Connect, Line, Pool
+from raftkv.client.pipeline import CommandQueue, any_command, decode_all, raise_error, unwrap, unwrap_transaction
+from raftkv.client.pool import Connect, Connection, Pool
 from raftkv.client.protocol import Core
-from raftkv.client.subscription import ENDED, Listener, Message, Missed, heard
+from raftkv.client.subscription import ENDED, Listener, Message, Missed, decode_event
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import check_timeout, parse_url
 from raftkv.errors import Unavailable, WatchFailed
@@ -131,7 +131,7 @@ class Client(Blocking[Text], Commands, Views):
     def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:
         """Run a `Command` and return its result. `timeout`, in seconds, overrides the client's timeout."""
         [outcome] = self._perform([command], timeout)
-        return delivered(outcome, self._decode)
+        return unwrap(outcome, self._decode)
 
     def execute(self, *args: Value, timeout: float | None = None) -> Any:
         """Run any command by name: ``client.execute("CONFIG", "GET", "maxmemory")``.
@@ -236,13 +236,13 @@ class Client(Blocking[Text], Commands, Views):
         pool, view = self._pool, self._view
         timeout_s = self._seconds(timeout)
         began_s = time.monotonic()
-        line = pool.take(timeout_s, commands, view)
+        conn = pool.take(timeout_s, commands, view)
         try:
             return pool.drive(
-                line, pool.core.perform(line.slot, commands, timeout_s - (time.monotonic() - began_s), view)
+                conn, pool.core.perform(conn.slot, commands, timeout_s - (time.monotonic() - began_s), view)
             )
         finally:
-            pool.give_back(line)
+            pool.give_back(conn)
 
 
 class Pipeline(CommandQueue):
@@ -285,7 +285,7 @@ class Pipeline(CommandQueue):
         """
         commands = self.take()
         outcomes = self._client._perform(commands, self._timeout) if commands else []
-        results = all_delivered(outcomes, self._client._decode)
+        results = decode_all(outcomes, self._client._decode)
         if raise_on_error:
             raise_error([*map(self._client._pool.core.with_kind, commands)], results)
         return results
@@ -314,40 +314,40 @@ class Transaction(CommandQueue, Generic[Text]):
         self._watch = tuple(map(encode, watch))
         self._timeout_s = client._seconds(timeout)
         self._end_s = end_s
-        self._place: tuple[Line, Attempt] | None = None
+        self._active: tuple[Connection, Attempt] | None = None
         self.results: list[Any] = []
         """The result of each queued command, available after the block."""
 
     def __enter__(self) -> Transaction[Text]:
         pool = self._client._pool
-        line = pool.take(self._timeout_s)
-        attempt = Attempt(pool.core, line.slot, self._watch, self._timeout_s, self._client._view, self._end_s)
-        self._place = line, attempt
+        conn = pool.take(self._timeout_s)
+        attempt = Attempt(pool.core, conn.slot, self._watch, self._timeout_s, self._client._view, self._end_s)
+        self._active = conn, attempt
         try:
-            whole(pool.drive(line, attempt.begin()))
+            unwrap_transaction(pool.drive(conn, attempt.begin()))
         except BaseException:
-            self._leave(line)
+            self._leave(conn)
             raise
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if self._place is None:
+        if self._active is None:
             return
-        line, attempt = self._place
+        conn, attempt = self._active
         pool = self._client._pool
         commands = self.take()
         try:
             if error is None:
-                outcomes = whole(pool.drive(line, attempt.commit(commands)))
-                self.results = all_delivered(outcomes, self._client._decode)
+                outcomes = unwrap_transaction(pool.drive(conn, attempt.commit(commands)))
+                self.results = decode_all(outcomes, self._client._decode)
             else:
                 # a child forked inside the block has nothing to undo; let `error` propagate
                 with suppress(Unavailable):
-                    pool.drive(line, attempt.abandon())
+                    pool.drive(conn, attempt.abandon())
         finally:
-            self._leave(line)
+            self._leave(conn)
         if error is None:
             raise_error(commands, self.results)
 
@@ -356,16 +356,16 @@ class Transaction(CommandQueue, Generic[Text]):
         """A view whose commands run immediately, for the reads that the transaction depends on."""
         return Now(self)
 
-    def _leave(self, line: Line) -> None:
-        self._place = None
-        self._client._pool.give_back(line)
+    def _leave(self, conn: Connection) -> None:
+        self._active = None
+        self._client._pool.give_back(conn)
 
-    def _look(self, command: AnyCommand) -> Any:
-        if self._place is None:
-            raise Unavailable("the transaction is over, or has not begun")
-        line, attempt = self._place
-        [outcome] = whole(self._client._pool.drive(line, attempt.look(command)))
-        return delivered(outcome, self._client._decode)
+    def _run_now(self, command: AnyCommand) -> Any:
+        if self._active is None:
+            raise Unavailable("the transaction has ended or has not begun")
+        conn, attempt = self._active
+        [outcome] = unwrap_transaction(self._client._pool.drive(conn, attempt.look(command)))
+        return unwrap(outcome, self._client._decode)
 
 
 class Subscription(Generic[Text]):
@@ -380,11 +380,11 @@ class Subscription(Generic[Text]):
     ) -> None:
         self._pool = client._pool
         self._decode = client._decode
-        self._line = line = self._pool.extra()
+        self._conn = conn = self._pool.dedicated()
         self._listener = Listener(
-            self._pool.core, line.slot, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s
+            self._pool.core, conn.slot, [*map(encode, channels)], [*map(encode, listed(patterns))], timeout_s
         )
-        self._pool.drive(line, self._listener.begin())
+        self._pool.drive(conn, self._listener.begin())
 
     def __enter__(self) -> Subscription[Text]:
         return self
@@ -420,12 +420,12 @@ class Subscription(Generic[Text]):
         """
         return cast(
             "Message[Text] | Missed | None",
-            heard(self._pool.drive(self._line, self._listener.next(timeout)), self._decode),
+            decode_event(self._pool.drive(self._conn, self._listener.next(timeout)), self._decode),
         )
 
     def close(self) -> None:
         """End the subscription. Calling this from another thread ends a running iteration."""
-        self._line.end(ENDED)
+        self._conn.end(ENDED)
 
 
 class Now(Blocking[Text], Commands):
@@ -436,4 +436,4 @@ class Now(Blocking[Text], Commands):
 
     def run(self, command: AnyCommand) -> Any:
         """Run `command` immediately and return its result."""
-        return self._transaction._look(command)
+        return self._transaction._run_now(command)

@@ -102,7 +102,7 @@ class Command(Generic[AsBytes, AsText]):
         left_s = max(seconds, SHORTEST_WAIT_S)
         return (
             *self.args[: self.wait_at],
-            _spell_ms(left_s) if self.wait_in_ms else b"%.3f" % left_s,
+            _format_ms(left_s) if self.wait_in_ms else b"%.3f" % left_s,
             *self.args[self.wait_at + 1 :],
         )
 
@@ -123,7 +123,7 @@ def encode(value: Value) -> bytes:
         try:
             return value.encode()
         except UnicodeEncodeError as error:
-            raise InvalidRequest(f"an argument cannot be written in UTF-8: {error.reason}; give it as bytes") from error
+            raise InvalidRequest(f"an argument cannot be encoded as UTF-8: {error.reason}; pass it as bytes") from error
     if isinstance(value, bool) or not isinstance(value, int | float | bytearray | memoryview):
         raise InvalidRequest(f"an argument is {type(value).__name__}; it must be bytes, str, int or float")
     if isinstance(value, bytearray | memoryview):
@@ -146,7 +146,7 @@ def write(shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, 
     return Command(tuple(map(encode, args)), Kind.WRITE, shape)
 
 
-def _spell_ms(seconds: float) -> bytes:
+def _format_ms(seconds: float) -> bytes:
     return b"%d" % max(int(seconds * 1000), 1)
 
 
@@ -160,7 +160,7 @@ def waiting_read(
     """
     _check_wait(waits_s)
     return Command(
-        (encode(name), encode(option), _spell_ms(waits_s), *map(encode, args)), Kind.READ, shape, waits_s, 2, True
+        (encode(name), encode(option), _format_ms(waits_s), *map(encode, args)), Kind.READ, shape, waits_s, 2, True
     )
 
 

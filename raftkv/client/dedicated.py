@@ -6,7 +6,7 @@ import os
 import random
 import time
 
-from raftkv.client.dedicated_protocol import Conversation, Saying
+from raftkv.client.dedicated_protocol import DedicatedProtocol, ReplyFlow
 from raftkv.client.pool import Pool
 from raftkv.client.protocol import Core
 from raftkv.client.raw_replies import VerbatimReader
@@ -29,23 +29,23 @@ class Dedicated:
         core = Core(settings, time.monotonic, random.Random(), os.urandom, protocol=2)
         self._timeout_s = settings.timeout_s
         self._pool = Pool(core, 1, VerbatimReader)
-        self._line = self._pool.extra()
-        self._conversation = Conversation(core, self._line.slot)
+        self._conn = self._pool.dedicated()
+        self._protocol = DedicatedProtocol(core, self._conn.slot)
 
     @property
     def address(self) -> Address | None:
         """The connected node, or None."""
-        return self._line.slot.address
+        return self._conn.slot.address
 
     @property
     def in_transaction(self) -> bool:
         """Whether MULTI has been sent and not yet ended by EXEC or DISCARD."""
-        return self._conversation.in_transaction
+        return self._protocol.in_transaction
 
     @property
     def commands(self) -> list[str]:
         """The server's command names in upper case. Empty until a node has been reached."""
-        return sorted(self._conversation.known)
+        return sorted(self._protocol.known)
 
     def reach(self) -> None:
         """Connect, unless already connected.
@@ -53,7 +53,7 @@ class Dedicated:
         Raises:
             Unavailable: No node was reachable in time.
         """
-        self._drive(self._conversation.reach(self._timeout_s))
+        self._drive(self._protocol.reach(self._timeout_s))
 
     def say(self, *args: bytes) -> Answer:
         """Send a command and return its reply. An error reply is returned as a `ReplyError`, not raised.
@@ -64,8 +64,8 @@ class Dedicated:
             InvalidRequest: The command would break the rule of one reply per command. It was not sent.
             ReplyError: The node rejected the credentials while connecting.
         """
-        self._line.check()
-        return self._drive(self._conversation.say(args, self._timeout_s))
+        self._conn.check()
+        return self._drive(self._protocol.say(args, self._timeout_s))
 
     def listen(self) -> Answer:
         """Wait for the next message of a subscription and return it.
@@ -73,18 +73,18 @@ class Dedicated:
         Raises:
             Unavailable: The connection broke, which ended the subscription.
         """
-        return self._drive(self._conversation.listen())
+        return self._drive(self._protocol.listen())
 
     def close(self) -> None:
         """Close the connection. The next command opens a new one."""
-        self._line.drop()
-        self._conversation.forget()
+        self._conn.drop()
+        self._protocol.forget()
 
-    def _drive(self, flow: Saying) -> Answer:
+    def _drive(self, flow: ReplyFlow) -> Answer:
         try:
-            said = self._pool.drive(self._line, flow)
+            said = self._pool.drive(self._conn, flow)
         except BaseException:  # interrupted midway, which drops the connection
-            self._conversation.forget()
+            self._protocol.forget()
             raise
         if isinstance(said, RaftkvError) and not isinstance(said, ReplyError):
             raise said

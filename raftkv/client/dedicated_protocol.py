@@ -24,12 +24,12 @@ from raftkv.client.retry import REFUSALS
 from raftkv.client.url import LONGEST_TIMEOUT_S
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
 
-Saying = Generator[Effect, Outcome, Answer | RaftkvError]
+ReplyFlow = Generator[Effect, Outcome, Answer | RaftkvError]
 """A flow that returns the reply, which may be an error reply, or the error that prevented one."""
 
 _ON_CONNECTION: Final = frozenset({
-    "AUTH", "CLIENT", "DISCARD", "HELLO", "MULTI", "PING", "PSUBSCRIBE", "READONLY", "READWRITE", "RESET", "ROLE", "SELECT", "SSUBSCRIBE",
-    "SUBSCRIBE", "UNWATCH", "WATCH",
+    "AUTH", "CLIENT", "DISCARD", "HELLO", "MULTI", "PING", "PSUBSCRIBE", "READONLY", "READWRITE", "RESET", "ROLE",
+    "SELECT", "SSUBSCRIBE", "SUBSCRIBE", "UNWATCH", "WATCH",
 })  # fmt: skip
 """Commands that affect only the connection. Their effect ends with it, so they are safe to retry on another."""
 _UNSUBSCRIBE: Final = frozenset({"PUNSUBSCRIBE", "SUNSUBSCRIBE", "UNSUBSCRIBE"})
@@ -38,14 +38,14 @@ _SUBSCRIBED: Final = frozenset({b"psubscribe", b"ssubscribe", b"subscribe"})
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class CommandInfo:
     """What the server reports about a command. A `blocking` command may wait as long as its arguments say."""
 
     kind: Kind
     blocking: bool
 
 
-class Conversation:
+class DedicatedProtocol:
     """Tracks the state of one dedicated connection and runs commands on it.
 
     Args:
@@ -56,7 +56,7 @@ class Conversation:
     def __init__(self, core: Core, slot: Slot) -> None:
         self._core = core
         self._slot = slot
-        self.known: dict[str, Known] = {}
+        self.known: dict[str, CommandInfo] = {}
         """The server's commands by upper-case name. Empty until a node has been reached."""
         self.in_transaction = False
         self.watching = False
@@ -66,12 +66,12 @@ class Conversation:
         """Whether the connection holds state that a reconnection would lose."""
         return self.in_transaction or self.watching
 
-    def reach(self, timeout_s: float) -> Saying:
+    def reach(self, timeout_s: float) -> ReplyFlow:
         """Connect and load the command table. Return None on success, or `Unavailable`."""
         problem = yield from self._reach(self._core.clock() + timeout_s)
         return None if problem is None else Unavailable(f"{problem}; no node was reached within {timeout_s:g} s")
 
-    def say(self, args: Sequence[bytes], timeout_s: float) -> Saying:
+    def say(self, args: Sequence[bytes], timeout_s: float) -> ReplyFlow:
         """Send a command and return its reply or error.
 
         Args:
@@ -79,26 +79,26 @@ class Conversation:
             timeout_s: Seconds allowed. Once sent, a blocking command waits as long as its arguments say.
         """
         command: AnyCommand = Command(tuple(args), Kind.OTHER, as_is)
-        refused = _not_here(command)
+        refused = _unsupported(command)
         if refused is not None:
             return refused
         if self.bound:
-            return (yield from self._say_bound(command, timeout_s))
+            return (yield from self._send_bound(command, timeout_s))
         deadline_s = self._core.clock() + timeout_s
         problem = yield from self._reach(deadline_s)
         if problem is not None:
             return Unavailable(
                 f"{problem}; no node was reached within {timeout_s:g} s, and {command.name} did not happen"
             )
-        known = self.known.get(command.name, Known(Kind.OTHER, False))
+        known = self.known.get(command.name, CommandInfo(Kind.OTHER, False))
         if known.blocking or known.kind not in (Kind.READ, Kind.WRITE):
-            return (yield from self._say_once(command, deadline_s, known.blocking))
+            return (yield from self._send_without_session(command, deadline_s, known.blocking))
         command = Command(command.args, known.kind, as_is)
         [outcome] = yield from self._core.perform(self._slot, [command], max(deadline_s - self._core.clock(), 0.001))
         said: Answer | RaftkvError = outcome
         return said
 
-    def listen(self) -> Saying:
+    def listen(self) -> ReplyFlow:
         """Wait for the next message on a subscribed connection."""
         outcome = yield Exchange(b"", 1, LONGEST_TIMEOUT_S)
         if isinstance(outcome, list):
@@ -112,15 +112,15 @@ class Conversation:
 
     # Sending.
 
-    def _say_bound(self, command: AnyCommand, timeout_s: float) -> Saying:
+    def _send_bound(self, command: AnyCommand, timeout_s: float) -> ReplyFlow:
         """Send a command inside WATCH or MULTI, where failover is impossible."""
-        known = self.known.get(command.name, Known(Kind.OTHER, False))
+        known = self.known.get(command.name, CommandInfo(Kind.OTHER, False))
         reason = "it was closed"
         if self._slot.address is not None:
-            patience_s = LONGEST_TIMEOUT_S if known.blocking and not self.in_transaction else timeout_s
-            outcome = yield Exchange(encode_request(command.args), 1, patience_s)
+            attempt_timeout_s = LONGEST_TIMEOUT_S if known.blocking and not self.in_transaction else timeout_s
+            outcome = yield Exchange(encode_request(command.args), 1, attempt_timeout_s)
             if isinstance(outcome, list):
-                return self._noted(command, outcome[0])
+                return self._track_state(command, outcome[0])
             reason = outcome.reason if outcome is not None else reason
             yield from self._core.leave(self._slot)
             without_effect = known.kind is Kind.READ or command.name in _ON_CONNECTION
@@ -129,22 +129,18 @@ class Conversation:
                 what = "the transaction" if self.in_transaction else command.name
                 self.forget()
                 return Uncertain(f"the connection broke ({reason}); {what} may have happened")
-        lost = (
-            "nothing of the transaction that was begun on it happened"
-            if self.in_transaction
-            else "nothing is watched any more"
-        )
+        lost = "its open transaction did not happen" if self.in_transaction else "its keys are no longer watched"
         self.forget()
-        return Unavailable(f"the connection is gone ({reason}), and {lost}; begin again")
+        return Unavailable(f"the connection is gone ({reason}), and {lost}; start again")
 
-    def _say_once(self, command: AnyCommand, deadline_s: float, blocking: bool) -> Saying:
+    def _send_without_session(self, command: AnyCommand, deadline_s: float, blocking: bool) -> ReplyFlow:
         """Send a command outside a session. Retry only after a refusal, or if it affects only the connection."""
         failures = 0
         while True:
-            patience_s = LONGEST_TIMEOUT_S if blocking else max(deadline_s - self._core.clock(), 0.001)
-            outcome = yield Exchange(encode_request(command.args), 1, patience_s)
+            attempt_timeout_s = LONGEST_TIMEOUT_S if blocking else max(deadline_s - self._core.clock(), 0.001)
+            outcome = yield Exchange(encode_request(command.args), 1, attempt_timeout_s)
             if isinstance(outcome, list):
-                answer = self._noted(command, outcome[0])
+                answer = self._track_state(command, outcome[0])
                 if not (isinstance(answer, ReplyError) and answer.code in REFUSALS):
                     return answer
                 reason = str(answer)
@@ -163,7 +159,7 @@ class Conversation:
         """Connect and load the command table. Return None on success, or the reason for the failure."""
         core, slot = self._core, self._slot
         failures = 0
-        problem: str | None = "no node was asked"
+        problem: str | None = "no node was tried"
         while (left_s := deadline_s - core.clock()) > 0:
             problem = yield from core.connect(slot, left_s)
             if problem is None and self.known:
@@ -172,7 +168,7 @@ class Conversation:
                 answer, problem = yield from core.ask(slot, encode_request((b"COMMAND",)), left_s)
                 if problem is None:
                     self.known = commands_in(answer)
-                    return None if self.known else f"{slot.address} does not tell its commands: {str(answer)[:200]}"
+                    return None if self.known else f"{slot.address} did not list its commands: {str(answer)[:200]}"
             failures += 1
             yield from self._pause(failures, deadline_s)
         return problem
@@ -184,8 +180,8 @@ class Conversation:
 
     # Replies.
 
-    def _noted(self, command: AnyCommand, answer: Answer) -> Answer | RaftkvError:
-        """Update the connection state from `answer` and return the outcome. A login also applies to later connections."""
+    def _track_state(self, command: AnyCommand, answer: Answer) -> Answer | RaftkvError:
+        """Update the connection state from `answer` and return the outcome. A login survives reconnections."""
         match command.name:
             case "EXEC" | "DISCARD" | "RESET":
                 self.forget()
@@ -216,14 +212,14 @@ def _login_in(args: Sequence[bytes]) -> tuple[bytes, bytes] | None:
     return None
 
 
-def commands_in(answer: Answer) -> dict[str, Known]:
+def commands_in(answer: Answer) -> dict[str, CommandInfo]:
     """Parse a COMMAND reply, including subcommands under names such as ``CLIENT LIST``."""
-    found: dict[str, Known] = {}
+    found: dict[str, CommandInfo] = {}
     for row in as_list(answer) if isinstance(answer, list) else []:
         match row:
             case [bytes(name), int(), list(flags), *rest]:
                 upper = name.decode("utf-8", "replace").upper().replace("|", " ")
-                found[upper] = Known(kind_of(row), b"blocking" in flags)
+                found[upper] = CommandInfo(kind_of(row), b"blocking" in flags)
                 if len(rest) > 6:
                     found |= commands_in(rest[6])
     return found
@@ -234,13 +230,11 @@ def subscribed(answer: Answer) -> bool:
     return isinstance(answer, list) and bool(answer) and isinstance(answer[0], bytes) and answer[0] in _SUBSCRIBED
 
 
-def _not_here(command: AnyCommand) -> RaftkvError | None:
+def _unsupported(command: AnyCommand) -> RaftkvError | None:
     """Return an error if `command` would break the rule of one reply per command, or else None."""
     if command.name in _UNSUBSCRIBE:
-        return InvalidRequest(
-            "there is no subscription here: SUBSCRIBE shows messages until it is interrupted, and that ends it"
-        )
+        return InvalidRequest("there is no subscription to end: SUBSCRIBE shows messages until it is interrupted")
     if command.name in _STREAMS or [part.upper() for part in command.args[:2]] == [b"CLIENT", b"REPLY"]:
         what = command.name if command.name in _STREAMS else "CLIENT REPLY"
-        return InvalidRequest(f"{what} is not for people: commands would have no answers, or more than one")
+        return InvalidRequest(f"{what} is not supported here: each command must have exactly one reply")
     return None

@@ -18,12 +18,10 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
+from raftkv.client.address import Address
 from raftkv.errors import InvalidSettings
-
-if TYPE_CHECKING:
-    from raftkv.client.url import Address
 
 
 class Candidate(NamedTuple):
@@ -91,7 +89,7 @@ def _weighted(text: str) -> Policy:
     for part in text.split(","):
         name, _, number = part.rpartition("=")
         if not (name and number.isascii() and number.isdecimal()):
-            raise InvalidSettings(f"weighted names {part!r}; write host=number, as in weighted:10.0.0.1=3,10.0.0.2=1")
+            raise InvalidSettings(f"invalid weight {part!r}; write host=number, as in weighted:10.0.0.1=3,10.0.0.2=1")
         weights[name] = float(number)
     return Weighted(weights)
 
@@ -99,7 +97,7 @@ def _weighted(text: str) -> Policy:
 def _near(text: str) -> Policy:
     names = frozenset(text.split(","))
     if "" in names:
-        raise InvalidSettings("near has to name the nodes, as in near:10.0.0.1,10.0.0.2")
+        raise InvalidSettings("near needs a list of nodes, as in near:10.0.0.1,10.0.0.2")
     return Near(names)
 
 
@@ -123,4 +121,4 @@ def policy_of(text: str) -> Policy | None:
         return _SIMPLE[name]
     if name in _WITH_NODES:
         return _WITH_NODES[name](nodes)
-    raise InvalidSettings(f"reads cannot be spread by {text!r}; there are {', '.join((*_SIMPLE, *_WITH_NODES))}")
+    raise InvalidSettings(f"unknown spread policy {text!r}; choose from {', '.join((*_SIMPLE, *_WITH_NODES))}")

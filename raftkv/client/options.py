@@ -36,7 +36,7 @@ LINEARIZABLE: Final = (b"RAFTKV.READ", b"linearizable")
 QUORUM: Final = (b"RAFTKV.ACK", b"quorum")
 
 
-class Told:
+class ConnectionOptions:
     """The options last set on one connection, initially the server's defaults."""
 
     __slots__ = ("reads", "writes")
@@ -73,24 +73,28 @@ class SessionIndex:
             self.index = max(index, self.index or 0)
 
 
-def reads_request(view: View, seen: SessionIndex) -> tuple[bytes, ...]:
+def reads_request(view: View, session_index: SessionIndex) -> tuple[bytes, ...]:
     """Return the RAFTKV.READ command that sets the view's read consistency."""
     match view.reads:
         case "bounded":
             return b"RAFTKV.READ", b"bounded", b"%d" % view.bound_ms
         case "session":
-            return LINEARIZABLE if seen.index is None else (b"RAFTKV.READ", b"session", b"%d" % seen.index)
+            return (
+                LINEARIZABLE
+                if session_index.index is None
+                else (b"RAFTKV.READ", b"session", b"%d" % session_index.index)
+            )
         case _:
             return b"RAFTKV.READ", view.reads.encode()
 
 
-def writes_request(view: View, patience_s: float) -> tuple[bytes, ...]:
+def writes_request(view: View, attempt_timeout_s: float) -> tuple[bytes, ...]:
     """Return the RAFTKV.ACK command that sets the view's acknowledgement level.
 
-    For ``all``, the node waits 80% of `patience_s`, so that its reply arrives before the client gives up.
+    For ``all``, the node waits 80% of `attempt_timeout_s`, so that its reply arrives before the client gives up.
     """
     if view.writes == "all":
-        return b"RAFTKV.ACK", b"all", b"%d" % max(1, int(patience_s * 800))
+        return b"RAFTKV.ACK", b"all", b"%d" % max(1, int(attempt_timeout_s * 800))
     return b"RAFTKV.ACK", view.writes.encode()
 
 
@@ -118,9 +122,9 @@ class Views:
             InvalidSettings: The level is unknown, or `seconds` is missing, not allowed or out of range.
         """
         if level not in get_args(Reads):
-            raise InvalidSettings(f"reads are none of {', '.join(get_args(Reads))}: {level!r}")
+            raise InvalidSettings(f"unknown read level {level!r}; choose from {', '.join(get_args(Reads))}")
         if (level == "bounded") != (seconds is not None):
-            raise InvalidSettings("seconds say how old a bounded read may be, and belong to no other level")
+            raise InvalidSettings("seconds is required for bounded reads and not allowed for other levels")
         if seconds is not None and not 0 <= seconds <= LONGEST_TIMEOUT_S:
             raise InvalidSettings(f"seconds is {seconds}; it must be from 0 to {LONGEST_TIMEOUT_S:g}")
         return self._viewed(replace(self._view, reads=level, bound_ms=int((seconds or 0) * 1000)))
@@ -139,7 +143,7 @@ class Views:
             InvalidSettings: `ack` is not one of these levels.
         """
         if ack not in get_args(Writes):
-            raise InvalidSettings(f"writes are acknowledged by none of {', '.join(get_args(Writes))}: {ack!r}")
+            raise InvalidSettings(f"unknown acknowledgement level {ack!r}; choose from {', '.join(get_args(Writes))}")
         return self._viewed(replace(self._view, writes=ack))
 
     def spreading(self, policy: str) -> Self:

@@ -12,9 +12,9 @@ from raftkv.client.replies import Answer, as_is, decoded
 from raftkv.errors import InvalidRequest, RaftkvError, Refused, Uncertain, Undecodable, UnderReplicated
 
 _STATEFUL = {
-    "AUTH", "DISCARD", "EXEC", "HELLO", "MONITOR", "MULTI", "PSUBSCRIBE", "PSYNC", "PUNSUBSCRIBE", "QUIT", "RAFTKV.ACK", "RAFTKV.INDEX",
-    "RAFTKV.READ", "READONLY", "READWRITE", "RESET", "SELECT", "SSUBSCRIBE", "SUBSCRIBE", "SUNSUBSCRIBE", "SYNC", "UNSUBSCRIBE", "UNWATCH",
-    "WATCH",
+    "AUTH", "DISCARD", "EXEC", "HELLO", "MONITOR", "MULTI", "PSUBSCRIBE", "PSYNC", "PUNSUBSCRIBE", "QUIT", "RAFTKV.ACK",
+    "RAFTKV.INDEX", "RAFTKV.READ", "READONLY", "READWRITE", "RESET", "SELECT", "SSUBSCRIBE", "SUBSCRIBE",
+    "SUNSUBSCRIBE", "SYNC", "UNSUBSCRIBE", "UNWATCH", "WATCH",
 }  # fmt: skip
 """Commands that change connection state. Pooled connections are shared, so `execute` rejects them."""
 _STATEFUL_OPTIONS = (b"REPLY", b"TRACKING")
@@ -38,7 +38,8 @@ def any_command(args: tuple[Value, ...]) -> Command[Answer, Answer]:
         command.name == "CLIENT" and b"".join(command.args[1:2]).upper() in _STATEFUL_OPTIONS
     ):
         raise InvalidRequest(
-            f"{command.name} changes the state of a connection, and connections are shared; use the methods of the client"
+            f"{command.name} changes the state of a connection, and connections are shared; use the methods of the "
+            "client"
         )
     return _waiting(command)
 
@@ -48,7 +49,7 @@ def _waiting(command: Command[Answer, Answer]) -> Command[Answer, Answer]:
     args = command.args
     in_ms = command.name in ("XREAD", "XREADGROUP")
     try:
-        at = _behind_block(args) if in_ms else _WAIT_AT[command.name] % len(args)
+        at = _block_position(args) if in_ms else _WAIT_AT[command.name] % len(args)
         seconds = float(args[at]) / (1000 if in_ms else 1)
     except (KeyError, ValueError, IndexError):  # not blocking, or malformed, which the node will report
         return command
@@ -57,7 +58,7 @@ def _waiting(command: Command[Answer, Answer]) -> Command[Answer, Answer]:
     return replace(command, waits_s=seconds, wait_at=at, wait_in_ms=in_ms)
 
 
-def _behind_block(args: Sequence[bytes]) -> int:
+def _block_position(args: Sequence[bytes]) -> int:
     """Return the position of the BLOCK value in XREAD or XREADGROUP. A group, consumer or stream may be named BLOCK."""
     at = 1
     while args[at].upper() != b"BLOCK":
@@ -67,7 +68,7 @@ def _behind_block(args: Sequence[bytes]) -> int:
     return at + 1
 
 
-def delivered(outcome: object, decode: bool) -> Any:
+def unwrap(outcome: object, decode: bool) -> Any:
     """Return the result in `outcome`, decoded if requested, or raise it if it is an error."""
     value = _as_text(outcome) if decode else outcome
     if isinstance(value, RaftkvError):
@@ -75,7 +76,7 @@ def delivered(outcome: object, decode: bool) -> Any:
     return value
 
 
-def all_delivered(outcomes: list[Any], decode: bool) -> list[Any]:
+def decode_all(outcomes: list[Any], decode: bool) -> list[Any]:
     """Return `outcomes`, decoded if requested. Errors stay in the list."""
     return [_as_text(outcome) for outcome in outcomes] if decode else outcomes
 
@@ -86,7 +87,9 @@ def _as_text(outcome: object) -> object:
         return outcome if isinstance(outcome, RaftkvError) else decoded(outcome)
     except UnicodeDecodeError as error:
         return Undecodable(
-            f"the answer is no text: {error.reason}: {error.object[:80]!r}; the error has all of it as .stored", outcome
+            f"the reply is not UTF-8: {error.reason}: {error.object[:80]!r}; the error's .stored attribute has the "
+            "full data",
+            outcome,
         )
 
 
@@ -106,11 +109,11 @@ def raise_error(commands: Sequence[AnyCommand], outcomes: Sequence[object]) -> N
     error = min(errors, key=lambda error: (error.definite, isinstance(error, UnderReplicated | Undecodable)))
     changes = [outcome for command, outcome in zip(commands, outcomes, strict=True) if not command.kind.harmless]
     if isinstance(error, Refused) and not all(isinstance(outcome, Refused) for outcome in changes):
-        raise Uncertain(f"{error}; others of the commands have happened, or may have") from error
+        raise Uncertain(f"{error}; other commands of the batch have happened or may have") from error
     raise error
 
 
-def whole(outcomes: list[Any] | RaftkvError) -> list[Any]:
+def unwrap_transaction(outcomes: list[Any] | RaftkvError) -> list[Any]:
     """Return the outcomes of a transaction's commands, or raise the error of the transaction as a whole."""
     if isinstance(outcomes, RaftkvError):
         raise outcomes

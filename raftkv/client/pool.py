@@ -30,7 +30,7 @@ from raftkv.client.protocol import (
     Outcome,
     Pause,
     Slot,
-    place_for,
+    choose_slot,
 )
 from raftkv.client.raw_replies import VerbatimReader
 from raftkv.client.replies import Answer, ReplyReader
@@ -39,10 +39,10 @@ from raftkv.errors import Busy, ProtocolError, Unavailable
 from raftkv.net import addresses
 
 _RECEIVE_BYTES = 1 << 16
-_MOST_HEARD = 1024
+_MAX_PUSHES = 1024
 """Maximum replies parsed at once when their number is not known in advance."""
 
-_LOOK_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 """Poll interval while waiting for a connection. One that is leaked by an exception is freed without a notification."""
 
 _Returned = TypeVar("_Returned")
@@ -63,7 +63,7 @@ def _connect(address: Address, timeout_s: float) -> socket.socket:
     return connection
 
 
-class Line:
+class Connection:
     """A pool slot with its socket. It performs the effects that the core yields. An idle socket is non-blocking."""
 
     def __init__(self, slot: Slot, epoch: int, reader: Callable[[], Reader], connect: Connect) -> None:
@@ -91,8 +91,8 @@ class Line:
                     if self.slot.ended is not None:  # ended while connecting
                         self.close()
                         return Broken(self.slot.ended)
-                    place = connection.getpeername()
-                    return [place[0].encode(), place[1]] if isinstance(place, tuple) else None
+                    peer = connection.getpeername()
+                    return [peer[0].encode(), peer[1]] if isinstance(peer, tuple) else None
                 case Exchange(data, count, timeout_s, limit_s):
                     return self._exchange(data, count, timeout_s, limit_s)
                 case Listen(timeout_s):
@@ -133,7 +133,7 @@ class Line:
         deadline_s = time.monotonic() + timeout_s
         try:
             while True:
-                self._reader.take(answers, _MOST_HEARD)
+                self._reader.take(answers, _MAX_PUSHES)
                 if answers:
                     return answers
                 if not self._receive(connection, deadline_s):
@@ -225,7 +225,7 @@ class Line:
             connection.close()
 
 
-class _Turn(threading.Condition):
+class _Waiter(threading.Condition):
     """A thread that waits for a free connection."""
 
     def __init__(self, lock: threading.RLock) -> None:
@@ -236,22 +236,22 @@ class _Turn(threading.Condition):
 class Pool:
     """A pool of connections.
 
-    At most `most` ordinary calls run at a time, and the rest wait in FIFO order. Blocking commands do not count towards
-    the limit, so they cannot starve the call that would unblock them.
+    At most `max_size` ordinary calls run at a time, and the rest wait in FIFO order. Blocking commands do not count
+    towards the limit, so they cannot starve the call that would unblock them.
 
     Among the idle connections to the wanted node, the most recently used is taken first, which keeps few open under
     light load. A signal handler may use the client in the middle of a call, or abort that call with an exception.
     """
 
-    def __init__(self, core: Core, most: int, reader: Callable[[], Reader] = ReplyReader) -> None:
+    def __init__(self, core: Core, max_size: int, reader: Callable[[], Reader] = ReplyReader) -> None:
         self.core = core
-        self._most = most
+        self._max_size = max_size
         self._reader = reader
         self.connect: Connect = _connect
         self._closed = False
         self._epoch = 0
-        self._idle: list[Line] = []
-        self._busy = self._waiting = self._kept = weakref.WeakSet[Line]()
+        self._idle: list[Connection] = []
+        self._busy = self._waiting = self._dedicated = weakref.WeakSet[Connection]()
         self.begin()
         _pools.add(self)
 
@@ -260,42 +260,42 @@ class Pool:
 
         Inherited sockets are closed, because the node sees a connection end only when no process holds it.
         """
-        for line in (*self._idle, *self._busy, *self._waiting, *self._kept):
-            line.close()
+        for conn in (*self._idle, *self._busy, *self._waiting, *self._dedicated):
+            conn.close()
         self._idle = []
         self._epoch += 1
         self._lock = threading.RLock()
         """Guards the core and the fields below."""
-        self._busy = weakref.WeakSet[Line]()
+        self._busy = weakref.WeakSet[Connection]()
         """Connections in use by ordinary calls. The set is weak, so a connection leaked by an exception frees its slot.
         """
-        self._waiting = weakref.WeakSet[Line]()
+        self._waiting = weakref.WeakSet[Connection]()
         """Connections in use by blocking commands."""
-        self._kept = weakref.WeakSet[Line]()
+        self._dedicated = weakref.WeakSet[Connection]()
         """Connections of subscriptions."""
-        self._queue: list[weakref.ref[_Turn]] = []
+        self._queue: list[weakref.ref[_Waiter]] = []
         """Threads waiting for a connection. A signal handler queues ahead of the call that it interrupted."""
 
-    def take(self, timeout_s: float, commands: Sequence[AnyCommand] = (), view: View = DEFAULT_VIEW) -> Line:
+    def take(self, timeout_s: float, commands: Sequence[AnyCommand] = (), view: View = DEFAULT_VIEW) -> Connection:
         """Borrow a connection for `commands`, preferring one to the node that `view` selects.
 
         Raises:
             Busy: All connections were in use for `timeout_s` seconds.
             Unavailable: The client is closed.
         """
-        counts = not any(command.waits_s for command in commands)
+        limited = not any(command.waits_s for command in commands)
         with self._lock:
-            if counts and (not self._has_room or self._turns()):
-                self._queue_up(timeout_s)
+            if limited and (not self._has_room or self._waiters()):
+                self._wait_for_capacity(timeout_s)
             self.check()
             target = self.core.target(commands, view)
-            line = self._choose(target)
-            (self._busy if counts else self._waiting).add(line)
-            if counts:
-                self._call_next()
-        line.check()
-        line.target(target)
-        return line
+            conn = self._choose(target)
+            (self._busy if limited else self._waiting).add(conn)
+            if limited:
+                self._wake_next()
+        conn.check()
+        conn.target(target)
+        return conn
 
     def check(self) -> None:
         """Raise `Unavailable` if the client has been closed."""
@@ -304,43 +304,49 @@ class Pool:
 
     @property
     def _has_room(self) -> bool:
-        return len(self._busy) < self._most
+        return len(self._busy) < self._max_size
 
-    def _queue_up(self, timeout_s: float) -> None:
-        own = _Turn(self._lock)
+    def _wait_for_capacity(self, timeout_s: float) -> None:
+        own = _Waiter(self._lock)
         end_s = time.monotonic() + timeout_s
         try:
-            threads = [turn.thread for turn in self._turns()]
+            threads = [waiter.thread for waiter in self._waiters()]
             self._queue.insert(threads.index(own.thread) if own.thread in threads else len(threads), weakref.ref(own))
-            while not self._closed and not (self._has_room and self._turns()[0] is own):
+            while not self._closed and not (self._has_room and self._waiters()[0] is own):
                 left_s = end_s - time.monotonic()
                 if left_s <= 0:
-                    raise Busy(f"all {self._most} connections were in use for {timeout_s:g} s; the call did not happen")
-                own.wait(min(left_s, _LOOK_SECONDS))
+                    raise Busy(
+                        f"all {self._max_size} connections were in use for {timeout_s:g} s; the call did not happen"
+                    )
+                own.wait(min(left_s, _POLL_SECONDS))
         finally:
             self._queue = [other for other in self._queue if other() not in (None, own)]
 
-    def _turns(self) -> list[_Turn]:
+    def _waiters(self) -> list[_Waiter]:
         """Return the current waiters, and prune those whose call was aborted by an exception."""
-        turns = [waiting() for waiting in self._queue]
-        if None in turns:
+        waiters = [waiting() for waiting in self._queue]
+        if None in waiters:
             self._queue = [waiting for waiting in self._queue if waiting() is not None]
-        return [turn for turn in turns if turn is not None]
+        return [waiter for waiter in waiters if waiter is not None]
 
-    def _call_next(self) -> None:
-        if self._queue and self._has_room and (turns := self._turns()):
-            turns[0].notify()
+    def _wake_next(self) -> None:
+        if self._queue and self._has_room and (waiters := self._waiters()):
+            waiters[0].notify()
 
-    def _choose(self, target: Address | None) -> Line:
+    def _choose(self, target: Address | None) -> Connection:
         """Take an idle connection or create one."""
         idle, self._idle = self._idle, []  # detach the list, so that a signal handler cannot take the same connection
-        room = not idle or len(self._busy) + len(idle) < self._most
-        place = place_for([line.slot for line in idle], target, room)
-        line = Line(self.core.slot(), self._epoch, self._reader, self.connect) if place is None else idle.pop(place)
+        room = not idle or len(self._busy) + len(idle) < self._max_size
+        position = choose_slot([conn.slot for conn in idle], target, room)
+        conn = (
+            Connection(self.core.slot(), self._epoch, self._reader, self.connect)
+            if position is None
+            else idle.pop(position)
+        )
         self._idle[:0] = idle
-        return line
+        return conn
 
-    def extra(self) -> Line:
+    def dedicated(self) -> Connection:
         """Return a long-lived connection that does not count towards the pool size.
 
         Raises:
@@ -348,26 +354,28 @@ class Pool:
         """
         with self._lock:
             self.check()
-            line = Line(self.core.slot(), self._epoch, self._reader, self.connect)
-            self._kept.add(line)
-            return line
+            conn = Connection(self.core.slot(), self._epoch, self._reader, self.connect)
+            self._dedicated.add(conn)
+            return conn
 
-    def give_back(self, line: Line) -> None:
+    def give_back(self, conn: Connection) -> None:
         """Return a borrowed connection to the pool.
 
         The pool keeps one extra connection for each running blocking command. Otherwise consumers that block in a loop
         would repeat the handshake and open a new session each time.
         """
-        if line.epoch != self._epoch:
-            line.close()
+        if conn.epoch != self._epoch:
+            conn.close()
             return
         with self._lock:
-            self._busy.discard(line)
-            self._waiting.discard(line)
-            self._idle.append(line)
-            while self._idle and (self._closed or len(self._busy) + len(self._idle) > self._most + len(self._waiting)):
+            self._busy.discard(conn)
+            self._waiting.discard(conn)
+            self._idle.append(conn)
+            while self._idle and (
+                self._closed or len(self._busy) + len(self._idle) > self._max_size + len(self._waiting)
+            ):
                 self._idle.pop(0).drop()
-            self._call_next()
+            self._wake_next()
 
     def close(self, failed: bool = False) -> None:
         """Close idle connections now and borrowed ones on return, and end subscriptions.
@@ -377,37 +385,37 @@ class Pool:
         with self._lock:
             self._closed = True
             idle, self._idle = self._idle, []
-            kept = tuple(self._kept)
-            for turn in self._turns():
-                turn.notify()
-        for line in idle:
-            line.close()
-        for line in kept:
+            kept = tuple(self._dedicated)
+            for waiter in self._waiters():
+                waiter.notify()
+        for conn in idle:
+            conn.close()
+        for conn in kept:
             if failed:
-                line.drop()
+                conn.drop()
             else:
-                line.end(self.core.ended or CLOSED)
+                conn.end(self.core.ended or CLOSED)
 
-    def drive(self, line: Line, flow: Generator[Effect, Outcome, _Returned]) -> _Returned:
-        """Run the generator `flow` to completion, performing its effects on `line`, and return its result.
+    def drive(self, conn: Connection, flow: Generator[Effect, Outcome, _Returned]) -> _Returned:
+        """Run the generator `flow` to completion, performing its effects on `conn`, and return its result.
 
         Raises:
             Unavailable: The connection belongs to the parent of this forked process.
         """
-        if line.epoch != self._epoch:
+        if conn.epoch != self._epoch:
             raise Unavailable(
-                "this process was forked in the middle of a transaction or subscription; nothing of it happens here"
+                "this process was forked in the middle of a transaction or subscription, which cannot continue here"
             )
         outcome: Outcome = None
         try:
             while True:
                 with self._lock:
                     effect = flow.send(outcome)
-                outcome = line.do(effect)
+                outcome = conn.do(effect)
         except StopIteration as stop:
             return cast("_Returned", stop.value)
         except BaseException:  # interrupted midway: late replies would be matched to other requests
-            line.drop()  # do this first, in case of a second interrupt
+            conn.drop()  # do this first, in case of a second interrupt
             flow.close()
             raise
 
@@ -416,10 +424,10 @@ _pools: weakref.WeakSet[Pool] = weakref.WeakSet()
 """All pools of this process."""
 
 
-def _begin_anew() -> None:
+def _reset_after_fork() -> None:
     for pool in tuple(_pools):
         pool.begin()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_begin_anew)
+    os.register_at_fork(after_in_child=_reset_after_fork)

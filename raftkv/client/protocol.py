@@ -21,7 +21,7 @@ from typing import Any, Final, Literal
 
 from raftkv.client.command import AnyCommand, Kind
 from raftkv.client.load_balancing import Policy
-from raftkv.client.options import DEFAULT_VIEW, SessionIndex, Told, View, reads_request, writes_request
+from raftkv.client.options import DEFAULT_VIEW, ConnectionOptions, SessionIndex, View, reads_request, writes_request
 from raftkv.client.replies import Answer, encode_request
 from raftkv.client.retry import REFUSALS, UNDER_REPLICATED, Call
 from raftkv.client.session import Session
@@ -35,7 +35,7 @@ CONNECT_S: Final = 1.0
 KEEP_ALIVE_S: Final = 10
 """Idle time before TCP keepalive probes. Without them, a long blocking call would not notice that the host is gone."""
 _SHORTEST_STEP_S: Final = 0.001
-WHO: Final = encode_request((b"ROLE",)) + encode_request((b"CLUSTER", b"SLOTS"))
+TOPOLOGY_REQUEST: Final = encode_request((b"ROLE",)) + encode_request((b"CLUSTER", b"SLOTS"))
 """Request for the leader and the member list. It has two replies."""
 _INDEX: Final = encode_request((b"RAFTKV.INDEX",))
 _SCRIPTS: Final = (b"eval", b"evalsha")
@@ -111,17 +111,17 @@ class Slot:
         told: The consistency options last set on the connection.
     """
 
-    __slots__ = ("address", "ended", "session", "target", "told")
+    __slots__ = ("address", "ended", "options", "session", "target")
 
     def __init__(self, session: Session) -> None:
         self.session = session
         self.address: Address | None = None
         self.target: Address | None = None
         self.ended: str | None = None
-        self.told = Told()
+        self.options = ConnectionOptions()
 
 
-def place_for(idle_slots: Sequence[Slot], target: Address | None, room: bool) -> int | None:
+def choose_slot(idle_slots: Sequence[Slot], target: Address | None, room: bool) -> int | None:
     """Choose an idle slot for a call to `target`. Return its index, or None if a new slot should be created.
 
     `idle_slots` is ordered from least to most recently used. Prefer the most recent slot connected to `target`, then an
@@ -165,7 +165,7 @@ class Core:
         data, so nodes that report another ID are rejected."""
         self.ended: str | None = None
         """Why no node will be reachable again, or None. Once set, requests in flight are not retried."""
-        self.seen = SessionIndex()
+        self.session_index = SessionIndex()
         self._rng = rng
         self._draw = draw
         self._protocol = protocol
@@ -238,32 +238,32 @@ class Core:
                     slot.session.renew()
                 if call is not None:
                     call.finish_session()
-        if call is not None and call.refusal is not None and not call.floats:
+        if call is not None and call.refusal is not None and not call.any_in_flight:
             reason = str(call.refusal)  # a node's refusal is more informative than a later timeout
         late = self.ended or (
             f"{reason}; there was no outcome within {timeout_s:.3g} s" if timeout_s > 0 else "no time was left"
         )
         if call is None:
             return [Unavailable(late)] * len(commands)
-        if not call.over:
-            call.give_up(late)
+        if not call.complete:
+            call.time_out(late)
         return call.outcomes
 
     def _finish(self, slot: Slot, call: Call, deadline_s: float, reserve_s: float) -> _Step:
         """Advance `call` until it is complete. Blocking commands may not spend the last `reserve_s` seconds waiting."""
-        while not call.over:
-            reason = yield from self.insist(partial(self._advance, slot, call, reserve_s), deadline_s)
+        while not call.complete:
+            reason = yield from self.retry(partial(self._advance, slot, call, reserve_s), deadline_s)
             if reason is not None:
                 return reason
         return None
 
-    def insist(self, step: Callable[[float], _Step], deadline_s: float) -> _Step:
+    def retry(self, step: Callable[[float], _Step], deadline_s: float) -> _Step:
         """Retry `step` with backoff until it succeeds. At the deadline, return the reason for the last failure.
 
         `step` receives the seconds left. The final attempt may have had almost no time, so the reason also includes the
         last failure from the first half of the timeout.
         """
-        reason = earlier = "no node was asked"
+        reason = earlier = "no node was tried"
         failures = 0
         half_s = (deadline_s - self.clock()) / 2
         while (left_s := deadline_s - self.clock()) > 0:
@@ -285,7 +285,7 @@ class Core:
         wait_s = left_s - reserve_s
         problem = yield from self.connect(slot, left_s, call.policy)
         if problem is None and self.sessions is None and call.view != DEFAULT_VIEW:
-            problem = yield from self._recognise(slot, self.left_s(end_s))
+            problem = yield from self._detect_raftkv(slot, self.left_s(end_s))
         if problem is None and call.needs_session:
             problem = yield from self._open_session(slot, self.left_s(end_s))
             if self.sessions is False:
@@ -294,68 +294,69 @@ class Core:
             return problem
         if self.sessions is False and call.view != DEFAULT_VIEW:
             call.refuse(
-                InvalidRequest(
-                    "these nodes are none of raftkv: they cannot promise what reading, writing or spreading ask for"
-                )
+                InvalidRequest("the server is not raftkv and does not support reading(), writing() or spreading()")
             )
             return None
         left_s = end_s - self.clock()
         if left_s <= 0:  # send nothing, so that the failure stays definite
-            return f"{slot.address} took all of the time to let the client in"
+            return f"{slot.address} used up the timeout during connection setup"
         # Connection setup does not shorten a blocking wait, as long as enough time remains for the reply.
         wait_s = min(wait_s, left_s - reserve_s / 2)
         data, count = call.next_request(wait_s)
         waits_s = max(min(call.waits_s, wait_s), 0.0)
-        patience_s = waits_s + self._patience_s(left_s - waits_s) if call.repeatable else left_s
+        attempt_timeout_s = waits_s + self._attempt_timeout_s(left_s - waits_s) if call.repeatable else left_s
         sent_s = self.clock()
-        outcome = yield from self._exchange(slot, call, data, count, patience_s, left_s)
+        outcome = yield from self._exchange(slot, call, data, count, attempt_timeout_s, left_s)
         if isinstance(outcome, Broken):
-            if self.clock() >= sent_s + patience_s:
-                self.seen.lose()  # the node may be waiting for an index that was lost with a leader
+            if self.clock() >= sent_s + attempt_timeout_s:
+                self.session_index.lose()  # the node may be waiting for an index that was lost with a leader
             yield from self.leave(slot)
             problem = call.answered(outcome.answers, broken=outcome.reason)
         else:
             problem = call.answered(outcome or [])
-            if call.elsewhere:
+            if call.switch_node:
                 yield from self.leave(slot)
             elif slot.address is not None:
                 now_s = self.clock()
                 self.topology.answered(slot.address, now_s, None if call.policy is None else now_s - sent_s)
-        return None if call.over else problem
+        return None if call.complete else problem
 
     def _exchange(
-        self, slot: Slot, call: Call, data: bytes, count: int, patience_s: float, left_s: float
+        self, slot: Slot, call: Call, data: bytes, count: int, attempt_timeout_s: float, left_s: float
     ) -> Generator[Effect, Outcome, Outcome]:
         """Send a batch, preceded by any changed consistency options, and return the replies to the batch alone.
 
         For session reads, RAFTKV.INDEX follows the batch. A lagging node may refuse a read and then report an index
         that is too old. If no index was known before, an index that follows a refusal is therefore ignored.
         """
-        told, seen, view = slot.told, self.seen, call.view
+        options, session_index, view = slot.options, self.session_index, call.view
         call_reads, call_writes = call.reads, call.writes
-        reads = reads_request(view, seen) if call_reads else told.reads
-        writes = writes_request(view, patience_s) if call_writes else told.writes
-        words = [*([reads] if reads != told.reads else []), *([writes] if writes != told.writes else [])]
-        asks = (call_reads and view.reads == "session") or (call_writes and seen.index is not None)
-        lost, knew = seen.lost, seen.index is not None
-        data = b"".join(map(encode_request, words)) + data + (_INDEX if asks else b"")
-        outcome = yield Exchange(data, len(words) + count + asks, patience_s, left_s)
+        reads = reads_request(view, session_index) if call_reads else options.reads
+        writes = writes_request(view, attempt_timeout_s) if call_writes else options.writes
+        option_requests = [
+            *([reads] if reads != options.reads else []),
+            *([writes] if writes != options.writes else []),
+        ]
+        asks = (call_reads and view.reads == "session") or (call_writes and session_index.index is not None)
+        lost, knew = session_index.lost, session_index.index is not None
+        data = b"".join(map(encode_request, option_requests)) + data + (_INDEX if asks else b"")
+        outcome = yield Exchange(data, len(option_requests) + count + asks, attempt_timeout_s, left_s)
         answers = outcome.answers if isinstance(outcome, Broken) else outcome or []
-        confirmed, answers = answers[: len(words)], answers[len(words) :]
+        confirmed, answers = answers[: len(option_requests)], answers[len(option_requests) :]
         for answer in confirmed:
             if answer != b"OK":
                 return Broken(f"a node answered {str(answer)[:200]}")
-        told.reads, told.writes = reads, writes
+        options.reads, options.writes = reads, writes
         index = answers.pop() if len(answers) > count else None
         refused = sum(isinstance(answer, ReplyError) and answer.code in REFUSALS for answer in answers)
         if isinstance(index, int) and (knew or not refused):
-            seen.learn(index, lost)
+            session_index.learn(index, lost)
         elif call_writes or (asks and refused < len(answers)):
-            seen.lose()
+            session_index.lose()
         return Broken(outcome.reason, answers) if isinstance(outcome, Broken) else answers
 
-    def _recognise(self, slot: Slot, left_s: float) -> _Step:
-        """Detect whether the server is raftkv. Any other server would run the commands without the view's guarantees."""
+    def _detect_raftkv(self, slot: Slot, left_s: float) -> _Step:
+        """Detect whether the server is raftkv. Other servers would run the commands without the view's guarantees."""
         answer, problem = yield from self.ask(slot, encode_request((b"RAFTKV.READ",)), left_s)
         if problem is None and isinstance(answer, ReplyError) and answer.code != "ERR":
             yield from self.leave(slot)
@@ -368,7 +369,7 @@ class Core:
         """Return the seconds until `end_s`, at least 1 ms, so that an overdue step fails with a timeout."""
         return max(end_s - self.clock(), _SHORTEST_STEP_S)
 
-    def _patience_s(self, left_s: float) -> float:
+    def _attempt_timeout_s(self, left_s: float) -> float:
         """Return how long to wait for one node: half the remaining time if another node could be tried."""
         return left_s / 2 if len(self.topology.addresses) > 1 and left_s > 0.2 else left_s
 
@@ -376,7 +377,7 @@ class Core:
 
     def learn_kinds(self, slot: Slot, commands: Sequence[AnyCommand], deadline_s: float) -> _Step:
         """Look up the kinds of `commands`. Return None on success, or the reason for failing by the deadline."""
-        return (yield from self.insist(partial(self._learn_kinds, slot, commands), deadline_s))
+        return (yield from self.retry(partial(self._learn_kinds, slot, commands), deadline_s))
 
     def with_kind(self, command: AnyCommand) -> AnyCommand:
         """Return `command` with its kind resolved. It stays UNKNOWN if the server does not know the command."""
@@ -413,62 +414,62 @@ class Core:
         else to any node.
         """
         end_s = self.clock() + left_s
-        strays = False
+        off_leader = False
         if slot.address is None:
             target, slot.target = slot.target, None
             if target is None:
                 now_s = self.clock()
                 target = self.topology.pick(now_s) if policy is None else self.topology.spread(policy, now_s, self._rng)
-            problem = yield from self._greet(slot, target, left_s)
+            problem = yield from self._handshake(slot, target, left_s)
             if problem is not None:
                 return problem
-            strays = policy is None and self.topology.leader != slot.address
-        if not (strays or self.topology.is_due(self.clock())):
+            off_leader = policy is None and self.topology.leader != slot.address
+        if not (off_leader or self.topology.refresh_due(self.clock())):
             return None
-        problem = yield from self._look_around(slot, self.left_s(end_s))
+        problem = yield from self._refresh_topology(slot, self.left_s(end_s))
         leader = self.topology.leader
-        if problem is None and strays and leader is not None and leader != slot.address:
-            return (yield from self._greet(slot, leader, self.left_s(end_s)))
+        if problem is None and off_leader and leader is not None and leader != slot.address:
+            return (yield from self._handshake(slot, leader, self.left_s(end_s)))
         return problem
 
-    def _look_around(self, slot: Slot, left_s: float) -> _Step:
+    def _refresh_topology(self, slot: Slot, left_s: float) -> _Step:
         """Ask the connected node for the leader and the member list."""
         address = slot.address
-        self.topology.asks(self.clock())
-        outcome = yield Exchange(WHO, 2, self._patience_s(left_s))
+        self.topology.start_refresh(self.clock())
+        outcome = yield Exchange(TOPOLOGY_REQUEST, 2, self._attempt_timeout_s(left_s))
         if not isinstance(outcome, list) or address is None:
             yield from self.leave(slot)
             return outcome.reason if isinstance(outcome, Broken) else "there was no answer"
         role, slots = outcome
-        self.topology.told(members_in(slots), self.clock())
+        self.topology.update_members(members_in(slots), self.clock())
         leader = _leader_in(role, address)
         if leader == address or (leader is not None and self.topology.worth_following(leader, self.clock())):
-            self.topology.leads(leader)
+            self.topology.set_leader(leader)
         else:
-            self.topology.follows(address)
+            self.topology.clear_leader(address)
         return None
 
-    def _greet(self, slot: Slot, address: Address, left_s: float) -> _Step:
+    def _handshake(self, slot: Slot, address: Address, left_s: float) -> _Step:
         slot.address = None
-        most_s = left_s if len(self.topology.addresses) == 1 else CONNECT_S
+        limit_s = left_s if len(self.topology.addresses) == 1 else CONNECT_S
         end_s = self.clock() + left_s
-        outcome = yield Open(address, min(left_s, most_s))
+        outcome = yield Open(address, min(left_s, limit_s))
         match outcome:
             case [bytes(host), int(port)]:
-                self.topology.leads_to(address, Address(host.decode("ascii", "replace"), port))
+                self.topology.resolved(address, Address(host.decode("ascii", "replace"), port))
         if not isinstance(outcome, Broken):
-            outcome = yield Exchange(self._hello(), 1, min(self.left_s(end_s), most_s))
+            outcome = yield Exchange(self._hello(), 1, min(self.left_s(end_s), limit_s))
         answer = outcome[0] if isinstance(outcome, list) else None
         reason = outcome.reason if isinstance(outcome, Broken) else str(answer)
         if isinstance(answer, dict | list):
-            foreign = self._foreign(answer)
+            foreign = self._cluster_mismatch(answer)
             if foreign is None:
                 slot.address = address
-                slot.told = Told()
-                if _told_in(answer, b"role") == b"master":
-                    self.topology.leads(address)
+                slot.options = ConnectionOptions()
+                if _hello_field(answer, b"role") == b"master":
+                    self.topology.set_leader(address)
                 else:
-                    self.topology.follows(address)
+                    self.topology.clear_leader(address)
                 return None
             reason = foreign
         yield Close()
@@ -477,16 +478,17 @@ class Core:
             raise answer
         return f"{address}: {reason}"
 
-    def _foreign(self, answer: dict[Answer, Answer] | list[Answer]) -> str | None:
+    def _cluster_mismatch(self, answer: dict[Answer, Answer] | list[Answer]) -> str | None:
         """Check the cluster ID in a HELLO reply. Return None if it matches, or else the reason to reject the node."""
-        told = _told_in(answer, b"cluster")
-        cluster = told if isinstance(told, bytes) and told else None
+        reported = _hello_field(answer, b"cluster")
+        cluster = reported if isinstance(reported, bytes) and reported else None
         if self.cluster is None:
             self.cluster = cluster
         if cluster == self.cluster:
             return None
         found, own = ((name or b"").decode("ascii", "replace")[:64] for name in (cluster, self.cluster))
-        return f"it is a node of {f'the cluster {found}' if found else 'no raftkv cluster'}, and the client belongs to the cluster {own}"
+        other = f"the cluster {found}" if found else "no raftkv cluster"
+        return f"it is a node of {other}, and the client belongs to the cluster {own}"
 
     def _hello(self) -> bytes:
         login = () if self._login is None else (b"AUTH", *self._login)
@@ -494,7 +496,7 @@ class Core:
 
     def ask(self, slot: Slot, request: bytes, left_s: float) -> Generator[Effect, Outcome, tuple[Answer, str | None]]:
         """Send one request that is safe to retry. Return (reply, None), or (None, reason) if the connection failed."""
-        outcome = yield Exchange(request, 1, self._patience_s(left_s))
+        outcome = yield Exchange(request, 1, self._attempt_timeout_s(left_s))
         if isinstance(outcome, list):
             return outcome[0], None
         yield from self.leave(slot)
@@ -540,7 +542,7 @@ def kind_of(row: Answer) -> Kind:
     return Kind.OTHER
 
 
-def _told_in(answer: dict[Answer, Answer] | list[Answer], field: bytes) -> Answer:
+def _hello_field(answer: dict[Answer, Answer] | list[Answer], field: bytes) -> Answer:
     """Return `field` from a HELLO reply, which is a map in RESP3 and a flat list in RESP2, or None."""
     if isinstance(answer, dict):
         return answer.get(field)

@@ -15,9 +15,9 @@ from typing import Final
 from raftkv.client.replies import Answer
 from raftkv.errors import ProtocolError, ReplyError
 
-DEEPEST: Final = 64
+MAX_DEPTH: Final = 64
 """Maximum nesting depth of aggregates."""
-LONGEST_LINE: Final = 1 << 20
+MAX_LINE_BYTES: Final = 1 << 20
 _INTEGER: Final = re.compile(rb"[+-]?[0-9]{1,19}")
 _MORE: Final = object()
 
@@ -97,10 +97,10 @@ class VerbatimReader:
 
     def _value(self) -> object:
         """Return the next scalar, a newly opened aggregate, or `_MORE`."""
-        end = self._data.find(b"\r\n", 0, LONGEST_LINE)
+        end = self._data.find(b"\r\n", 0, MAX_LINE_BYTES)
         if end < 0:
-            if len(self._data) >= LONGEST_LINE:
-                raise ProtocolError(f"the node did not speak RESP: a line has more than {LONGEST_LINE} bytes")
+            if len(self._data) >= MAX_LINE_BYTES:
+                raise ProtocolError(f"the node did not speak RESP: a line has more than {MAX_LINE_BYTES} bytes")
             return _MORE
         mark, line = bytes(self._data[:1]), bytes(self._data[1:end])
         if mark in b"$=!" and mark:
@@ -132,7 +132,7 @@ class VerbatimReader:
             return _MORE
         text = bytes(self._data[start:end])
         if self._data[end : end + 2] != b"\r\n":
-            raise ProtocolError("the node did not speak RESP: a string is longer than was said")
+            raise ProtocolError("the node did not speak RESP: a string exceeds its declared length")
         del self._data[: end + 2]
         if mark == b"!":
             return ReplyError(text.decode("utf-8", "replace"))
@@ -145,8 +145,8 @@ class VerbatimReader:
             length *= 2
         items = kind()
         if length:
-            if len(self._open) == DEEPEST:
-                raise ProtocolError(f"the node did not speak RESP: more than {DEEPEST} arrays stand in each other")
+            if len(self._open) == MAX_DEPTH:
+                raise ProtocolError(f"the node did not speak RESP: arrays are nested more than {MAX_DEPTH} deep")
             self._open.append((items, length))
         return items
 

@@ -78,7 +78,7 @@ def decoded(value: object) -> object:
 
 
 def _unexpected(answer: Answer) -> ProtocolError:
-    return ProtocolError(f"the node answered {str(answer)[:100]!r}, which is no answer to this command")
+    return ProtocolError(f"the node answered {str(answer)[:100]!r}, which is not a valid reply to this command")
 
 
 def as_is(answer: Answer) -> Answer:
@@ -244,7 +244,7 @@ def _three(answer: Answer) -> tuple[Answer, Answer, Answer]:
             raise _unexpected(answer)
 
 
-def as_told(answer: Answer) -> dict[str, bytes | int | None]:
+def as_info(answer: Answer) -> dict[str, bytes | int | None]:
     """Convert an XINFO map of strings and integers. Its keys always become `str`."""
     if not isinstance(answer, dict):
         raise _unexpected(answer)
@@ -254,11 +254,11 @@ def as_told(answer: Answer) -> dict[str, bytes | int | None]:
     }
 
 
-def as_stream_told(answer: Answer) -> dict[str, bytes | int | tuple[bytes, dict[bytes, bytes]] | None]:
-    """Like `as_told`, but values may also be stream entries."""
+def as_stream_info(answer: Answer) -> dict[str, bytes | int | tuple[bytes, dict[bytes, bytes]] | None]:
+    """Like `as_info`, but values may also be stream entries."""
     if not isinstance(answer, dict):
         raise _unexpected(answer)
-    plain = as_told({name: value for name, value in answer.items() if not isinstance(value, list)})
+    plain = as_info({name: value for name, value in answer.items() if not isinstance(value, list)})
     return {
         **plain,
         **{
@@ -269,9 +269,9 @@ def as_stream_told(answer: Answer) -> dict[str, bytes | int | tuple[bytes, dict[
     }
 
 
-def as_all_told(answer: Answer) -> list[dict[str, bytes | int | None]]:
+def as_info_list(answer: Answer) -> list[dict[str, bytes | int | None]]:
     """Convert an array of XINFO maps."""
-    return [as_told(item) for item in as_list(answer)]
+    return [as_info(item) for item in as_list(answer)]
 
 
 def as_popped(answer: Answer) -> tuple[bytes, bytes] | None:

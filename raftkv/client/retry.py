@@ -26,9 +26,9 @@ from raftkv.client.replies import Answer, encode_request
 from raftkv.client.session import Session
 from raftkv.errors import Busy, ProtocolError, RaftkvError, Refused, ReplyError, Unavailable, Uncertain, UnderReplicated
 
-MOST_COMMANDS: Final = 512
+MAX_BATCH_COMMANDS: Final = 512
 """Maximum commands per batch. It must stay below the number of replies that a session caches."""
-MOST_BYTES: Final = 1 << 20
+MAX_BATCH_BYTES: Final = 1 << 20
 """Maximum bytes per batch. A larger command is sent on its own."""
 
 REFUSALS: Final = frozenset({"CLUSTERDOWN", "OVERLOADED", "LOADING"})
@@ -37,7 +37,7 @@ REFUSALS: Final = frozenset({"CLUSTERDOWN", "OVERLOADED", "LOADING"})
 UNDER_REPLICATED: Final = "UNDERREPLICATED"
 """Error code for a write that was applied but has not reached all the requested replicas."""
 
-_UNREADABLE: Final = "ERR Protocol error"
+_PROTOCOL_ERROR: Final = "ERR Protocol error"
 """Prefix of the error after which a node stops reading and closes the connection, as for an oversized request."""
 
 _CONDITIONS: Final = frozenset({b"NX", b"XX", b"GET", b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"})
@@ -53,17 +53,17 @@ _OPEN: Final = object()
 class _Item:
     """One command of the call.
 
-    `number` is its sequence number in the session. `sent` is true while a reply is awaited. `floating` is true if an
+    `number` is its sequence number in the session. `sent` is true while a reply is awaited. `in_flight` is true if an
     earlier attempt may still be applied.
     """
 
-    __slots__ = ("command", "floating", "number", "outcome", "sent")
+    __slots__ = ("command", "in_flight", "number", "outcome", "sent")
 
     def __init__(self, command: AnyCommand) -> None:
         self.command = command
         self.number: int | None = None
         self.sent = False
-        self.floating = False
+        self.in_flight = False
         self.outcome: object = _OPEN
 
     @property
@@ -97,11 +97,11 @@ class Call:
         self._first = 0
         self.refusal: ReplyError | None = None
         """The most recent retryable error reply."""
-        self.elsewhere = False
+        self.switch_node = False
         """Whether the latest replies call for switching to another node."""
 
     @property
-    def over(self) -> bool:
+    def complete(self) -> bool:
         """Whether every command has an outcome."""
         items = self._items
         while self._first < len(items) and not items[self._first].open:
@@ -109,14 +109,14 @@ class Call:
         return self._first == len(items)
 
     @property
-    def floats(self) -> bool:
+    def any_in_flight(self) -> bool:
         """Whether a command without an outcome may still be applied even if nothing more is sent."""
-        return any(item.open and item.floating for item in self._items)
+        return any(item.open and item.in_flight for item in self._items)
 
     @property
     def begun(self) -> bool:
         """Whether any command has an outcome or may be applied. If so, an error cannot stand for the whole call."""
-        return any(not item.open or item.floating for item in self._items)
+        return any(not item.open or item.in_flight for item in self._items)
 
     @property
     def repeatable(self) -> bool:
@@ -148,7 +148,7 @@ class Call:
     @property
     def needs_session(self) -> bool:
         """Whether the next command is a write and the session has not been opened."""
-        if self._session is None or self._session.opened or self.over:
+        if self._session is None or self._session.opened or self.complete:
             return False
         return self._items[self._first].command.kind.changes_keys
 
@@ -163,12 +163,14 @@ class Call:
         for item in islice(self._items, self._first, None):
             if not item.open:
                 continue
-            if sent and (len(sent) == MOST_COMMANDS or not _follows(sent[-1].command.kind, item.command.kind)):
+            if sent and (
+                len(sent) == MAX_BATCH_COMMANDS or not _may_pipeline(sent[-1].command.kind, item.command.kind)
+            ):
                 break
-            if size and size + sum(map(len, item.command.args)) > MOST_BYTES:
+            if size and size + sum(map(len, item.command.args)) > MAX_BATCH_BYTES:
                 break
             args = item.command.args_within(wait_s)
-            if self._session is not None and item.command.kind.changes_keys and not self._is_early(item.command):
+            if self._session is not None and item.command.kind.changes_keys and not self._uses_leader_ack(item.command):
                 if item.number is None:
                     item.number = self._session.number()
                 if floor is None:
@@ -194,13 +196,13 @@ class Call:
         """
         command = item.command
         return (
-            item.floating
+            item.in_flight
             and command.kind is Kind.WRITE
             and self.view.writes != "all"
-            and sum(map(len, command.args)) > MOST_BYTES
+            and sum(map(len, command.args)) > MAX_BATCH_BYTES
         )
 
-    def _is_early(self, command: AnyCommand) -> bool:
+    def _uses_leader_ack(self, command: AnyCommand) -> bool:
         """Return whether `command` is sent without a session, to be acknowledged by the leader's disk alone.
 
         That requires a reply of OK regardless of the state. No session write qualifies, because the session may have
@@ -225,7 +227,7 @@ class Call:
         """
         problem = broken
         in_order = True
-        self.elsewhere = False
+        self.switch_node = False
         for item, answer in zip(self._sent, answers, strict=False):
             if not item.open or (item.command.kind.harmless and not in_order):
                 continue
@@ -233,13 +235,13 @@ class Call:
             if item.open:
                 in_order = False
                 problem = problem or f"a node answered {str(answer)[:200]}"
-        unread = bool(answers) and _is_unreadable(answers[-1])
-        self.elsewhere |= unread
+        unread = bool(answers) and _is_protocol_error(answers[-1])
+        self.switch_node |= unread
         for item in self._sent[len(answers) :]:
             if unread:  # the node never parsed this attempt
                 continue
             if self._may_repeat(item):
-                item.floating = not item.command.kind.harmless
+                item.in_flight = not item.command.kind.harmless
             else:
                 item.outcome = Uncertain(f"{broken}; {item.command.name} may have happened")
         for item in self._sent:
@@ -249,22 +251,22 @@ class Call:
 
     def _answer(self, item: _Item, answer: Answer) -> None:
         if not isinstance(answer, ReplyError):
-            item.outcome = shaped(item.command, answer)
+            item.outcome = convert_reply(item.command, answer)
             return
         code = answer.code
         in_session = self._session is not None and item.command.kind.changes_keys
         if code in REFUSALS:
             self.refusal = answer
-            self.elsewhere |= code != "OVERLOADED"
+            self.switch_node |= code != "OVERLOADED"
         elif code == "UNCERTAIN":
             if item.number is not None:
-                item.floating = True
+                item.in_flight = True
             elif not item.command.kind.harmless:
                 item.outcome = Uncertain(str(answer))
             # Stay on this node, where the placeholder cannot overtake the write.
-            self.elsewhere |= not self._needs_placeholder(item)
+            self.switch_node |= not self._needs_placeholder(item)
         elif self._needs_placeholder(item) and str(answer).startswith(f"ERR unknown command '{_PLACEHOLDER}'"):
-            item.number, item.floating = None, False
+            item.number, item.in_flight = None, False
         elif code == UNDER_REPLICATED:
             item.outcome = UnderReplicated(str(answer))
         elif code == "FORGOTTEN" and in_session:
@@ -291,7 +293,7 @@ class Call:
         for item in self._items:
             if item.open and item.number is not None:
                 item.number = None
-                if item.floating:
+                if item.in_flight:
                     item.outcome = Uncertain(
                         f"the session was lost while the outcome of {item.command.name} was not known"
                     )
@@ -305,14 +307,14 @@ class Call:
             if item.open:
                 item.outcome = error
 
-    def give_up(self, reason: str) -> None:
+    def time_out(self, reason: str) -> None:
         """Fail all remaining commands after a timeout, with `Uncertain` for those that may have been applied."""
         late: type[RaftkvError] = (
             Busy if self.refusal is not None and self.refusal.code == "OVERLOADED" else Unavailable
         )
         for item in self._items:
-            if item.open and item.floating:
-                item.outcome = Uncertain(f"{reason}; {item.command.name} may have happened, or may yet")
+            if item.open and item.in_flight:
+                item.outcome = Uncertain(f"{reason}; {item.command.name} may have happened or may still happen")
             elif item.open:
                 item.outcome = late(f"{reason}; {item.command.name} did not happen")
         self.finish_session()
@@ -325,7 +327,7 @@ class Call:
         for item in self._items:
             if item.number is None or not (item.open or isinstance(item.outcome, Refused | Uncertain)):
                 continue
-            if item.floating or item.sent or isinstance(item.outcome, Uncertain):
+            if item.in_flight or item.sent or isinstance(item.outcome, Uncertain):
                 self._session.renew()
                 return
             unused.append(item.number)
@@ -338,18 +340,18 @@ class Call:
         return [item.outcome for item in self._items]
 
 
-def _is_unreadable(answer: Answer) -> bool:
-    return isinstance(answer, ReplyError) and str(answer).startswith(_UNREADABLE)
+def _is_protocol_error(answer: Answer) -> bool:
+    return isinstance(answer, ReplyError) and str(answer).startswith(_PROTOCOL_ERROR)
 
 
-def _follows(before: Kind, after: Kind) -> bool:
+def _may_pipeline(before: Kind, after: Kind) -> bool:
     """Return whether a command of kind `after` may be sent before the reply to one of kind `before`."""
     if before is Kind.BLOCKING:
         return False
     return before is after or (after.harmless and (before is Kind.WRITE or before.harmless))
 
 
-def shaped(command: AnyCommand, answer: Answer) -> object:
+def convert_reply(command: AnyCommand, answer: Answer) -> object:
     """Convert `answer` to the result of `command`, or return the error to raise.
 
     A malformed reply to a write gives `Uncertain`, because the write may have been applied.

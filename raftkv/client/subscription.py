@@ -17,14 +17,14 @@ from dataclasses import dataclass
 from typing import Final, Generic
 
 from raftkv.client.command import Text
-from raftkv.client.protocol import WHO, Broken, Core, Effect, Exchange, Listen, Outcome, Slot, members_in
+from raftkv.client.protocol import TOPOLOGY_REQUEST, Broken, Core, Effect, Exchange, Listen, Outcome, Slot, members_in
 from raftkv.client.replies import Answer, encode_request
 from raftkv.client.retry import REFUSALS
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Undecodable
 
-PULSE_S: Final = 5.0
+PROBE_INTERVAL_S: Final = 5.0
 """Idle time before the connection is probed."""
-_SHORTEST_LOOK_S: Final = 0.001
+_MIN_POLL_S: Final = 0.001
 """Minimum wait for data, so that a zero timeout still polls the socket."""
 ENDED: Final = "this subscription has been closed"
 _PING: Final = encode_request((b"PING",))
@@ -81,9 +81,9 @@ class Listener:
         self._refusal: ReplyError | None = None
         self._lost: str | None = None
         """Why the connection was lost."""
-        self._heard_s = 0.0
+        self._received_s = 0.0
         """When data last arrived."""
-        self._asked_s: float | None = None
+        self._probed_s: float | None = None
         """When the unanswered probe was sent, or None."""
 
     @property
@@ -99,12 +99,12 @@ class Listener:
             ReplyError: A node rejected the subscription.
         """
         try:
-            problem = yield from self._core.insist(self._subscribe, self._core.clock() + self._timeout_s)
+            problem = yield from self._core.retry(self._subscribe, self._core.clock() + self._timeout_s)
         except GeneratorExit:  # the caller gave up before the node confirmed
             self._slot.address = None
             raise
         if problem is not None:
-            raise Unavailable(f"{problem}; there is no subscription within {self._timeout_s:g} s")
+            raise Unavailable(f"{problem}; could not subscribe within {self._timeout_s:g} s")
         if self._begun and self._lost is not None:
             self._events.appendleft(Missed(self._lost))
         self._begun = True
@@ -120,7 +120,7 @@ class Listener:
         """
         clock = self._core.clock
         end_s = None if timeout_s is None else clock() + timeout_s
-        looked = False
+        polled = False
         while not self._events:
             self._check()
             if self._slot.address is None:
@@ -128,10 +128,10 @@ class Listener:
                 yield from self.begin()
                 continue
             now_s = clock()
-            if looked and end_s is not None and now_s >= end_s:
+            if polled and end_s is not None and now_s >= end_s:
                 return None
-            yield from self._look(now_s, end_s)
-            looked = True
+            yield from self._poll(now_s, end_s)
+            polled = True
         return self._events.popleft()
 
     def _check(self) -> None:
@@ -140,24 +140,26 @@ class Listener:
         if ended is not None:
             raise Unavailable(ended)
 
-    def _look(self, now_s: float, end_s: float | None) -> Generator[Effect, Outcome, None]:
+    def _poll(self, now_s: float, end_s: float | None) -> Generator[Effect, Outcome, None]:
         """Receive until `end_s` or the next probe deadline. Probe an idle node, and leave one that does not reply.
 
         The probe timers persist across calls, so that many short polls also detect a hung node.
         """
         topology = self._core.topology
-        if self._asked_s is None and (topology.is_due(now_s) or now_s >= self._heard_s + PULSE_S):
-            self._asked_s = now_s
-            request = WHO if topology.is_due(now_s) else _PING
-            topology.asks(now_s)
-            yield from self._take((yield Exchange(request, 0, self._timeout_s)))
+        if self._probed_s is None and (topology.refresh_due(now_s) or now_s >= self._received_s + PROBE_INTERVAL_S):
+            self._probed_s = now_s
+            request = TOPOLOGY_REQUEST if topology.refresh_due(now_s) else _PING
+            topology.start_refresh(now_s)
+            yield from self._process((yield Exchange(request, 0, self._timeout_s)))
             if self._slot.address is None:
                 return
-        due_s = self._heard_s + PULSE_S if self._asked_s is None else self._asked_s + self._timeout_s
-        left_s = (due_s if end_s is None else min(due_s, end_s)) - now_s
-        yield from self._take((yield Listen(max(left_s, _SHORTEST_LOOK_S))))
-        if self._asked_s is not None and self._core.clock() >= due_s:  # the probe is still unanswered
-            yield from self._take(Broken(f"the node gave no sign of life within {self._timeout_s:g} s"))
+        probe_deadline_s = (
+            self._received_s + PROBE_INTERVAL_S if self._probed_s is None else self._probed_s + self._timeout_s
+        )
+        left_s = (probe_deadline_s if end_s is None else min(probe_deadline_s, end_s)) - now_s
+        yield from self._process((yield Listen(max(left_s, _MIN_POLL_S))))
+        if self._probed_s is not None and self._core.clock() >= probe_deadline_s:  # the probe is still unanswered
+            yield from self._process(Broken(f"the node did not answer a probe within {self._timeout_s:g} s"))
 
     def _subscribe(self, left_s: float) -> Generator[Effect, Outcome, str | None]:
         self._check()  # it may have been closed since the last attempt
@@ -168,13 +170,13 @@ class Listener:
         self._events.clear()  # left from a failed attempt; the Missed event covers them
         self._refusal = None
         end_s = self._core.clock() + left_s
-        yield from self._take((yield Exchange(self._request, 1, left_s)))
+        yield from self._process((yield Exchange(self._request, 1, left_s)))
         while self._confirmed < self._count and self._slot.address is not None and self._refusal is None:
             if self._core.clock() >= end_s:
                 self._lost = "the node did not confirm the subscription"
                 yield from self._core.leave(self._slot)
                 break
-            yield from self._take((yield Listen(end_s - self._core.clock())))
+            yield from self._process((yield Listen(end_s - self._core.clock())))
         refusal = self._refusal
         if refusal is not None:
             yield from self._core.leave(self._slot)
@@ -183,18 +185,18 @@ class Listener:
             return str(refusal)
         return self._lost if self._slot.address is None else None
 
-    def _take(self, outcome: Outcome) -> Generator[Effect, Outcome, None]:
+    def _process(self, outcome: Outcome) -> Generator[Effect, Outcome, None]:
         """Process received replies and a broken connection."""
         answers = outcome.answers if isinstance(outcome, Broken) else outcome or []
         if answers:
-            self._heard_s, self._asked_s = self._core.clock(), None
+            self._received_s, self._probed_s = self._core.clock(), None
         for answer in answers:
-            self._note(answer)
+            self._handle_reply(answer)
         if isinstance(outcome, Broken):
             self._lost = outcome.reason
             yield from self._core.leave(self._slot)
 
-    def _note(self, answer: Answer) -> None:
+    def _handle_reply(self, answer: Answer) -> None:
         match answer:
             case [b"message", bytes(channel), bytes(data)]:
                 self._events.append(Message(channel, data))
@@ -203,14 +205,14 @@ class Listener:
             case [b"subscribe" | b"psubscribe", *_]:
                 self._confirmed += 1
             case [[0, *_], *_]:
-                self._core.topology.told(members_in(answer), self._core.clock())
+                self._core.topology.update_members(members_in(answer), self._core.clock())
             case ReplyError():
                 self._refusal = answer
             case _:
                 pass  # the reply to a probe
 
 
-def heard(event: Event | None, decode: bool) -> object:
+def decode_event(event: Event | None, decode: bool) -> object:
     """Return `event`, decoded as UTF-8 if requested.
 
     Raises:
@@ -224,5 +226,5 @@ def heard(event: Event | None, decode: bool) -> object:
         )
     except UnicodeDecodeError as error:
         raise Undecodable(
-            f"a message on {event.channel!r} is no text: {error.reason}; the error has it as .stored", event
+            f"a message on {event.channel!r} is not UTF-8: {error.reason}; the error's .stored attribute has it", event
         ) from error

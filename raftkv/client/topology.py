@@ -18,12 +18,12 @@ from typing import Final
 from raftkv.client.load_balancing import Candidate, Policy
 from raftkv.client.url import Address
 
-AVOID_S: Final = 1.0
-"""Initial backoff for a failed node. It doubles with each consecutive failure, up to `LONGEST_AVOID_S`."""
-LONGEST_AVOID_S: Final = 4.0
-ASK_S: Final = 1.0
+BACKOFF_S: Final = 1.0
+"""Initial backoff for a failed node. It doubles with each consecutive failure, up to `MAX_BACKOFF_S`."""
+MAX_BACKOFF_S: Final = 4.0
+REFRESH_S: Final = 1.0
 """Interval between refreshes of the member list while the client is in use."""
-MOST_KEPT: Final = 16
+MAX_FORMER_MEMBERS: Final = 16
 """Maximum number of former members kept as fallbacks."""
 FIRST_PAUSE_S: Final = 0.01
 LONGEST_PAUSE_S: Final = 0.32
@@ -31,28 +31,28 @@ LONGEST_PAUSE_S: Final = 0.32
 SLOW_S: Final = 0.05
 SLOW_TIMES: Final = 5.0
 """A node counts as slow if its latency exceeds both `SLOW_S` and this multiple of the fastest node's."""
-NEWEST_SHARE: Final = 0.2
+SAMPLE_WEIGHT: Final = 0.2
 """Weight of the newest sample in the moving average of latency."""
 HALF_LIFE_S: Final = 5.0
 """Half-life of a latency average without new samples. The decay gives a once-slow node another chance."""
 
 
-class _Standing:
-    """The health of one node. `failures` counts consecutive failures, and the backoff ends at `rests_until_s`."""
+class _Health:
+    """The health of one node. `failures` counts consecutive failures, and the backoff ends at `backoff_until_s`."""
 
-    __slots__ = ("asked_s", "failures", "latency_s", "rests_until_s")
+    __slots__ = ("asked_s", "backoff_until_s", "failures", "latency_s")
 
     def __init__(self) -> None:
         self.failures = 0
-        self.rests_until_s = float("-inf")
+        self.backoff_until_s = float("-inf")
         self.latency_s = 0.0
         self.asked_s = 0.0
 
     def fail(self, now_s: float) -> None:
         """Start a backoff. Failures during a backoff come from earlier requests and are not counted again."""
-        if now_s >= self.rests_until_s:
+        if now_s >= self.backoff_until_s:
             self.failures += 1
-        self.rests_until_s = now_s + min(AVOID_S * (1 << min(self.failures - 1, 16)), LONGEST_AVOID_S)
+        self.backoff_until_s = now_s + min(BACKOFF_S * (1 << min(self.failures - 1, 16)), MAX_BACKOFF_S)
         self.latency_s = 0.0
 
     def latency_at(self, now_s: float) -> float:
@@ -70,19 +70,19 @@ class Topology:
     """
 
     def __init__(self, addresses: tuple[Address, ...], start: int = 0, discover: bool = True) -> None:
-        self._first = addresses
+        self._seeds = addresses
         self.members = addresses
         """The current members, as far as the client knows."""
         self.addresses = addresses
         """All known addresses, members first."""
-        self._turn = start % len(addresses)
-        self._spread_turn = start
+        self._cursor = start % len(addresses)
+        self._read_count = start
         self._leader: Address | None = None
-        self._standings: dict[Address, _Standing] = {}
+        self._health_by_node: dict[Address, _Health] = {}
         self._discover = discover
-        self._ask_again_s: float | None = float("-inf") if discover else None
+        self._refresh_at_s: float | None = float("-inf") if discover else None
         """When to refresh the member list, or None if discovery is off or the reported addresses are unusable."""
-        self._numbers: dict[Address, Address] = {}
+        self._resolved: dict[Address, Address] = {}
         """The IP address that each seed address resolved to."""
 
     @property
@@ -92,43 +92,43 @@ class Topology:
 
     # Discovery.
 
-    def told(self, members: Sequence[Address], now_s: float) -> None:
+    def update_members(self, members: Sequence[Address], now_s: float) -> None:
         """Record the member list that a node reported. It is empty if the server has no such list."""
         if not self._discover:
             return
-        known = {*self.addresses, *self._numbers.values()}
+        known = {*self.addresses, *self._resolved.values()}
         if not known.intersection(members):
-            self._ask_again_s = None if self.members is self._first else now_s + ASK_S
+            self._refresh_at_s = None if self.members is self._seeds else now_s + REFRESH_S
             return
-        self._ask_again_s = now_s + ASK_S
+        self._refresh_at_s = now_s + REFRESH_S
         former = [address for address in self.addresses if address not in members]
-        turn = self.addresses[self._turn]
+        turn = self.addresses[self._cursor]
         self.members = tuple(dict.fromkeys(members))
-        self.addresses = tuple(dict.fromkeys((*self.members, *former[:MOST_KEPT], *self._first)))
-        self._turn = self.addresses.index(turn) if turn in self.addresses else 0
-        self._standings = {
-            address: standing for address, standing in self._standings.items() if address in self.addresses
+        self.addresses = tuple(dict.fromkeys((*self.members, *former[:MAX_FORMER_MEMBERS], *self._seeds)))
+        self._cursor = self.addresses.index(turn) if turn in self.addresses else 0
+        self._health_by_node = {
+            address: health for address, health in self._health_by_node.items() if address in self.addresses
         }
 
-    def leads_to(self, address: Address, numbers: Address) -> None:
-        """Record that `address` resolved to `numbers`, the IP address that member lists may use for it."""
-        if address in self._first:
-            self._numbers[address] = numbers
+    def resolved(self, address: Address, ip_address: Address) -> None:
+        """Record that `address` resolved to `ip_address`, the IP address that member lists may use for it."""
+        if address in self._seeds:
+            self._resolved[address] = ip_address
 
-    def is_due(self, now_s: float) -> bool:
+    def refresh_due(self, now_s: float) -> bool:
         """Return whether the member list should be refreshed."""
-        return self._ask_again_s is not None and now_s >= self._ask_again_s
+        return self._refresh_at_s is not None and now_s >= self._refresh_at_s
 
-    def asks(self, now_s: float) -> None:
+    def start_refresh(self, now_s: float) -> None:
         """Record that a refresh has started, so that other calls skip it."""
-        if self._ask_again_s is not None:
-            self._ask_again_s = now_s + ASK_S
+        if self._refresh_at_s is not None:
+            self._refresh_at_s = now_s + REFRESH_S
 
-    def leads(self, address: Address) -> None:
+    def set_leader(self, address: Address) -> None:
         """Record that `address` is the leader."""
         self._leader = address
 
-    def follows(self, address: Address) -> None:
+    def clear_leader(self, address: Address) -> None:
         """Record that `address` is not the leader."""
         if self._leader == address:
             self._leader = None
@@ -142,54 +142,54 @@ class Topology:
 
         def rank(address: Address) -> tuple[bool, float]:
             return (
-                (True, self._standings[address].rests_until_s)
-                if self._rests(address, now_s)
+                (True, self._health_by_node[address].backoff_until_s)
+                if self._in_backoff(address, now_s)
                 else (False, address not in self.members)
             )
 
-        return min(self.addresses[self._turn :] + self.addresses[: self._turn], key=rank)
+        return min(self.addresses[self._cursor :] + self.addresses[: self._cursor], key=rank)
 
     def spread(self, policy: Policy, now_s: float, rng: random.Random) -> Address:
-        """Return the node for a load-balanced read. After a backoff, a node gets one probe and rejoins if it replies."""
-        awake = [address for address in self.members if not self._rests(address, now_s)]
-        if not awake:
-            return min(self.addresses, key=lambda address: self._standing(address).rests_until_s)
-        self._spread_turn += 1
-        candidates = [Candidate(address, self._standing(address).latency_at(now_s)) for address in awake]
-        chosen = policy.choose(candidates, self._spread_turn, rng).address
-        standing = self._standing(chosen)
-        if standing.failures:
-            standing.fail(now_s)
+        """Choose the node for a balanced read. After a backoff, a node gets one probe and rejoins if it replies."""
+        healthy = [address for address in self.members if not self._in_backoff(address, now_s)]
+        if not healthy:
+            return min(self.addresses, key=lambda address: self._health(address).backoff_until_s)
+        self._read_count += 1
+        candidates = [Candidate(address, self._health(address).latency_at(now_s)) for address in healthy]
+        chosen = policy.choose(candidates, self._read_count, rng).address
+        health = self._health(chosen)
+        if health.failures:
+            health.fail(now_s)
         return chosen
 
     def worth_following(self, leader: Address, now_s: float) -> bool:
         """Return whether to connect to the `leader` that a follower reported: it must be known and not in backoff."""
-        return leader in self.addresses and not self._rests(leader, now_s)
+        return leader in self.addresses and not self._in_backoff(leader, now_s)
 
     # Health.
 
     def failed(self, address: Address, now_s: float) -> None:
         """Record that `address` is unreachable or refuses requests."""
-        self._standing(address).fail(now_s)
-        self.follows(address)
-        if self.addresses[self._turn] == address:
-            self._turn = (self._turn + 1) % len(self.addresses)
+        self._health(address).fail(now_s)
+        self.clear_leader(address)
+        if self.addresses[self._cursor] == address:
+            self._cursor = (self._cursor + 1) % len(self.addresses)
 
     def answered(self, address: Address, now_s: float, took_s: float | None = None) -> None:
         """Record a reply from `address`, with a latency sample if `took_s` is given. A slow node enters backoff."""
-        standing = self._standing(address)
+        health = self._health(address)
         if took_s is not None:
-            before_s = standing.latency_at(now_s)
-            standing.latency_s = took_s if not before_s else before_s + NEWEST_SHARE * (took_s - before_s)
-            standing.asked_s = now_s
+            before_s = health.latency_at(now_s)
+            health.latency_s = took_s if not before_s else before_s + SAMPLE_WEIGHT * (took_s - before_s)
+            health.asked_s = now_s
             others = [
-                found.latency_s for other, found in self._standings.items() if other != address and found.latency_s
+                found.latency_s for other, found in self._health_by_node.items() if other != address and found.latency_s
             ]
-            if others and standing.latency_s > max(SLOW_S, SLOW_TIMES * min(others)):
-                standing.fail(now_s)
+            if others and health.latency_s > max(SLOW_S, SLOW_TIMES * min(others)):
+                health.fail(now_s)
                 return
-        standing.failures = 0
-        standing.rests_until_s = float("-inf")
+        health.failures = 0
+        health.backoff_until_s = float("-inf")
 
     def pause_s(self, failures: int, share: float) -> float:
         """Return the delay before a retry: none until every node has been tried, then exponential backoff.
@@ -203,9 +203,9 @@ class Topology:
             return 0.0
         return min(LONGEST_PAUSE_S, FIRST_PAUSE_S * 2.0 ** min(rounds, 16)) * (0.5 + share / 2)
 
-    def _standing(self, address: Address) -> _Standing:
-        return self._standings.setdefault(address, _Standing())
+    def _health(self, address: Address) -> _Health:
+        return self._health_by_node.setdefault(address, _Health())
 
-    def _rests(self, address: Address, now_s: float) -> bool:
-        standing = self._standings.get(address)
-        return standing is not None and now_s < standing.rests_until_s
+    def _in_backoff(self, address: Address, now_s: float) -> bool:
+        health = self._health_by_node.get(address)
+        return health is not None and now_s < health.backoff_until_s

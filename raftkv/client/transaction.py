@@ -27,7 +27,7 @@ from raftkv.client.command import AnyCommand, Command, Kind, read
 from raftkv.client.options import DEFAULT_VIEW, View
 from raftkv.client.protocol import Broken, Core, Effect, Exchange, Outcome, Slot
 from raftkv.client.replies import Answer, as_integers, as_is, encode_request
-from raftkv.client.retry import REFUSALS, shaped
+from raftkv.client.retry import REFUSALS, convert_reply
 from raftkv.errors import ProtocolError, RaftkvError, ReplyError, Unavailable, Uncertain, WatchFailed
 
 Outcomes = list[Any]
@@ -36,8 +36,8 @@ TransactionFlow = Generator[Effect, Outcome, Outcomes | RaftkvError]
 
 _UNKNOWN = re.compile(r"ERR unknown command ['`]RAFTKV\.", re.IGNORECASE)
 """Redis 6 and 7 quote the command name differently."""
-_GONE = "the connection that watched is gone, and nothing of the transaction happened"
-_CHANGED = "a watched key has changed, and nothing of the transaction happened"
+_GONE = "the connection with the WATCH was lost; the transaction did not happen"
+_CHANGED = "a watched key has changed; the transaction did not happen"
 
 
 class Attempt:
@@ -67,7 +67,7 @@ class Attempt:
         self._timeout_s = timeout_s
         self._view = replace(DEFAULT_VIEW, writes=view.writes)
         self._end_s = end_s
-        self._looks = 0
+        self._immediate_count = 0
         """The number of commands run immediately."""
         self._wrote = False
         """Whether an immediate command had an effect, which may itself have changed a watched key."""
@@ -94,16 +94,16 @@ class Attempt:
             if self._core.sessions is None:
                 self._core.sessions = False
         self._bound = True
-        problem = yield from self._core.insist(self._watch, self._core.clock() + self._seconds())
+        problem = yield from self._core.retry(self._watch, self._core.clock() + self._seconds())
         if problem is not None:
-            return Unavailable(f"{problem}; nothing was watched within {self._timeout_s:g} s")
+            return Unavailable(f"{problem}; the keys could not be watched within {self._timeout_s:g} s")
         return self._result
 
     def _seconds(self) -> float:
         """Return the seconds allowed for the next step."""
         return min(self._timeout_s, self._end_s - self._core.clock())
 
-    def _patience_s(self) -> float:
+    def _attempt_timeout_s(self) -> float:
         """Like `_seconds`, but always positive, for a step that must be attempted."""
         return self._core.left_s(self._core.clock() + self._seconds())
 
@@ -128,15 +128,15 @@ class Attempt:
 
     def look(self, command: AnyCommand) -> TransactionFlow:
         """Run `command` immediately: as a normal call, or on the watching connection if there is one."""
-        self._looks += 1
+        self._immediate_count += 1
         self._wrote |= not command.kind.harmless
         if not self._bound:
             return (yield from self._core.perform(self._slot, [command], self._seconds(), self._view))
         if self._slot.address is None:
             return Unavailable(_GONE)
-        outcome = yield Exchange(encode_request(command.args), 1, self._patience_s())
+        outcome = yield Exchange(encode_request(command.args), 1, self._attempt_timeout_s())
         if isinstance(outcome, list):
-            return [_looked(command, outcome[0])]
+            return [_immediate_outcome(command, outcome[0])]
         yield from self._core.leave(self._slot)
         if command.kind.harmless:
             return Unavailable(_GONE)
@@ -145,7 +145,7 @@ class Attempt:
     def abandon(self) -> TransactionFlow:
         """Abort the transaction and clear any WATCH on the connection."""
         if self._bound and self._slot.address is not None:
-            yield from self._core.ask(self._slot, encode_request((b"UNWATCH",)), self._patience_s())
+            yield from self._core.ask(self._slot, encode_request((b"UNWATCH",)), self._attempt_timeout_s())
         return []
 
     # Committing.
@@ -156,7 +156,7 @@ class Attempt:
         Without commands, only verify that the transaction's reads were consistent. That check is skipped after a single
         read, and after an immediate write, which may itself have changed a watched key.
         """
-        if not commands and (not self._keys or self._looks < 2 or self._wrote):
+        if not commands and (not self._keys or self._immediate_count < 2 or self._wrote):
             return (yield from self.abandon())
         core = self._core
         deadline_s = core.clock() + self._seconds()
@@ -168,8 +168,8 @@ class Attempt:
             if not _is_unknown(result):
                 return result
             if self._keys:
-                return Unavailable("a node without sessions was asked; nothing of the transaction happened")
-        problem = yield from core.insist(partial(self._commit_on_connection, commands), deadline_s)
+                return Unavailable("the node does not support sessions; the transaction did not happen")
+        problem = yield from core.retry(partial(self._commit_on_connection, commands), deadline_s)
         if problem is not None:
             yield from self.abandon()  # otherwise the next transaction would inherit the WATCH
             return Unavailable(f"{problem}; the transaction did not happen within {self._timeout_s:g} s")
@@ -178,26 +178,26 @@ class Attempt:
     def _commit_once(self, commands: Sequence[AnyCommand], deadline_s: float) -> TransactionFlow:
         """Commit with one RAFTKV.EXEC write, then run the node commands. An unknown command fails the whole write."""
         core, slot = self._core, self._slot
-        together = [command for command in commands if _is_part(command)]
+        atomic = [command for command in commands if _is_atomic(command)]
         answers: list[Answer] = []
-        if together:
-            write: AnyCommand = Command(self._request(together), Kind.WRITE, as_is)
+        if atomic:
+            write: AnyCommand = Command(self._request(atomic), Kind.WRITE, as_is)
             [outcome] = yield from core.perform(slot, [write], deadline_s - core.clock(), self._view)
             if outcome is None:
                 return WatchFailed(_CHANGED)
-            if not isinstance(outcome, list) or len(outcome) != len(together):
+            if not isinstance(outcome, list) or len(outcome) != len(atomic):
                 return outcome if isinstance(outcome, RaftkvError) else _unexpected(outcome)
             answers = outcome
         elif self._keys:
             revisions = yield from self._read_revisions(deadline_s - core.clock())
             if revisions != self._revisions:
                 return revisions if isinstance(revisions, RaftkvError) else WatchFailed(_CHANGED)
-        inside = iter([_outcome_of(command, answer) for command, answer in zip(together, answers, strict=True)])
-        others = [command for command in commands if not _is_part(command)]
-        after = iter((yield from self._perform_behind(others, deadline_s)) if others else [])
-        return [next(inside if _is_part(command) else after) for command in commands]
+        inside = iter([_outcome_of(command, answer) for command, answer in zip(atomic, answers, strict=True)])
+        others = [command for command in commands if not _is_atomic(command)]
+        after = iter((yield from self._perform_after_commit(others, deadline_s)) if others else [])
+        return [next(inside if _is_atomic(command) else after) for command in commands]
 
-    def _perform_behind(
+    def _perform_after_commit(
         self, commands: Sequence[AnyCommand], deadline_s: float
     ) -> Generator[Effect, Outcome, Outcomes]:
         """Run the node commands after the commit. An authentication failure now fails only these commands."""
@@ -225,7 +225,7 @@ class Attempt:
             return problem
         left_s = end_s - core.clock()
         if left_s <= 0:  # send nothing, so that the failure stays definite
-            return f"{slot.address} took all of the time to let the client in"
+            return f"{slot.address} used up the timeout during connection setup"
         if slot.address is None:
             self._result = Unavailable(_GONE)
             return None
@@ -245,7 +245,7 @@ class Attempt:
         return None
 
 
-def _is_part(command: AnyCommand) -> bool:
+def _is_atomic(command: AnyCommand) -> bool:
     """Return whether `command` belongs in the atomic part. Unknown commands do, so that the node rejects it all."""
     return command.kind.of_keys or command.kind is Kind.UNKNOWN
 
@@ -274,7 +274,7 @@ def _unexpected(answer: object) -> Uncertain:
     return Uncertain(f"the node answered {str(answer)[:100]!r} to EXEC; the transaction may have happened")
 
 
-def _looked(command: AnyCommand, answer: Answer) -> object:
+def _immediate_outcome(command: AnyCommand, answer: Answer) -> object:
     """Interpret the reply to an immediate command. It cannot be retried, because only this connection has the WATCH."""
     if isinstance(answer, ReplyError) and answer.code in REFUSALS:
         return Unavailable(f"{answer}; {command.name} did not happen")
@@ -286,4 +286,4 @@ def _looked(command: AnyCommand, answer: Answer) -> object:
 
 
 def _outcome_of(command: AnyCommand, answer: Answer) -> object:
-    return answer if isinstance(answer, ReplyError) else shaped(command, answer)
+    return answer if isinstance(answer, ReplyError) else convert_reply(command, answer)

@@ -12,6 +12,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from msgspec import Struct
 
+from raftkv.client.address import Address as Address  # public under this path
 from raftkv.client.load_balancing import Policy, policy_of
 from raftkv.errors import InvalidSettings
 from raftkv.net.addresses import is_name
@@ -24,16 +25,6 @@ LONGEST_TIMEOUT_S: Final = 86_400.0
 _SCHEMES: Final = ("raftkv", "redis")
 _ESCAPED_ZONE: Final = re.compile(r"%25(?=.)")
 """The escaped percent sign before the zone of an IPv6 address (RFC 6874)."""
-
-
-class Address(Struct, frozen=True, order=True):
-    """The client address of a node."""
-
-    host: str
-    port: int
-
-    def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
 class Settings(Struct, frozen=True, kw_only=True):
@@ -85,7 +76,7 @@ def parse_url(url: str, *, timeout_s: float | None = None, max_connections: int 
         parts = urlsplit(url.replace("[", "%5B").replace("]", "%5D"))
     except ValueError as error:
         # The original message quotes the URL, including any password.
-        reason = "it has a character that would stand for another" if "@" in str(error) else error
+        reason = "it has a character that changes under Unicode normalisation" if "@" in str(error) else error
         raise InvalidSettings(
             f"the URL that ends in {url.rpartition('@')[2][:80]!r} cannot be read: {reason}"
         ) from None
@@ -93,37 +84,36 @@ def parse_url(url: str, *, timeout_s: float | None = None, max_connections: int 
         begins = f"begins with {parts.scheme!r}" if parts.scheme else "has no scheme"
         raise InvalidSettings(f"the URL {begins}; it must begin with raftkv:// or redis://")
     if "@" in parts.path + parts.query + parts.fragment:  # the text before it may be part of a password
-        raise InvalidSettings(
-            "the URL has an @ behind /, ? or #; write these in a user or password as %2F, %3F and %23"
-        )
+        raise InvalidSettings("the URL has an @ after /, ? or #; write these in a user or password as %2F, %3F and %23")
     if not parts.netloc or parts.fragment:
         raise InvalidSettings(
-            f"the URL {'names no node' if not parts.netloc else 'has a part behind #'}; write raftkv://host:port"
+            f"the URL {'names no node' if not parts.netloc else 'has a fragment after #'}; write raftkv://host:port"
         )
     if parts.path not in ("", "/", "/0"):
         raise InvalidSettings(f"the URL asks for database {parts.path[1:]!r}; there is only number 0")
-    credentials, _, places = parts.netloc.rpartition("@")
-    places = places.replace("%5B", "[").replace("%5D", "]")
+    credentials, _, nodes = parts.netloc.rpartition("@")
+    nodes = nodes.replace("%5B", "[").replace("%5D", "]")
     if "@" in credentials and "," in credentials:
         raise InvalidSettings(
             "the URL has credentials in two places; they come once, before the first node (write @ in them as %40)"
         )
     user, _, password = credentials.partition(":")
     options = dict(parse_qsl(parts.query, keep_blank_values=True))
-    told_timeout_s = _number("timeout", options.pop("timeout", None), DEFAULT_TIMEOUT_S)
-    told_connections = int(_number("max_connections", options.pop("max_connections", None), DEFAULT_CONNECTIONS))
+    url_timeout_s = _number("timeout", options.pop("timeout", None), DEFAULT_TIMEOUT_S)
+    url_connections = int(_number("max_connections", options.pop("max_connections", None), DEFAULT_CONNECTIONS))
     spread = policy_of(options.pop("spread", "leader"))
     discover = options.pop("discover", "yes")
     if discover not in ("yes", "no"):
         raise InvalidSettings(f"discover in the URL is {discover!r}; it must be yes or no")
     if options:
         raise InvalidSettings(
-            f"the URL has the option {min(options)!r}; there are timeout, max_connections, spread and discover"
+            f"the URL has the option {min(options)!r}; the valid options are timeout, max_connections, spread and "
+            "discover"
         )
     return Settings(
-        addresses=tuple(_address(place) for place in places.split(",") if place),
-        timeout_s=told_timeout_s if timeout_s is None else timeout_s,
-        max_connections=told_connections if max_connections is None else max_connections,
+        addresses=tuple(_address(node) for node in nodes.split(",") if node),
+        timeout_s=url_timeout_s if timeout_s is None else timeout_s,
+        max_connections=url_connections if max_connections is None else max_connections,
         username=unquote(user) or "default",
         password=unquote(password) if credentials else None,
         spread=spread,
@@ -143,23 +133,23 @@ def _number(name: str, text: str | None, default: float) -> float:
     return number
 
 
-def _address(place: str) -> Address:
-    host, colon, port = place.rpartition(":")
-    if place.endswith("]") or not colon:  # no port
-        host, port = place, str(DEFAULT_PORT)
+def _address(node: str) -> Address:
+    host, colon, port = node.rpartition(":")
+    if node.endswith("]") or not colon:  # no port
+        host, port = node, str(DEFAULT_PORT)
     if not port.isascii() or not port.isdigit() or len(port) > 5 or not 0 < int(port) < 65536:
-        raise InvalidSettings(f"the URL names the node {place!r}; its port must be from 1 to 65535")
+        raise InvalidSettings(f"the URL names the node {node!r}; its port must be from 1 to 65535")
     bracketed = host.startswith("[") and host.endswith("]")
     host = _ESCAPED_ZONE.sub("%", host[1:-1]) if bracketed else host
     if not host:
-        raise InvalidSettings(f"the URL names the node {place!r}, which has no host")
+        raise InvalidSettings(f"the URL names the node {node!r}, which has no host")
     if not (
         _is_ipv6(host) if bracketed else all(character not in "[]:" and not character.isspace() for character in host)
     ):
-        raise InvalidSettings(f"the URL names the node {place!r}; write host:port, and an IPv6 address in brackets")
+        raise InvalidSettings(f"the URL names the node {node!r}; write host:port, and an IPv6 address in brackets")
     if not bracketed and not is_name(host):
         raise InvalidSettings(
-            f"the URL names the node {place!r}, whose host can be no name: a part of it is empty or too long"
+            f"the URL names the node {node!r}, whose host name is invalid: a label is empty or too long"
         )
     return Address(host, int(port))
 

@@ -1,25 +1,24 @@
-"""The state of a Python program, kept by a cluster: `Node` runs a node inside of the program, the others are what it keeps there.
+"""The embedded node and replicated Python objects.
+
+A replicated collection or counter holds no data itself. Its name is a key in the cluster and its methods are client
+calls, so any number of instances in any number of programs can refer to the same object. A `Machine` or `SyncObj`, by
+contrast, keeps a copy of its state in every process that follows it.
 
 ::
 
-    node.py              a node in this process, on a thread and an event loop of its own
-    replicated.py        what all objects have in common: where they are, how new a read is, how large a write may be
-    json_values.py       Python values as JSON, and back
-    round_trip.py        whether a value comes back from JSON without loss
-    dictionary.py        ReplicatedDict, a MutableMapping, on a hash
-    counter.py           ReplicatedCounter, on a string
-    sets.py              ReplicatedSet, on a set
-    sequences.py         ReplicatedList and ReplicatedQueue, on lists
-    aio.py               all of these for asyncio, as `raftkv.aio`
-    journal.py           records in one order for all, on a stream, and checkpoints
-    host.py              a state in this process that follows a journal
-    machine.py           Machine, a class of the program with commands and queries: what its author writes
-    machine_state.py     its state, as the records of a journal make it
-    machine_replica.py   what its users have in their hands: the methods of the class, which ask that state
-    comparing.py         whether two states are the same
-
-A machine has its state in each process that follows it. Any other object holds none: it has a name, which is its key in the cluster, and
-each of its methods is one call of the Python client. So any number of them, in any number of programs, may stand for the same.
+    node.py              Node: a cluster node in this process, with its own thread and event loop
+    local_client.py      an embedded node's clients, which serve local reads without a round trip
+    base.py              base classes: client selection, read consistency, the size limit on writes
+    dictionary.py        ReplicatedDict, stored as a hash
+    counter.py           ReplicatedCounter, stored as a string
+    sets.py              ReplicatedSet, stored as a set
+    sequences.py         ReplicatedList and ReplicatedQueue, stored as lists
+    aio.py               the same objects for asyncio, exported as `raftkv.aio`
+    write_coalescing.py  merges concurrent asyncio writes to a dict into one command
+    json_values.py       JSON encoding of values
+    round_trip.py        checks that a value survives JSON encoding
+    machine/             user-defined replicated state machines
+    syncobj/             a drop-in replacement for PySyncObj
 """
 
 from __future__ import annotations

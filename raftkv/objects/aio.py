@@ -14,22 +14,22 @@ from typing import Any, Self, TypeVar, overload
 from raftkv.client import AsyncClient
 from raftkv.client.command import AnyCommand, encode
 from raftkv.errors import Busy
-from raftkv.objects.base import Attempt, ForTasks
+from raftkv.objects.base import AsyncObject, Attempt
 from raftkv.objects.counter import CounterOperations
-from raftkv.objects.dictionary import NOTHING, Changes, DictOperations, Items, there
+from raftkv.objects.dictionary import MISSING, Changes, DictOperations, Items, require_found
 from raftkv.objects.node import Node
 from raftkv.objects.sequences import ListOperations, QueueOperations, ValueOperations
 from raftkv.objects.sets import Member, SetOperations
-from raftkv.objects.write_coalescing import LONG_FIELD_BYTES, TOGETHER_BYTES, WriteCoalescer
+from raftkv.objects.write_coalescing import LONG_FIELD_BYTES, MAX_BATCH_BYTES, WriteCoalescer
 
 Value = TypeVar("Value")
 _Other = TypeVar("_Other")
 _Result = TypeVar("_Result")
-_SOON_S = 0.01
-Where = Node | AsyncClient[bytes] | AsyncClient[str]
+_NEGLIGIBLE_WAIT_S = 0.01
+Backend = Node | AsyncClient[bytes] | AsyncClient[str]
 
 
-class ReplicatedDict(DictOperations[Value], ForTasks):
+class ReplicatedDict(DictOperations[Value], AsyncObject):
     """A replicated dict with string keys and JSON values, for asyncio::
 
         settings = raftkv.aio.ReplicatedDict(node, "settings")
@@ -40,16 +40,16 @@ class ReplicatedDict(DictOperations[Value], ForTasks):
     """
 
     @overload
-    def __init__(self: ReplicatedDict[Any], where: Where, name: str) -> None: ...
+    def __init__(self: ReplicatedDict[Any], where: Backend, name: str) -> None: ...
 
     @overload
-    def __init__(self, where: Where, name: str, values: type[Value]) -> None: ...
+    def __init__(self, where: Backend, name: str, values: type[Value]) -> None: ...
 
-    def __init__(self, where: Where, name: str, values: type[Value] | None = None) -> None:
+    def __init__(self, where: Backend, name: str, values: type[Value] | None = None) -> None:
         super().__init__(where, name, values)
         self._coalescers: dict[asyncio.AbstractEventLoop, tuple[object, WriteCoalescer]] = {}
         """For each event loop, the underlying client and the write coalescer that uses it."""
-        self._left: set[asyncio.Task[None]] = set()
+        self._orphans: set[asyncio.Task[None]] = set()
         """Commands in flight that may carry a cancelled write (see `WriteCoalescer`). Shared by all views."""
 
     def within(self, timeout: float) -> Self:
@@ -58,25 +58,25 @@ class ReplicatedDict(DictOperations[Value], ForTasks):
         view._coalescers = {}
         return view
 
-    async def _settled(self) -> Self:
+    async def _after_orphans(self) -> Self:
         """Wait until no cancelled write is in flight. Return self, or after a wait, a view with the remaining time.
 
         Raises:
             Busy: The wait used up the timeout.
         """
         loop = asyncio.get_running_loop()
-        left = self._left_in(loop)
-        if not left:
+        orphans = self._orphans_in(loop)
+        if not orphans:
             return self
         began_s = loop.time()
-        await asyncio.wait(left, timeout=self._plain()._seconds(None))
-        return self._since(began_s, "what a cancelled call was to store was under way")
+        await asyncio.wait(orphans, timeout=self._plain()._seconds(None))
+        return self._with_remaining_time(began_s, "a cancelled write was still in flight")
 
-    def _left_in(self, loop: asyncio.AbstractEventLoop) -> set[asyncio.Task[None]]:
+    def _orphans_in(self, loop: asyncio.AbstractEventLoop) -> set[asyncio.Task[None]]:
         """Return the orphaned commands of `loop`. Those of a closed loop never finish, so other loops are ignored."""
-        return {command for command in tuple(self._left) if command.get_loop() is loop}
+        return {command for command in tuple(self._orphans) if command.get_loop() is loop}
 
-    def _since(self, began_s: float, why: str) -> Self:
+    def _with_remaining_time(self, began_s: float, why: str) -> Self:
         """Return a view with the remaining timeout of a call that began at loop time `began_s`.
 
         Raises:
@@ -88,27 +88,27 @@ class ReplicatedDict(DictOperations[Value], ForTasks):
             raise Busy(f"{why} for {timeout_s:g} s; the call did not happen")
         return self.within(left_s)
 
-    async def _do(self, command: AnyCommand) -> Any:
-        return await super(ReplicatedDict, await self._settled())._do(command)
+    async def _write_one(self, command: AnyCommand) -> Any:
+        return await super(ReplicatedDict, await self._after_orphans())._write_one(command)
 
-    async def _together(self, commands: list[AnyCommand]) -> list[Any]:
-        return await super(ReplicatedDict, await self._settled())._together(commands)
+    async def _run_atomically(self, commands: list[AnyCommand]) -> list[Any]:
+        return await super(ReplicatedDict, await self._after_orphans())._run_atomically(commands)
 
     async def _transact(self, attempt: Attempt[_Result]) -> _Result:
-        return await super(ReplicatedDict, await self._settled())._transact(attempt)
+        return await super(ReplicatedDict, await self._after_orphans())._transact(attempt)
 
     async def _store(self, field: bytes, stored: bytes) -> None:
-        if len(field) > LONG_FIELD_BYTES or len(field) + len(stored) > TOGETHER_BYTES:
+        if len(field) > LONG_FIELD_BYTES or len(field) + len(stored) > MAX_BATCH_BYTES:
             await super()._store(field, stored)
             return
-        found, loop = self._found(), asyncio.get_running_loop()
+        found, loop = self._backend_client(), asyncio.get_running_loop()
         client, coalescer = self._coalescers.get(loop, (None, None))
         if coalescer is None or client is not found:  # a restarted node has a new client
             for ended in [other for other in [*self._coalescers] if other.is_closed()]:
                 self._coalescers.pop(ended, None)  # another thread may have removed it
-            coalescer = WriteCoalescer(self._plain(), encode(self._name), loop, self._left)
+            coalescer = WriteCoalescer(self._plain(), encode(self._name), loop, self._orphans)
             self._coalescers[loop] = found, coalescer
-        if self._left_in(loop) <= coalescer.under_way:  # the coalescer orders writes after its own commands
+        if self._orphans_in(loop) <= coalescer.in_flight:  # the coalescer orders writes after its own commands
             await coalescer.store(field, stored)
         else:
             await super()._store(field, stored)
@@ -149,13 +149,13 @@ class ReplicatedDict(DictOperations[Value], ForTasks):
     @overload
     async def pop(self, key: str, default: Value | _Other, /) -> Value | _Other: ...
 
-    async def pop(self, key: str, default: object = NOTHING, /) -> object:
+    async def pop(self, key: str, default: object = MISSING, /) -> object:
         """Remove `key` and return its value, or `default` if it is missing. Only one concurrent caller gets the value.
 
         Raises:
             KeyError: `key` does not exist and no `default` was given.
         """
-        return there(key, await self._pop(key, default))
+        return require_found(key, await self._pop(key, default))
 
     @overload
     async def setdefault(self: ReplicatedDict[_Other | None], key: str, default: None = None, /) -> _Other | None: ...
@@ -217,17 +217,19 @@ class Batch(Changes[Value]):
         except TimeoutError as error:
             raise Busy(f"other tasks were writing the batch for {timeout_s:g} s; the call did not happen") from error
         try:
-            waited = loop.time() - began_s > _SOON_S
-            await self._make(owner._since(began_s, "other tasks were writing the batch") if waited else owner)
+            waited = loop.time() - began_s > _NEGLIGIBLE_WAIT_S
+            await self._flush(
+                owner._with_remaining_time(began_s, "other tasks were writing the batch") if waited else owner
+            )
         finally:
             self._writing.release()
 
 
-class ReplicatedCounter(CounterOperations, ForTasks):
+class ReplicatedCounter(CounterOperations, AsyncObject):
     """A replicated signed 64-bit integer that starts at 0: `raftkv.ReplicatedCounter` for asyncio."""
 
 
-class ReplicatedSet(SetOperations, ForTasks):
+class ReplicatedSet(SetOperations, AsyncObject):
     """A replicated set of `str` and `int` members: `raftkv.ReplicatedSet` for asyncio."""
 
     async def contains(self, member: Member) -> bool:
@@ -244,7 +246,7 @@ class ReplicatedSet(SetOperations, ForTasks):
             yield member
 
 
-class _Values(ValueOperations[Value], ForTasks):
+class _Values(ValueOperations[Value], AsyncObject):
     """The collection methods of the asyncio list and queue."""
 
     async def length(self) -> int:
@@ -261,12 +263,12 @@ class ReplicatedList(ListOperations[Value], _Values[Value]):
     """A replicated list that grows and shrinks at both ends: `raftkv.ReplicatedList` for asyncio."""
 
     @overload
-    def __init__(self: ReplicatedList[Any], where: Where, name: str) -> None: ...
+    def __init__(self: ReplicatedList[Any], where: Backend, name: str) -> None: ...
 
     @overload
-    def __init__(self, where: Where, name: str, values: type[Value]) -> None: ...
+    def __init__(self, where: Backend, name: str, values: type[Value]) -> None: ...
 
-    def __init__(self, where: Where, name: str, values: type[Value] | None = None) -> None:
+    def __init__(self, where: Backend, name: str, values: type[Value] | None = None) -> None:
         super().__init__(where, name, values)
 
     async def get(self, index: int) -> Value:
@@ -294,10 +296,10 @@ class ReplicatedQueue(QueueOperations[Value], _Values[Value]):
     """
 
     @overload
-    def __init__(self: ReplicatedQueue[Any], where: Where, name: str) -> None: ...
+    def __init__(self: ReplicatedQueue[Any], where: Backend, name: str) -> None: ...
 
     @overload
-    def __init__(self, where: Where, name: str, values: type[Value]) -> None: ...
+    def __init__(self, where: Backend, name: str, values: type[Value]) -> None: ...
 
-    def __init__(self, where: Where, name: str, values: type[Value] | None = None) -> None:
+    def __init__(self, where: Backend, name: str, values: type[Value] | None = None) -> None:
         super().__init__(where, name, values)

@@ -3,14 +3,14 @@
 Every method sends one command or one transaction. It therefore takes effect atomically and at most once, or raises an
 error that says whether it took effect. A write that exceeds the server's limits is rejected here, before it is sent.
 
-Each operation is written once, as a coroutine, and serves both the blocking classes (`ForThreads`) and the asyncio
-classes (`ForTasks`)::
+Each operation is written once, as a coroutine, and serves both the blocking classes (`BlockingObject`) and the asyncio
+classes (`AsyncObject`)::
 
     @operation
     async def add(self, member: Member) -> bool: ...
 
-A blocking object awaits a client that blocks instead of suspending, so `at_once` can run the coroutine to completion
-without an event loop.
+A blocking object awaits a client that blocks instead of suspending, so `run_blocking` can run the coroutine to
+completion without an event loop.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _P = ParamSpec("_P")
 _Result = TypeVar("_Result")
 
 
-class AskedAtOnce(Awaited[bytes], Commands):
+class BlockingAdapter(Awaited[bytes], Commands):
     """Adapter that gives a blocking client an awaitable interface. Its coroutines block and never suspend."""
 
     def __init__(self, client: Blocking[bytes]) -> None:
@@ -53,15 +53,15 @@ class AskedAtOnce(Awaited[bytes], Commands):
         return self.client.run(command)
 
 
-Where = Node | Client[bytes] | Client[str] | AsyncClient[bytes] | AsyncClient[str]
+Backend = Node | Client[bytes] | Client[str] | AsyncClient[bytes] | AsyncClient[str]
 """The embedded node or the client through which an object reaches its cluster."""
-Asked = AskedAtOnce | AsyncClient[bytes] | AsyncNow[bytes]
+AwaitableClient = BlockingAdapter | AsyncClient[bytes] | AsyncNow[bytes]
 """Any client that an operation can await."""
-Attempt = Callable[[Asked, CommandQueue], Coroutine[Any, Any, _Result]]
+Attempt = Callable[[AwaitableClient, CommandQueue], Coroutine[Any, Any, _Result]]
 """The body of an optimistic transaction: it reads through the client and adds its writes to the queue."""
 
 
-def at_once(work: Coroutine[Any, Any, _Result]) -> _Result:
+def run_blocking(work: Coroutine[Any, Any, _Result]) -> _Result:
     """Run a coroutine that never suspends and return its result."""
     try:
         work.send(None)
@@ -69,16 +69,16 @@ def at_once(work: Coroutine[Any, Any, _Result]) -> _Result:
         result: _Result = end.value
         return result
     work.close()
-    raise InvariantBroken("an operation of a thread was suspended")
+    raise InvariantBroken("a blocking operation suspended its coroutine")
 
 
 class Operation(Generic[_P, _Result]):
-    """Descriptor that exposes a coroutine function as a blocking method on `ForThreads` and unchanged on `ForTasks`."""
+    """Descriptor for a method that blocks on a `BlockingObject` and is a coroutine on an `AsyncObject`."""
 
     def __init__(self, work: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _Result]]) -> None:
         @functools.wraps(work)
         def call(self: Any, *args: _P.args, **kwargs: _P.kwargs) -> _Result:
-            return at_once(work(self, *args, **kwargs))
+            return run_blocking(work(self, *args, **kwargs))
 
         self._work = work
         self._call = call
@@ -88,13 +88,13 @@ class Operation(Generic[_P, _Result]):
     def __get__(self, instance: None, owner: type) -> Callable[..., Any]: ...
 
     @overload
-    def __get__(self, instance: ForThreads, owner: type) -> Callable[_P, _Result]: ...
+    def __get__(self, instance: BlockingObject, owner: type) -> Callable[_P, _Result]: ...
 
     @overload
-    def __get__(self, instance: ForTasks, owner: type) -> Callable[_P, Coroutine[Any, Any, _Result]]: ...
+    def __get__(self, instance: AsyncObject, owner: type) -> Callable[_P, Coroutine[Any, Any, _Result]]: ...
 
     def __get__(self, instance: object, owner: type) -> Callable[..., Any]:
-        function: Callable[..., Any] = self._call if issubclass(owner, ForThreads) else self._work
+        function: Callable[..., Any] = self._call if issubclass(owner, BlockingObject) else self._work
         return function if instance is None else MethodType(function, instance)
 
 
@@ -104,13 +104,13 @@ def operation(work: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _Result]]
 
 
 class Replicated:
-    """Base of all replicated objects, blocking or asyncio. `ForThreads` documents the arguments."""
+    """Base of all replicated objects, blocking or asyncio. `BlockingObject` documents the arguments."""
 
-    def __init__(self, where: Where, name: str) -> None:
+    def __init__(self, where: Backend, name: str) -> None:
         self._where = where
         self._name = name
         self._timeout_s: float | None = None
-        self._views: tuple[object, Asked, Asked] | None = None
+        self._views: tuple[object, AwaitableClient, AwaitableClient] | None = None
         """Cache of (underlying client, view for default reads, view for linearizable reads)."""
 
     @property
@@ -128,15 +128,15 @@ class Replicated:
         view._views = None
         return view
 
-    def _found(self) -> Client[bytes] | Client[str] | AsyncClient[bytes] | AsyncClient[str]:
+    def _backend_client(self) -> Client[bytes] | Client[str] | AsyncClient[bytes] | AsyncClient[str]:
         """Return the current client of the node, or the client that was passed in."""
         raise NotImplementedError
 
-    def _asked(self, client: Any) -> Asked:
+    def _adapt(self, client: Any) -> AwaitableClient:
         """Wrap `client` so that operations can await it."""
         raise NotImplementedError
 
-    async def _together(self, commands: list[AnyCommand]) -> list[Any]:
+    async def _run_atomically(self, commands: list[AnyCommand]) -> list[Any]:
         """Run `commands` in one transaction and return their replies."""
         raise NotImplementedError
 
@@ -144,15 +144,15 @@ class Replicated:
         """Retry `attempt` until it commits without a concurrent change to the object, and return its result."""
         raise NotImplementedError
 
-    def _client(self, consistent: bool = False) -> Asked:
+    def _client(self, consistent: bool = False) -> AwaitableClient:
         """Return the client view for an operation. If `consistent`, its reads are linearizable."""
-        client, views = self._found(), self._views
+        client, views = self._backend_client(), self._views
         if views is None or views[0] is not client:  # a restarted node has a new client
             plain = client.in_bytes()
             if self._timeout_s is not None:
                 plain = plain.within(self._timeout_s)
             near = plain.reading("local") if isinstance(self._where, Node) else plain
-            views = self._views = client, self._asked(near), self._asked(plain.reading("linearizable"))
+            views = self._views = client, self._adapt(near), self._adapt(plain.reading("linearizable"))
         return views[2] if consistent else views[1]
 
     @operation
@@ -168,11 +168,11 @@ class Replicated:
         """
         commands = queue.take()
         if len(commands) == 1:
-            return [await self._do(commands[0])]
+            return [await self._write_one(commands[0])]
         self._check_size(commands)
-        return await self._together(commands)
+        return await self._run_atomically(commands)
 
-    async def _do(self, command: AnyCommand) -> Any:
+    async def _write_one(self, command: AnyCommand) -> Any:
         """Check the size of one write command, run it and return its reply."""
         self._check_size([command])
         return await self._client().run(command)
@@ -182,12 +182,12 @@ class Replicated:
         size_bytes = sum([sum(map(len, command.args)) for command in commands])
         if arguments > _LIMITS.max_request_arguments or size_bytes > _LIMITS.max_entry_bytes:
             raise InvalidRequest(
-                f"this would be {size_bytes} bytes in {arguments} arguments in one entry of the log, which holds "
+                f"the write has {size_bytes} bytes in {arguments} arguments, but one log entry holds at most "
                 f"{_LIMITS.max_entry_bytes} bytes in {_LIMITS.max_request_arguments} arguments; write less at a time"
             )
 
 
-class ForThreads(Replicated):
+class BlockingObject(Replicated):
     """Base of the replicated objects with blocking methods.
 
     Every method may also raise the errors of `raftkv.client.Client`: after `Refused` or `InvalidRequest` nothing
@@ -207,20 +207,20 @@ class ForThreads(Replicated):
         if not isinstance(where, Node | Client):
             kind = type(self).__name__
             raise InvalidSettings(
-                f"{kind} is kept by a raftkv.Node, or by what raftkv.connect returns, not by a {type(where).__name__}; with asyncio, take "
-                f"raftkv.aio.{kind}"
+                f"{kind} needs a raftkv.Node or a client from raftkv.connect, not a {type(where).__name__}; with "
+                f"asyncio, use raftkv.aio.{kind}"
             )
         super().__init__(where, name)
         self._key = encode(name)
 
-    def _found(self) -> Client[bytes] | Client[str]:
+    def _backend_client(self) -> Client[bytes] | Client[str]:
         where = self._where
         return where.client if isinstance(where, Node) else cast("Client[bytes] | Client[str]", where)
 
-    def _asked(self, client: Client[bytes]) -> Asked:
-        return AskedAtOnce(client)
+    def _adapt(self, client: Client[bytes]) -> AwaitableClient:
+        return BlockingAdapter(client)
 
-    async def _together(self, commands: list[AnyCommand]) -> list[Any]:
+    async def _run_atomically(self, commands: list[AnyCommand]) -> list[Any]:
         with self._plain().transaction() as transaction:
             for command in commands:
                 transaction.run(command)
@@ -228,13 +228,13 @@ class ForThreads(Replicated):
 
     async def _transact(self, attempt: Attempt[_Result]) -> _Result:
         return self._plain().transact(
-            lambda transaction: at_once(attempt(AskedAtOnce(transaction.now), transaction)), self._name
+            lambda transaction: run_blocking(attempt(BlockingAdapter(transaction.now), transaction)), self._name
         )
 
     def _plain(self) -> Client[bytes]:
-        return cast("Client[bytes]", cast(AskedAtOnce, self._client()).client)
+        return cast("Client[bytes]", cast(BlockingAdapter, self._client()).client)
 
-    def _look(self, command: bytes, argument: bytes, shape: Callable[[Answer], Any]) -> Any:
+    def _read_scalar(self, command: bytes, argument: bytes, shape: Callable[[Answer], Any]) -> Any:
         """Run a read whose reply is a string, an integer or nil.
 
         This is the fast path for the most common reads. With an embedded node it reads the local state directly.
@@ -249,24 +249,24 @@ class ForThreads(Replicated):
 
     def __repr__(self) -> str:
         try:
-            state = self.within(REPR_SECONDS)._shown()
+            state = self.within(REPR_SECONDS)._contents_repr()
         except RaftkvError as error:
             state = f"<{type(error).__name__}: {error}>"
         return f"{type(self).__name__}({self._name!r}, {state})"
 
-    def _shown(self) -> str:
+    def _contents_repr(self) -> str:
         """Return the contents as text for `repr`."""
         raise NotImplementedError
 
 
-class ForTasks(Replicated):
+class AsyncObject(Replicated):
     """Base of the replicated objects for asyncio.
 
     Cancelling a task during a write leaves the outcome unknown, as `Uncertain` does: the write may have been applied or
     may be applied later.
 
     Args:
-        where: An embedded node or a client from `raftkv.connect_async`. See `ForThreads`.
+        where: An embedded node or a client from `raftkv.connect_async`. See `BlockingObject`.
         name: The key under which the object is stored.
 
     Raises:
@@ -277,19 +277,19 @@ class ForTasks(Replicated):
         if not isinstance(where, Node | AsyncClient):
             kind = type(self).__name__
             raise InvalidSettings(
-                f"raftkv.aio.{kind} is kept by a raftkv.Node, or by what raftkv.connect_async returns, not by a {type(where).__name__}; "
-                f"without asyncio, take raftkv.{kind}"
+                f"raftkv.aio.{kind} needs a raftkv.Node or a client from raftkv.connect_async, not a "
+                f"{type(where).__name__}; without asyncio, use raftkv.{kind}"
             )
         super().__init__(where, name)
 
-    def _found(self) -> AsyncClient[bytes] | AsyncClient[str]:
+    def _backend_client(self) -> AsyncClient[bytes] | AsyncClient[str]:
         where = self._where
         return where.async_client if isinstance(where, Node) else cast("AsyncClient[bytes] | AsyncClient[str]", where)
 
-    def _asked(self, client: AsyncClient[bytes]) -> Asked:
+    def _adapt(self, client: AsyncClient[bytes]) -> AwaitableClient:
         return client
 
-    async def _together(self, commands: list[AnyCommand]) -> list[Any]:
+    async def _run_atomically(self, commands: list[AnyCommand]) -> list[Any]:
         async with self._plain().transaction() as transaction:
             for command in commands:
                 transaction.run(command)

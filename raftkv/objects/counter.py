@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftkv.client.pipeline import CommandQueue
 from raftkv.errors import InvalidRequest
-from raftkv.objects.base import ForThreads, Replicated, operation
+from raftkv.objects.base import BlockingObject, Replicated, operation
 
 
 class CounterOperations(Replicated):
@@ -17,7 +17,7 @@ class CounterOperations(Replicated):
         Raises:
             ReplyError: The result would overflow 64 bits. Nothing happened.
         """
-        [total] = await self._write(CommandQueue().incr_by(self._name, _whole(amount)))
+        [total] = await self._write(CommandQueue().incr_by(self._name, _check_int64(amount)))
         return int(total)
 
     @operation
@@ -28,16 +28,16 @@ class CounterOperations(Replicated):
             return int(stored)
         except ValueError as error:
             raise InvalidRequest(
-                f"{self._name} holds {stored[:60]!r}, which is no number: something else has written it"
+                f"{self._name} holds {stored[:60]!r}, which is not an integer; another program wrote it"
             ) from error
 
     @operation
     async def set(self, value: int) -> None:
         """Set the counter to `value`."""
-        await self._write(CommandQueue().set(self._name, _whole(value)))
+        await self._write(CommandQueue().set(self._name, _check_int64(value)))
 
 
-class ReplicatedCounter(CounterOperations, ForThreads):
+class ReplicatedCounter(CounterOperations, BlockingObject):
     """A replicated signed 64-bit integer that starts at 0::
 
         visits = ReplicatedCounter(node, "visits")
@@ -47,13 +47,13 @@ class ReplicatedCounter(CounterOperations, ForThreads):
     `where` and `name`, and for errors.
     """
 
-    def _shown(self) -> str:
+    def _contents_repr(self) -> str:
         return str(self.get())
 
 
-def _whole(number: object) -> int:
+def _check_int64(number: object) -> int:
     if not isinstance(number, int) or isinstance(number, bool):
-        raise InvalidRequest(f"a counter was given a {type(number).__name__}; it counts in int")
+        raise InvalidRequest(f"a counter was given a {type(number).__name__}; it needs an int")
     if not -(1 << 63) <= number < 1 << 63:
-        raise InvalidRequest(f"a counter was given {number}; it has 64 bits")
+        raise InvalidRequest(f"a counter was given {number}, which does not fit in 64 bits")
     return number

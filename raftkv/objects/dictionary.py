@@ -14,7 +14,7 @@ from raftkv.client.command import Command, Kind, encode
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag, as_integer, as_string_or_none
 from raftkv.errors import InvalidRequest
-from raftkv.objects.base import Asked, ForThreads, Replicated, Where, at_once, operation
+from raftkv.objects.base import AwaitableClient, Backend, BlockingObject, Replicated, operation, run_blocking
 from raftkv.objects.json_values import JsonValues
 from raftkv.objects.node import Node
 
@@ -22,13 +22,13 @@ Value = TypeVar("Value")
 _Other = TypeVar("_Other")
 Items = Mapping[str, Value] | Iterable[tuple[str, Value]]
 
-NOTHING: Final[Any] = object()
+MISSING: Final[Any] = object()
 """Sentinel for a missing value or an omitted default."""
-_MOST_SHOWN: Final = 100
+_MAX_REPR_KEYS: Final = 100
 _LOAD_ITEMS: Final = 2_000
 """Items per command in `load`. Doubling it loads 10% faster but doubles the delay for other clients."""
 _LOAD_BYTES: Final = 1 << 20
-_LONGEST_TTL_S: Final = 6e10
+_MAX_TTL_S: Final = 6e10
 """Nodes reject expiry times after about the year 4199."""
 _NO_FIELD: Final = -2
 
@@ -36,7 +36,7 @@ _NO_FIELD: Final = -2
 class DictOperations(Replicated, Generic[Value]):
     """Dict operations shared by the blocking and the asyncio class."""
 
-    def __init__(self, where: Where, name: str, values: type[Value] | None) -> None:
+    def __init__(self, where: Backend, name: str, values: type[Value] | None) -> None:
         super().__init__(where, name)
         self._json: JsonValues[Value] = JsonValues(values)
 
@@ -96,7 +96,7 @@ class DictOperations(Replicated, Generic[Value]):
             )
 
     async def _store(self, field: bytes, stored: bytes) -> None:
-        await self._do(Command((b"HSET", encode(self._name), field, stored), Kind.WRITE, as_integer))
+        await self._write_one(Command((b"HSET", encode(self._name), field, stored), Kind.WRITE, as_integer))
 
     @operation
     async def expire(self, key: str, ttl: float | None) -> bool:
@@ -122,8 +122,8 @@ class DictOperations(Replicated, Generic[Value]):
         """
         while (field := await self._client(consistent=True).hrandfield(self._name)) is not None:
             key = _key(field)
-            value: Any = await self._pop(key, NOTHING)
-            if value is not NOTHING:  # otherwise another client removed it first
+            value: Any = await self._pop(key, MISSING)
+            if value is not MISSING:  # otherwise another client removed it first
                 return key, value
         raise KeyError(f"{self._name} is empty")
 
@@ -140,11 +140,11 @@ class DictOperations(Replicated, Generic[Value]):
             field, stored = _field(key), self._json.encode(value)
             size_bytes += len(field) + len(stored)
             if len(args) >= 2 * _LOAD_ITEMS or (args != begin and size_bytes > _LOAD_BYTES):
-                await self._do(Command(tuple(args), Kind.WRITE, as_integer))
+                await self._write_one(Command(tuple(args), Kind.WRITE, as_integer))
                 args, size_bytes = [*begin], len(field) + len(stored)
             args += field, stored
         if args != begin:
-            await self._do(Command(tuple(args), Kind.WRITE, as_integer))
+            await self._write_one(Command(tuple(args), Kind.WRITE, as_integer))
 
     @operation
     async def compare_and_set(self, key: str, expected: Value | None, value: Value) -> bool:
@@ -157,7 +157,7 @@ class DictOperations(Replicated, Generic[Value]):
         """
         field, stored = _field(key), self._json.encode(value)
 
-        async def attempt(now: Asked, queue: CommandQueue) -> bool:
+        async def attempt(now: AwaitableClient, queue: CommandQueue) -> bool:
             found = await now.hget(self._name, field)
             if (None if found is None else self._json.decode(found)) != expected:
                 return False
@@ -186,7 +186,7 @@ class DictOperations(Replicated, Generic[Value]):
             changes[key] = value
         for key, value in more.items():
             changes[key] = value
-        await changes._make(self)
+        await changes._flush(self)
 
 
 class Changes(Generic[Value]):
@@ -208,7 +208,7 @@ class Changes(Generic[Value]):
         """Return the number of changed keys."""
         return len(self._changes)
 
-    async def _make(self, owner: DictOperations[Value]) -> None:
+    async def _flush(self, owner: DictOperations[Value]) -> None:
         """Write the buffered changes through `owner`. Changes added during the write stay buffered."""
         made, self._changes = self._changes, {}
         size_bytes, self.size_bytes = self.size_bytes, 0
@@ -232,7 +232,7 @@ class Changes(Generic[Value]):
         self._changes[key] = stored
 
 
-class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Value]):
+class ReplicatedDict(DictOperations[Value], BlockingObject, MutableMapping[str, Value]):
     """A replicated dict with string keys and JSON values::
 
         settings = ReplicatedDict(node, "settings")
@@ -262,7 +262,7 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
     # Reading.
 
     def __getitem__(self, key: str) -> Value:
-        value: Value = there(key, self.get(key, NOTHING))
+        value: Value = require_found(key, self.get(key, MISSING))
         return value
 
     @overload
@@ -277,18 +277,18 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
         If `consistent`, the read sees every write acknowledged before it.
         """
         if consistent:
-            return at_once(self._get(key, default, consistent))
-        stored = self._look(b"HGET", _field(key), as_string_or_none)
+            return run_blocking(self._get(key, default, consistent))
+        stored = self._read_scalar(b"HGET", _field(key), as_string_or_none)
         return default if stored is None else self._json.decode(stored)
 
     def __contains__(self, key: object) -> bool:
-        return bool(self._look(b"HEXISTS", _field(key), as_flag))
+        return bool(self._read_scalar(b"HEXISTS", _field(key), as_flag))
 
     def __iter__(self) -> Iterator[str]:
-        return iter(at_once(self._keys()))
+        return iter(run_blocking(self._keys()))
 
     def __len__(self) -> int:
-        return at_once(self._count())
+        return run_blocking(self._count())
 
     def keys(self) -> KeysView[str]:
         """Return a copy of the current keys."""
@@ -308,7 +308,7 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
         self.set(key, value)
 
     def __delitem__(self, key: str) -> None:
-        if not at_once(self._delete(key)):
+        if not run_blocking(self._delete(key)):
             raise KeyError(key)
 
     @overload
@@ -317,13 +317,13 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
     @overload
     def pop(self, key: str, default: Value | _Other, /) -> Value | _Other: ...
 
-    def pop(self, key: str, default: object = NOTHING, /) -> object:
+    def pop(self, key: str, default: object = MISSING, /) -> object:
         """Remove `key` and return its value, or `default` if it is missing. Only one concurrent caller gets the value.
 
         Raises:
             KeyError: `key` does not exist and no `default` was given.
         """
-        return there(key, at_once(self._pop(key, default)))
+        return require_found(key, run_blocking(self._pop(key, default)))
 
     @overload
     def setdefault(self: ReplicatedDict[_Other | None], key: str, default: None = None, /) -> _Other | None: ...
@@ -333,7 +333,7 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
 
     def setdefault(self, key: str, default: Any = None, /) -> Any:
         """Atomically store `default` if `key` is missing, and return the value of `key`."""
-        return at_once(self._set_default(key, default))
+        return run_blocking(self._set_default(key, default))
 
     # the base has five overloads
     def update(self, items: Items[Value] = (), /, **more: Value) -> None:  # type: ignore[override]
@@ -342,7 +342,7 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
         Raises:
             InvalidRequest: The items do not fit in one entry. Nothing happened. Use `load` for any number of items.
         """
-        at_once(self._update(items, more))
+        run_blocking(self._update(items, more))
 
     def __ior__(self, items: Items[Value]) -> Self:
         self.update(items)
@@ -352,9 +352,9 @@ class ReplicatedDict(DictOperations[Value], ForThreads, MutableMapping[str, Valu
         """Return an empty `Batch`, which collects changes and writes them atomically."""
         return Batch(self)
 
-    def _shown(self) -> str:
+    def _contents_repr(self) -> str:
         count = len(self)
-        return repr(self.copy()) if count <= _MOST_SHOWN else f"<{count} keys>"
+        return repr(self.copy()) if count <= _MAX_REPR_KEYS else f"<{count} keys>"
 
 
 class Batch(Changes[Value]):
@@ -382,12 +382,12 @@ class Batch(Changes[Value]):
         Raises:
             InvalidRequest: The changes do not fit in one log entry. Nothing happened.
         """
-        at_once(self._make(self._owner))
+        run_blocking(self._flush(self._owner))
 
 
-def there(key: str, value: Any) -> Any:
-    """Return `value`, or raise KeyError(key) if it is `NOTHING`."""
-    if value is NOTHING:
+def require_found(key: str, value: Any) -> Any:
+    """Return `value`, or raise KeyError(key) if it is `MISSING`."""
+    if value is MISSING:
         raise KeyError(key)
     return value
 
@@ -395,13 +395,11 @@ def there(key: str, value: Any) -> Any:
 def _field(key: object) -> bytes:
     """Encode `key` as a hash field. Raise `InvalidRequest` unless it is a string that UTF-8 can encode."""
     if not isinstance(key, str):
-        raise InvalidRequest(
-            f"a key is of the type {type(key).__name__}; it must be str, for 1 and '1' would be the same"
-        )
+        raise InvalidRequest(f"a key has type {type(key).__name__}; it must be str, because 1 and '1' would collide")
     try:
         return key.encode()
     except UnicodeEncodeError as error:
-        raise InvalidRequest(f"the key {key!r} is no text that can be stored: {error.reason}") from error
+        raise InvalidRequest(f"the key {key!r} cannot be encoded as UTF-8: {error.reason}") from error
 
 
 def _key(field: bytes) -> str:
@@ -409,13 +407,13 @@ def _key(field: bytes) -> str:
     try:
         return field.decode()
     except UnicodeDecodeError as error:
-        raise InvalidRequest(f"the field {field!r} is no text, so it is no key of a dict") from error
+        raise InvalidRequest(f"the field {field!r} is not UTF-8, so it cannot be a dict key") from error
 
 
 def _milliseconds(ttl: float) -> int:
     """Convert `ttl` from seconds to milliseconds, at least 1. Raise `InvalidRequest` if it is out of range."""
-    if not 0 < ttl <= _LONGEST_TTL_S:
-        raise InvalidRequest(f"ttl is {ttl}; it must be more than 0 and at most {_LONGEST_TTL_S:g} seconds")
+    if not 0 < ttl <= _MAX_TTL_S:
+        raise InvalidRequest(f"ttl is {ttl}; it must be more than 0 and at most {_MAX_TTL_S:g} seconds")
     return max(round(ttl * 1000), 1)
 
 

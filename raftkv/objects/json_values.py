@@ -32,7 +32,7 @@ class JsonValues(Generic[Value]):
         try:
             self._decoder: msgspec.json.Decoder[Any] = msgspec.json.Decoder(Any if kind is None else kind)
         except TypeError as error:
-            raise InvalidSettings(f"values cannot be of the type {kind}: {error}") from error
+            raise InvalidSettings(f"unsupported value type {kind}: {error}") from error
 
     def encode(self, value: Value) -> bytes:
         """Encode `value` as JSON.
@@ -44,7 +44,7 @@ class JsonValues(Generic[Value]):
             stored = msgspec.json.encode(value)
             check_round_trip(value, self._decoder.decode(stored))
         except (TypeError, ValueError, RecursionError) as error:  # msgspec's own errors are ValueErrors
-            raise InvalidRequest(f"a value of the type {type(value).__name__} cannot be stored: {error}") from error
+            raise InvalidRequest(f"a value of type {type(value).__name__} cannot be stored: {error}") from error
         return stored
 
     def decode(self, stored: bytes) -> Value:
@@ -56,6 +56,9 @@ class JsonValues(Generic[Value]):
         try:
             value: Value = self._decoder.decode(stored)
         except (msgspec.DecodeError, RecursionError) as error:
-            message = f"what was stored is not of the type of the values: {error}: {stored[:_SHOWN]!r}; the error has all of it as .stored"
+            message = (
+                f"the stored data does not match the value type: {error}: {stored[:_SHOWN]!r}; the error's .stored "
+                "attribute has the full data"
+            )
             raise Undecodable(message, stored) from error
         return value

@@ -13,14 +13,14 @@ from typing import Any
 from raftkv.client import AsyncClient, Client
 from raftkv.client.command import AnyCommand, Kind
 from raftkv.client.options import View
-from raftkv.client.pipeline import delivered
+from raftkv.client.pipeline import unwrap
 from raftkv.client.replies import Answer, ReplyReader
-from raftkv.client.retry import shaped
+from raftkv.client.retry import convert_reply
 from raftkv.errors import ReplyError
 from raftkv.server.local_reads import NOT_LOCAL, Encoded, LocalReader, NotLocal
 
 
-class ClientHere(Client[bytes]):
+class LocalClient(Client[bytes]):
     """Blocking client with direct local reads.
 
     Args:
@@ -34,11 +34,11 @@ class ClientHere(Client[bytes]):
 
     def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:
         """See `Client.run`."""
-        found = _look(self._state, command, self._view)
-        return super().run(command, timeout=timeout) if found is NOT_LOCAL else delivered(found, self._decode)
+        found = _read_locally(self._state, command, self._view)
+        return super().run(command, timeout=timeout) if found is NOT_LOCAL else unwrap(found, self._decode)
 
 
-class AsyncClientHere(AsyncClient[bytes]):
+class AsyncLocalClient(AsyncClient[bytes]):
     """Asyncio client with direct local reads. The user does not own it, so it closes itself with its event loop."""
 
     def __init__(self, url: str, state: LocalReader) -> None:
@@ -57,11 +57,11 @@ class AsyncClientHere(AsyncClient[bytes]):
 
     async def run(self, command: AnyCommand, *, timeout: float | None = None) -> Any:  # noqa: ASYNC109 # inherited
         """See `AsyncClient.run`."""
-        found = _look(self._state, command, self._view)
-        return await super().run(command, timeout=timeout) if found is NOT_LOCAL else delivered(found, self._decode)
+        found = _read_locally(self._state, command, self._view)
+        return await super().run(command, timeout=timeout) if found is NOT_LOCAL else unwrap(found, self._decode)
 
 
-def _look(state: LocalReader, command: AnyCommand, view: View) -> object | NotLocal:
+def _read_locally(state: LocalReader, command: AnyCommand, view: View) -> object | NotLocal:
     """Return the result of `command` from the local state, or `NOT_LOCAL` if it must be sent to the node."""
     if view.reads != "local" or command.kind is not Kind.READ or command.waits_s:
         return NOT_LOCAL
@@ -69,7 +69,7 @@ def _look(state: LocalReader, command: AnyCommand, view: View) -> object | NotLo
     if found is NOT_LOCAL:
         return NOT_LOCAL
     answer = _decoded(found) if type(found) is Encoded else found
-    return answer if isinstance(answer, ReplyError) else shaped(command, answer)  # type: ignore[arg-type]
+    return answer if isinstance(answer, ReplyError) else convert_reply(command, answer)  # type: ignore[arg-type]
 
 
 def _decoded(found: Encoded) -> Answer:

@@ -35,13 +35,13 @@ if TYPE_CHECKING:
     from raftkv.server.local_reads import LocalReader
     from raftkv.server.peer_transport import ConnectionWrapper
 
-_LOOK_SECONDS: Final = 0.5
+_PROBE_SECONDS: Final = 0.5
 """Timeout of each probe of a starting node. Between probes, the starter checks that the node still runs."""
 _PAUSE_SECONDS: Final = 0.02
-_NOWHERE: Final = Address("127.0.0.1", 0)
+_NO_CLIENT_ADDRESS: Final = Address("127.0.0.1", 0)
 """Placeholder client address of a node without a client port."""
-_NOBODYS_PORT: Final = 1
-_END_SECONDS: Final = 30.0
+_UNUSED_PORT: Final = 1
+_STOP_SECONDS: Final = 30.0
 """Time allowed for a graceful shutdown, which transfers leadership and closes the files."""
 
 
@@ -105,11 +105,11 @@ class Node:
         limits, tuning = _numbers(Limits, numbers), _numbers(Tuning, numbers)
         if numbers:
             raise InvalidSettings(
-                f"there is no setting {min(numbers)} that is a number; docs/operations.md has them all"
+                f"there is no integer setting {min(numbers)}; see the settings reference in the manual"
             )
         if not isinstance(secret, bytes | None):
             raise InvalidSettings(
-                f"secret is of the type {type(secret).__name__}; it must be bytes: a text has them by encode()"
+                f"secret has type {type(secret).__name__}; it must be bytes, so call encode() on a string"
             )
         if cluster is None and join is None:
             cluster = {name: advertise_peer or peer}
@@ -117,7 +117,7 @@ class Node:
             self._settings = NodeSettings(
                 name=name,
                 data_dir=None if data_dir is None else Path(data_dir),
-                client=Address.parse(client, what="client") if client is not None else _NOWHERE,
+                client=Address.parse(client, what="client") if client is not None else _NO_CLIENT_ADDRESS,
                 private=client is None,
                 peer=Address.parse(peer, what="peer"),
                 admin=_address(admin, "admin"),
@@ -136,7 +136,7 @@ class Node:
                 called=lambda setting: setting.removesuffix("_file"),
             )
         except InvalidSettings as error:
-            raise _in_python(error) from None
+            raise _with_argument_names(error) from None
         self._timeout_s = check_timeout(timeout)
         self._changing = threading.Lock()
         self._run: _Run | None = None
@@ -157,7 +157,7 @@ class Node:
         """A URL for local clients that connects to this node only. It is unusable if the node has no client port."""
         address = self._settings.client
         host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(address.host, address.host)  # noqa: S104 # not bound
-        return f"raftkv://{Address(host, address.port or _NOBODYS_PORT)}?discover=no"
+        return f"raftkv://{Address(host, address.port or _UNUSED_PORT)}?discover=no"
 
     @property
     def client(self) -> Client[bytes]:
@@ -184,7 +184,7 @@ class Node:
     def _live_run(self) -> _Run:
         run = self._run
         if run is None:
-            raise Unavailable(f"the node {self.name} does not run: begin with start(), or in a with block")
+            raise Unavailable(f"the node {self.name} is not running: call start() or use a with block")
         run.check()
         return run
 
@@ -205,8 +205,8 @@ class Node:
         """
         if str(_thread.start_new_thread.__module__).partition(".")[0] in ("gevent", "eventlet"):
             raise InvalidSettings(
-                "gevent or eventlet has put its own threads in the place of real ones here, and a node would hold them all up for ever: "
-                "run it as a process of its own, `raftkv node`, and reach it by raftkv.connect"
+                "gevent or eventlet has patched threading, so an embedded node would block all greenlets forever; "
+                "run `raftkv node` as a separate process and use raftkv.connect"
             )
         with self._changing:
             if self._run is not None:
@@ -229,7 +229,7 @@ class Node:
             Unavailable: The node has stopped, or does not serve within `timeout` seconds.
         """
         if self._run is None:
-            raise Unavailable(f"the node {self.name} does not run")
+            raise Unavailable(f"the node {self.name} is not running")
         self._run.wait_until_it_serves(check_timeout(timeout))
 
     def close(self) -> None:
@@ -276,7 +276,7 @@ class _Run:
         self, settings: NodeSettings, url: str, greet: ConnectionWrapper | None, elsewhere: Sequence[Address]
     ) -> None:
         # Imported late, so that a program that only uses remote objects does not load RocksDB.
-        from raftkv.objects.local_client import ClientHere
+        from raftkv.objects.local_client import LocalClient
         from raftkv.server.process.logging import log_to_stdlib
         from raftkv.server.process.main import new_event_loop
         from raftkv.server.server import Server
@@ -285,37 +285,37 @@ class _Run:
         self.process = os.getpid()
         self._name = settings.name
         self._join = settings.join
-        self._keeps_nothing = settings.data_dir is None
+        self._ephemeral = settings.data_dir is None
         self._server = Server(settings, greet, elsewhere)
         self.state = self._server.local_reader()
-        self.client = ClientHere(url, self.state)
+        self.client = LocalClient(url, self.state)
         self.client.connect_by(lambda address, timeout_s: self._server.connect())
         self._url = url
-        self._making = threading.Lock()
+        self._clients_lock = threading.Lock()
         self._async_clients: dict[asyncio.AbstractEventLoop, AsyncClient[bytes]] = {}
         """One client per event loop. The dict is replaced, never mutated, so readers need no lock."""
         self._loop = new_event_loop()
-        self._goes_on = threading.Event()
-        self._goes_on.set()
+        self._unpaused = threading.Event()
+        self._unpaused.set()
         self._listening = threading.Event()
         self._failure: BaseException | None = None
-        self._over = False
+        self._stopped = False
         self._closed = False
         # A daemon thread, so that a hung disk cannot block interpreter exit.
-        self._thread = threading.Thread(target=self._live, name=f"raftkv-{settings.name}", daemon=True)
+        self._thread = threading.Thread(target=self._main, name=f"raftkv-{settings.name}", daemon=True)
         self._thread.start()
         _running.add(self)
 
     def async_client(self) -> AsyncClient[bytes]:
         """Return the client for the running event loop, creating it if necessary."""
-        from raftkv.objects.local_client import AsyncClientHere
+        from raftkv.objects.local_client import AsyncLocalClient
 
         loop = asyncio.get_running_loop()
         client = self._async_clients.get(loop)
         if client is None:
-            client = AsyncClientHere(self._url, self.state)
+            client = AsyncLocalClient(self._url, self.state)
             client.connect_by(self._server.connect)
-            with self._making:
+            with self._clients_lock:
                 others = {one: of_one for one, of_one in self._async_clients.items() if not one.is_closed()}
                 self._async_clients = {**others, loop: client}
         return client
@@ -329,7 +329,7 @@ class _Run:
             with suppress(RuntimeError):  # the loop is closed
                 loop.call_soon_threadsafe(partial(client.close, reason, failed=failed))
 
-    def _live(self) -> None:
+    def _main(self) -> None:
         try:
             with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
                 runner.run(self._server.serve(self._listening.set))
@@ -337,7 +337,7 @@ class _Run:
         except BaseException as error:  # reported by start() or by the next use of the node
             self._failure = error
         finally:
-            self._over = True
+            self._stopped = True
             self._end_clients()
             self._listening.set()
 
@@ -353,10 +353,10 @@ class _Run:
         """Raise if the node cannot be used. See `Node.client`."""
         if self.process != os.getpid():
             raise InvalidRequest(
-                f"the node {self._name} runs in the process that this one was forked from; start a node after the fork, or use "
-                "raftkv.connect(node.url) here"
+                f"the node {self._name} runs in the parent of this forked process; start a node after the fork, or "
+                "use raftkv.connect(node.url) here"
             )
-        if self._over:
+        if self._stopped:
             raise Unavailable(self._end_reason()) from self._failure
 
     @property
@@ -367,20 +367,20 @@ class _Run:
     def _end_reason(self) -> str:
         """Return why the node is no longer running."""
         if self._was_closed:
-            return f"the node {self._name} does not run: it was closed"
-        again = "; start the program again, and the node with it" if self.failed else ""
-        failure = _in_python(self._failure) if isinstance(self._failure, InvalidSettings) else self._failure
+            return f"the node {self._name} is not running: it was closed"
+        again = "; restart the program" if self.failed else ""
+        failure = _with_argument_names(self._failure) if isinstance(self._failure, InvalidSettings) else self._failure
         return f"the node {self._name} has stopped: {failure or 'it was removed from its cluster'}{again}"
 
     def wait_until_it_listens(self, timeout_s: float) -> None:
         """Wait until the other nodes can reach this one. See `Node.start` for errors."""
         if not self._listening.wait(timeout_s):
-            where = "it still opens its data directory; where the log is damaged, it needs the other members for that"
+            where = "it is still opening its data directory, which needs the other members if the log is damaged"
             if self._join is not None:
-                where = f"no node of a cluster to join has answered at {self._join}"
-            raise Unavailable(f"the node {self._name} has not come to serve within {timeout_s:g} s: {where}")
+                where = f"no node answered at the join address {self._join}"
+            raise Unavailable(f"the node {self._name} did not start within {timeout_s:g} s: {where}")
         if self._failure is not None:
-            raise self._refusal()
+            raise self._start_error()
 
     def wait_until_it_serves(self, timeout_s: float) -> None:
         """Wait until a linearizable read succeeds. See `Node.start` for errors."""
@@ -388,25 +388,25 @@ class _Run:
         reason = "there was no time"
         while (left_s := end_s - time.monotonic()) > 0:
             if not self._thread.is_alive() or self._failure is not None:
-                raise self._refusal()
+                raise self._start_error()
             try:
-                self.client.within(min(left_s, _LOOK_SECONDS)).exists(b"")
+                self.client.within(min(left_s, _PROBE_SECONDS)).exists(b"")
             except RaftkvError as error:
                 reason = str(error)
             else:
-                if not self._server.old_copy_alarm and (self.state.is_committed_member or not self._keeps_nothing):
+                if not self._server.old_copy_alarm and (self.state.is_committed_member or not self._ephemeral):
                     return
-                reason = "the others do not count on it yet"
+                reason = "it is not a voter yet"
             self._thread.join(_PAUSE_SECONDS)  # a closed client fails immediately, so do not spin
         if alarm := self._server.old_copy_alarm:
             advice = re.sub(r"--trust-copy (\S+)", r'trust_copy="\1"', alarm)
             raise Unavailable(f"the node {self._name} does not serve after {timeout_s:g} s: {advice}")
         raise Unavailable(
-            f"the node {self._name} found no majority of its cluster within {timeout_s:g} s; start the others, all of them if the cluster "
-            f"is new, or give it more timeout ({reason})"
+            f"the node {self._name} found no majority of its cluster within {timeout_s:g} s; start the others, all of "
+            f"them if the cluster is new, or raise the timeout ({reason})"
         )
 
-    def _refusal(self) -> BaseException:
+    def _start_error(self) -> BaseException:
         """Return the exception that explains why the node did not start."""
         error = self._failure
         if isinstance(error, OSError):
@@ -414,60 +414,60 @@ class _Run:
             refusal.__cause__ = error
             return refusal
         if isinstance(error, InvalidSettings):
-            return _in_python(error)
+            return _with_argument_names(error)
         return error or Unavailable(self._end_reason())
 
     def end(self) -> None:
         """Stop the node. See `Node.close`."""
         self._closed = True
-        self._goes_on.set()  # a paused node could not stop
+        self._unpaused.set()  # a paused node could not stop
         self._end_clients()
         with suppress(RuntimeError):  # the loop is closed, so the node has already stopped
             self._loop.call_soon_threadsafe(self._server.stop)
-        self._thread.join(_END_SECONDS)
+        self._thread.join(_STOP_SECONDS)
         if self._thread.is_alive():
-            raise StorageError(f"the node {self._name} has not ended within {_END_SECONDS:g} s: its disk hangs")
+            raise StorageError(f"the node {self._name} did not stop within {_STOP_SECONDS:g} s: its disk hangs")
         _running.discard(self)
 
     # Fault injection for raftkv.testing.
 
     @property
-    def held_up(self) -> bool:
+    def paused(self) -> bool:
         """Whether the node's event loop is paused."""
-        return not self._goes_on.is_set()
+        return not self._unpaused.is_set()
 
-    def hold_up(self) -> None:
-        """Block the node's event loop until `go_on` or `end`. Return once it is blocked."""
+    def pause(self) -> None:
+        """Block the node's event loop until `resume` or `end`. Return once it is blocked."""
         held = threading.Event()
 
         def hold() -> None:
             held.set()
-            self._goes_on.wait()
+            self._unpaused.wait()
 
-        self._goes_on.clear()
+        self._unpaused.clear()
         self._loop.call_soon_threadsafe(hold)
-        held.wait(_END_SECONDS)
+        held.wait(_STOP_SECONDS)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Resume the event loop."""
-        self._goes_on.set()
+        self._unpaused.set()
 
     def crash(self) -> None:
         """Stop all activity as if the process had been killed. `end` must still be called."""
         self._server.crash()
 
-    def leave_to_parent(self, nowhere: socket.socket) -> None:
-        """In a forked child, release the node's descriptors. See `_leave_to_parent`.
+    def release_in_child(self, placeholder: socket.socket) -> None:
+        """In a forked child, release the node's descriptors. See `_release_in_child`.
 
         Closing RocksDB here would wait for threads that exist only in the parent. This object therefore gets a leaked
         reference, so that it is never finalised.
         """
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(self))
         for descriptor in self._server.descriptors():
-            os.dup2(nowhere.fileno(), descriptor, inheritable=False)
+            os.dup2(placeholder.fileno(), descriptor, inheritable=False)
 
 
-def _in_python(error: InvalidSettings) -> InvalidSettings:
+def _with_argument_names(error: InvalidSettings) -> InvalidSettings:
     """Return `error` with command-line flags in its message replaced by the names of `Node`'s arguments."""
     text = re.sub(
         r"--secret-file FILE|--([a-z-]+)( HOST:PORT)?",
@@ -496,7 +496,7 @@ def _numbers(owner: type, given: dict[str, int]) -> dict[str, Any]:
                 or (least is not None and value < least)
                 or (most is not None and value > most)
             ):
-                raise InvalidSettings(f"{field.name} is {value!r}; it is a whole number from {least} to {most}")
+                raise InvalidSettings(f"{field.name} is {value!r}; it must be an integer from {least} to {most}")
             taken[field.name] = value
     return taken
 
@@ -511,7 +511,7 @@ def _end_all() -> None:
                 run.end()
 
 
-def _leave_to_parent() -> None:
+def _release_in_child() -> None:
     """In a forked child, replace the descriptors of the parent's nodes with an unconnected socket.
 
     This releases their ports, connections and directory locks in the child without affecting the parent.
@@ -519,9 +519,9 @@ def _leave_to_parent() -> None:
     if not _running:
         return
     # without a spare socket, they stay open until this process exits
-    with suppress(OSError), socket.socket() as nowhere:
+    with suppress(OSError), socket.socket() as placeholder:
         for run in _running:
-            run.leave_to_parent(nowhere)
+            run.release_in_child(placeholder)
     # RocksDB's exit handler would also wait for the parent's threads. Handlers run in reverse order, so registering
     # _exit now skips it.
     with suppress(AttributeError):  # without on_exit, the child crashes at exit, after its work is done
@@ -530,7 +530,7 @@ def _leave_to_parent() -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_leave_to_parent)
+    os.register_at_fork(after_in_child=_release_in_child)
 
 # At exit, the handlers registered with `threading` run first, newest first. One of them shuts down all thread pools,
 # which a graceful shutdown needs. Importing `concurrent.futures.thread` above registers that handler earlier, so it

@@ -84,7 +84,7 @@ def _check_converted_record(value: object, record: object) -> None:
     if isinstance(written, dict) and isinstance(kept, dict):
         if dropped := [name for name in written if name not in kept]:
             raise InvalidRequest(
-                f"a {type(value).__name__} would not come back whole: {type(record).__name__} has no field {dropped[0]!r}"
+                f"a value of type {type(value).__name__} would lose data: {type(record).__name__} has no field {dropped[0]!r}"
             )
         _check_items(written, kept)
     elif isinstance(written, list | tuple) and isinstance(kept, list) and len(written) <= len(kept):
@@ -121,9 +121,9 @@ def _is_same_leaf(value: object, back: object) -> bool:
 
 
 def _refusal(value: object, back: object) -> InvalidRequest:
-    named = repr(value) if isinstance(value, float) else f"a {type(value).__name__}"
+    named = repr(value) if isinstance(value, float) else f"a value of type {type(value).__name__}"
     if isinstance(back, _BINARY):
         return InvalidRequest(
-            f"{named} was given where the type of the values has bytes; convert it, for example with encode()"
+            f"{named} was given where the value type has bytes; convert it, for example with encode()"
         )
-    return InvalidRequest(f"{named} would not come back from JSON as it was; convert it, or say the type of the values")
+    return InvalidRequest(f"{named} would not survive a round trip through JSON; convert it, or declare the value type")

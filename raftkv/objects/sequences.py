@@ -11,7 +11,7 @@ from raftkv.client import Client
 from raftkv.client.command import SHORTEST_WAIT_S
 from raftkv.client.pipeline import CommandQueue
 from raftkv.errors import ReplyError
-from raftkv.objects.base import ForThreads, Replicated, Where, at_once, operation
+from raftkv.objects.base import Backend, BlockingObject, Replicated, operation, run_blocking
 from raftkv.objects.json_values import JsonValues
 from raftkv.objects.node import Node
 
@@ -21,7 +21,7 @@ Value = TypeVar("Value")
 class ValueOperations(Replicated, Generic[Value]):
     """Operations shared by lists and queues."""
 
-    def __init__(self, where: Where, name: str, values: type[Value] | None) -> None:
+    def __init__(self, where: Backend, name: str, values: type[Value] | None) -> None:
         super().__init__(where, name)
         self._json: JsonValues[Value] = JsonValues(values)
 
@@ -92,7 +92,7 @@ class ListOperations(ValueOperations[Value]):
             raise IndexError(f"{self._name} has no index {index}")
         return self._json.decode(stored)
 
-    async def _part(self, part: slice) -> list[Value]:
+    async def _slice(self, part: slice) -> list[Value]:
         """Return a slice. Without a step, read only that range: programs often want the tail of a long list."""
         if part.step not in (None, 1):
             stored = (await self._client().lrange(self._name, 0, -1))[part]
@@ -149,7 +149,7 @@ class QueueOperations(ValueOperations[Value]):
         return self._json.decode(stored)
 
 
-class _Values(ValueOperations[Value], ForThreads, Collection[Value]):
+class _Values(ValueOperations[Value], BlockingObject, Collection[Value]):
     """The `Collection` methods of the blocking list and queue."""
 
     def __contains__(self, value: object) -> bool:
@@ -159,9 +159,9 @@ class _Values(ValueOperations[Value], ForThreads, Collection[Value]):
         return iter(self.copy())
 
     def __len__(self) -> int:
-        return at_once(self._count())
+        return run_blocking(self._count())
 
-    def _shown(self) -> str:
+    def _contents_repr(self) -> str:
         return repr(self.copy())
 
 
@@ -203,13 +203,13 @@ class ReplicatedList(ListOperations[Value], _Values[Value]):
     def __getitem__(self, index: slice) -> list[Value]: ...
 
     def __getitem__(self, index: int | slice) -> Value | list[Value]:
-        return at_once(self._part(index)) if isinstance(index, slice) else at_once(self._get(index))
+        return run_blocking(self._slice(index)) if isinstance(index, slice) else run_blocking(self._get(index))
 
     def __reversed__(self) -> Iterator[Value]:
         return reversed(self.copy())
 
     def __setitem__(self, index: int, value: Value) -> None:
-        at_once(self._set(index, value))
+        run_blocking(self._set(index, value))
 
 
 class ReplicatedQueue(QueueOperations[Value], _Values[Value]):

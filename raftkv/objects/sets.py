@@ -12,7 +12,7 @@ from typing import Final
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag
 from raftkv.errors import InvalidRequest
-from raftkv.objects.base import ForThreads, Replicated, at_once, operation
+from raftkv.objects.base import BlockingObject, Replicated, operation, run_blocking
 from raftkv.objects.json_values import JsonValues
 
 Member = str | int
@@ -79,7 +79,7 @@ class SetOperations(Replicated):
         return await self._client().scard(self._name)
 
 
-class ReplicatedSet(SetOperations, ForThreads, Collection[Member]):
+class ReplicatedSet(SetOperations, BlockingObject, Collection[Member]):
     """A replicated set of `str` and `int` members::
 
         online = ReplicatedSet(node, "online")
@@ -97,19 +97,19 @@ class ReplicatedSet(SetOperations, ForThreads, Collection[Member]):
     __hash__ = None  # type: ignore[assignment]  # unhashable, like set
 
     def __contains__(self, member: object) -> bool:
-        return bool(self._look(b"SISMEMBER", _stored(member), as_flag))
+        return bool(self._read_scalar(b"SISMEMBER", _stored(member), as_flag))
 
     def __iter__(self) -> Iterator[Member]:
         return iter(self.copy())
 
     def __len__(self) -> int:
-        return at_once(self._count())
+        return run_blocking(self._count())
 
-    def _shown(self) -> str:
+    def _contents_repr(self) -> str:
         return repr(self.copy())
 
 
 def _stored(member: object) -> bytes:
     if not isinstance(member, str | int) or isinstance(member, bool):
-        raise InvalidRequest(f"a member is of the type {type(member).__name__}; it must be str or int")
+        raise InvalidRequest(f"a member has type {type(member).__name__}; it must be str or int")
     return _JSON.encode(member)

@@ -26,14 +26,14 @@ from raftkv.client.command import Command, Kind
 from raftkv.client.replies import as_integer
 from raftkv.errors import Busy
 
-TOGETHER_BYTES: Final = 1 << 20
+MAX_BATCH_BYTES: Final = 1 << 20
 """A command takes no more fields once it reaches this size. A larger value is not coalesced."""
 LONG_FIELD_BYTES: Final = 4 << 10
 """A longer field name is not coalesced: nodes reject oversized names, which would fail the whole command."""
-_UNDER_WAY: Final = 4
+_MAX_IN_FLIGHT: Final = 4
 """Maximum commands in flight. Further writes queue for the next command, so a few tasks never wait for each other."""
-_MOST_FIELDS: Final = 1_000
-_APART: Final = 0.1
+_MAX_FIELDS: Final = 1_000
+_MAX_START_SPREAD: Final = 0.1
 """Maximum spread of the start times of the calls in one command, as a fraction of the timeout."""
 
 
@@ -50,7 +50,7 @@ class WriteCoalescer:
     """Coalesces the writes that the tasks of one event loop make to the hash `key`."""
 
     def __init__(
-        self, client: AsyncClient[bytes], key: bytes, loop: asyncio.AbstractEventLoop, left: set[asyncio.Task[None]]
+        self, client: AsyncClient[bytes], key: bytes, loop: asyncio.AbstractEventLoop, orphans: set[asyncio.Task[None]]
     ) -> None:
         self.client = client
         self.loop = loop
@@ -63,13 +63,13 @@ class WriteCoalescer:
         """Commands in flight, each with the calls that wait for it."""
         self._fields: set[bytes] = set()
         """Fields that the commands in flight write."""
-        self._left = left
+        self._orphans = orphans
         """Commands in flight that may carry the write of a cancelled call."""
-        self._due = False
+        self._scheduled = False
         """Whether `_send` is already scheduled on the event loop."""
 
     @property
-    def under_way(self) -> Set[asyncio.Task[None]]:
+    def in_flight(self) -> Set[asyncio.Task[None]]:
         """The commands in flight."""
         return self._commands.keys()
 
@@ -77,16 +77,16 @@ class WriteCoalescer:
         """Write one field, merged with other waiting writes."""
         done = self.loop.create_future()
         self._waiting.append(_Call(field, stored, self.clock(), done))
-        self._go_on()
+        self._schedule()
         try:
             await done
         except asyncio.CancelledError:
             if field in self._fields:
-                self._left.update(self._commands)
-            self._give_up()
+                self._orphans.update(self._commands)
+            self._cancel_abandoned()
             raise
 
-    def _give_up(self) -> None:
+    def _cancel_abandoned(self) -> None:
         """Cancel commands that have no caller left. Each cancelled call is visited once, as there may be thousands."""
         for command, calls in self._commands.items():
             while calls and calls[-1].done.cancelled():
@@ -94,30 +94,32 @@ class WriteCoalescer:
             if not calls:
                 command.cancel()
 
-    def _go_on(self) -> None:
+    def _schedule(self) -> None:
         """Schedule the next command after all ready tasks, so that callers just woken can add their next write."""
-        if self._waiting and not self._due and len(self._commands) < _UNDER_WAY:
-            self._due = True
+        if self._waiting and not self._scheduled and len(self._commands) < _MAX_IN_FLIGHT:
+            self._scheduled = True
             self.loop.call_soon(self._send)
 
     def _send(self) -> None:
-        self._due = False
+        self._scheduled = False
         calls = self._take_batch()
         if calls:
             command = self.loop.create_task(self._write(calls))
             self._commands[command] = calls
             fields = {call.field for call in calls}
             self._fields |= fields
-            command.add_done_callback(partial(self._tell, fields))
-            self._go_on()
+            command.add_done_callback(partial(self._on_done, fields))
+            self._schedule()
 
     def _take_batch(self) -> list[_Call]:
         """Take the calls for the next command. Return none if the first call's field is still in flight."""
         calls: list[_Call] = []
         size_bytes = 0
-        while self._waiting and len(calls) < _MOST_FIELDS and size_bytes < TOGETHER_BYTES:
+        while self._waiting and len(calls) < _MAX_FIELDS and size_bytes < MAX_BATCH_BYTES:
             call = self._waiting[0]
-            if call.field in self._fields or (calls and call.began_s > calls[0].began_s + _APART * self._timeout_s):
+            if call.field in self._fields or (
+                calls and call.began_s > calls[0].began_s + _MAX_START_SPREAD * self._timeout_s
+            ):
                 break
             self._waiting.popleft()
             if not call.done.cancelled():
@@ -128,16 +130,16 @@ class WriteCoalescer:
     async def _write(self, calls: list[_Call]) -> None:
         left_s = calls[0].began_s + self._timeout_s - self.clock()
         if left_s <= 0:
-            raise Busy(f"others were written for {self._timeout_s:g} s; the call did not happen")
+            raise Busy(f"the write waited {self._timeout_s:g} s for earlier writes; the call did not happen")
         args = [b"HSET", self._key]
         for call in calls:
             args += call.field, call.stored
         await self.client.run(Command(tuple(args), Kind.WRITE, as_integer), timeout=left_s)
 
-    def _tell(self, fields: set[bytes], command: asyncio.Task[None]) -> None:
+    def _on_done(self, fields: set[bytes], command: asyncio.Task[None]) -> None:
         """Pass the outcome of the finished `command` to its callers, release its `fields` and schedule the next one."""
         self._fields -= fields
-        self._left.discard(command)
+        self._orphans.discard(command)
         error = None if command.cancelled() else command.exception()
         for call in self._commands.pop(command):
             if command.cancelled():
@@ -148,4 +150,4 @@ class WriteCoalescer:
                 call.done.set_result(None)
             else:
                 call.done.set_exception(error)
-        self._go_on()
+        self._schedule()

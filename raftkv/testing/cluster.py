@@ -24,8 +24,8 @@ from raftkv.server.settings import FaultInjection
 from raftkv.storage.ephemeral_disk import EphemeralDisk
 from raftkv.testing.fault_proxy import Impairment, Links
 
-PATIENCE_SECONDS: Final = 60.0
-_LOOK_SECONDS: Final = 0.5
+TIMEOUT_SECONDS: Final = 60.0
+_PROBE_SECONDS: Final = 0.5
 _PAUSE_SECONDS: Final = 0.01
 _CUT: Final = Impairment(cut=True)
 
@@ -62,7 +62,7 @@ class Cluster:
             InvalidRequest: The cluster is already running.
         """
         if self._stack is not None:
-            raise InvalidRequest("the cluster has been started already; begin it by start(), or by a with block")
+            raise InvalidRequest("the cluster has been started already; use either start() or a with block")
         self._process = os.getpid()
         with ExitStack() as stack:
             ports = Ports.free(self._size)
@@ -70,7 +70,7 @@ class Cluster:
             peers = {name: f"{HOST}:{port}" for name, port in zip(names, ports.peer, strict=True)}
             self._links = stack.enter_context(Links(peers))
             disk = EphemeralDisk()
-            stack.callback(disk.vanish)
+            stack.callback(disk.destroy)
             for name, port in zip(names, ports.client, strict=True):
                 self._nodes[name] = node = _Member(
                     disk.root / name,
@@ -79,7 +79,7 @@ class Cluster:
                     peer=peers[name],
                     advertise_peer=self._links.addresses[name],
                     cluster=self._links.addresses,
-                    timeout=PATIENCE_SECONDS,
+                    timeout=TIMEOUT_SECONDS,
                     **self._numbers,
                 )
                 node.injected.new_peer_address = True
@@ -130,13 +130,13 @@ class Cluster:
         Raises:
             Unavailable: There was no leader for 60 seconds, because too many nodes are down, paused or partitioned.
         """
-        end_s = time.monotonic() + PATIENCE_SECONDS
+        end_s = time.monotonic() + TIMEOUT_SECONDS
         while time.monotonic() < end_s:
             for node in self._nodes.values():
                 if node.leads():
                     return node
             time.sleep(_PAUSE_SECONDS)
-        raise Unavailable(f"nobody has come to lead within {PATIENCE_SECONDS:g} s")
+        raise Unavailable(f"no leader was elected within {TIMEOUT_SECONDS:g} s")
 
     def partition(self, *nodes: Node) -> None:
         """Partition `nodes` from the other nodes until `heal`. Partitions accumulate.
@@ -203,7 +203,7 @@ class Cluster:
 
     def _member(self, node: Node) -> _Member:
         if self._nodes.get(node.name) is not node:
-            raise InvalidRequest(f"{node.name} is no node of this cluster; it has {', '.join(self._nodes)}")
+            raise InvalidRequest(f"{node.name} is not a node of this cluster, which has {', '.join(self._nodes)}")
         return self._nodes[node.name]
 
 
@@ -217,23 +217,23 @@ class _Member(Node):
 
     def leads(self) -> bool:
         """Return whether this node is the leader, as confirmed by a majority."""
-        if self._run is None or self._run.held_up or not self._run.state.leads:
+        if self._run is None or self._run.paused or not self._run.state.leads:
             return False
         with suppress(RaftkvError):
-            self.client.within(_LOOK_SECONDS).exists(b"")  # a deposed leader cannot serve a linearizable read
+            self.client.within(_PROBE_SECONDS).exists(b"")  # a deposed leader cannot serve a linearizable read
             return self._run.state.leads
         return False
 
     def pause(self) -> None:
         """Block the node's event loop."""
-        if self._run is None or self._run.held_up:
-            raise InvalidRequest(f"{self.name} does not run: only a node that does can be paused")
-        self._run.hold_up()
+        if self._run is None or self._run.paused:
+            raise InvalidRequest(f"{self.name} is not running or is already paused")
+        self._run.pause()
 
     def resume(self) -> None:
         """Unblock the event loop, if it is paused."""
         if self._run is not None:
-            self._run.go_on()
+            self._run.resume()
 
     def kill(self) -> None:
         """Stop the node abruptly, even if it is paused."""

@@ -167,27 +167,27 @@ class _Flow:
         self._path.flows.discard(self)
 
 
-async def _connect(near: _End, target: tuple[str, int], said: bytes, forward: _Path, backward: _Path) -> None:
-    """Proxy the accepted connection `near` to `target` until either side ends it. `said` is forwarded first."""
+async def _connect(near: _End, target: tuple[str, int], received: bytes, forward: _Path, backward: _Path) -> None:
+    """Proxy the accepted connection `near` to `target` until either side ends it. `received` is forwarded first."""
     now = asyncio.get_running_loop().time()
     await forward.let_through(now, 0)
     await backward.let_through(now, 0)
     far = _End(*await asyncio.open_connection(*target))
     flows = [_Flow(near, far, forward), _Flow(far, near, backward)]
-    await flows[0].put(said)
+    await flows[0].put(received)
     readers = [asyncio.create_task(flow.read()) for flow in flows]
     deliveries = [asyncio.create_task(flow.deliver()) for flow in flows]
-    in_order = False
+    clean = False
     try:
         done, _ = await asyncio.wait(deliveries, return_when=asyncio.FIRST_COMPLETED)
-        in_order = all(task.result() for task in done)
+        clean = all(task.result() for task in done)
     finally:
         for task in (*readers, *deliveries):
             task.cancel()
         for flow in flows:
             flow.end()
         for end in (near, far):
-            if in_order:
+            if clean:
                 end.writer.close()
             else:
                 end.reset()
@@ -321,12 +321,12 @@ class Links:
     async def _serve(self, dialed: str, near: _End) -> None:
         try:
             async with asyncio.timeout(FIRST_FRAME_SECONDS):
-                dialer, said = await _first_frame(near.reader)
+                dialer, received = await _first_frame(near.reader)
             forward, backward = self._paths[dialer, dialed], self._paths[dialed, dialer]
             task = asyncio.current_task()
             if task is not None:
                 self._connections[task] = (dialer, dialed)
-            await _connect(near, self._targets[dialed], said, forward, backward)
+            await _connect(near, self._targets[dialed], received, forward, backward)
         except (OSError, ProtocolError, msgspec.DecodeError, KeyError):
             near.reset()  # the dialer is not a member, or the target is not listening
         except asyncio.CancelledError:
@@ -336,11 +336,11 @@ class Links:
 
 async def _first_frame(reader: asyncio.StreamReader) -> tuple[str, bytes]:
     """Read the handshake. Return the dialer's name and all bytes received so far."""
-    decoder, said = FrameDecoder(MAX_HANDSHAKE_BYTES), b""
+    decoder, received = FrameDecoder(MAX_HANDSHAKE_BYTES), b""
     while True:
         data = await reader.read(CHUNK_BYTES)
         if not data:
             raise ConnectionResetError("the connection ended before its first frame")
-        said += data
+        received += data
         for payload in decoder.feed(data):
-            return _hellos.decode(payload.data).node, said
+            return _hellos.decode(payload.data).node, received

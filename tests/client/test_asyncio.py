@@ -1,4 +1,4 @@
-"""What asyncio adds to a client: tasks that are cancelled, and connections that end or hang while nobody looks."""
+"""The asyncio client: cancellation, and idle connections that close or hang."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One error for several commands: what it says is true of all of them, and no outcome is lost by it."""
+"""The single error raised for a batch is true of all its commands, and no outcome is lost."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from raftkv.client.command import AnyCommand, Kind, write
 from raftkv.client.pipeline import any_command
 from raftkv.client.protocol import Broken, Effect, Exchange, Outcome
 from raftkv.client.replies import as_done
-from raftkv.client.subscription import heard
+from raftkv.client.subscription import decode_event
 from raftkv.errors import (
     Busy,
     RaftkvError,
@@ -97,11 +97,11 @@ def test_an_answer_that_is_no_text_takes_no_other_along(monkeypatch: pytest.Monk
     assert job == "job"
     assert isinstance(image, Undecodable)
     assert image.stored == b"\xff\x00"
-    with pytest.raises(Undecodable, match="no text"):
+    with pytest.raises(Undecodable, match="not UTF-8"):
         client.lpop("images")
     message = Message(b"c", b"\xff")
-    with pytest.raises(Undecodable, match="no text") as caught:
-        heard(message, decode=True)
+    with pytest.raises(Undecodable, match="not UTF-8") as caught:
+        decode_event(message, decode=True)
     assert caught.value.stored is message
 
 

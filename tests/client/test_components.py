@@ -1,4 +1,4 @@
-"""The small parts of the clients: arguments, answers, routes, and that nothing that decides touches a socket or a clock."""
+"""Argument encoding, reply parsing and routing, and the absence of sockets and clocks in the sans-I/O modules."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from raftkv.client.replies import (
     decoded,
     encode_request,
 )
-from raftkv.client.topology import AVOID_S, LONGEST_PAUSE_S, Topology
+from raftkv.client.topology import BACKOFF_S, LONGEST_PAUSE_S, Topology
 from raftkv.client.url import Address
 from raftkv.errors import InvalidRequest, ProtocolError, ReplyError
 
@@ -42,7 +42,7 @@ def test_arguments_are_written_as_redis_reads_them() -> None:
     for value in wrong:
         with pytest.raises(InvalidRequest, match="must be bytes"):
             encode(value)
-    with pytest.raises(InvalidRequest, match="give it as bytes"):
+    with pytest.raises(InvalidRequest, match="pass it as bytes"):
         encode("\udcff")
 
 
@@ -113,7 +113,7 @@ def test_an_answer_that_does_not_fit_is_noticed() -> None:
         (as_page, [b"x", []]),
     ]
     for shape, answer in wrong:
-        with pytest.raises(ProtocolError, match="no answer to this command"):
+        with pytest.raises(ProtocolError, match="not a valid reply"):
             shape(answer)
     with pytest.raises(ProtocolError):
         as_float(b"x")
@@ -140,9 +140,9 @@ def test_nodes_have_their_turn() -> None:
     topology.failed(NODES[2], 0.1)
     topology.failed(NODES[0], 0.2)
     assert topology.pick(0.3) == NODES[1]
-    assert topology.pick(AVOID_S + 0.05) == NODES[1]
-    topology.failed(NODES[1], AVOID_S + 0.05)
-    assert topology.pick(AVOID_S + 0.15) == NODES[2]
+    assert topology.pick(BACKOFF_S + 0.05) == NODES[1]
+    topology.failed(NODES[1], BACKOFF_S + 0.05)
+    assert topology.pick(BACKOFF_S + 0.15) == NODES[2]
     topology.answered(NODES[0], 0.3)
     assert topology.pick(0.3) == NODES[0]
 
@@ -150,14 +150,14 @@ def test_nodes_have_their_turn() -> None:
 def test_the_leader_comes_first_until_it_fails() -> None:
     """What leads is asked, and not any more when it fails or says that it follows."""
     topology = Topology(NODES)
-    topology.leads(NODES[2])
+    topology.set_leader(NODES[2])
     assert topology.pick(0) == NODES[2]
     topology.failed(NODES[2], 0)
     assert topology.pick(0) == NODES[0]
     assert not topology.worth_following(NODES[2], 0.5)
-    assert topology.worth_following(NODES[2], AVOID_S + 1)
-    topology.leads(NODES[1])
-    topology.follows(NODES[1])
+    assert topology.worth_following(NODES[2], BACKOFF_S + 1)
+    topology.set_leader(NODES[1])
+    topology.clear_leader(NODES[1])
     assert topology.leader is None
 
 

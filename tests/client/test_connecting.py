@@ -1,4 +1,4 @@
-"""How long it may take to connect: the name of a node and its addresses."""
+"""Connection timeouts, including name resolution and hosts with several addresses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The core of the clients when time is short: a call ends in its time, and says why it came to nothing."""
+"""The client core under time pressure: a call ends by its deadline and reports why it failed."""
 
 from __future__ import annotations
 
@@ -79,6 +79,6 @@ def test_a_last_try_that_had_no_time_does_not_hide_what_is_wrong() -> None:
         return "another cluster" if left_s > 0.1 else "no answer"
 
     def told() -> Generator[Effect, Outcome, list[object]]:
-        return [(yield from stand.core.insist(step, 1.0))]
+        return [(yield from stand.core.retry(step, 1.0))]
 
     assert stand.drive(told()) == ["no answer (before that: another cluster)"]

@@ -1,4 +1,4 @@
-"""A connection of one's own, step by step: what is said again after it broke, what is not, and what is told."""
+"""The protocol of a dedicated connection: which commands are resent after a failure, and which errors are raised."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.client import dedicated_protocol
-from raftkv.client.dedicated_protocol import Conversation, commands_in, subscribed
+from raftkv.client.dedicated_protocol import DedicatedProtocol, commands_in, subscribed
 from raftkv.client.replies import Answer
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
 from tests.client.network import NODES
@@ -28,7 +28,7 @@ class Talk:
     def __init__(self, script: Script) -> None:
         self.script = script
         self.stand = Stand(self._answer)
-        self.conversation = Conversation(self.stand.core, self.stand.slot)
+        self.conversation = DedicatedProtocol(self.stand.core, self.stand.slot)
 
     def _answer(self, request: list[bytes]) -> Answer:
         if request == [b"COMMAND"]:
@@ -208,7 +208,7 @@ def _publishes_again(patch: pytest.MonkeyPatch) -> None:
 
 
 def _goes_on_anywhere(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Conversation, "bound", False)
+    patch.setattr(DedicatedProtocol, "bound", False)
 
 
 def _takes_silence_for_no(patch: pytest.MonkeyPatch) -> None:

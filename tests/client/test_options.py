@@ -1,4 +1,4 @@
-"""Views: each call has what its view asks for, whatever other calls asked of the same connection, and whatever goes wrong."""
+"""Each call runs with the options of its own view, despite shared connections and faults."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftkv.client import options as view_module
 from raftkv.client import protocol as core_module
 from raftkv.client.command import AnyCommand, read, write
 from raftkv.client.load_balancing import policy_of
-from raftkv.client.options import DEFAULT_VIEW, SessionIndex, Told, View, Writes
+from raftkv.client.options import DEFAULT_VIEW, ConnectionOptions, SessionIndex, View, Writes
 from raftkv.client.protocol import Broken, Close, Core, Effect, Exchange, Open, Outcome, Pause
 from raftkv.client.replies import Answer, as_is
 from raftkv.client.url import Address, Settings
@@ -232,7 +232,7 @@ def test_an_entry_that_went_with_its_leader_is_not_waited_for_twice() -> None:
     """A write that the leader alone had is lost with it, and nobody will ever have its entry: the session goes on from what there is."""
     nodes = Nodes(random.Random(1), 0.0)
     program = Program(nodes, Core(Settings(addresses=NODES), lambda: nodes.now_s, nodes.rng, nodes.rng.randbytes))
-    program.core.seen.index = 1000
+    program.core.session_index.index = 1000
     flow = program.core.perform(program.slot, [read(as_is, "GET", "k")], 4.0, View(reads="session"))
     told: list[object] = []
     outcome: Outcome = None
@@ -242,13 +242,13 @@ def test_an_entry_that_went_with_its_leader_is_not_waited_for_twice() -> None:
         except StopIteration as stop:
             told = stop.value
     assert told == [[b"linearizable", 0]]
-    assert program.core.seen.index == 0
+    assert program.core.session_index.index == 0
 
 
 def tell_a_new_connection_nothing(patch: pytest.MonkeyPatch) -> None:
     """What the last connection was told is taken for what this one knows."""
-    told = Told()
-    patch.setattr(core_module, "Told", lambda: told)
+    told = ConnectionOptions()
+    patch.setattr(core_module, "ConnectionOptions", lambda: told)
 
 
 def believe_what_was_not_confirmed(patch: pytest.MonkeyPatch) -> None:
@@ -327,7 +327,7 @@ def test_a_redis_promises_nothing_that_it_does_not_know(redis_server: Redis) -> 
             client.reading("session"),
             client.spreading("random"),
         ):
-            with pytest.raises(InvalidRequest, match="cannot promise"):
+            with pytest.raises(InvalidRequest, match="not raftkv"):
                 view.pipeline().set("k", "v").get("k").execute()
         assert client.get("k") is None
         assert client.set("k", "v")

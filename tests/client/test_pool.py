@@ -1,4 +1,4 @@
-"""Whose turn it is at the connections of a client, which threads share."""
+"""The connection pool of the blocking client: limits and fairness between threads."""
 
 from __future__ import annotations
 

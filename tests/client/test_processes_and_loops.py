@@ -1,4 +1,4 @@
-"""Whose the connections and session numbers of a client are: those of one process, and of one event loop."""
+"""A client's connections and sessions belong to one process and one event loop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever nodes and the network do to it, a client tells the truth, in order; and each rule of its core, broken on purpose, is noticed."""
+"""Under random faults, a client reports correct outcomes in order. Mutants of each rule of the core are caught."""
 
 from __future__ import annotations
 
@@ -211,7 +211,7 @@ def go_on_in_a_session_with_open_outcomes(patch: pytest.MonkeyPatch) -> None:
             item.number for item in self._items if item.number is not None and isinstance(item.outcome, RaftkvError)
         ]
         if numbers and self._session is not None:
-            self._session.give_back(min(numbers))
+            self._session.release_from(min(numbers))
 
     patch.setattr(Call, "finish_session", faulty)
 
@@ -238,19 +238,19 @@ def retry_without_a_session(patch: pytest.MonkeyPatch) -> None:
 
 def call_what_floats_definite(patch: pytest.MonkeyPatch) -> None:
     """At the end of its time a write that was sent is told not to have happened."""
-    end = Call.give_up
+    end = Call.time_out
 
     def faulty(self: Call, reason: str) -> None:
         for item in self._items:
-            item.floating = False
+            item.in_flight = False
         end(self, reason)
 
-    patch.setattr(Call, "give_up", faulty)
+    patch.setattr(Call, "time_out", faulty)
 
 
 def send_writes_behind_reads(patch: pytest.MonkeyPatch) -> None:
     """A write leaves before the read in front of it has been answered."""
-    patch.setattr(call_module, "_follows", lambda before, after: True)
+    patch.setattr(call_module, "_may_pipeline", lambda before, after: True)
 
 
 def keep_reads_behind_failed_writes(patch: pytest.MonkeyPatch) -> None:
@@ -263,7 +263,7 @@ def keep_reads_behind_failed_writes(patch: pytest.MonkeyPatch) -> None:
                 self._answer(item, answer)
                 problem = problem or ("again" if item.open else None)
         for item in self._sent[len(answers) :]:
-            item.floating = item.command.kind is not Kind.READ
+            item.in_flight = item.command.kind is not Kind.READ
         self._sent = []
         return problem
 
@@ -291,7 +291,7 @@ def trust_answers_that_are_missing(patch: pytest.MonkeyPatch) -> None:
         sent = list(self._sent)
         problem = answered(self, answers, broken=broken)
         for item in sent:
-            item.floating = False
+            item.in_flight = False
         return problem
 
     patch.setattr(Call, "answered", faulty)

@@ -1,4 +1,4 @@
-"""The core of the clients, step by step: what it sends, and what it makes of what comes back."""
+"""The sans-I/O core of the clients: the requests that it sends and how it handles replies."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from raftkv.client.command import AnyCommand, Kind, Value, blocking, read, write
 from raftkv.client.load_balancing import policy_of
 from raftkv.client.options import DEFAULT_VIEW, View
 from raftkv.client.pipeline import any_command
-from raftkv.client.protocol import Broken, Effect, Exchange, Open, Outcome, Pause, Slot, kind_of, place_for
+from raftkv.client.protocol import Broken, Effect, Exchange, Open, Outcome, Pause, Slot, choose_slot, kind_of
 from raftkv.client.replies import Answer, ReplyReader, as_done, as_integer, as_is, as_string_or_none
-from raftkv.client.topology import ASK_S, LONGEST_AVOID_S, Topology
+from raftkv.client.topology import MAX_BACKOFF_S, REFRESH_S, Topology
 from raftkv.client.transaction import Attempt
 from raftkv.client.url import Address
 from raftkv.codec.resp import RequestLimits, RequestParser, encode_reply
@@ -143,12 +143,12 @@ def test_members_that_come_are_known_when_those_of_the_url_are_gone() -> None:
     stand.world.members = NODES[:1]
     assert stand.do(INCR) == [1]
     stand.world.members = NODES[:2]
-    stand.world.now_s += ASK_S
+    stand.world.now_s += REFRESH_S
     assert stand.do(INCR) == [2]
     stand.world.members, stand.world.leader, stand.refusing = NODES[1:], NODES[1], {NODES[0]}
     stand.world.down = {NODES[0]}
     assert stand.do(INCR) == [3]
-    stand.world.now_s += ASK_S
+    stand.world.now_s += REFRESH_S
     assert stand.do(INCR) == [4]
     stand.world.members, stand.world.leader, stand.refusing = NODES[2:], NODES[2], set(NODES[:2])
     stand.world.down = set(NODES[:2])
@@ -164,7 +164,7 @@ def test_members_are_asked_for_once_a_second_and_not_by_all() -> None:
         for slot in idle_slots:
             stand.do(GET, slot=slot)
     assert stand.names().count("CLUSTER") == 1
-    stand.world.now_s += ASK_S
+    stand.world.now_s += REFRESH_S
     waiting = [stand.core.perform(slot, [GET], 5.0) for slot in idle_slots]
     sent = [flow.send(None) for flow in waiting]
     assert [b"CLUSTER" in effect.data for effect in sent if isinstance(effect, Exchange)] == [True, False, False]
@@ -175,7 +175,7 @@ def test_a_node_that_leads_no_more_is_left() -> None:
     stand = Stand()
     stand.do(GET)
     stand.world.leader = NODES[1]
-    stand.world.now_s += ASK_S
+    stand.world.now_s += REFRESH_S
     stand.do(GET)
     assert stand.core.target([INCR], DEFAULT_VIEW) == NODES[1]
 
@@ -185,12 +185,12 @@ def test_a_place_is_found_that_is_connected_to_the_right_node() -> None:
     idle_slots = [Stand().core.slot() for _ in range(4)]
     for slot, address in zip(idle_slots, (NODES[0], NODES[1], NODES[0], None), strict=True):
         slot.address = address
-    assert place_for(idle_slots, None, room=True) == 3
-    assert place_for(idle_slots, NODES[0], room=True) == 2
-    assert place_for(idle_slots, NODES[2], room=True) == 3
-    assert place_for(idle_slots[:3], NODES[2], room=True) is None
-    assert place_for(idle_slots[:3], NODES[2], room=False) == 0
-    assert place_for([], None, room=True) is None
+    assert choose_slot(idle_slots, None, room=True) == 3
+    assert choose_slot(idle_slots, NODES[0], room=True) == 2
+    assert choose_slot(idle_slots, NODES[2], room=True) == 3
+    assert choose_slot(idle_slots[:3], NODES[2], room=True) is None
+    assert choose_slot(idle_slots[:3], NODES[2], room=False) == 0
+    assert choose_slot([], None, room=True) is None
 
 
 def test_a_read_that_a_node_refuses_goes_to_another() -> None:
@@ -219,7 +219,7 @@ def test_a_read_that_a_node_refuses_goes_to_another() -> None:
     stand.script = script
     assert served() == {NODES[0], NODES[2]}
     behind = NODES[0]
-    stand.world.now_s += LONGEST_AVOID_S
+    stand.world.now_s += MAX_BACKOFF_S
     assert served() == {NODES[1], NODES[2]}
 
 

@@ -1,4 +1,4 @@
-"""Answers that remember how they were written."""
+"""The RESP parser that preserves wire types."""
 
 from __future__ import annotations
 
@@ -6,7 +6,17 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from raftkv.client.raw_replies import DEEPEST, LONGEST_LINE, Double, Map, Push, Set, Status, Verbatim, VerbatimReader
+from raftkv.client.raw_replies import (
+    MAX_DEPTH,
+    MAX_LINE_BYTES,
+    Double,
+    Map,
+    Push,
+    Set,
+    Status,
+    Verbatim,
+    VerbatimReader,
+)
 from raftkv.client.replies import Answer, ReplyReader
 from raftkv.codec.resp import encode_replies
 from raftkv.errors import ProtocolError, ReplyError
@@ -89,7 +99,7 @@ def test_no_more_is_taken_than_is_asked_for() -> None:
     "data",
     [
         b"?\r\n", b"\r\n", b":x\r\n", b":1_0\r\n", b"$x\r\n", b"$1\r\nabc", b"#x\r\n", b"_x\r\n", b"*" + b"1" * 30 + b"\r\n",
-        b"*1\r\n" * (DEEPEST + 1), b"+" * LONGEST_LINE,
+        b"*1\r\n" * (MAX_DEPTH + 1), b"+" * MAX_LINE_BYTES,
     ],
 )  # fmt: skip
 def test_what_is_not_the_protocol_is_refused(data: bytes) -> None:

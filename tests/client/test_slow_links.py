@@ -1,4 +1,4 @@
-"""The client does not send a large write again while it may be on its way, nor leave a node from which bytes are arriving."""
+"""On a slow link, the client neither resends a large write in flight nor leaves a node that is still sending."""
 
 import asyncio
 import socket
@@ -10,12 +10,12 @@ from raftkv.client import aio, pool
 from raftkv.client.command import write
 from raftkv.client.protocol import Broken, Exchange, Open
 from raftkv.client.replies import ReplyReader, as_integer
-from raftkv.client.retry import MOST_BYTES
+from raftkv.client.retry import MAX_BATCH_BYTES
 from raftkv.client.url import Address
 from raftkv.errors import ReplyError
 from tests.client.test_protocol import INCR, Stand
 
-SIZE = MOST_BYTES + 1
+SIZE = MAX_BATCH_BYTES + 1
 APPEND = write(as_integer, "APPEND", "k", bytes(SIZE))
 
 

@@ -1,4 +1,4 @@
-"""Subscriptions: messages in their order, and word of where some may be missing."""
+"""Subscriptions deliver messages in order and report gaps."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from raftkv.client import subscription as subscriptions
 from raftkv.client.protocol import Broken, Effect, Exchange, Listen, Open, Outcome
 from raftkv.client.replies import Answer
 from raftkv.client.subscription import Event, EventFlow, Listener
-from raftkv.client.topology import ASK_S
+from raftkv.client.topology import REFRESH_S
 from raftkv.client.url import Address
 from raftkv_cli.polling import wait_until
 from tests.client.conftest import Redis
@@ -110,7 +110,7 @@ def test_a_node_that_hangs_is_noticed(timeout_s: float | None) -> None:
         event = script.drive(script.listener.next(timeout_s))
         assert script.world.now_s < began_s + 60
     assert isinstance(event, Missed)
-    assert "no sign of life" in event.reason
+    assert "did not answer a probe" in event.reason
     sent = [effect.data for effect in script.effects if isinstance(effect, Exchange)]
     assert [b"PING" in data for data in sent] == [False, True, True, False]
 
@@ -118,9 +118,9 @@ def test_a_node_that_hangs_is_noticed(timeout_s: float | None) -> None:
 def test_a_subscription_hears_of_new_members() -> None:
     """It asks for them while it waits, so it finds another node when those that it began with are gone."""
     script = Script([CONFIRMED])
-    script.core.topology.told(NODES, script.world.now_s)
+    script.core.topology.update_members(NODES, script.world.now_s)
     script.drive(script.listener.begin())
-    script.world.now_s += ASK_S
+    script.world.now_s += REFRESH_S
     script.members = NODES[1:]
     assert script.drive(script.listener.next(0.01)) is None
     assert script.core.topology.members == NODES[1:]
@@ -130,7 +130,7 @@ def test_a_sign_of_life_may_wait_for_the_next_call() -> None:
     """It came long ago, and nobody looked: the node is not left for that."""
     script = Script([CONFIRMED], [])
     script.drive(script.listener.begin())
-    script.world.now_s += subscriptions.PULSE_S
+    script.world.now_s += subscriptions.PROBE_INTERVAL_S
     assert script.drive(script.listener.next(0.01)) is None
     assert any(isinstance(effect, Exchange) and b"PING" in effect.data for effect in script.effects)
     script.world.now_s += 60.0
@@ -144,8 +144,8 @@ def test_a_call_takes_its_time_and_no_more() -> None:
     script = Script([CONFIRMED])
     script.drive(script.listener.begin())
     began_s = script.world.now_s
-    assert script.drive(script.listener.next(subscriptions.PULSE_S + 0.5)) is None
-    assert script.world.now_s == pytest.approx(began_s + subscriptions.PULSE_S + 0.5)
+    assert script.drive(script.listener.next(subscriptions.PROBE_INTERVAL_S + 0.5)) is None
+    assert script.world.now_s == pytest.approx(began_s + subscriptions.PROBE_INTERVAL_S + 0.5)
     script = Script([CONFIRMED], [[b"message", b"c", b"1"]])
     script.drive(script.listener.begin())
     assert script.drive(script.listener.next(0.0)) == Message(b"c", b"1")
@@ -370,7 +370,7 @@ def test_a_subscription_that_is_closed_while_it_connects_stays_without(
 
     with connect(redis_server.url) as other, connect(redis_server.url, timeout=20) as client:
         subscription = client.subscribe("closing")
-        subscription._line._connect = slowly
+        subscription._conn._connect = slowly
         heard: list[object] = []
         thread = threading.Thread(target=lambda: heard.extend(subscription), daemon=True)
         thread.start()
@@ -394,13 +394,13 @@ def _publish(redis_server: Redis) -> None:
 
 def test_without_word_of_what_is_missing_these_tests_fail(monkeypatch: pytest.MonkeyPatch) -> None:
     """A subscription that goes on silently after a break, or that never asks for a sign of life, is noticed."""
-    monkeypatch.setattr(subscriptions, "PULSE_S", 1e9)
+    monkeypatch.setattr(subscriptions, "PROBE_INTERVAL_S", 1e9)
     with pytest.raises(AssertionError):
         test_a_node_that_hangs_is_noticed(1.0)
     monkeypatch.undo()
 
     def silent(self: Listener) -> EventFlow:
-        yield from self._core.insist(self._subscribe, self._core.clock() + 1)
+        yield from self._core.retry(self._subscribe, self._core.clock() + 1)
         return None
 
     monkeypatch.setattr(Listener, "begin", silent)

@@ -1,4 +1,4 @@
-"""Where reads go: the policies, who takes part in them, and which addresses a client trusts."""
+"""Read routing: load-balancing policies, node health and address discovery."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from raftkv.client.load_balancing import Candidate, policy_of
-from raftkv.client.topology import ASK_S, AVOID_S, HALF_LIFE_S, LONGEST_AVOID_S, SLOW_S, Topology
+from raftkv.client.topology import BACKOFF_S, HALF_LIFE_S, MAX_BACKOFF_S, REFRESH_S, SLOW_S, Topology
 from raftkv.client.url import Address, parse_url
 from raftkv.errors import InvalidSettings
 
@@ -104,7 +104,7 @@ def test_a_node_that_fails_leaves_the_rotation_and_returns() -> None:
         while not spread.topology.worth_following(B, spread.now_s):
             spread.now_s += 0.25
         rested_s.append(spread.now_s - began_s)
-    assert rested_s == [AVOID_S, 2 * AVOID_S, 4 * AVOID_S, *[LONGEST_AVOID_S] * 3]
+    assert rested_s == [BACKOFF_S, 2 * BACKOFF_S, 4 * BACKOFF_S, *[MAX_BACKOFF_S] * 3]
     assert spread.ask() == {"a": 10, "b": 10, "c": 10}
 
 
@@ -112,7 +112,7 @@ def test_a_node_that_has_rested_is_tried_by_one_call() -> None:
     """It may hang: then the others do not wait for it as well."""
     spread = Spread()
     spread.topology.failed(B, spread.now_s)
-    spread.now_s += AVOID_S
+    spread.now_s += BACKOFF_S
     policy = policy_of("random")
     assert policy is not None
     rng = random.Random(1)
@@ -124,7 +124,7 @@ def test_a_node_that_is_slow_leaves_the_rotation_and_returns() -> None:
     spread = Spread()
     assert spread.ask(slow="c", slow_s=SLOW_S / 2) == {"a": 10, "b": 10, "c": 10}
     assert spread.ask(slow="c")["c"] < 3
-    spread.now_s += AVOID_S
+    spread.now_s += BACKOFF_S
     assert spread.ask() == {"a": 10, "b": 10, "c": 10}
 
 
@@ -155,28 +155,28 @@ def test_when_all_rest_one_is_asked_all_the_same() -> None:
 def test_members_are_trusted_in_the_world_of_the_url_only() -> None:
     """An address that both name shows it; the URL's stay behind those that were told, and so do former members."""
     topology = Topology((A, B))
-    topology.told((C, D), 0)
+    topology.update_members((C, D), 0)
     assert topology.members == (A, B)
-    assert not topology.is_due(ASK_S)
-    topology.told((B, C), 0)
+    assert not topology.refresh_due(REFRESH_S)
+    topology.update_members((B, C), 0)
     assert (topology.members, topology.addresses) == ((B, C), (B, C, A))
-    assert topology.is_due(ASK_S)
-    topology.told((C, D), 0)
+    assert topology.refresh_due(REFRESH_S)
+    topology.update_members((C, D), 0)
     assert (topology.members, topology.addresses) == ((C, D), (C, D, B, A))
     for address in (C, D):
         topology.failed(address, 0)
     assert topology.pick(0) in (A, B)
-    topology.told((), ASK_S)
+    topology.update_members((), REFRESH_S)
     assert topology.members == (C, D)
-    assert topology.is_due(2 * ASK_S)
+    assert topology.refresh_due(2 * REFRESH_S)
 
 
 def test_a_name_is_in_the_world_that_it_leads_to() -> None:
     """Nodes tell numbers, and the URL may have names."""
     names = (Address("node-1", 7001), Address("node-2", 7001))
     topology = Topology(names)
-    topology.leads_to(names[0], A)
-    topology.told(THREE, 0)
+    topology.resolved(names[0], A)
+    topology.update_members(THREE, 0)
     assert (topology.members, topology.addresses) == (THREE, (*THREE, *names))
 
 
@@ -184,8 +184,8 @@ def test_former_members_do_not_pile_up() -> None:
     """However often nodes are replaced, the URL's addresses are kept and few others."""
     topology = Topology((A,))
     for number in range(100):
-        topology.told((topology.members[0], Address("n", number + 1)), 0)
-        topology.told((Address("n", number + 1),), 0)
+        topology.update_members((topology.members[0], Address("n", number + 1)), 0)
+        topology.update_members((Address("n", number + 1),), 0)
     assert len(topology.addresses) < 20
     assert topology.addresses[-1] == A
 
@@ -193,8 +193,8 @@ def test_former_members_do_not_pile_up() -> None:
 def test_a_client_that_is_to_stay_asks_nobody_else() -> None:
     """It does not ask who the members are, and goes to none that it is told of, nor to a leader that its URL does not name."""
     topology = Topology((A,), discover=False)
-    assert not topology.is_due(0.0)
-    topology.told([A, B, C], 0.0)
+    assert not topology.refresh_due(0.0)
+    topology.update_members([A, B, C], 0.0)
     assert topology.addresses == (A,)
     assert not topology.worth_following(B, 0.0)
-    assert not topology.is_due(ASK_S * 2)
+    assert not topology.refresh_due(REFRESH_S * 2)

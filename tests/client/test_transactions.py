@@ -1,4 +1,4 @@
-"""Transactions of the clients, step by step: what they rest on is read once, and they happen once, at whatever nodes they are asked for."""
+"""The transaction protocol: watched keys are read once, and a transaction is applied once despite failover."""
 
 from __future__ import annotations
 
@@ -244,7 +244,7 @@ def test_nodes_without_sessions_are_asked_by_multi_and_exec(quote: str) -> None:
     stand.line.address = stand.slot.address = None
     outcome = stand.drive(begun.commit([INCR]))
     assert isinstance(outcome, Unavailable)
-    assert "connection that watched is gone" in str(outcome)
+    assert "connection with the WATCH was lost" in str(outcome)
 
 
 def test_what_was_sent_stays_uncertain_when_another_node_lets_nobody_in() -> None:

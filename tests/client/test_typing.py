@@ -1,4 +1,4 @@
-"""What a type checker makes of the clients: `make lint` checks these, and they hold at run time too."""
+"""The static types of the clients. `make lint` checks them, and they also hold at run time."""
 
 from __future__ import annotations
 
@@ -42,6 +42,6 @@ async def types_of_an_async_client() -> None:
 
 def test_methods_explain_themselves() -> None:
     """`help` shows a method's own signature and docstring, on the class and on a client."""
-    assert (Client.get.__doc__ or "").startswith("GET: the value")
+    assert (Client.get.__doc__ or "").startswith("GET: return the value")
     assert (connect("raftkv://h").set.__doc__ or "").startswith("SET: store")
     assert Client.get.__name__ == "get"

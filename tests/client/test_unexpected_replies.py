@@ -1,4 +1,4 @@
-"""What nobody waits for any more, or nobody asked for: it is never taken for the answer to the next request."""
+"""Late and unsolicited replies are never mistaken for the reply to the next request."""
 
 from __future__ import annotations
 

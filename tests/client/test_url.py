@@ -1,4 +1,4 @@
-"""What a URL says, and which URLs are refused."""
+"""Parsing and validation of client URLs."""
 
 from __future__ import annotations
 
@@ -48,8 +48,8 @@ def test_an_argument_takes_the_place_of_what_the_url_says() -> None:
         ("raftkv://:7001", "has no host"),
         ("raftkv://[h1]:7001", "an IPv6 address in brackets"),
         ("raftkv://h1,[1:2]:7001", "an IPv6 address in brackets"),
-        ("raftkv://h1..example:7001", "can be no name"),
-        ("raftkv://" + "h" * 64, "can be no name"),
+        ("raftkv://h1..example:7001", "host name is invalid"),
+        ("raftkv://" + "h" * 64, "host name is invalid"),
         ("raftkv://h1/1", "only number 0"),
         ("raftkv://h1?timeout=soon", "must be a number"),
         ("raftkv://h1?timeout=0", "more than 0"),
@@ -63,7 +63,7 @@ def test_an_argument_takes_the_place_of_what_the_url_says() -> None:
         ("raftkv://[::1]x:7001", "in brackets"),
         ("raftkv://h 1", "write host:port"),
         ("raftkv:h1", "names no node"),
-        ("raftkv://h1#x", "behind #"),
+        ("raftkv://h1#x", "after #"),
         ("raftkv://u:p@h1,u:p@h2", "credentials in two places"),
     ],
 )

@@ -200,7 +200,7 @@ def test_the_shell_follows_the_leader(cluster: Cluster, open_shell: Open) -> Non
     prompt = shell.expect(r"[\d.]+:\d+\(TX\)> ")
     cluster.kill(_named(cluster, prompt.partition("(")[0].strip()))
     shell.type("EXEC\n")
-    shell.expect(r"\(error\) the connection is gone .*nothing of the transaction.*\nnot connected> ")
+    shell.expect(r"\(error\) the connection is gone .*transaction did not happen.*\nnot connected> ")
     shell.type("INCR n\n")
     shell.expect(r"\(connected to [\d.]+:\d+ now\)\n\(integer\) 1\n")
     prompt = shell.expect(r"[\d.]+:\d+> ")

@@ -1,4 +1,4 @@
-"""The replicated objects for asyncio. What they do is tested with those for threads; here is what is their own."""
+"""Behaviour specific to the asyncio objects. The shared operations are tested through the blocking classes."""
 
 from __future__ import annotations
 

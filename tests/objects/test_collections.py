@@ -1,4 +1,4 @@
-"""Counters, sets, lists and queues of a cluster."""
+"""Replicated counters, sets, lists and queues."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`ReplicatedDict` does what a dict does, and what it cannot do it refuses."""
+"""`ReplicatedDict` behaves like a dict and rejects what it cannot store."""
 
 from __future__ import annotations
 
@@ -230,7 +230,7 @@ def test_a_type_that_does_not_say_what_a_value_is_keeps_the_rule_of_json(
 ) -> None:
     """What would come back as something else is refused and named, as without a type."""
     replicated = ReplicatedDict(node, "loosely typed", kind)
-    with pytest.raises(raftkv.InvalidRequest, match=f"{named} would not come back"):
+    with pytest.raises(raftkv.InvalidRequest, match=f"{named} would (not survive|lose data)"):
         replicated["key"] = value
     assert "key" not in replicated
 

@@ -1,4 +1,4 @@
-"""Nodes that keep nothing: what three of them together keep, and what is lost when."""
+"""Ephemeral nodes: when a cluster of them keeps its data and when it loses it."""
 
 from __future__ import annotations
 

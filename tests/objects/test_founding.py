@@ -1,4 +1,4 @@
-"""A node that founds its cluster alone never becomes a second cluster silently, and a stray node stops no cluster that has had members."""
+"""A node that bootstraps alone never silently forms a second cluster, and a stray node cannot stop an established one."""
 
 import asyncio
 import json
@@ -143,7 +143,7 @@ def test_a_founder_stops_when_another_cluster_dials_it(site, restarted):
         node.start()
     site.dial()
     assert not serves(node), "a second cluster goes on serving"
-    eventually(lambda: node._run._over)
+    eventually(lambda: node._run._stopped)
     with pytest.raises(Unavailable, match=r"n9 .* another cluster.*member replace n1"):
         _ = node.client
     node.close()
@@ -159,7 +159,7 @@ def test_a_stopped_founder_serves_again_only_when_the_other_cluster_is_gone(site
     founder = site.node().start()
     founder.client.set("key", "value")
     member.start(serving=False)
-    eventually(lambda: founder._run._over)
+    eventually(lambda: founder._run._stopped)
     founder.close()
     monkeypatch.setattr(founding, "NETWORK_LISTEN_SECONDS", 10.0)
     with pytest.raises(InvalidSettings, match="another cluster"):

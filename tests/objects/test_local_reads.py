@@ -1,4 +1,4 @@
-"""What threads read of the state of a node in their process, without asking it."""
+"""Direct local reads from the state of an embedded node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The public names of the package, of which some are loaded when they are used."""
+"""The package's public names, including those imported lazily."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node inside of a program: how it starts, what it says when it cannot, and how it ends."""
+"""The embedded node: startup, startup errors and shutdown."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def test_what_does_not_run_says_so(make_node: MakeNode) -> None:
         with pytest.raises(raftkv.InvalidRequest, match="already"):
             node.start()
         assert len(settings) == 0
-    with pytest.raises(raftkv.Unavailable, match="does not run"):
+    with pytest.raises(raftkv.Unavailable, match="is not running"):
         settings["colour"] = "blue"
     assert repr(settings).startswith("ReplicatedDict('settings', <Unavailable: ")
     node.close()
@@ -173,7 +173,7 @@ def test_without_a_majority_the_start_ends(make_node: MakeNode) -> None:
     node = make_node(peer=members["n1"], cluster=members, timeout=1.0)
     with pytest.raises(raftkv.Unavailable, match="no majority"):
         node.start()
-    with pytest.raises(raftkv.Unavailable, match="does not run"):
+    with pytest.raises(raftkv.Unavailable, match="is not running"):
         _ = node.client
 
 
@@ -278,7 +278,7 @@ def test_a_node_joins_and_may_be_removed(make_node: MakeNode) -> None:
         ({"max_entry_bytes": 5}, "max_entry_bytes"),
         ({"timeout": 0}, "timeout"),
         ({"secret": b"short"}, "^secret holds fewer"),
-        ({"secret": "a text, which would fail when another node comes"}, "^secret is of the type str"),
+        ({"secret": "a text, which would fail when another node comes"}, "^secret has type str"),
     ],
 )
 def test_settings_are_checked_at_once(settings: dict[str, Any], named: str, tmp_path: Path) -> None:
@@ -326,7 +326,7 @@ def test_a_start_that_is_cancelled_leaves_no_node(make_node: MakeNode) -> None:
 
     with pytest.raises(TimeoutError):
         asyncio.run(main())
-    with pytest.raises(raftkv.Unavailable, match="does not run"):
+    with pytest.raises(raftkv.Unavailable, match="is not running"):
         _ = node.client
 
 
@@ -554,7 +554,7 @@ def test_a_node_that_has_failed_says_why(make_node: MakeNode) -> None:
         node._run._thread.join(DEADLINE_SECONDS)
         with pytest.raises(raftkv.Unavailable, match="the disk is gone"):
             ReplicatedCounter(node, "sum").add()
-    with pytest.raises(raftkv.Unavailable, match="start the program again"):
+    with pytest.raises(raftkv.Unavailable, match="restart the program"):
         node.start()
 
 
@@ -577,9 +577,9 @@ def test_the_client_of_a_node_says_why_it_asks_no_more(make_node: MakeNode) -> N
             await asyncio.to_thread(node.close)
             await own.get("colour")
 
-        with pytest.raises(raftkv.Unavailable, match="the node n1 does not run"):
+        with pytest.raises(raftkv.Unavailable, match="the node n1 is not running"):
             asyncio.run(ask())
-    with pytest.raises(raftkv.Unavailable, match="the node n1 does not run"):
+    with pytest.raises(raftkv.Unavailable, match="the node n1 is not running"):
         client.get("colour")
 
 
@@ -591,7 +591,7 @@ def test_who_waits_for_a_node_that_is_closed_is_told_so(make_node: MakeNode) -> 
     with ThreadPoolExecutor(1) as other:
         waiting = other.submit(node.wait, 60)
         node.close()
-        with pytest.raises(raftkv.Unavailable, match=r"does not run(: it was closed)?$"):
+        with pytest.raises(raftkv.Unavailable, match=r"is not running(: it was closed)?$"):
             waiting.result(DEADLINE_SECONDS)
 
 

@@ -1,4 +1,4 @@
-"""A node that is alone, and whose state is damaged."""
+"""A one-node cluster whose state is corrupt."""
 
 from __future__ import annotations
 

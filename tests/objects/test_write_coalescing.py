@@ -1,4 +1,4 @@
-"""What many tasks store at a time: who goes with whom, and what each is told."""
+"""Write coalescing: which writes are merged, and the outcome that each caller gets."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import raftkv
 from raftkv import Node, aio
 from raftkv.client.command import AnyCommand
 from raftkv.errors import Busy, Unavailable
-from raftkv.objects.write_coalescing import TOGETHER_BYTES, WriteCoalescer
+from raftkv.objects.write_coalescing import MAX_BATCH_BYTES, WriteCoalescer
 
 TIMEOUT_S = 5.0
 
@@ -177,7 +177,7 @@ def test_a_command_ends_somewhere() -> None:
 
     async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
         calls = [
-            asyncio.create_task(coalescer.store(b"%d" % number, bytes(TOGETHER_BYTES // 2))) for number in range(5)
+            asyncio.create_task(coalescer.store(b"%d" % number, bytes(MAX_BATCH_BYTES // 2))) for number in range(5)
         ]
         await turns()
         assert writer.fields == [[b"0", b"1"], [b"2", b"3"], [b"4"]]
@@ -192,7 +192,7 @@ def test_a_thousand_tasks_set_one_key_each(node: Node) -> None:
 
     async def work() -> None:
         settings = aio.ReplicatedDict(node, "thousand", str)
-        large = "x" * (TOGETHER_BYTES + 1)
+        large = "x" * (MAX_BATCH_BYTES + 1)
         await asyncio.gather(
             *(settings.set(str(number), large if number == 500 else str(number)) for number in range(1000))
         )
@@ -229,7 +229,7 @@ def test_a_loop_that_was_closed_in_the_middle_keeps_nobody_apart(node: Node, mon
     settings = aio.ReplicatedDict(node, "abandoned", int)
 
     async def command() -> None:
-        settings._left.add(asyncio.current_task())  # type: ignore[arg-type]  # it is one
+        settings._orphans.add(asyncio.current_task())  # type: ignore[arg-type]  # it is one
 
     async def note(coalescer: WriteCoalescer, field: bytes, stored: bytes) -> None:
         together.append(field)

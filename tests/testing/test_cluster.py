@@ -1,4 +1,4 @@
-"""Clusters for the tests of programs: each fault is what it says, and is over when it is."""
+"""The test cluster: each injected fault has the documented effect and can be undone."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def test_a_paused_node_may_be_closed(raftkv_cluster: Cluster) -> None:
     node = raftkv_cluster.leader
     raftkv_cluster.pause(node)
     node.close()  # which raises an error if the node does not end
-    with pytest.raises(raftkv.Unavailable, match="does not run"):
+    with pytest.raises(raftkv.Unavailable, match="is not running"):
         node.client.get("colour")
     node.start()
     raftkv_cluster.pause(node)
@@ -230,5 +230,5 @@ def test_a_cluster_that_runs_is_not_started_again(raftkv_cluster: Cluster) -> No
 @pytest.mark.long
 def test_a_node_of_another_cluster_is_refused(raftkv_cluster: Cluster) -> None:
     """What cannot be killed here is not said to have been."""
-    with pytest.raises(raftkv.InvalidRequest, match="no node of this cluster"):
+    with pytest.raises(raftkv.InvalidRequest, match="not a node of this cluster"):
         raftkv_cluster.kill(raftkv.Node(None))

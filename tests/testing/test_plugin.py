@@ -1,4 +1,4 @@
-"""The plugin of pytest, as other projects have it: pytest in a process of its own, somewhere else."""
+"""The pytest plugin as another project uses it: in a separate process and directory."""
 
 from __future__ import annotations
 

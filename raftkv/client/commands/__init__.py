@@ -1,4 +1,16 @@
-"""All families of commands. Whatever has their methods derives from this."""
+"""The command methods of the clients, one module for each Redis command group.
+
+::
+
+    strings.py      GET, SET, INCR and other string commands
+    generic.py      DEL, EXPIRE, SCAN and other commands for keys of any type
+    hashes.py       hashes, including field expiry
+    lists.py        lists, including blocking pops
+    sets.py         sets
+    sorted_sets.py  sorted sets
+    streams.py      streams and consumer groups
+    server.py       PING, INFO, PUBLISH and commands for the whole database
+"""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ Scored = Mapping[str, float] | Mapping[bytes, float]
 
 def _limit(start: int | None, num: int | None) -> list[Value]:
     if (start is None) != (num is None):
-        raise InvalidRequest("start and num belong together")
+        raise InvalidRequest("start and num must be given together")
     return [] if start is None or num is None else ["LIMIT", start, num]
 
 

@@ -11,16 +11,16 @@ from typing import Any, Generic, TypedDict
 from raftkv.client.command import Command, Key, Text, Value, listed, method, read, waiting_read, waiting_write, write
 from raftkv.client.replies import (
     Answer,
-    as_all_told,
     as_claimed,
     as_claimed_ids,
     as_done,
     as_entries,
     as_flag,
+    as_info_list,
     as_integer,
     as_list,
     as_pairs,
-    as_stream_told,
+    as_stream_info,
     as_streams,
     as_string,
     as_string_or_none,
@@ -33,12 +33,12 @@ TextEntries = list[tuple[str, dict[str, str]]]
 """Stream entries as (ID, fields) pairs."""
 
 
-Told = dict[str, bytes | int | None]
-TextTold = dict[str, str | int | None]
+Info = dict[str, bytes | int | None]
+TextInfo = dict[str, str | int | None]
 """XINFO output for a group or a consumer, keyed by Redis's field names."""
 
-StreamTold = dict[str, bytes | int | tuple[bytes, dict[bytes, bytes]] | None]
-TextStreamTold = dict[str, str | int | tuple[str, dict[str, str]] | None]
+StreamInfo = dict[str, bytes | int | tuple[bytes, dict[bytes, bytes]] | None]
+TextStreamInfo = dict[str, str | int | tuple[str, dict[str, str]] | None]
 """XINFO output for a stream. The first and last entries are (ID, fields) pairs."""
 
 
@@ -96,7 +96,7 @@ class StreamCommands:
         """
         parts: list[Value] = [part for pair in fields.items() for part in pair]
         options: list[Value] = ["NOMKSTREAM"] if nomkstream else []
-        return write(as_string_or_none, "XADD", key, *options, *_cut(maxlen, minid), id, *parts)
+        return write(as_string_or_none, "XADD", key, *options, *_trim_options(maxlen, minid), id, *parts)
 
     @method
     def xlen(self, key: Key) -> Command[int, int]:
@@ -146,7 +146,7 @@ class StreamCommands:
     @method
     def xtrim(self, key: Key, *, maxlen: int | None = None, minid: Key | None = None) -> Command[int, int]:
         """XTRIM: keep only the newest `maxlen` entries, or those from `minid` on. Return the number removed."""
-        return write(as_integer, "XTRIM", key, *_cut(maxlen, minid))
+        return write(as_integer, "XTRIM", key, *_trim_options(maxlen, minid))
 
     # Consumer groups.
 
@@ -280,7 +280,7 @@ class StreamCommands:
             retrycount: Set their delivery count. By default it is incremented.
             force: Also claim entries that are not pending.
         """
-        options = _as_if(idle, time, retrycount, force)
+        options = _claim_options(idle, time, retrycount, force)
         return write(as_entries, "XCLAIM", key, groupname, consumername, min_idle_time, *listed(message_ids), *options)
 
     @method
@@ -332,19 +332,19 @@ class StreamCommands:
         )
 
     @method
-    def xinfo_stream(self, key: Key) -> Command[StreamTold, TextStreamTold]:
+    def xinfo_stream(self, key: Key) -> Command[StreamInfo, TextStreamInfo]:
         """XINFO STREAM: return the stream's length, first and last entries, and other metadata."""
-        return read(as_stream_told, "XINFO", "STREAM", key)
+        return read(as_stream_info, "XINFO", "STREAM", key)
 
     @method
-    def xinfo_groups(self, key: Key) -> Command[list[Told], list[TextTold]]:
+    def xinfo_groups(self, key: Key) -> Command[list[Info], list[TextInfo]]:
         """XINFO GROUPS: return each consumer group's position and number of pending entries."""
-        return read(as_all_told, "XINFO", "GROUPS", key)
+        return read(as_info_list, "XINFO", "GROUPS", key)
 
     @method
-    def xinfo_consumers(self, key: Key, groupname: Key) -> Command[list[Told], list[TextTold]]:
+    def xinfo_consumers(self, key: Key, groupname: Key) -> Command[list[Info], list[TextInfo]]:
         """XINFO CONSUMERS: return each consumer's number of pending entries and idle time in milliseconds."""
-        return read(as_all_told, "XINFO", "CONSUMERS", key, groupname)
+        return read(as_info_list, "XINFO", "CONSUMERS", key, groupname)
 
 
 def _as_pending(answer: Answer) -> Pending[bytes]:
@@ -356,7 +356,7 @@ def _as_pending(answer: Answer) -> Pending[bytes]:
                 pending=pending, min=as_string_or_none(least), max=as_string_or_none(greatest), consumers=consumers
             )
         case _:
-            raise ProtocolError(f"the node answered {str(answer)[:100]!r}, which is no answer to XPENDING")
+            raise ProtocolError(f"the node answered {str(answer)[:100]!r}, which is not a valid reply to XPENDING")
 
 
 def _as_pending_entries(answer: Answer) -> list[PendingEntry[bytes]]:
@@ -376,7 +376,7 @@ def _read(entries_read: int | None) -> list[Value]:
     return [] if entries_read is None else ["ENTRIESREAD", entries_read]
 
 
-def _as_if(idle: int | None, time: int | None, retrycount: int | None, force: bool) -> list[Value]:
+def _claim_options(idle: int | None, time: int | None, retrycount: int | None, force: bool) -> list[Value]:
     options: list[Value] = []
     for name, value in (("IDLE", idle), ("TIME", time), ("RETRYCOUNT", retrycount)):
         if value is not None:
@@ -388,7 +388,7 @@ def _count(count: int | None) -> list[Value]:
     return [] if count is None else ["COUNT", count]
 
 
-def _cut(maxlen: int | None, minid: Key | None) -> list[Value]:
+def _trim_options(maxlen: int | None, minid: Key | None) -> list[Value]:
     if maxlen is not None and minid is not None:
-        raise InvalidRequest("maxlen and minid cannot be said together")
+        raise InvalidRequest("maxlen and minid cannot be given together")
     return ["MAXLEN", maxlen] if maxlen is not None else [] if minid is None else ["MINID", minid]

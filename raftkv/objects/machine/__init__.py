@@ -1,4 +1,18 @@
-"""Replicated state machines that programs define."""
+"""User-defined replicated state machines.
+
+A call of a command is appended to a journal in the cluster. Every process that opens the machine applies the journal to
+its own copy of the state. The cluster's nodes never run the user's code.
+
+::
+
+    definition.py        Machine, the decorators, and the introspection of subclasses
+    proxy.py             the object that `Machine.replicated` returns; version negotiation
+    state.py             applies records to a machine: versions, rollback, determinism checks
+    alias_check.py       checks that a state can be saved and restored exactly
+    state_diff.py        strict comparison of states
+    journal.py           the ordered records and their snapshot, stored as a stream and a list
+    journal_follower.py  keeps a state up to date with a journal; also used by `syncobj`
+"""
 
 from __future__ import annotations
 

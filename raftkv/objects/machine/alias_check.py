@@ -37,11 +37,11 @@ _BUILT_IN: Final = {
     inspect.DecimalType: Decimal,
     inspect.UUIDType: UUID,
 }
-_SPELLED: Final = (Enum, date, time, timedelta, Decimal, UUID)
+_SAVED_AS_SCALAR: Final = (Enum, date, time, timedelta, Decimal, UUID)
 """Types that are saved as a string or number, and restored as such unless an annotation names them."""
 
 
-def check_places(machine: Machine) -> None:
+def check_restorable(machine: Machine) -> None:
     """Check every object reachable from the fields of `machine`. A machine with a custom `snapshot` is not checked.
 
     Raises:
@@ -55,8 +55,8 @@ def check_places(machine: Machine) -> None:
     found = [getattr(machine, name) for name in definition.fields]
     while found:
         kinds = set(map(type, found))
-        changing, holding = set(filter(_changes, kinds)), set(filter(_holds, kinds))
-        foreign = {kind for kind in kinds if kind in holding or issubclass(kind, _SPELLED)} - restored
+        mutable, containers = set(filter(_is_mutable, kinds)), set(filter(_is_container, kinds))
+        foreign = {kind for kind in kinds if kind in containers or issubclass(kind, _SAVED_AS_SCALAR)} - restored
         zones = (
             {id(one.tzinfo): one.tzinfo for one in found if type(one) is datetime}.values() if datetime in kinds else ()
         )
@@ -65,25 +65,27 @@ def check_places(machine: Machine) -> None:
         if foreign:
             kind = min(foreign, key=str)
             raise ValueError(
-                f"a {kind.__name__} is in the state, and would come back as something else: no annotation of a field names it"
+                f"a {kind.__name__} is in the state, but no field annotation names that type, so it would be restored "
+                "as another type"
             )
         if away := [zone for zone in zones if zone is not None and zone.utcoffset(None) != timedelta(0)]:
             raise ValueError(
-                f"a time of the zone {away[0]} is in the state, and would come back in UTC; convert it when it is read"
+                f"a datetime in the zone {away[0]} is in the state and would be restored in UTC; store it in UTC and "
+                "convert it when reading"
             )
-        objects = [one for one in found if type(one) in changing]
-        places = set(map(id, objects))
-        if len(places) < len(objects) or not seen.isdisjoint(places):
+        objects = [one for one in found if type(one) in mutable]
+        ids = set(map(id, objects))
+        if len(ids) < len(objects) or not seen.isdisjoint(ids):
             for twice in objects:
                 if id(twice) in seen:
                     break
                 seen.add(id(twice))
             raise ValueError(
-                f"one {type(twice).__name__} is in two places of the state, and would become two: {twice!r:.100}; keep it in one, and its "
-                "name in the other"
+                f"one {type(twice).__name__} is in two places of the state and would be restored as two objects: "
+                f"{twice!r:.100}; store it once and refer to it by key"
             )
-        seen |= places
-        found = gc.get_referents(*[one for one in found if type(one) in holding])
+        seen |= ids
+        found = gc.get_referents(*[one for one in found if type(one) in containers])
 
 
 @cache
@@ -106,7 +108,7 @@ def _restored(definition: Definition) -> set[type]:
     return kinds
 
 
-def _changes(kind: type) -> bool:
+def _is_mutable(kind: type) -> bool:
     """Return whether instances of `kind` are mutable."""
     if issubclass(kind, msgspec.Struct):
         return not kind.__struct_config__.frozen
@@ -115,6 +117,6 @@ def _changes(kind: type) -> bool:
     return issubclass(kind, (dict, list, set, bytearray)) or hasattr(kind, "__attrs_attrs__")
 
 
-def _holds(kind: type) -> bool:
+def _is_container(kind: type) -> bool:
     """Return whether instances of `kind` contain other objects."""
-    return _changes(kind) or issubclass(kind, (tuple, msgspec.Struct)) or dataclasses.is_dataclass(kind)
+    return _is_mutable(kind) or issubclass(kind, (tuple, msgspec.Struct)) or dataclasses.is_dataclass(kind)

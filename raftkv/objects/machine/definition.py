@@ -70,7 +70,7 @@ def command(function: _Function | None = None, /, *, version: int = 1, name: str
 
     def mark(method: _Function) -> _Function:
         if version < 1:
-            raise InvalidSettings(f"the version of a command is 1 or more, not {version}")
+            raise InvalidSettings(f"a command's version must be at least 1, not {version}")
         setattr(method, _MARK, Mark(name or method.__name__, version))
         return method
 
@@ -212,7 +212,7 @@ class Method:
             if self.signature.parameters[name].kind not in named
         ]:
             raise InvalidSettings(
-                f"{self.name} takes {loose[0]}, which has no name for callers; each parameter needs one"
+                f"{self.name} takes {loose[0]}, which cannot be passed by name; every parameter must allow that"
             )
         self.arguments_type: Any = GenericAlias(tuple, tuple(hints[name] for name in self.parameters))
         self._arguments: msgspec.msgpack.Decoder[tuple[Any, ...]] = _decoder(self.arguments_type, self.name)
@@ -231,7 +231,7 @@ class Method:
             stored = msgspec.msgpack.encode([bound.arguments[name] for name in self.parameters])
             self._arguments.decode(stored)
         except (TypeError, ValueError, OverflowError, RecursionError) as error:  # msgspec's own errors are ValueErrors
-            raise InvalidRequest(f"{self.name} cannot be called so: {error}") from error
+            raise InvalidRequest(f"invalid arguments for {self.name}: {error}") from error
         return stored
 
     def arguments(self, stored: bytes) -> dict[str, Any]:
@@ -244,7 +244,8 @@ class Method:
             return dict(zip(self.parameters, self._arguments.decode(stored), strict=True))
         except msgspec.DecodeError as error:
             raise UnknownFormat(
-                f"{self.name} has other parameters in another program, in the same version ({error}); run the program that the others run"
+                f"{self.name} has different parameters in another program with the same version ({error}); run the "
+                "same code everywhere"
             ) from error
 
     def run(self, machine: Machine, arguments: dict[str, Any]) -> Any:
@@ -262,7 +263,9 @@ class Method:
         try:
             return self._result.decode(msgspec.msgpack.encode(result))
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
-            raise TypeError(f"{self.name} returned {result!r:.100}, which is not what it announces: {error}") from error
+            raise TypeError(
+                f"{self.name} returned {result!r:.100}, which does not match its return annotation: {error}"
+            ) from error
 
 
 class Definition:
@@ -298,14 +301,12 @@ class Definition:
                 self.fields.append(name)
             elif name in hints and declared.default_factory is not MISSING:
                 raise InvalidSettings(
-                    f"{kind.__name__}.{name} is Final, so no part of the state, and can change: declare it without that"
+                    f"{kind.__name__}.{name} is mutable but Final, which excludes it from the state; remove Final"
                 )
         for name in [*self.fields, *self.commands, *self.queries]:
             if hasattr(Machine, name) or name == "_replica":
-                raise InvalidSettings(
-                    f"{kind.__name__}.{name} needs another name: every machine has something that is called so"
-                )
-        columns = [(name, _keeping_ints(hints[name]) | UnsetType, UNSET) for name in self.fields]
+                raise InvalidSettings(f"{kind.__name__}.{name} needs another name: Machine reserves this one")
+        columns = [(name, _widen_floats(hints[name]) | UnsetType, UNSET) for name in self.fields]
         self.state: msgspec.msgpack.Decoder[Any] = _decoder(msgspec.defstruct(kind.__name__, columns), kind.__name__)
 
     @property
@@ -336,7 +337,7 @@ def _is_constant(hint: Any) -> bool:
     return any(hint is constant or get_origin(hint) is constant for constant in (ClassVar, Final))
 
 
-def _keeping_ints(hint: Any) -> Any:
+def _widen_floats(hint: Any) -> Any:
     """Return `hint` with every ``float`` widened to ``int | float``.
 
     Python allows an int in a float field, but msgspec would decode it as a float. A process restored from a snapshot

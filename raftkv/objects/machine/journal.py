@@ -42,7 +42,7 @@ START: Final[EntryId] = (0, 0)
 _PIECE_BYTES: Final = 4 << 20
 _ORPHAN_SECONDS: Final = 3600
 """TTL of the chunks of an unfinished snapshot, and thus the time limit for an upload."""
-_TOGETHER: Final = b"records"
+_RECORDS_FIELD: Final = b"records"
 """The field that holds all records of an entry. Older entries have one field per record."""
 _records: Final = msgspec.msgpack.Decoder(dict[str, bytes])
 
@@ -55,11 +55,11 @@ class Signer(Protocol):
     def close(self, data: bytes) -> bytes:
         """Return `data` with a signature."""
 
-    def open(self, sealed: bytes) -> bytes:
+    def open(self, signed: bytes) -> bytes:
         """Verify the signature and return the data. Raise `Corrupt` if it is invalid."""
 
 
-class Checkpoint(Struct, frozen=True):
+class SnapshotPointer(Struct, frozen=True):
     """The snapshot pointer: the list `state` holds, in `pieces` chunks, the state up to the entry `place`."""
 
     place: EntryId
@@ -70,15 +70,15 @@ class Checkpoint(Struct, frozen=True):
 class Journal:
     """The journal `name`, accessed through an embedded node or a client.
 
-    With a `seal`, entries are signed, and entries without a valid signature are logged and skipped.
+    With a `signer`, entries are signed, and entries without a valid signature are logged and skipped.
     """
 
-    def __init__(self, where: Node | Client[bytes] | Client[str], name: str, seal: Signer | None = None) -> None:
+    def __init__(self, where: Node | Client[bytes] | Client[str], name: str, signer: Signer | None = None) -> None:
         self.where = where
         """The node or client in use. It may be replaced by another node of the same cluster."""
         self.name = name
         self._pointer = f"{name}:checkpoint"
-        self._seal = seal
+        self._signer = signer
         self._key = name.encode()
         self._end: tuple[EntryId | None, KeyNotifier | None, int] = None, None, 0
         """Where the last read reached the end: (entry ID, the embedded node's change notifier, its count before the
@@ -100,14 +100,14 @@ class Journal:
             Uncertain: The entry may have been appended.
         """
         together = msgspec.msgpack.encode(records)
-        data = together if self._seal is None else self._seal.close(together)
-        entry = self._client().within(timeout_s).xadd(self.name, {_TOGETHER: data})
-        return _place(entry or b"")
+        data = together if self._signer is None else self._signer.close(together)
+        entry = self._client().within(timeout_s).xadd(self.name, {_RECORDS_FIELD: data})
+        return _parse_id(entry or b"")
 
     def last(self, timeout_s: float) -> EntryId:
         """Return the ID of the newest entry, using a linearizable read."""
         newest = self._client().within(timeout_s).xrevrange(self.name, count=1)
-        return _place(newest[0][0]) if newest else START
+        return _parse_id(newest[0][0]) if newest else START
 
     def read(self, after: EntryId, count: int, wait_s: float) -> list[tuple[EntryId, dict[str, bytes]]] | None:
         """Read the entries that follow `after`.
@@ -129,17 +129,17 @@ class Journal:
         if wait_s >= SHORTEST_WAIT_S and self._end[:2] == (after, news):
             self._wait(client, after, min(wait_s, LONGEST_WAIT_S))
         heard = 0 if news is None else news.count
-        found = client.xrange(self.name, _spelled(after), count=count + 1)
-        if found and _place(found[0][0]) == after:
+        found = client.xrange(self.name, _format_id(after), count=count + 1)
+        if found and _parse_id(found[0][0]) == after:
             del found[0]  # it still exists, so no later entry was trimmed
         else:
             saved = self._saved(client)
             if saved > after:
                 return None
             if found and saved < after:
-                self._check_there(after)
+                self._check_entry_exists(after)
                 return []
-        entries = [(_place(entry), self._records_in(fields)) for entry, fields in found[:count]]
+        entries = [(_parse_id(entry), self._records_in(fields)) for entry, fields in found[:count]]
         if len(entries) < count:
             self._end = entries[-1][0] if entries else after, news, heard
         return entries
@@ -151,38 +151,38 @@ class Journal:
             news.wait(heard, wait_s)
             return
         try:
-            client.xread({self.name: _spelled(after)}, 1, wait_s)
+            client.xread({self.name: _format_id(after)}, 1, wait_s)
         except ReplyError as error:
             if error.code != "UNBLOCKED":  # CLIENT UNBLOCK only ends the wait early
                 raise
 
-    def _check_there(self, place: EntryId) -> None:
+    def _check_entry_exists(self, place: EntryId) -> None:
         """Raise `Corrupt` if the entry `place` neither exists nor is covered by a snapshot.
 
         The reads are linearizable, because a single node may briefly lack the entry after reverting to an older state.
         """
         client = self._client()
-        if not client.xrange(self.name, _spelled(place), _spelled(place)) and self._saved(client) < place:
+        if not client.xrange(self.name, _format_id(place), _format_id(place)) and self._saved(client) < place:
             raise Corrupt(
-                f"the journal {self.name} was deleted, or its cluster set back: it goes on behind the entry {_spelled(place)}, which "
-                "it does not have; start all programs again that follow it"
+                f"the journal {self.name} was deleted or its cluster was restored to an older state: the entry "
+                f"{_format_id(place)} is missing; restart all programs that follow it"
             )
 
     def _records_in(self, fields: Mapping[bytes, bytes]) -> dict[str, bytes]:
         found: dict[str, bytes] = {}
         for name, data in fields.items():
             try:
-                record = data if self._seal is None else self._seal.open(data)
-                if self._seal is not None and name != _TOGETHER:
-                    raise Corrupt("a member has written it, and not as a record")
+                record = data if self._signer is None else self._signer.open(data)
+                if self._signer is not None and name != _RECORDS_FIELD:
+                    raise Corrupt("it is signed by a member but is not a journal record")
             except Corrupt as error:
                 _events.error("record_refused", reason=str(error))
                 continue
             try:
-                found |= _records.decode(record) if name == _TOGETHER else {name.decode(): record}
+                found |= _records.decode(record) if name == _RECORDS_FIELD else {name.decode(): record}
             except ValueError as error:  # includes msgspec's errors
                 raise Corrupt(
-                    f"the journal {self.name} has an entry that is none ({error}); something else has written it"
+                    f"the journal {self.name} has a malformed entry ({error}); another program wrote it"
                 ) from error
         return found
 
@@ -208,7 +208,7 @@ class Journal:
             found = [piece for piece in pieces if piece is not None]
             if len(found) == pointer.pieces:
                 return pointer.place, b"".join(found)
-        raise Unavailable(f"the checkpoint of {self.name} was replaced whenever it was read; try again")
+        raise Unavailable(f"the snapshot of {self.name} was replaced during every attempt to read it; try again")
 
     def save(self, place: EntryId, state: bytes) -> bool:
         """Store `state` as the snapshot up to `place` and trim older entries. Return False if it is not the newest."""
@@ -226,31 +226,31 @@ class Journal:
             newer = known is None or known.place < place
             if newer and transaction.now.llen(key) != len(pieces):
                 raise Unavailable(
-                    f"to save the state of {self.name} took more than {_ORPHAN_SECONDS} s; it was not saved"
+                    f"saving the state of {self.name} took more than {_ORPHAN_SECONDS} s; it was not saved"
                 )
             if newer:
                 transaction.persist(key)
-                transaction.set(self._pointer, msgspec.json.encode(Checkpoint(place, key, len(pieces))))
-                transaction.xtrim(self.name, minid=_spelled(place))
+                transaction.set(self._pointer, msgspec.json.encode(SnapshotPointer(place, key, len(pieces))))
+                transaction.xtrim(self.name, minid=_format_id(place))
             if known is not None or not newer:
                 transaction.delete(known.state if newer and known is not None else key)
             return newer
 
         return client.transact(replace, self._pointer, key)  # retries if another process saved a snapshot meanwhile
 
-    def _decode(self, stored: bytes) -> Checkpoint:
+    def _decode(self, stored: bytes) -> SnapshotPointer:
         try:
-            return msgspec.json.decode(stored, type=Checkpoint)
+            return msgspec.json.decode(stored, type=SnapshotPointer)
         except msgspec.DecodeError as error:
             raise Corrupt(
-                f"the key {self._pointer} does not name a checkpoint ({error}); something else has written it"
+                f"the key {self._pointer} is not a snapshot pointer ({error}); another program wrote it"
             ) from error
 
 
-def _place(entry: bytes) -> EntryId:
+def _parse_id(entry: bytes) -> EntryId:
     ms, _, number = entry.partition(b"-")
     return int(ms), int(number)
 
 
-def _spelled(place: EntryId) -> str:
+def _format_id(place: EntryId) -> str:
     return f"{place[0]}-{place[1]}"

@@ -29,18 +29,18 @@ from raftkv.objects.machine.journal import START, EntryId, Journal
 Done = Callable[[object], None]
 """Callback that receives a record's outcome or an error from `raftkv.errors`."""
 
-MOST_QUEUED: Final = 100_000
+MAX_QUEUED: Final = 100_000
 """Default limit on records waiting to be sent."""
-_MOST_TOGETHER: Final = 1_000
-_BYTES_TOGETHER: Final = 1 << 20
+_MAX_BATCH_RECORDS: Final = 1_000
+_MAX_BATCH_BYTES: Final = 1 << 20
 MOST_BYTES: Final = 7 << 20
-"""Maximum record size. A log entry can hold such a record plus `_BYTES_TOGETHER` of others."""
-_ENTRIES_AT_ONCE: Final = 100
+"""Maximum record size. A log entry can hold such a record plus `_MAX_BATCH_BYTES` of others."""
+_READ_ENTRIES: Final = 100
 _SEND_SECONDS: Final = 10.0
 _PATIENT_SECONDS: Final = 600.0
 _FOLLOW_SECONDS: Final = 1.0
 _PAUSE_SECONDS: Final = 0.1
-_LEAST_JOURNAL_BYTES: Final = 1 << 20
+_MIN_SNAPSHOT_THRESHOLD_BYTES: Final = 1 << 20
 _RECORD_BYTES: Final = 100
 """Overhead charged per record, in addition to its data."""
 
@@ -71,7 +71,7 @@ class _Record:
         self.place: EntryId | None = None
 
 
-class Host:
+class JournalFollower:
     """Applies a journal to a state and appends new records.
 
     The caller drives it: call `open`, then call `send`, `follow` and `save` repeatedly, or let `run` start threads for
@@ -89,16 +89,16 @@ class Host:
         self.place: EntryId = START
         """The ID of the last applied entry."""
         self.patient = patient
-        self.most_queued = MOST_QUEUED
+        self.max_queued = MAX_QUEUED
         self._journal = journal
         self._state = state
-        self._origin = secrets.token_hex(8)
+        self._process_tag = secrets.token_hex(8)
         self._process = os.getpid()
         self._numbers = count(1)
         self._guard = threading.RLock()
         self._changed = threading.Condition(self._guard)
         """Guards the fields below. The lock is reentrant because a signal handler may submit a record at any point."""
-        self._given = threading.Condition(self._guard)
+        self._submitted = threading.Condition(self._guard)
         self._to_save = threading.Condition(self._guard)
         """The sender and the saver have their own conditions: a needless wakeup costs more than applying a record."""
         self._queue: deque[str] = deque()
@@ -127,18 +127,19 @@ class Host:
             Unavailable: The follower has stopped.
         """
         if len(record) > MOST_BYTES:
-            raise InvalidRequest(f"a record of {len(record)} bytes is too large; {MOST_BYTES} bytes fit")
+            raise InvalidRequest(f"a record of {len(record)} bytes is too large; the limit is {MOST_BYTES} bytes")
         self.check()
         with self._changed:
             self._check()
-            if len(self._queue) >= self.most_queued:
+            if len(self._queue) >= self.max_queued:
                 raise Busy(
-                    f"{self.most_queued} records of {self._journal.name} wait to be sent; wait until some are answered"
+                    f"{self.max_queued} records of {self._journal.name} are waiting to be sent; wait until some "
+                    "complete"
                 )
-            name = f"{self._origin}:{next(self._numbers)}"
+            name = f"{self._process_tag}:{next(self._numbers)}"
             self._records[name] = _Record(record, done)
             self._queue.append(name)
-            self._given.notify()
+            self._submitted.notify()
         return name
 
     def call(self, record: bytes, timeout_s: float) -> object:
@@ -178,14 +179,14 @@ class Host:
             reason = self._reason
         late = f"there was no outcome within {timeout_s:g} s" + (f" ({reason})" if reason else "")
         never = Unavailable(f"{late}; it did not happen")
-        self._answer(record, never if queued else Uncertain(f"{late}; it may have happened, or may yet"))
+        self._run_callback(record, never if queued else Uncertain(f"{late}; it may have happened or may still happen"))
 
-    def _tell(self, name: str, outcome: object) -> None:
+    def _complete(self, name: str, outcome: object) -> None:
         with self._changed:
             record = self._records.pop(name, None)
-        self._answer(record, outcome)
+        self._run_callback(record, outcome)
 
-    def _answer(self, record: _Record | None, outcome: object) -> None:
+    def _run_callback(self, record: _Record | None, outcome: object) -> None:
         if record is not None:
             try:
                 record.done(outcome)
@@ -197,7 +198,7 @@ class Host:
         with self._changed:
             names: list[str] = []
             size = 0
-            while self._queue and len(names) < _MOST_TOGETHER and (not names or size < _BYTES_TOGETHER):
+            while self._queue and len(names) < _MAX_BATCH_RECORDS and (not names or size < _MAX_BATCH_BYTES):
                 names.append(self._queue.popleft())
                 size += len(self._records[names[-1]].data)
             records = {name: self._records[name].data for name in names}
@@ -206,13 +207,13 @@ class Host:
                 self._sent(names, self._journal.append(records, _PATIENT_SECONDS if self.patient else _SEND_SECONDS))
             except RaftkvError as error:
                 if self.patient and isinstance(error, Refused):
-                    self._put_back(names)
+                    self._requeue(names)
                 else:
                     for name in names:
-                        self._tell(name, error)
+                        self._complete(name, error)
         return bool(records)
 
-    def _put_back(self, names: list[str]) -> None:
+    def _requeue(self, names: list[str]) -> None:
         """Put refused records back at the front of the queue, then pause before the retry."""
         with self._changed:
             self._queue.extendleft(name for name in reversed(names) if name in self._records)
@@ -223,10 +224,10 @@ class Host:
             for name in names:
                 if name in self._records:
                     self._records[name].place = place
-        self._give_up_skipped()
+        self._fail_skipped()
 
     def save(self) -> bool:
-        """Upload the pending snapshot, which may take seconds. Return whether there was one. Call from one thread only."""
+        """Upload the pending snapshot, which may take seconds. Return whether there was one. Not thread-safe."""
         unsaved = self._unsaved
         if unsaved is None:
             return False
@@ -266,8 +267,10 @@ class Host:
                 raise Unavailable(f"the journal {self._journal.name} was not read to its end within {timeout_s:g} s")
             self._check()
             self.follow(0.0)
-        if self._journal_bytes > 2 * self._most_bytes:  # the process that should have saved a snapshot died first
-            self.checkpoint()
+        if (
+            self._journal_bytes > 2 * self._snapshot_threshold_bytes
+        ):  # the process that should have saved a snapshot died first
+            self.take_snapshot()
             self.save()
         with self._changed:
             self._reason = ""
@@ -282,7 +285,7 @@ class Host:
             Exception: The state failed to apply a record. The entry may be partly applied, so the follower stops.
         """
         self._check()
-        entries = self._journal.read(self.place, _ENTRIES_AT_ONCE, wait_s)
+        entries = self._journal.read(self.place, _READ_ENTRIES, wait_s)
         with self._changed:
             self._reason = ""
         if entries is None:
@@ -297,13 +300,13 @@ class Host:
                 self.fail(error)
                 raise
             for name, outcome in outcomes:
-                self._tell(name, outcome)
+                self._complete(name, outcome)
         return bool(entries)
 
     def _apply(self, place: EntryId, records: dict[str, bytes]) -> list[tuple[str, object]]:
         """Apply one entry and return (name, outcome) for the records that this process submitted."""
         outcomes = []
-        own = self._origin
+        own = self._process_tag
         with self.lock:
             for name, record in records.items():
                 try:
@@ -313,20 +316,20 @@ class Host:
                     raise
                 if name.startswith(own):
                     outcomes.append((name, outcome))
-            self._passed(place)
+            self._advance_to(place)
             before = self._journal_bytes
             self._journal_bytes += sum(len(record) + _RECORD_BYTES for record in records.values())
-            limit = self._most_bytes
+            limit = self._snapshot_threshold_bytes
             if outcomes and before // limit != self._journal_bytes // limit:
-                self.checkpoint()
+                self.take_snapshot()
         return outcomes
 
     @property
-    def _most_bytes(self) -> int:
+    def _snapshot_threshold_bytes(self) -> int:
         """The journal size that triggers a snapshot."""
-        return max(_LEAST_JOURNAL_BYTES, 2 * self._saved_bytes)
+        return max(_MIN_SNAPSHOT_THRESHOLD_BYTES, 2 * self._saved_bytes)
 
-    def checkpoint(self) -> None:
+    def take_snapshot(self) -> None:
         """Take a snapshot and queue it for `save`. Processes that open the journal later skip the records it covers."""
         with self.lock:
             if self._failure is not None:
@@ -350,17 +353,17 @@ class Host:
             if state is not None:
                 self._state.restore(state)
             self._journal_bytes, self._saved_bytes = 0, len(state or b"")
-            self._passed(place)
+            self._advance_to(place)
         with self._changed:
             self._skipped = place
-        self._give_up_skipped()
+        self._fail_skipped()
 
-    def _passed(self, place: EntryId) -> None:
+    def _advance_to(self, place: EntryId) -> None:
         with self._changed:
             self.place = place
             self._changed.notify_all()
 
-    def _give_up_skipped(self) -> None:
+    def _fail_skipped(self) -> None:
         """Fail pending records that a loaded snapshot covers. They were applied, but their outcomes are unknown."""
         with self._changed:
             skipped = [
@@ -369,10 +372,10 @@ class Host:
                 if record.place is not None and record.place <= self._skipped
             ]
         for name in skipped:
-            self._tell(
+            self._complete(
                 name,
                 Uncertain(
-                    "it has happened, but this process was so far behind that nobody knows any more what it came to"
+                    "the call was applied, but its result is unknown because this process caught up from a snapshot"
                 ),
             )
 
@@ -387,7 +390,8 @@ class Host:
         with self._changed:
             if not self._changed.wait_for(lambda: self._closed or self.place >= last, end_s - time.monotonic()):
                 raise Unavailable(
-                    f"the state of {self._journal.name} was behind for {timeout_s:g} s{self._reason and f': {self._reason}'}"
+                    f"the state of {self._journal.name} did not catch up within {timeout_s:g} "
+                    f"s{self._reason and f': {self._reason}'}"
                 )
             self._check()
 
@@ -399,7 +403,7 @@ class Host:
             threading.Thread(target=work, name=f"{self._journal.name}-{name}", daemon=True).start()
 
     def close(self) -> None:
-        """Stop. Queued records fail with `Unavailable` and sent ones with `Uncertain`. Does nothing in a forked child."""
+        """Stop. Queued records fail with `Unavailable` and sent ones with `Uncertain`. A no-op in a forked child."""
         if self._process != os.getpid():
             return
         with self._changed:
@@ -407,12 +411,12 @@ class Host:
             queued = set(self._queue)
             self._queue.clear()
             names = list(self._records)
-            for waiting in (self._changed, self._given, self._to_save):
+            for waiting in (self._changed, self._submitted, self._to_save):
                 waiting.notify_all()
         why = self._failure or "it was closed"
         for name in names:
             never = name in queued
-            self._tell(
+            self._complete(
                 name, Unavailable(f"{why}; it did not happen") if never else Uncertain(f"{why}; it may have happened")
             )
 
@@ -435,22 +439,20 @@ class Host:
             Unavailable: The follower has stopped.
         """
         if self._process != os.getpid():
-            raise InvalidRequest(
-                f"the process that this one was forked from follows {self._journal.name}; open it here, after the fork"
-            )
+            raise InvalidRequest(f"{self._journal.name} was opened in the parent process; open it again after the fork")
         self._check()
 
     def _check(self) -> None:
         if self._closed or self._failure is not None:
             raise Unavailable(
-                f"{self._journal.name} is followed no more: {self._failure or 'it was closed'}"
+                f"{self._journal.name} is no longer followed: {self._failure or 'it was closed'}"
             ) from self._failure
 
     def keep_sending(self) -> None:
         """Send queued records until `close`. Run this in a dedicated thread."""
         while True:
-            with self._given:
-                self._given.wait_for(lambda: self._closed or self._queue)
+            with self._submitted:
+                self._submitted.wait_for(lambda: self._closed or self._queue)
                 if self._closed:
                     return
             self.send()

@@ -26,11 +26,11 @@ from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, Unavailable
 from raftkv.objects.base import REPR_SECONDS
 from raftkv.objects.machine.definition import AnyMachine, Machine, definition_of, running
 from raftkv.objects.machine.journal import Journal
-from raftkv.objects.machine.journal_follower import Host
+from raftkv.objects.machine.journal_follower import JournalFollower
 from raftkv.objects.machine.state import Call, MachineState, Raised, Returned
 from raftkv.objects.node import Node
 
-_MOST_SHOWN: Final = 1_000
+_MAX_REPR_CHARS: Final = 1_000
 _programs: Final = msgspec.json.Decoder(dict[str, list[int]])
 
 
@@ -41,7 +41,7 @@ class Replica:
         self._where = where
         self._name = name
         self._state = MachineState(kind)
-        self._host = Host(Journal(where, name), self._state)
+        self._follower = JournalFollower(Journal(where, name), self._state)
         self._known = {name: sorted(versions) for name, versions in definition_of(kind).commands.items()}
         self._check = check
         self.timeout_s = DEFAULT_TIMEOUT_S
@@ -61,17 +61,17 @@ class Replica:
         threading.Thread(target=self._open, args=(opened, end_s), name=f"{self._name}-open", daemon=True).start()
         try:
             opened.result()
-            self._host.run()
-            if self._agree(end_s):
+            self._follower.run()
+            if self._activate_versions(end_s):
                 # This program may exit at once, and its successor may lack the older versions.
-                self._host.wait_until_saved(_left_s(end_s))
+                self._follower.wait_until_saved(_left_s(end_s))
         except BaseException:
-            self._host.close()
+            self._follower.close()
             raise
 
     def _open(self, opened: Future[None], end_s: float) -> None:
         try:
-            self._host.open(_left_s(end_s))
+            self._follower.open(_left_s(end_s))
         except BaseException as error:
             opened.set_exception(error)
         else:
@@ -79,18 +79,18 @@ class Replica:
 
     def close(self) -> None:
         """See `Machine.close`."""
-        self._host.close()
+        self._follower.close()
 
     def command(self, name: str, args: tuple[object, ...], named: dict[str, object]) -> Any:
         """Replicate a call of the command `name`, then return its result or raise its exception."""
-        self._check_here(name)
+        self._check_usable(name)
         end_s = time.monotonic() + self.timeout_s
         while True:
             call = self._call(name, args, named, end_s)
             if self._check:
-                with self._host.lock:
-                    self._state.rehearse(call)
-            outcome = self._host.call(msgspec.msgpack.encode(call), _left_s(end_s))
+                with self._follower.lock:
+                    self._state.dry_run(call)
+            outcome = self._follower.call(msgspec.msgpack.encode(call), _left_s(end_s))
             if isinstance(outcome, Returned):
                 return outcome.value
             if isinstance(outcome, Raised):
@@ -100,30 +100,31 @@ class Replica:
         try:
             return self._state.call(name, args, named)
         except Unavailable:  # the version is not active, but all programs may support it by now
-            if not self._agree(end_s):
+            if not self._activate_versions(end_s):
                 raise
-            self._host.wait_until_saved(_left_s(end_s) / 2)  # as in start(), but leave time for the command
+            self._follower.wait_until_saved(_left_s(end_s) / 2)  # as in start(), but leave time for the command
             return self._state.call(name, args, named)
 
     def query(self, name: str, args: tuple[object, ...], named: dict[str, object]) -> Any:
         """Run the query `name` on this process's state."""
-        self._check_here(name)
+        self._check_usable(name)
         if self.consistent:
-            self._host.catch_up(self.timeout_s)
-        with self._host.lock:
-            self._host.check()  # the state may have failed while this thread waited for the lock
+            self._follower.catch_up(self.timeout_s)
+        with self._follower.lock:
+            self._follower.check()  # the state may have failed while this thread waited for the lock
             return self._state.query(name, args, named, self._check)
 
-    def _check_here(self, name: str) -> None:
+    def _check_usable(self, name: str) -> None:
         """Raise if this thread cannot call `name` now."""
         if isinstance(self._where, Node):
             _ = self._where.client  # raises if the node has stopped
         else:
             self._where._pool.check()  # a closed client receives no more updates
-        self._host.check()
+        self._follower.check()
         if (outer := running()) is not None:
             raise InvalidRequest(
-                f"{outer} asks for {name} of the replicated {self._name}; it may only use its own state: self.{name}(…)"
+                f"{outer} calls {name} on the replicated machine {self._name}; it may only use its own state: "
+                f"self.{name}(…)"
             )
 
     @property
@@ -131,15 +132,15 @@ class Replica:
         """The log time of the latest command."""
         return self._state.machine.now
 
-    def shown(self) -> str:
+    def describe(self) -> str:
         """Return the state as text for `repr`."""
-        if not self._host.lock.acquire(timeout=REPR_SECONDS):
-            return f"{self._name}, in which a command runs"
+        if not self._follower.lock.acquire(timeout=REPR_SECONDS):
+            return f"{self._name}, busy with a command"
         try:
             state = repr(self._state.machine)
         finally:
-            self._host.lock.release()
-        return state if len(state) <= _MOST_SHOWN else f"{state[:_MOST_SHOWN]}…"
+            self._follower.lock.release()
+        return state if len(state) <= _MAX_REPR_CHARS else f"{state[:_MAX_REPR_CHARS]}…"
 
     def view(self, timeout_s: float, consistent: bool) -> Replica:
         """Return a view of the same state with another timeout and read consistency."""
@@ -151,7 +152,7 @@ class Replica:
     def _programs_key(self) -> str:
         return f"{self._name}:programs"
 
-    def _agree(self, end_s: float) -> bool:
+    def _activate_versions(self, end_s: float) -> bool:
         """Activate the newest command versions that all programs support. Return whether any version changed."""
         client = self._where.client if isinstance(self._where, Node) else self._where.in_bytes()
         stored = client.reading("linearizable").within(_left_s(end_s)).hgetall(self._programs_key)
@@ -159,14 +160,14 @@ class Replica:
             programs = [self._known, *map(_programs.decode, stored.values())]
         except msgspec.DecodeError as error:
             raise Corrupt(
-                f"the key {self._programs_key} does not say what programs know ({error}); something else wrote it"
+                f"the key {self._programs_key} is not a list of command versions ({error}); another program wrote it"
             ) from error
         newer = {
             name: version for name, version in common_versions(programs).items() if version > self._state.version(name)
         }
         if newer:
-            self._host.call(self._state.activation_record(newer), _left_s(end_s))
-            self._host.checkpoint()  # so that later programs do not need the older versions for replay
+            self._follower.call(self._state.activation_record(newer), _left_s(end_s))
+            self._follower.take_snapshot()  # so that later programs do not need the older versions for replay
         return bool(newer)
 
 
@@ -183,7 +184,7 @@ def _left_s(end_s: float) -> float:
     return max(end_s - time.monotonic(), 0.001)
 
 
-class Asking:
+class Proxy:
     """Mixin that overrides the methods of `Machine` in a proxy class."""
 
     _replica: Replica
@@ -192,9 +193,9 @@ class Asking:
         """Skip `Machine.__init_subclass__`: proxy classes hold no state and must not become dataclasses."""
 
     def _with(self, replica: Replica) -> Self:
-        asking = object.__new__(type(self))
-        asking._replica = replica
-        return asking
+        proxy = object.__new__(type(self))
+        proxy._replica = replica
+        return proxy
 
     @property
     def now(self) -> datetime:
@@ -214,7 +215,7 @@ class Asking:
         self._replica.close()
 
     def __repr__(self) -> str:
-        return f"<replicated {self._replica.shown()}>"
+        return f"<replicated {self._replica.describe()}>"
 
     __eq__ = object.__eq__
     __hash__ = object.__hash__
@@ -226,29 +227,29 @@ def replicate(
     """See `Machine.replicated`."""
     if not isinstance(where, Node | Client):
         raise InvalidSettings(
-            f"a machine is kept by a raftkv.Node, or by what raftkv.connect returns, not by a {type(where).__name__}"
+            f"a machine needs a raftkv.Node or a client from raftkv.connect, not a {type(where).__name__}"
         )
     replica = Replica(kind, where, name, sys.flags.dev_mode if check is None else check)
     replica.start(check_timeout(timeout_s))
-    asking = object.__new__(_asking(kind))
-    asking._replica = replica
-    return cast(AnyMachine, asking)
+    proxy = object.__new__(_proxy_class(kind))
+    proxy._replica = replica
+    return cast(AnyMachine, proxy)
 
 
-def _asking(kind: type[Machine]) -> type[Asking]:
+def _proxy_class(kind: type[Machine]) -> type[Proxy]:
     """Build the proxy subclass of `kind`: commands and queries go to a replica, and field access raises."""
     definition = definition_of(kind)
     members: dict[str, object] = {name: _hidden(kind, name) for name in definition.fields}
     members |= {name: _method(getattr(kind, name), Replica.command) for name in definition.commands}
     members |= {name: _method(getattr(kind, name), Replica.query) for name in definition.queries}
-    return type(kind.__name__, (Asking, kind), {"__module__": kind.__module__, "__doc__": kind.__doc__, **members})
+    return type(kind.__name__, (Proxy, kind), {"__module__": kind.__module__, "__doc__": kind.__doc__, **members})
 
 
 def _method(
     function: Callable[..., Any], ask: Callable[[Replica, str, tuple[object, ...], dict[str, object]], Any]
 ) -> Callable[..., Any]:
     @wraps(function)
-    def method(self: Asking, *args: object, **named: object) -> Any:
+    def method(self: Proxy, *args: object, **named: object) -> Any:
         return ask(self._replica, function.__name__, args, named)
 
     return method
@@ -257,7 +258,8 @@ def _method(
 def _hidden(kind: type[Machine], name: str) -> property:
     def refuse(*_: object) -> None:
         raise AttributeError(
-            f"{name} is a part of the state of a replicated {kind.__name__}; read it by a query, change it by a command"
+            f"{name} is part of the state of a replicated {kind.__name__}; read it with a query and change it with a "
+            "command"
         )
 
     return property(refuse, refuse)

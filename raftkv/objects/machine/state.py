@@ -23,14 +23,14 @@ import structlog
 from msgspec import Struct
 
 from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, InvariantBroken, Unavailable, UnknownFormat
-from raftkv.objects.machine.alias_check import check_places
+from raftkv.objects.machine.alias_check import check_restorable
 from raftkv.objects.machine.definition import Machine, Method, definition_of
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
 
 COMMAND_ERRORS: Final = (Exception, SystemExit)
 """Exceptions that count as a command's outcome during rollback and dry runs."""
-_LEAST_BYTES: Final = 1 << 20
-_FEW: Final = 100
+_MIN_REPLAY_BYTES: Final = 1 << 20
+_CHEAP_REPLAY_COMMANDS: Final = 100
 """Replaying up to this many commands is cheaper than saving the state."""
 _DEPTH: Final = 64
 """Stack depth at which every command starts."""
@@ -48,23 +48,23 @@ class Call(Struct, frozen=True, array_like=True, tag="call"):
     arguments: bytes
 
 
-class Used(Struct, frozen=True, array_like=True):
+class ActiveVersion(Struct, frozen=True, array_like=True):
     """The active version of a command and its parameter names."""
 
     version: int
     parameters: list[str]
 
 
-class Agreed(Struct, frozen=True, array_like=True, tag="agreed"):
+class Activation(Struct, frozen=True, array_like=True, tag="agreed"):
     """Journal record that activates these command versions."""
 
-    commands: dict[str, Used]
+    commands: dict[str, ActiveVersion]
 
 
 class Saved(Struct, frozen=True, array_like=True):
     """A snapshot: the active versions, the log time and the serialised machine."""
 
-    commands: dict[str, Used]
+    commands: dict[str, ActiveVersion]
     time_ms: int
     state: bytes
 
@@ -87,7 +87,7 @@ class Superseded(Struct, frozen=True):
 
 Outcome = Returned | Raised | Superseded
 
-_records: Final[msgspec.msgpack.Decoder[Call | Agreed]] = msgspec.msgpack.Decoder(Call | Agreed)
+_records: Final[msgspec.msgpack.Decoder[Call | Activation]] = msgspec.msgpack.Decoder(Call | Activation)
 
 
 class MachineState:
@@ -100,14 +100,14 @@ class MachineState:
     def __init__(self, kind: type[Machine]) -> None:
         self._kind = kind
         self._definition = definition_of(kind)
-        self._used: dict[str, Used] = {}
+        self._active: dict[str, ActiveVersion] = {}
         self._time_ms = 0
         try:
             self._saved = kind().snapshot()
             self.machine = self._restored(self._saved)
         except Exception as error:
             raise InvalidSettings(
-                f"{kind.__name__}() is not a state to begin with, which can be saved and comes back: {error}"
+                f"{kind.__name__}() does not give an initial state that can be saved and restored: {error}"
             ) from error
         self._since: list[tuple[Call, int]] = []
         """The commands applied after `_saved`, with their log times."""
@@ -126,10 +126,10 @@ class MachineState:
             what = _records.decode(record)
         except msgspec.DecodeError as error:
             raise Corrupt(
-                f"the journal of a {self._kind.__name__} has a record that is none ({error}); something else wrote it"
+                f"the journal of a {self._kind.__name__} has a malformed record ({error}); another program wrote it"
             ) from error
-        if isinstance(what, Agreed):
-            self._use({name: used for name, used in what.commands.items() if used.version > self.version(name)})
+        if isinstance(what, Activation):
+            self._activate({name: used for name, used in what.commands.items() if used.version > self.version(name)})
             return None
         if self.version(what.command) != what.version:
             return Superseded()
@@ -142,18 +142,18 @@ class MachineState:
         except (MemoryError, KeyboardInterrupt):  # local to this process, so not a deterministic outcome
             raise
         except BaseException as error:  # if it propagated, this record would stop every process that replays it
-            self._undo()
+            self._roll_back()
             return Raised(_without_padding(error))
         self._since.append((what, time_ms))
         self._since_bytes += len(what.arguments) + _CALL_BYTES
-        if self._since_bytes > max(_LEAST_BYTES, 2 * len(self._saved)):
+        if self._since_bytes > max(_MIN_REPLAY_BYTES, 2 * len(self._saved)):
             self._try_to_save()
         return Returned(value)
 
     def snapshot(self) -> bytes:
         """Serialise the state together with the active versions and the log time."""
         self._save()
-        return msgspec.msgpack.encode(Saved(self._used, self._time_ms, self._saved))
+        return msgspec.msgpack.encode(Saved(self._active, self._time_ms, self._saved))
 
     def restore(self, snapshot: bytes) -> None:
         """Replace the state with the output of `snapshot`.
@@ -165,8 +165,8 @@ class MachineState:
             saved = msgspec.msgpack.decode(snapshot, type=Saved)
             machine = self._restored(saved.state)
         except msgspec.DecodeError as error:
-            raise UnknownFormat(f"the checkpoint is not one of this {self._kind.__name__}: {error}") from error
-        self._use(saved.commands)
+            raise UnknownFormat(f"the snapshot does not match this {self._kind.__name__}: {error}") from error
+        self._activate(saved.commands)
         self.machine, self._time_ms, self._saved = machine, saved.time_ms, saved.state
         self.machine.now = _time(saved.time_ms)
         self._since, self._since_bytes = [], 0
@@ -175,30 +175,33 @@ class MachineState:
 
     def version(self, name: str) -> int:
         """Return the active version of the command `name`, or 0 if there is none."""
-        used = self._used.get(name)
+        used = self._active.get(name)
         return 0 if used is None else used.version
 
     def activation_record(self, versions: dict[str, int]) -> bytes:
         """Return the record that activates these command `versions`."""
-        commands = {name: Used(version, self._method(name, version).parameters) for name, version in versions.items()}
-        return msgspec.msgpack.encode(Agreed(commands))
+        commands = {
+            name: ActiveVersion(version, self._method(name, version).parameters) for name, version in versions.items()
+        }
+        return msgspec.msgpack.encode(Activation(commands))
 
-    def _use(self, commands: dict[str, Used]) -> None:
+    def _activate(self, commands: dict[str, ActiveVersion]) -> None:
         for name, used in commands.items():
             parameters = self._method(name, used.version).parameters
             if parameters != used.parameters:
                 raise UnknownFormat(
-                    f"version {used.version} of the command {name} has the parameters {used.parameters} in other programs, and "
-                    f"{parameters} in this {self._kind.__name__}; give the changed command another version"
+                    f"version {used.version} of the command {name} has the parameters {used.parameters} in other "
+                    f"programs, and {parameters} in this {self._kind.__name__}; give the changed command another "
+                    "version"
                 )
-        self._used = {**self._used, **commands}
+        self._active = {**self._active, **commands}
 
     def _method(self, name: str, version: int) -> Method:
         method = self._definition.commands.get(name, {}).get(version)
         if method is None:
             raise UnknownFormat(
-                f"the cluster uses version {version} of the command {name}, which {self._kind.__name__} does not have in this program; "
-                "run the program that the others run"
+                f"the cluster uses version {version} of the command {name}, which {self._kind.__name__} does not have "
+                "in this program; run the same code everywhere"
             )
         return method
 
@@ -211,7 +214,9 @@ class MachineState:
         """
         newest = self._definition.newest[name]
         version = self.version(name)
-        late = f"version {newest} of {self._kind.__name__}.{name} is not used before the programs of all nodes have it"
+        late = (
+            f"version {newest} of {self._kind.__name__}.{name} is not active until the programs on all nodes support it"
+        )
         if version == 0:
             raise Unavailable(late)
         try:
@@ -220,7 +225,7 @@ class MachineState:
             if version == newest:
                 raise
             self._method(name, newest).encode(args, named)
-            raise Unavailable(f"{late}, and version {version} cannot be called so: {error}") from error
+            raise Unavailable(f"{late}, and version {version} does not accept these arguments: {error}") from error
 
     def query(self, name: str, args: tuple[object, ...], named: dict[str, object], check: bool) -> Any:
         """Run the query `name`. With `check`, run it on a copy and verify that it changes nothing.
@@ -234,7 +239,7 @@ class MachineState:
         machine = deepcopy(self.machine) if check else self.machine
         value = method.run(machine, method.arguments(method.encode(args, named)))
         if check and fingerprint(machine) != fingerprint(self.machine):
-            raise InvalidRequest(f"{method.name} is a query, and changes the state; nothing of that was kept")
+            raise InvalidRequest(f"{method.name} is a query but changes the state; the change was discarded")
         return value
 
     # Saving and rollback.
@@ -250,7 +255,7 @@ class MachineState:
         Raises:
             ValueError: The state would not restore exactly.
         """
-        check_places(self.machine)
+        check_restorable(self.machine)
         state = self.machine.snapshot()
         self._restored(state)  # verify that it loads before the commands that built it are discarded
         self._saved = state
@@ -263,7 +268,7 @@ class MachineState:
             self._since_bytes = 0
             _events.exception("state_not_saved", machine=self._kind.__name__, reason=repr(error))
 
-    def _undo(self) -> None:
+    def _roll_back(self) -> None:
         """Roll back the command that just raised."""
         machine = self._restored(self._saved)
         for call, time_ms in self._since:
@@ -272,16 +277,16 @@ class MachineState:
                 _run(method, machine, call, time_ms)
             except COMMAND_ERRORS as error:
                 raise InvariantBroken(
-                    f"{method.name} is not deterministic: run again on the same state, it raised {error!r}"
+                    f"{method.name} is not deterministic: replayed on the same state, it raised {error!r}"
                 ) from error
         self.machine = machine
         self.machine.now = _time(self._time_ms)
-        if len(self._since) > _FEW:
+        if len(self._since) > _CHEAP_REPLAY_COMMANDS:
             self._try_to_save()
 
     # Determinism checks.
 
-    def rehearse(self, call: Call) -> None:
+    def dry_run(self, call: Call) -> None:
         """Run `call` on two copies of the state: a deep copy and one restored from a snapshot.
 
         Raises:
@@ -291,28 +296,28 @@ class MachineState:
         try:
             machines = deepcopy(self.machine), self._restored(self.machine.snapshot())
             reorder_sets(machines[1])
-            results = [self._rehearsed(method, machine, call) for machine in machines]
+            results = [self._dry_run_outcome(method, machine, call) for machine in machines]
             if results[0][1] is not None:
-                self._check_comes_back(machines[0])
+                self._check_round_trip(machines[0])
             differing = [pair for pair in zip(*results, strict=True) if fingerprint(pair[0]) != fingerprint(pair[1])]
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             raise InvalidRequest(
-                f"{method.name} was not sent, for the state behind it could not be saved: {error}"
+                f"{method.name} was not sent because the resulting state could not be saved: {error}"
             ) from error
         if differing:
             one, other = differing[0]
             raise InvalidRequest(
-                f"{method.name} was not sent, for it is not deterministic: run twice on the same state, it came to {one!r:.200} "
-                f"and to {other!r:.200}"
+                f"{method.name} was not sent because it is not deterministic: two runs on the same state gave "
+                f"{one!r:.200} and {other!r:.200}"
             )
 
-    def _check_comes_back(self, machine: Machine) -> None:
+    def _check_round_trip(self, machine: Machine) -> None:
         """Raise TypeError or ValueError unless `machine` restores exactly from its snapshot."""
-        check_places(machine)
+        check_restorable(machine)
         if fingerprint(self._restored(machine.snapshot())) != fingerprint(machine):
-            raise ValueError("something in it is not of its type, and would come back as something else")
+            raise ValueError("a value does not match its annotation and would be restored differently")
 
-    def _rehearsed(self, method: Method, machine: Machine, call: Call) -> tuple[object, object]:
+    def _dry_run_outcome(self, method: Method, machine: Machine, call: Call) -> tuple[object, object]:
         """Run `call` and return (result, machine), or (repr of the exception, None) if it raises."""
         try:
             return _run(method, machine, call, self._time_ms), machine

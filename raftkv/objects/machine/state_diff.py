@@ -17,7 +17,7 @@ def comparable(value: object) -> bytes:
     Raises:
         TypeError, OverflowError: Part of `value` cannot be serialised.
     """
-    return msgspec.msgpack.encode(_spelled(value))
+    return msgspec.msgpack.encode(_canonical(value))
 
 
 def reorder_sets(value: object) -> None:
@@ -33,17 +33,17 @@ def reorder_sets(value: object) -> None:
         reorder_sets(part)
 
 
-def _spelled(value: object) -> object:
+def _canonical(value: object) -> object:
     if isinstance(value, set | frozenset):
         return ["set", sorted(comparable(part) for part in value)]
     names = field_names(value)
     if names is not None:
         return [
             type(value).__name__,
-            [[name, _spelled(getattr(value, name))] for name in names if hasattr(value, name)],
+            [[name, _canonical(getattr(value, name))] for name in names if hasattr(value, name)],
         ]
     if isinstance(value, list | tuple | dict):
-        return [type(value).__name__, [_spelled(part) for part in _parts(value)]]
+        return [type(value).__name__, [_canonical(part) for part in _parts(value)]]
     return value
 
 

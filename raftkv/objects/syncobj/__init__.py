@@ -1,17 +1,18 @@
-"""What programs that were written for PySyncObj import in its place: the same names, on raftkv's engine. See docs/from-pysyncobj.md.
+"""A drop-in replacement for the `pysyncobj` package: the same names, running on raftkv.
 
 ::
 
-    syncobj.py   SyncObj: each method of pysyncobj's class
-    engine.py    a node, a state that follows a journal, and ticks
-    state.py     the object and its consumers as that state
-    positions.py the position and the term that a replicated method reads
-    calls.py     the decorators, and who waits for an outcome
-    member.py    the node: its place, its data, its cluster
-    batteries.py what consumers there are to begin with
-    admin.py     answers syncobj_admin; requests.py reads what it asks
-    sealed.py    pickles that prove to come from the cluster
-    old_files.py what PySyncObj has left in its files
+    syncobj.py         SyncObj, which overrides every method of PySyncObj's class
+    calls.py           the `replicated` decorators and synchronous calls
+    batteries.py       ReplDict and the other ready-made consumers
+    engine.py          starts the node, follows the journal and runs ticks
+    state.py           applies journal records to the object and its consumers
+    positions.py       the position and term that a replicated method sees
+    member.py          the embedded node: addresses, data directory and membership changes
+    admin.py           serves `syncobj_admin` on the peer port
+    admin_protocol.py  parses its requests without unpickling
+    signed_pickle.py   signs pickles, so that only data from members is loaded
+    old_files.py       reads PySyncObj's own journal and dump for migration
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ ANSWER_SECONDS: Final = 60.0
 CLOSE_SECONDS: Final = 3.0
 """Time allowed for the client to close after the reply. If the server closed first, the client would drop unread data.
 """
-MOST_REQUESTS: Final = 16
+MAX_REQUESTS: Final = 16
 """Maximum number of concurrent requests."""
 
 Answer = Callable[[object], None]
@@ -43,7 +43,7 @@ class Admin:
         self._perform = perform
         self._password = password
         self._cipher: Any = None
-        self._asked: set[_Visitor] = set()
+        self._running: set[_AdminConnection] = set()
 
     def prepare(self) -> None:
         """Derive the encryption key, which takes tens of milliseconds. Call this before the node listens."""
@@ -52,7 +52,7 @@ class Admin:
 
     def greet(self, connection: Incoming) -> asyncio.Protocol:
         """Wrap a new peer-port connection in a protocol that detects admin requests."""
-        return _Visitor(self, connection)
+        return _AdminConnection(self, connection)
 
     def request(self) -> Request:
         """Return a parser for a new admin connection.
@@ -61,35 +61,33 @@ class Admin:
             ProtocolError: A password is set, but the cryptography package is missing.
         """
         if self._password is not None and self._cipher is None:
-            raise ProtocolError(
-                "syncobj_admin asked, and the package cryptography is not installed here, which reads what it encrypts"
-            )
+            raise ProtocolError("cannot decrypt a syncobj_admin request: the package cryptography is not installed")
         return Request(self._cipher)
 
-    def ask(self, visitor: _Visitor, words: Words) -> None:
-        """Start executing the request `words`. The reply goes to `visitor`.
+    def ask(self, client: _AdminConnection, words: Words) -> None:
+        """Start executing the request `words`. The reply goes to `client`.
 
         Raises:
             ProtocolError: Too many requests are running.
         """
-        if len(self._asked) >= MOST_REQUESTS:
-            raise ProtocolError(f"{MOST_REQUESTS} requests of syncobj_admin are under way")
+        if len(self._running) >= MAX_REQUESTS:
+            raise ProtocolError(f"{MAX_REQUESTS} syncobj_admin requests are already running")
         threading.Thread(
-            target=self._perform, args=(words, visitor.answer_soon), name="syncobj-admin", daemon=True
+            target=self._perform, args=(words, client.answer_soon), name="syncobj-admin", daemon=True
         ).start()
-        self._asked.add(visitor)
+        self._running.add(client)
 
-    def over(self, visitor: _Visitor) -> None:
-        """Release the request of `visitor`, which has been answered or has timed out."""
-        self._asked.discard(visitor)
+    def finish(self, client: _AdminConnection) -> None:
+        """Release the request of `client`, which has been answered or has timed out."""
+        self._running.discard(client)
 
     def close(self) -> None:
         """Abort all connections with a running request. Call this before the node stops."""
-        for visitor in tuple(self._asked):
-            visitor.end_soon()
+        for client in tuple(self._running):
+            client.end_soon()
 
 
-class _Visitor(asyncio.Protocol):
+class _AdminConnection(asyncio.Protocol):
     """A connection to the peer port. If it turns out to come from a peer, `connection` takes over."""
 
     def __init__(self, admin: Admin, connection: Incoming) -> None:
@@ -163,7 +161,7 @@ class _Visitor(asyncio.Protocol):
         if self._timer is not None:
             self._timer.cancel()
         self._transport.abort()
-        self._admin.over(self)
+        self._admin.finish(self)
 
 
 def perform(node: Any, words: Words, answer: Answer) -> None:

@@ -71,7 +71,7 @@ class Request:
         [length] = _LENGTH.unpack_from(self._pending)
         if not 0 < length <= MOST_BYTES or len(self._pending) > _LENGTH.size + length:
             raise ProtocolError(
-                f"a request of syncobj_admin has {length} bytes, or something behind it; at most {MOST_BYTES} are allowed"
+                f"a syncobj_admin request has {length} bytes or trailing data; at most {MOST_BYTES} are allowed"
             )
         if len(self._pending) < _LENGTH.size + length:
             return b""
@@ -82,11 +82,11 @@ class Request:
         key, words = message
         if self._cipher is not None and self._theirs is None:
             if not key or words is not None:
-                raise ProtocolError("a request of syncobj_admin did not begin with a key")
+                raise ProtocolError("a syncobj_admin request did not begin with a key")
             self._theirs = key
             return self._packed(self._own)
         if not words or key != (b"" if self._cipher is None else self._own):
-            raise ProtocolError("a request of syncobj_admin has no command, or was made for another connection")
+            raise ProtocolError("a syncobj_admin request has no command, or was made for another connection")
         self.words = words
         return b""
 
@@ -104,7 +104,7 @@ class Request:
         try:
             data: bytes = self._cipher.decrypt(message)  # type: ignore[union-attr]
         except Exception as error:  # the exception class is in an optional package
-            raise ProtocolError("syncobj_admin asked without the password of the cluster, or with another") from error
+            raise ProtocolError("a syncobj_admin request has a missing or wrong password") from error
         return data
 
 
@@ -130,8 +130,8 @@ def read_message(data: bytes) -> Message:
         if steps == _steps(pickled((key, words[2:]), _PROTOCOL)):
             return key, words[2:]
     except (ValueError, Warning) as error:  # the program may have turned warnings into errors
-        raise ProtocolError(f"a request of syncobj_admin is no pickle: {error}") from error
-    raise ProtocolError("a request of syncobj_admin is the pickle of something else than a few words")
+        raise ProtocolError(f"a syncobj_admin request is not a pickle: {error}") from error
+    raise ProtocolError("a syncobj_admin request is not a pickled list of words")
 
 
 def _steps(pickle: bytes) -> list[tuple[str, Any]]:
@@ -144,9 +144,7 @@ def _unpacked(data: bytes) -> bytes:
     try:
         unpacked = unpacking.decompress(data, MOST_BYTES)
     except zlib.error as error:
-        raise ProtocolError(f"a request of syncobj_admin cannot be unpacked: {error}") from error
+        raise ProtocolError(f"a syncobj_admin request cannot be decompressed: {error}") from error
     if not unpacking.eof or unpacking.unused_data:
-        raise ProtocolError(
-            f"a request of syncobj_admin is cut off, or has more than {MOST_BYTES} bytes when it is unpacked"
-        )
+        raise ProtocolError(f"a syncobj_admin request is truncated or exceeds {MOST_BYTES} bytes when decompressed")
     return unpacked

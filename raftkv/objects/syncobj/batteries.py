@@ -46,12 +46,12 @@ class ReplSet(batteries.ReplSet):  # type: ignore[misc]  # pysyncobj has no type
         members: set[Any] = self.rawData()
         if not members:
             raise KeyError("pop from an empty set")
-        first = min(members, key=_spelled)
+        first = min(members, key=_canonical)
         members.remove(first)
         return first
 
 
-def _spelled(member: object) -> bytes:
+def _canonical(member: object) -> bytes:
     try:
         return b"0" + comparable(member)
     except (TypeError, OverflowError):

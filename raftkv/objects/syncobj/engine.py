@@ -37,7 +37,7 @@ from raftkv.errors import (
     Uncertain,
 )
 from raftkv.objects.machine.journal import Journal
-from raftkv.objects.machine.journal_follower import Host
+from raftkv.objects.machine.journal_follower import JournalFollower
 from raftkv.objects.syncobj.calls import Callback, Waiting, reason_of
 from raftkv.objects.syncobj.member import Member
 from raftkv.objects.syncobj.positions import with_number
@@ -49,7 +49,7 @@ _START_SECONDS: Final = 30.0
 _PAUSE_SECONDS: Final = 0.05
 _CATCH_UP_SECONDS: Final = 5.0
 _WATCH_SECONDS: Final = 0.25
-_MOST_DOUBLINGS: Final = 6
+_MAX_DOUBLINGS: Final = 6
 _END_SECONDS: Final = 5.0
 """How long `close` waits for a running method or callback."""
 _ROLES: Final = {"leader": 2, "candidate": 1, "pre_candidate": 1}
@@ -68,7 +68,7 @@ class Engine:
         conf: The PySyncObj configuration, which the program may change at any time.
     """
 
-    def __init__(self, member: Member, state: ObjectState, seal: Signer, conf: Any) -> None:
+    def __init__(self, member: Member, state: ObjectState, signer: Signer, conf: Any) -> None:
         self.member = member
         self.state = state
         self.conf = conf
@@ -78,8 +78,8 @@ class Engine:
         self.bound = threading.Event()
         """Set once the node listens or has failed to start. See `failure`."""
         self.failure: Exception | None = None
-        self._journal = Journal(member.node, JOURNAL, seal)
-        self.host = Host(self._journal, state, patient=True)
+        self._journal = Journal(member.node, JOURNAL, signer)
+        self.follower = JournalFollower(self._journal, state, patient=True)
         self._beginning = threading.Lock()
         self._begun = False
         self._caught_up = False
@@ -87,8 +87,8 @@ class Engine:
         self._ticking: int | None = None
         self._ticked_s = time.monotonic()
         """When the last tick ended."""
-        self._turn = threading.Lock()
-        self._late: deque[tuple[Callable[..., object], tuple[object, ...]]] = deque()
+        self._tick_lock = threading.Lock()
+        self._deferred: deque[tuple[Callable[..., object], tuple[object, ...]]] = deque()
         """Callbacks deferred to a tick, with their arguments."""
         self._calling = False
         """Whether a tick is running a callback."""
@@ -112,7 +112,7 @@ class Engine:
             RaftkvError: The node failed permanently.
             SyncObjException: The bind retries ran out, and `autoTick` is off.
         """
-        threading.Thread(target=self._live, name=f"syncobj-{self.member.name}", daemon=True).start()
+        threading.Thread(target=self._main, name=f"syncobj-{self.member.name}", daemon=True).start()
         if not self.member.reads_only:
             if self.conf.autoTick:
                 self._tried.wait(_START_SECONDS)
@@ -122,7 +122,7 @@ class Engine:
         if isinstance(self.failure, RaftkvError) or (self.failure is not None and not self.conf.autoTick):
             raise self.failure
 
-    def _live(self) -> None:
+    def _main(self) -> None:
         """Main function of the background thread: start the node, catch up, then send records."""
         if not self._bind():
             return
@@ -131,19 +131,19 @@ class Engine:
         while not self._closing.is_set():
             try:
                 self.member.node.wait(_CATCH_UP_SECONDS)
-                self.host.catch_up(_CATCH_UP_SECONDS)
+                self.follower.catch_up(_CATCH_UP_SECONDS)
                 self.member.cluster(now=True)  # a ready object must know the leader
             except (Refused, Uncertain):
                 self._closing.wait(_PAUSE_SECONDS)
             except Exception as error:  # the node has failed, for example from a disk error
-                self.host.fail(error)
+                self.follower.fail(error)
                 return
             else:
                 self._caught_up = True
                 threading.Thread(
-                    target=self.host.keep_saving, name=f"syncobj-{self.member.name}-save", daemon=True
+                    target=self.follower.keep_saving, name=f"syncobj-{self.member.name}-save", daemon=True
                 ).start()
-                self.host.keep_sending()
+                self.follower.keep_sending()
 
     def _bind(self) -> bool:
         """Start the node, with retries. Return False if it failed for good or the engine was closed."""
@@ -164,7 +164,7 @@ class Engine:
                     if in_use:
                         self.failure = SyncObjException("BindError")
                         self.failure.__cause__ = error
-                    self.host.fail(Unavailable(f"the node could not be started: {error}"))
+                    self.follower.fail(Unavailable(f"the node could not be started: {error}"))
                     self.bound.set()
                     return False
                 _events.warning("address_in_use", reason=str(error))
@@ -191,7 +191,7 @@ class Engine:
         if self not in _engines:  # a forked child has neither the node nor the threads
             return
         self._closing.set()
-        self.host.close()
+        self.follower.close()
         self.member.close()
         thread = self._thread
         if thread is not None and thread.is_alive() and thread is not threading.current_thread():
@@ -200,14 +200,14 @@ class Engine:
             self.failure = SyncObjException("it was destroyed before it was bound")
             self.bound.set()
         if self.in_tick:
-            self._call_late()
+            self._run_deferred()
             return
-        held = self._turn.acquire(timeout=_END_SECONDS)  # callbacks must not overlap
+        held = self._tick_lock.acquire(timeout=_END_SECONDS)  # callbacks must not overlap
         try:
-            self._call_late()
+            self._run_deferred()
         finally:
             if held:
-                self._turn.release()
+                self._tick_lock.release()
 
     # Calls.
 
@@ -227,25 +227,25 @@ class Engine:
             return
         if waiting is not None and self._ticking == threading.get_ident():
             raise SyncObjException(
-                "a callback waits for a call that can only be applied when it has returned; give the call a callback"
+                "a synchronous call inside a callback would deadlock; give the call a callback instead"
             )
         unpickle(command)  # fail now if it cannot be unpickled, before it stops every replica
         if waiting is not None:
             self.begin()
-        self.host.most_queued = self.conf.commandsQueueSize or sys.maxsize
-        self.host.patient = self.conf.commandsWaitLeader
+        self.follower.max_queued = self.conf.commandsQueueSize or sys.maxsize
+        self.follower.patient = self.conf.commandsWaitLeader
         try:
             cluster = self.member.cluster()
             if not self.conf.commandsWaitLeader and cluster.leader is None:
                 raise Unavailable("there is no leader, and commandsWaitLeader is not set")
-            name = self.host.submit(marked(kind, with_number(command, cluster.term)), done)
+            name = self.follower.submit(marked(kind, with_number(command, cluster.term)), done)
         except InvalidRequest as error:
             raise SyncObjException(str(error)) from error
         except RaftkvError as error:
             done(error)
         else:
             if waiting is not None:
-                waiting.withdraw = lambda timeout_s: self.host.withdraw(name, timeout_s)
+                waiting.withdraw = lambda timeout_s: self.follower.withdraw(name, timeout_s)
 
     def call(self, command: bytes, kind: Kind, timeout_s: float) -> Any:
         """Like `submit`, but wait for the result. Raises the same errors as a synchronous decorated call."""
@@ -281,18 +281,18 @@ class Engine:
         if self._ticking == threading.get_ident() and not self.state.applying and not self._calling:
             self._calling = True
             try:
-                self._call_late()
+                self._run_deferred()
             finally:
                 self._calling = False
 
     def in_next_tick(self, function: Callable[..., object], *arguments: object) -> None:
         """Call `function` after the current or next tick has applied its records."""
-        self._late.append((function, arguments))
+        self._deferred.append((function, arguments))
 
-    def _call_late(self) -> None:
-        for _ in range(len(self._late)):
+    def _run_deferred(self) -> None:
+        for _ in range(len(self._deferred)):
             try:
-                function, arguments = self._late.popleft()
+                function, arguments = self._deferred.popleft()
             except IndexError:  # close() has run the rest
                 return
             try:
@@ -305,22 +305,22 @@ class Engine:
     # Ticks.
 
     def tick(self, wait_s: float) -> None:
-        """Apply new records and run callbacks, waiting up to `wait_s` seconds for a record. A nested tick is a no-op."""
+        """Apply new records and run callbacks, waiting up to `wait_s` seconds for one. A nested tick is a no-op."""
         thread = threading.get_ident()
         if self._ticking == thread:
             return
         self.begin()
-        with self._turn:
+        with self._tick_lock:
             self._ticking = thread
             try:
                 self._follow(wait_s)
                 if self.compacts:
                     self.compacts = False
-                    self.host.checkpoint()
+                    self.follower.take_snapshot()
                 if self._closing.is_set():
                     self.later(_nothing)  # flush the deferred callbacks
                 else:
-                    self._tell()
+                    self._run_callbacks()
             finally:
                 self._ticking, self._ticked_s = None, time.monotonic()
 
@@ -365,9 +365,9 @@ class Engine:
             late_s = now_s
             if now_s >= again_s and self.role() == _ROLES["leader"]:
                 tries += 1
-                again_s = now_s + limit_s * 2 ** min(tries, _MOST_DOUBLINGS)
+                again_s = now_s + limit_s * 2 ** min(tries, _MAX_DOUBLINGS)
                 with suppress(RaftkvError):  # the target cannot lead now
-                    self.member.give_way(tries)
+                    self.member.transfer_to_next(tries)
 
     def _follow(self, wait_s: float) -> None:
         if self._closing.is_set():  # sleep, so that a program that ticks in a loop does not spin
@@ -379,16 +379,16 @@ class Engine:
             self._closing.wait(wait_s)
             return
         try:
-            self.host.follow(wait_s)
+            self.follower.follow(wait_s)
         except (Refused, Uncertain):
             self._closing.wait(min(wait_s, _PAUSE_SECONDS))
             ended = self.member.ended
             if ended is not None:
-                self.host.fail(ended)
+                self.follower.fail(ended)
         except Exception as error:
-            self.host.fail(error)
+            self.follower.fail(error)
 
-    def _tell(self) -> None:
+    def _run_callbacks(self) -> None:
         if self._caught_up and not self.ready:
             self.ready = True
             self.later(self.conf.onReady or _nothing)
@@ -405,14 +405,14 @@ class Engine:
             self.tick(self.conf.autoTickPeriod)
 
     @property
-    def ticks_alone(self) -> bool:
+    def has_tick_thread(self) -> bool:
         """Whether the automatic tick thread is running."""
         return self._thread is not None and self._thread.is_alive()
 
     def role(self) -> int:
         """Return PySyncObj's number for the node's role."""
-        seen = self.member.cluster().node(self.member.name)
-        return _ROLES.get(seen.role, 0) if seen is not None else 0
+        view = self.member.cluster().node(self.member.name)
+        return _ROLES.get(view.role, 0) if view is not None else 0
 
     @property
     def journal_length(self) -> int:

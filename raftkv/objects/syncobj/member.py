@@ -30,11 +30,11 @@ from raftkv.server.settings import Address, NodeSettings, Tuning
 _PAUSE_SECONDS: Final = 0.1
 _CHANGE_SECONDS: Final = 30.0
 _ASK_SECONDS: Final = 2.0
-_LOOK_SECONDS: Final = 0.5
+_POLL_SECONDS: Final = 0.5
 _STATUS_SECONDS: Final = 0.1
 """How long the cluster status is cached."""
-_LEAST_ELECTION_MS: Final = 200
-_MOST_ELECTION_MS: Final = 10_000
+_MIN_ELECTION_MS: Final = 200
+_MAX_ELECTION_MS: Final = 10_000
 
 _events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
 
@@ -61,7 +61,7 @@ class SyncObjConf(pysyncobj.SyncObjConf):  # type: ignore[misc]  # pysyncobj has
         self.maxMachineVersion = maxMachineVersion
 
 
-class Seen(Struct, frozen=True):
+class MemberStatus(Struct, frozen=True):
     """The status of one member as this node sees it. Unknown values are None."""
 
     name: str
@@ -78,25 +78,25 @@ class Seen(Struct, frozen=True):
         return self.membership == "voter"
 
     @property
-    def only_follows(self) -> bool:
+    def is_standby(self) -> bool:
         """Whether it is a standby, which never becomes a voter."""
         return self.membership == "standby"
 
 
-class Cluster(Struct, frozen=True):
+class ClusterStatus(Struct, frozen=True):
     """The cluster status as this node sees it."""
 
     leader: str | None = None
     term: int = 0
-    nodes: tuple[Seen, ...] = ()
+    nodes: tuple[MemberStatus, ...] = ()
     configuration: int = 0
     changing: bool = False
 
-    def node(self, name: str | None) -> Seen | None:
+    def node(self, name: str | None) -> MemberStatus | None:
         """Return the member called `name`, or None."""
         return next((node for node in self.nodes if node.name == name), None)
 
-    def at(self, address: str) -> Seen | None:
+    def at(self, address: str) -> MemberStatus | None:
         """Return the member with the peer address `address`, or None."""
         return next((node for node in self.nodes if node.peer == address), None)
 
@@ -132,27 +132,28 @@ class Member:
         self.reads_only = own is None
         self._others = [Address.parse(other, what="an address of otherNodes") for other in others]
         if own is None and not others:
-            raise InvalidSettings("selfNode is None, and otherNodes names nobody to follow")
-        self._address = _place_near(self._others[0]) if own is None else Address.parse(own, what="selfNode")
+            raise InvalidSettings("selfNode is None, and otherNodes is empty")
+        self._address = _free_address_near(self._others[0]) if own is None else Address.parse(own, what="selfNode")
         self._conf = conf
         self._secret = secret
         self._admin = admin
         self._closed = threading.Event()
         self._runs = False
-        self._seen: tuple[float, Cluster] = (-1.0, Cluster())
+        self._view: tuple[float, ClusterStatus] = (-1.0, ClusterStatus())
         # A read-only node has a new name on every start, so it cannot reuse a directory.
         self._directory = None if self.reads_only else _directory(conf)
         known = self._known_name()
         self.name = known or name_of(str(self._address))
         self._client: str | None = getattr(conf, "clientAddress", None)
         self._bound = in_brackets(conf.bindAddress or "")
-        told = {"clientAddress": self._client, "bindAddress": self._bound}
-        listens = [Address.parse(text, what=what) for what, text in told.items() if text]
+        configured = {"clientAddress": self._client, "bindAddress": self._bound}
+        listens = [Address.parse(text, what=what) for what, text in configured.items() if text]
         exposed = [address for address in (self._address, *self._others, *listens) if not address.is_loopback]
         if secret is None and exposed:
             raise InvalidSettings(
-                f"{exposed[0]} is an address that other machines reach, and there is no password: whoever connected could run any code "
-                "in this program. Give all nodes the same SyncObjConf(password=…). It does not authenticate clients at clientAddress"
+                f"{exposed[0]} is reachable from other machines and there is no password, so anyone who connects "
+                "could run code in this program. Give all nodes the same SyncObjConf(password=…). It does not "
+                "authenticate clients at clientAddress"
             )
         self.node = self._node(None)
         if known is not None:
@@ -171,9 +172,9 @@ class Member:
         members = {name_of(str(address)): str(address) for address in self._others} | {self.name: str(self._address)}
         if len({name_of(str(address)) for address in (self._address, *self._others)}) <= len(self._others):
             raise InvalidSettings(
-                f"otherNodes has addresses that cannot be told apart: {', '.join(map(str, self._others))}"
+                f"otherNodes has addresses that map to the same node name: {', '.join(map(str, self._others))}"
             )
-        bound = self._bound or (str(self._address) if self._address.is_loopback else f"{_everywhere(self._address)}")
+        bound = self._bound or (str(self._address) if self._address.is_loopback else f"{_wildcard(self._address)}")
         election_ms = int((self._conf.raftMinTimeout + self._conf.raftMaxTimeout) * 500)
         node = Node(
             self._directory,
@@ -186,7 +187,7 @@ class Member:
             standby=join is not None and self.reads_only,
             secret=self._secret,
             insecure=self._secret is None,
-            election_timeout_ms=min(max(election_ms, _LEAST_ELECTION_MS), _MOST_ELECTION_MS),
+            election_timeout_ms=min(max(election_ms, _MIN_ELECTION_MS), _MAX_ELECTION_MS),
             max_machine_version=getattr(self._conf, "maxMachineVersion", Tuning.max_machine_version),
         )
         node.greet = self._admin.greet
@@ -214,7 +215,9 @@ class Member:
             return
         self._runs = True
         if self._directory is not None:
-            threading.Thread(target=self._keep_taking_back, name=f"syncobj-{self.name}-members", daemon=True).start()
+            threading.Thread(
+                target=self._replace_wiped_members, name=f"syncobj-{self.name}-members", daemon=True
+            ).start()
 
     def _running_cluster(self) -> Address | None:
         """Return the address of a running cluster to join, or None to bootstrap from the configured members.
@@ -237,7 +240,7 @@ class Member:
         )
         begun = new_identity(settings, None).cluster_id
         complaint, end_s = "", time.monotonic() + _CHANGE_SECONDS
-        while not self._closed.wait(_LOOK_SECONDS if complaint else 0.0):
+        while not self._closed.wait(_POLL_SECONDS if complaint else 0.0):
             reason = ""
             for address in self._others:
                 try:
@@ -255,19 +258,19 @@ class Member:
                 _events.warning("cluster_not_found", address=str(address), reason=reason)
         return None
 
-    def _keep_taking_back(self) -> None:
+    def _replace_wiped_members(self) -> None:
         """While this node leads, replace members that have come back without their data directory.
 
         Normally an operator does this, but no operator can reach a node without a client port. The replacement is a new
         member: its earlier votes and acknowledgements do not count, and it votes once it has caught up. Ephemeral nodes
         do not need this.
         """
-        while not self._closed.wait(_LOOK_SECONDS):
-            seen = self.cluster()
-            for node in seen.nodes if seen.leader == self.name and not seen.changing else ():
+        while not self._closed.wait(_POLL_SECONDS):
+            view = self.cluster()
+            for node in view.nodes if view.leader == self.name and not view.changing else ():
                 if node.name != self.name:
                     with suppress(RaftkvError):  # usually refused, because the member has not lost its data
-                        self._ask("RAFTKV.CHANGE", str(seen.configuration), "replace", node.name)
+                        self._ask("RAFTKV.CHANGE", str(view.configuration), "replace", node.name)
 
     @property
     def ended(self) -> RaftkvError | None:
@@ -281,22 +284,24 @@ class Member:
     def close(self) -> None:
         """Stop the node and cancel a start in progress."""
         self._closed.set()
-        self._runs, self._seen = False, (0.0, Cluster())
+        self._runs, self._view = False, (0.0, ClusterStatus())
         self._admin.close()
         self.node.close()
 
-    def cluster(self, *, now: bool = False) -> Cluster:
+    def cluster(self, *, now: bool = False) -> ClusterStatus:
         """Return the cluster status, cached briefly unless `now` is set. It is empty before the node runs."""
-        when, seen = self._seen
+        when, view = self._view
         if self._runs and (now or time.monotonic() - when > _STATUS_SECONDS):
             try:
-                seen = msgspec.json.decode(self.node.client.within(_ASK_SECONDS).execute("RAFTKV.STATUS"), type=Cluster)
+                view = msgspec.json.decode(
+                    self.node.client.within(_ASK_SECONDS).execute("RAFTKV.STATUS"), type=ClusterStatus
+                )
             except RaftkvError:
                 if self.ended is not None:  # a stopped node must not appear to lead
-                    seen = Cluster()
+                    view = ClusterStatus()
             if self._runs:
-                self._seen = time.monotonic(), seen
-        return seen
+                self._view = time.monotonic(), view
+        return view
 
     def transfer(self, to: str | None) -> None:
         """Transfer leadership to the node at the address `to`, or to the most up-to-date node if it is None.
@@ -310,7 +315,7 @@ class Member:
             raise NotLeader(leader)
         self._ask("RAFTKV.TRANSFER", *([] if to is None else [self._name_at(to)]))
 
-    def give_way(self, tries: int) -> None:
+    def transfer_to_next(self, tries: int) -> None:
         """Transfer leadership to another voter. See `transfer` for errors.
 
         `tries` counts the attempts and rotates the target, because the previous one may not be ticking either.
@@ -341,23 +346,23 @@ class Member:
             raise InvalidRequest(f"{address} is this node; another one can remove it")
         if verb == "remove":
             self.node.wait(_CHANGE_SECONDS)  # catch up with all completed changes
-            seen, name = self.cluster(now=True), self._name_at(address)
-            if seen.nodes and seen.node(name) is None:
+            view, name = self.cluster(now=True), self._name_at(address)
+            if view.nodes and view.node(name) is None:
                 raise InvalidRequest(f"{address} does not belong to the cluster")
         error: RaftkvError = Unavailable("there is no leader")
         while time.monotonic() < end_s and not self._closed.wait(_PAUSE_SECONDS):
-            seen = self.cluster()
-            if seen.nodes and (seen.node(name) is not None) == (verb == "add"):
-                if not seen.changing:
+            view = self.cluster()
+            if view.nodes and (view.node(name) is not None) == (verb == "add"):
+                if not view.changing:
                     return
-                error = Unavailable("the change has begun, and is not over")
+                error = Unavailable("the membership change is still in progress")
                 continue
             try:
-                if seen.leader == self.name:
+                if view.leader == self.name:
                     self._ask(
-                        "RAFTKV.CHANGE", str(seen.configuration), verb, f"{name}={address}" if verb == "add" else name
+                        "RAFTKV.CHANGE", str(view.configuration), verb, f"{name}={address}" if verb == "add" else name
                     )
-                elif seen.leader is not None:
+                elif view.leader is not None:
                     self._ask("RAFTKV.TRANSFER", self.name)
             except ReplyError as refusal:
                 if refusal.code == "ERR":
@@ -373,11 +378,12 @@ class Member:
         Raises:
             InvalidRequest: The name derived from `address` belongs to a node that has moved away.
         """
-        seen, name = self.cluster(), name_of(address)
-        known, named = seen.at(address), seen.node(name)
+        view, name = self.cluster(), name_of(address)
+        known, named = view.at(address), view.node(name)
         if known is None and named is not None and named.peer is not None and name_of(named.peer) != name:
             raise InvalidRequest(
-                f"the node that was at {address} is at {named.peer} now; another one needs an address that none has had"
+                f"the node that was at {address} is at {named.peer} now; a new node needs an address that has not "
+                "been used before"
             )
         return name if known is None else known.name
 
@@ -385,12 +391,12 @@ class Member:
         self.node.client.within(_ASK_SECONDS).execute(*command)
 
 
-def _everywhere(address: Address) -> Address:
+def _wildcard(address: Address) -> Address:
     """Return the wildcard address with the port of `address`. The advertised host may be that of a NAT router."""
     return Address("::" if ":" in address.host else "0.0.0.0", address.port)  # noqa: S104 # a password is required
 
 
-def _place_near(other: Address) -> Address:
+def _free_address_near(other: Address) -> Address:
     """Return a free port on the local interface that routes to `other`."""
     family = socket.AF_INET6 if ":" in other.host else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as way, socket.socket(family) as port:

@@ -63,14 +63,15 @@ def read_files(journal: Path | None, dump: Path | None, methods: Sequence[str], 
         raise
     except Exception as error:  # a truncated file or a pickle may raise anything
         hint = (
-            "; what belongs to a script, and to no module, is found by takeOver in that script alone"
+            "; classes defined in a script can be loaded only by calling takeOver in that script"
             if "__main__" in str(error)
             else ""
         )
-        raise InvalidRequest(f"what PySyncObj has left cannot be read: {error!r}{hint}") from error
+        raise InvalidRequest(f"PySyncObj's files cannot be read: {error!r}{hint}") from error
     if dump is not None and len(left.parts) != consumers:
         raise InvalidRequest(
-            f"the dump has the state of {len(left.parts)} consumers, and there are {consumers}; are they as they were?"
+            f"the dump has the state of {len(left.parts)} consumers, but the object has {consumers}; have the "
+            "consumers changed?"
         )
     return left
 
@@ -81,16 +82,16 @@ def _read(journal: Path | None, dump: Path | None, methods: Sequence[str], newes
     calls: list[tuple[int, Any]] = [(Kind.VERSION, version)] if version else []
     for command, index, _ in [] if journal is None else _entries(journal):
         if index > last + 1:
-            raise InvalidRequest(f"the journal begins with entry {index}, and what came before it is not in the dump")
+            raise InvalidRequest(f"the journal begins with entry {index}, and the earlier entries are not in the dump")
         if index <= last:
             continue
         last = index
         if command[0] == Kind.CALL:
-            said = unpickle(command[1:])
-            number, *arguments = said if isinstance(said, tuple) else (said,)
+            fields = unpickle(command[1:])
+            number, *arguments = fields if isinstance(fields, tuple) else (fields,)
             if number >= len(methods):
                 raise InvalidRequest(
-                    f"entry {index} calls method {number}, and there are {len(methods)}; are the classes as they were?"
+                    f"entry {index} calls method {number}, but there are only {len(methods)}; have the classes changed?"
                 )
             calls.append((Kind.CALL, (methods[number], *arguments)))
         elif command[0] == Kind.VERSION:
@@ -100,7 +101,7 @@ def _read(journal: Path | None, dump: Path | None, methods: Sequence[str], newes
             calls.append((Kind.VERSION, version))  # a no-op that keeps later calls at their indexes
     if version > newest:
         raise InvalidRequest(
-            f"version {version} of the code was in use, and there is {newest}; are the classes as they were?"
+            f"version {version} of the code was in use, but this program has only {newest}; have the classes changed?"
         )
     return Left(members, parts, calls, last)
 
@@ -118,7 +119,7 @@ def _entries(journal: Path) -> list[tuple[bytes, int, int]]:
         raise FileNotFoundError(f"there is no file {journal}")
     with journal.open("rb") as file:
         if file.read(len(APP_NAME)) != APP_NAME:
-            raise InvalidRequest(f"{journal} is no journal of PySyncObj")
+            raise InvalidRequest(f"{journal} is not a PySyncObj journal")
     with tempfile.TemporaryDirectory() as directory:
         found = createJournal(shutil.copy(journal, directory))
         try:

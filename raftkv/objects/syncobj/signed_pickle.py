@@ -48,15 +48,15 @@ class Signer:
         """Return `data` prefixed with its signature."""
         return hmac.digest(self._key, data, "sha256") + data
 
-    def open(self, sealed: bytes) -> bytes:
+    def open(self, signed: bytes) -> bytes:
         """Verify the signature and return the data.
 
         Raises:
             Corrupt: The signature is invalid.
         """
-        code, data = sealed[:_CODE_BYTES], sealed[_CODE_BYTES:]
+        code, data = signed[:_CODE_BYTES], signed[_CODE_BYTES:]
         if not hmac.compare_digest(code, hmac.digest(self._key, data, "sha256")):
-            raise Corrupt("it was not written by a member of the cluster, or by one with another password")
+            raise Corrupt("invalid signature: it was not written by a member of the cluster with the same password")
         return data
 
 

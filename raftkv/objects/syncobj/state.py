@@ -52,7 +52,7 @@ class ObjectState:
         self,
         owner: object,
         consumers: Sequence[SyncObjConsumer],
-        seal: Signer,
+        signer: Signer,
         version_changed: Callable[[int, int], None],
     ) -> None:
         self.version = 0
@@ -66,14 +66,14 @@ class ObjectState:
         self._position = CallPosition(0, 0)
         self._owner = owner
         self.consumers = consumers
-        self._seal = seal
+        self._signer = signer
         self._version_changed = version_changed
         self._methods: dict[str, Callable[..., object]] = {}
         self._versions: dict[FunctionKey, list[int]] = {}
         self._numbers: list[tuple[int, int, str]] = []
         """The (version, consumer number, name) of each method."""
         self._applying: int | None = None
-        self._first = b""
+        self._initial = b""
         for number, part in enumerate((owner, *consumers)):
             for name, function in _replicated(part):
                 self._add(number, part, name, function)
@@ -97,12 +97,12 @@ class ObjectState:
         Raises:
             SyncObjException: An attribute cannot be pickled.
         """
-        self._first = self._pickled()
+        self._initial = self._pickled()
 
     @property
-    def is_first(self) -> bool:
+    def is_initial(self) -> bool:
         """Whether the state equals the initial one. An empty journal is no test: lock managers log calls while idle."""
-        return self._pickled() == self._first
+        return self._pickled() == self._initial
 
     def method_for(self, function: FunctionKey) -> str:
         """Return the name of the method that implements `function` in the active code version.
@@ -145,7 +145,7 @@ class ObjectState:
         try:
             kind, command = Kind(record[0]), unpickle(record[1:])
         except Exception as error:
-            raise InvariantBroken(f"this program cannot read what another has called: {error!r}") from error
+            raise InvariantBroken(f"this program cannot unpickle another program's call: {error!r}") from error
         position = self._position = CallPosition(next_index(self.last_index, time_ms), appended_number(record))
         outcome = self._take_over(unpickle(zlib.decompress(command))) if kind is Kind.LEFT else self._do(kind, command)
         self.last_index = position.index
@@ -175,8 +175,8 @@ class ObjectState:
         Raises:
             InvariantBroken: The method does not exist.
         """
-        said: list[Any] = [*command] if isinstance(command, tuple) else [command]
-        name, args, kwargs = said + [(), {}][len(said) - 1 :]
+        fields: list[Any] = [*command] if isinstance(command, tuple) else [command]
+        name, args, kwargs = fields + [(), {}][len(fields) - 1 :]
         method = self._methods.get(str(name))
         if method is None:
             raise InvariantBroken(
@@ -200,7 +200,7 @@ class ObjectState:
         """
         if version > self.newest:
             raise InvariantBroken(
-                f"the cluster uses version {version} of the code, and this program {self.newest}: bring it up to date"
+                f"the cluster uses version {version} of the code, and this program {self.newest}: upgrade this program"
             )
         if version > self.version:
             before, self.version = self.version, version
@@ -208,7 +208,7 @@ class ObjectState:
 
     def snapshot(self) -> bytes:
         """Return the signed pickle of the whole state."""
-        return self._seal.close(marked(Kind.STATE, with_number(self._pickled(), self.last_index)))
+        return self._signer.close(marked(Kind.STATE, with_number(self._pickled(), self.last_index)))
 
     def restore(self, snapshot: bytes) -> None:
         """Replace the state with `snapshot`.
@@ -216,10 +216,10 @@ class ObjectState:
         Attributes that an older snapshot lacks get their initial values. Unpicklable attributes such as locks, which
         the program has set since, are kept.
         """
-        data = self._seal.open(snapshot)
+        data = self._signer.open(snapshot)
         if data[0] != Kind.STATE:
-            raise Corrupt("a checkpoint holds something else")
-        _, first, first_parts = unpickle(self._first)
+            raise Corrupt("the snapshot does not hold a state")
+        _, first, first_parts = unpickle(self._initial)
         version, members, parts = unpickle(data[1:])
         members = {**first, **members}
         vars(self._owner).update(members)  # in one step, because other threads may be reading
@@ -275,7 +275,8 @@ def _unpicklable(owners: Sequence[tuple[object, Members]]) -> str | None:
                 pickled(value)
             except Exception as error:
                 return (
-                    f"the member {name} of {type(owner).__name__} cannot be pickled ({error!r}), so it cannot be replicated; set it before "
-                    "the constructor of SyncObj or SyncObjConsumer is called: then it belongs to this process alone"
+                    f"the member {name} of {type(owner).__name__} cannot be pickled ({error!r}), so it cannot be "
+                    "replicated; set it before the constructor of SyncObj or SyncObjConsumer is called: it then "
+                    "stays local to this process"
                 )
     return None

@@ -27,14 +27,14 @@ from raftkv.objects.machine.journal import START
 from raftkv.objects.syncobj.admin import Admin, perform
 from raftkv.objects.syncobj.calls import Callback
 from raftkv.objects.syncobj.engine import Engine
-from raftkv.objects.syncobj.member import Cluster, Member, Seen, SyncObjConf, in_brackets
+from raftkv.objects.syncobj.member import ClusterStatus, Member, MemberStatus, SyncObjConf, in_brackets
 from raftkv.objects.syncobj.old_files import read_files
 from raftkv.objects.syncobj.signed_pickle import Kind, Signer, pickled, secret_of
 from raftkv.objects.syncobj.state import FunctionKey, ObjectState
 
 _CONNECTED: Final = 2
 _PAUSE_SECONDS: Final = 0.02
-_HAS_STATE: Final = "this cluster has a state already; begin a new one for that of PySyncObj"
+_HAS_STATE: Final = "this cluster has a state already; import PySyncObj's files into a new cluster"
 _events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
 
 
@@ -65,22 +65,22 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     ) -> None:
         if nodeClass is not TCPNode or transport is not None or transportClass is not TCPTransport:
             raise InvalidSettings(
-                "nodeClass, transport and transportClass have no meaning here: nodes speak raftkv's protocol over TCP"
+                "nodeClass, transport and transportClass are not supported: nodes speak raftkv's protocol over TCP"
             )
         conf = SyncObjConf() if conf is None else conf
         conf.validate()
         if conf.serializer is not None:
             raise InvalidSettings(
-                "conf.serializer has no meaning here: give the members __getstate__ and __setstate__, or _serialize"
+                "conf.serializer is not supported: give the members __getstate__ and __setstate__, or _serialize"
             )
         own = None if selfNode is None else _address(selfNode)
         others = dict.fromkeys(_address(other) for other in otherNodes if _address(other) != own)
         parts = [_consumer(one) for one in consumers or ()]
         secret = secret_of(conf.password)
-        seal = Signer(secret)
-        state = ObjectState(self, parts, seal, self.__version_changed)
+        signer = Signer(secret)
+        state = ObjectState(self, parts, signer, self.__version_changed)
         admin = Admin(functools.partial(perform, self), conf.password)
-        self.__engine = Engine(Member(own, others, conf, secret, admin), state, seal, conf)
+        self.__engine = Engine(Member(own, others, conf, secret, admin), state, signer, conf)
         self.__given = frozenset(map(_node, others))
         self.__self = None if own is None else _node(own)
         self.__since = time.monotonic()
@@ -123,7 +123,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
 
     def _applyCommand(self, command: bytes, callback: Callback | None, commandType: int | None = None) -> None:  # noqa: N802, N803
         if commandType not in (None, Kind.CALL):
-            raise SyncObjException("only calls of methods go this way")
+            raise SyncObjException("_applyCommand supports only method calls")
         self.__engine.submit(command, callback, Kind.CALL)
 
     def __node_local(self, name: str) -> None:
@@ -179,7 +179,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     def tick_thread_alive(self) -> bool:
         """Return whether the automatic tick thread is running."""
         self.__node_local("tick_thread_alive")
-        return self.__engine.ticks_alone
+        return self.__engine.has_tick_thread
 
     def doTick(self, timeToWait: float = 0.0) -> None:  # noqa: N802, N803
         """Apply new calls and run their callbacks.
@@ -191,7 +191,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             SyncObjException: `autoTick` is on.
         """
         if self.conf.autoTick:
-            raise SyncObjException("the object ticks by itself: doTick is for autoTick=False")
+            raise SyncObjException("doTick requires autoTick=False")
         self.__engine.tick(timeToWait)
 
     def addOnTickCallback(self, callback: Callable[[], object]) -> None:  # noqa: N802
@@ -234,19 +234,17 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         end_s = time.monotonic() + timeout
         engine = self.__engine
         if engine.in_tick:
-            raise SyncObjException(
-                "a callback cannot wait for the state to be taken over; do that before or beside the ticks"
-            )
+            raise SyncObjException("takeOver cannot be called from a callback; call it outside the ticks")
         with engine.ticked():
             while not self.isReady():
-                engine.host.check()
+                engine.follower.check()
                 if time.monotonic() > end_s:
                     raise SyncObjException("Timeout") from Unavailable(
                         "a majority of the nodes has to run, and all if the cluster is new"
                     )
                 time.sleep(_PAUSE_SECONDS)
-            with engine.host.lock:
-                if engine.host.place != START and not engine.state.is_first:
+            with engine.follower.lock:
+                if engine.follower.place != START and not engine.state.is_initial:
                     raise SyncObjException(_HAS_STATE)
             journal, dump = (None if file is None else Path(file) for file in (journalFile, fullDumpFile))
             state = engine.state
@@ -273,7 +271,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         state = self.__engine.state
         if not state.version <= newVersion <= state.newest:
             raise SyncObjException(
-                f"version {newVersion} is not to be had: {state.version} is in use, and this program has {state.newest}"
+                f"version {newVersion} is not available: {state.version} is in use, and this program has {state.newest}"
             )
         self.__engine.submit(pickled(newVersion), callback, Kind.VERSION)
 
@@ -311,24 +309,24 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     def isNodeConnected(self, node: Node) -> bool:  # noqa: N802
         """Return whether `node` is reachable from this node."""
         self.__node_local("isNodeConnected")
-        seen = self.__seen.at(_address(node))
-        return seen is not None and seen.role != "unreachable"
+        view = self.__view.at(_address(node))
+        return view is not None and view.role != "unreachable"
 
     @property
-    def __seen(self) -> Cluster:
+    def __view(self) -> ClusterStatus:
         return self.__engine.member.cluster()
 
     @property
-    def __own(self) -> Seen:
+    def __own(self) -> MemberStatus:
         member = self.__engine.member
-        return member.cluster().node(member.name) or Seen(member.name, "follower")
+        return member.cluster().node(member.name) or MemberStatus(member.name, "follower")
 
     def __others(self, follow: bool) -> set[TCPNode]:
         own = self.__engine.member.name
         return {
             _node(node.peer)
-            for node in self.__seen.nodes
-            if node.name != own and node.only_follows is follow and node.peer
+            for node in self.__view.nodes
+            if node.name != own and node.is_standby is follow and node.peer
         }
 
     @property
@@ -341,13 +339,13 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     def otherNodes(self) -> set[TCPNode]:  # noqa: N802
         """The other voters, including those that are still catching up."""
         self.__node_local("otherNodes")
-        return self.__others(follow=False) if self.__seen.nodes else set(self.__given)
+        return self.__others(follow=False) if self.__view.nodes else set(self.__given)
 
     @property
     def readonlyNodes(self) -> set[TCPNode]:  # noqa: N802
         """The other read-only nodes that are currently reachable."""
         self.__node_local("readonlyNodes")
-        gone = {_node(node.peer) for node in self.__seen.nodes if node.role == "unreachable" and node.peer}
+        gone = {_node(node.peer) for node in self.__view.nodes if node.role == "unreachable" and node.peer}
         return self.__others(follow=True) - gone
 
     @property
@@ -368,7 +366,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         own = self.__own
         return (own.committed or 0) + self.__offset(own)
 
-    def __offset(self, own: Seen) -> int:
+    def __offset(self, own: MemberStatus) -> int:
         """Return the offset that converts the node's log indexes to positions and preserves their differences."""
         return max(self.__engine.state.last_index - (own.applied or 0), 0)
 
@@ -376,13 +374,13 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     def raftCurrentTerm(self) -> int:  # noqa: N802
         """The node's term. In a replicated method, the term in which the call was made, equal on all replicas."""
         call = self.__engine.state.running_call
-        return self.__seen.term if call is None else call.term
+        return self.__view.term if call is None else call.term
 
     @property
     def hasQuorum(self) -> bool:  # noqa: N802
         """Whether a majority of the voters is reachable."""
         self.__node_local("hasQuorum")
-        voters = [node for node in self.__seen.nodes if node.votes]
+        voters = [node for node in self.__view.nodes if node.votes]
         return 2 * sum(node.role != "unreachable" for node in voters) > len(voters)
 
     @property
@@ -398,9 +396,9 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     def getStatus(self) -> dict[str, Any]:  # noqa: N802
         """Return the status of this node and its peers, with PySyncObj's keys."""
         self.__node_local("getStatus")
-        seen = self.__engine.member.cluster(now=True)
+        view = self.__engine.member.cluster(now=True)
         own, others, readers = self.__own, self.otherNodes, self.readonlyNodes
-        leader, offset = seen.node(seen.leader), self.__offset(own)
+        leader, offset = view.node(view.leader), self.__offset(own)
         status: dict[str, Any] = {
             "version": VERSION,
             "revision": "raftkv",
@@ -415,12 +413,12 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             "log_len": self._getRaftLogSize(),
             "last_applied": (own.applied or 0) + offset,
             "commit_idx": (own.committed or 0) + offset,
-            "raft_term": seen.term,
+            "raft_term": view.term,
         }
         leads = leader is own or self._isLeader()
         known = {
             _node(node.peer): (node.last or 0) + offset
-            for node in seen.nodes
+            for node in view.nodes
             if leads and node.name != own.name and node.peer
         }
         status |= {
@@ -455,7 +453,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
 
     def _getLeader(self) -> TCPNode | None:  # noqa: N802
         self.__node_local("_getLeader")
-        leader = self.__seen.node(self.__seen.leader)
+        leader = self.__view.node(self.__view.leader)
         return None if leader is None or leader.peer is None else _node(leader.peer)
 
     def _getTerm(self) -> int:  # noqa: N802

@@ -130,7 +130,7 @@ def test_a_line_that_no_node_answers_ends_the_lines() -> None:
     result, asked = run(stdin=b"MULTI\nPING gone\nEXEC\n")
     assert result.exit_code == 1
     assert "line 2" in result.stderr
-    assert "nothing of the transaction" in result.stderr
+    assert "transaction did not happen" in result.stderr
     assert [b"EXEC"] not in asked
 
 

@@ -1,4 +1,4 @@
-"""Both clients against a real Redis: what is sent is right, and what is answered becomes what the methods promise."""
+"""Both clients against a real Redis: requests are correct, and replies are converted as the methods document."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The methods of hashes, lists, sets and sorted sets, against redis-py: what both are told by the same server is the same."""
+"""The collection commands return the same results as redis-py against the same server."""
 
 from __future__ import annotations
 
@@ -368,7 +368,7 @@ def test_what_was_refused_while_it_waited_waits_for_the_rest() -> None:
     assert stand.do(command) == [None]
     assert waits[0] == b"30"
     assert 9.5 < float(waits[1]) <= 10
-    stand.core.topology.asks(stand.world.now_s)
+    stand.core.topology.start_refresh(stand.world.now_s)
     flow = stand.core.perform(stand.slot, [command], 5.0)
     effect = flow.send(None)
     assert isinstance(effect, Exchange)

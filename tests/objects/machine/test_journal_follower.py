@@ -1,4 +1,4 @@
-"""States that follow a journal."""
+"""The journal and its follower."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from raftkv.errors import Corrupt
 from raftkv.objects.machine import journal as journal_module
 from raftkv.objects.machine import journal_follower as host_module
 from raftkv.objects.machine.journal import START, EntryId, Journal
-from raftkv.objects.machine.journal_follower import Host
+from raftkv.objects.machine.journal_follower import JournalFollower
 from tests.objects.conftest import node_at
 
 
@@ -43,10 +43,10 @@ class Words:
 
 
 @contextmanager
-def following(node: Node | Client[bytes], name: str) -> Iterator[tuple[Host, Words]]:
+def following(node: Node | Client[bytes], name: str) -> Iterator[tuple[JournalFollower, Words]]:
     """A state that follows the journal `name`."""
     words = Words()
-    host = Host(Journal(node, name), words)
+    host = JournalFollower(Journal(node, name), words)
     host.open(10)
     host.run()
     try:
@@ -60,7 +60,7 @@ def test_all_states_become_the_same(node: Node) -> None:
     with following(node, "same") as (one, first), following(node, "same") as (two, second):
         outcomes: list[object] = []
 
-        def work(host: Host, letter: str) -> None:
+        def work(host: JournalFollower, letter: str) -> None:
             for number in range(50):
                 outcomes.append(host.call(f"{letter}{number}".encode(), 10))  # noqa: PERF401 - the others do too
 
@@ -81,10 +81,10 @@ def test_all_states_become_the_same(node: Node) -> None:
 @pytest.mark.long
 def test_a_checkpoint_takes_the_place_of_records(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """The journal stays short, whoever comes later has all of it, and who was behind is told what cannot be known any more."""
-    monkeypatch.setattr(host_module, "_LEAST_JOURNAL_BYTES", 2000)
+    monkeypatch.setattr(host_module, "_MIN_SNAPSHOT_THRESHOLD_BYTES", 2000)
     monkeypatch.setattr(journal_module, "_PIECE_BYTES", 100)
     words = Words()
-    slow = Host(Journal(node, "long"), words)
+    slow = JournalFollower(Journal(node, "long"), words)
     slow.open(10)
     told: list[object] = []
     slow.submit(b"mine", told.append)
@@ -107,14 +107,14 @@ def test_a_checkpoint_takes_the_place_of_records(node: Node, monkeypatch: pytest
 def test_what_a_checkpoint_does_not_have_stays() -> None:
     """A state is saved while the journal goes on: whoever comes then has the records behind the checkpoint too, which are nowhere else."""
     with node_at(None) as alone:
-        host = Host(Journal(alone, "cut"), Words())
+        host = JournalFollower(Journal(alone, "cut"), Words())
         host.open(10)
         for word in (b"early", b"later"):
             host.submit(word, lambda outcome: None)
             assert host.send()
             if word == b"early":
                 assert host.follow(0)
-                host.checkpoint()
+                host.take_snapshot()
         assert host.save()
         host.close()
         with following(alone, "cut") as (_, next_one):
@@ -124,7 +124,7 @@ def test_what_a_checkpoint_does_not_have_stays() -> None:
 def test_what_was_not_sent_never_happens(node: Node) -> None:
     """The time of a call is over while the record is in the queue, or while nobody reads what became of it."""
     words = Words()
-    host = Host(Journal(node, "late"), words)
+    host = JournalFollower(Journal(node, "late"), words)
     host.open(10)
     with pytest.raises(raftkv.Unavailable, match="did not happen"):
         host.call(b"never", 0.01)
@@ -162,7 +162,7 @@ def test_an_error_of_the_state_ends_the_following(node: Node) -> None:
         def apply(self, record: bytes, time_ms: int) -> object:
             raise ZeroDivisionError("oh")
 
-    host = Host(Journal(node, "broken"), Broken())
+    host = JournalFollower(Journal(node, "broken"), Broken())
     host.open(10)
     host.run()
     with pytest.raises(raftkv.Uncertain, match="oh"):
@@ -207,19 +207,19 @@ def test_older_entries_are_read(node: Node) -> None:
 def test_what_is_no_entry_is_not_passed_over(node: Node) -> None:
     """Something else has written to the stream: nobody knows what it meant, so no state goes on behind it."""
     node.client.xadd("foreign", {"records": b"hello"})
-    with pytest.raises(Corrupt, match="something else has written it"):
+    with pytest.raises(Corrupt, match="another program wrote it"):
         Journal(node, "foreign").read(START, 10, 0)
 
 
 def test_a_record_that_is_too_large_harms_no_other(node: Node) -> None:
     """What fits in no entry is refused when it is given, not when it is sent together with others; the largest goes with them."""
     words = Words()
-    host = Host(Journal(node, "large"), words)
+    host = JournalFollower(Journal(node, "large"), words)
     host.open(10)
     told: list[object] = []
     with pytest.raises(raftkv.InvalidRequest, match="too large"):
         host.submit(bytes(host_module.MOST_BYTES + 1), told.append)
-    for size in (1, host_module._BYTES_TOGETHER - 2, host_module.MOST_BYTES, 2):
+    for size in (1, host_module._MAX_BATCH_BYTES - 2, host_module.MOST_BYTES, 2):
         host.submit(bytes(size), told.append)
     while host.send():
         pass
@@ -235,8 +235,8 @@ def test_a_state_that_cannot_be_saved_is_followed_on(node: Node, monkeypatch: py
         def snapshot(self) -> bytes:
             raise ValueError("no")
 
-    monkeypatch.setattr(host_module, "_LEAST_JOURNAL_BYTES", 100)
-    host = Host(Journal(node, "unsaved"), Unsaved())
+    monkeypatch.setattr(host_module, "_MIN_SNAPSHOT_THRESHOLD_BYTES", 100)
+    host = JournalFollower(Journal(node, "unsaved"), Unsaved())
     host.open(10)
     host.run()
     assert [host.call(b"x", 10) for _ in range(5)] == [1, 2, 3, 4, 5]
@@ -276,7 +276,7 @@ def test_a_journal_that_was_deleted_is_followed_no_more(node: Node) -> None:
         assert words.words == [b"one"]
     with following(node, "deleted") as (host, later):
         assert later.words == [b"two"]
-        host.checkpoint()
+        host.take_snapshot()
         while not node.client.exists("deleted:checkpoint"):
             pass
         node.client.delete("deleted")
@@ -293,7 +293,7 @@ def test_the_end_of_a_journal_is_never_an_old_one(node: Node) -> None:
 def test_a_checkpoint_that_is_behind_the_state_is_not_loaded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """A node may have gone back to an older state between two reads. Records would be applied again on top of themselves."""
     words = Words()
-    host = Host(Journal(node, "back"), words)
+    host = JournalFollower(Journal(node, "back"), words)
     host.open(10)
     host.submit(b"one", lambda outcome: None)
     assert host.send()
@@ -307,10 +307,10 @@ def test_a_checkpoint_that_is_behind_the_state_is_not_loaded(node: Node, monkeyp
 
 def test_programs_that_end_at_once_leave_no_endless_journal(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each is gone before it has saved what it was to save, so one of them does it before anything else."""
-    monkeypatch.setattr(host_module, "_LEAST_JOURNAL_BYTES", 1000)
+    monkeypatch.setattr(host_module, "_MIN_SNAPSHOT_THRESHOLD_BYTES", 1000)
     for number in range(50):
         words = Words()
-        host = Host(Journal(node, "hurried"), words)
+        host = JournalFollower(Journal(node, "hurried"), words)
         host.open(10)
         told: list[object] = []
         host.submit(b"%d" % number, told.append)
@@ -331,16 +331,16 @@ def test_a_state_that_has_half_of_an_entry_is_shown_to_nobody(node: Node) -> Non
                 raise MemoryError
             return super().apply(record, time_ms)
 
-    host = Host(Journal(node, "half"), Half())
+    host = JournalFollower(Journal(node, "half"), Half())
     host.open(10)
     for word in (b"one", b"two"):
         host.submit(word, lambda outcome: None)
     assert host.send()
     with pytest.raises(MemoryError):
         host.follow(0)
-    with pytest.raises(raftkv.Unavailable, match="followed no more"):
+    with pytest.raises(raftkv.Unavailable, match="no longer followed"):
         host.check()
-    host.checkpoint()
+    host.take_snapshot()
     host.save()
     with following(node, "half") as (_, later):
         assert later.words == [b"one", b"two"]
@@ -371,7 +371,7 @@ def test_a_patient_host_keeps_the_order(node: Node) -> None:
             return super().append(records, timeout_s)
 
     words, journal = Words(), Blocked(node, "patient")
-    host = Host(journal, words, patient=True)
+    host = JournalFollower(journal, words, patient=True)
     told: list[object] = []
     names = [host.submit(word, told.append) for word in (b"one", b"never", b"two")]
     assert host.send()
@@ -397,12 +397,12 @@ def test_nobody_waits_until_the_state_is_saved(node: Node) -> None:
             saving.set()
             return go_on.wait(60) and super().save(place, state)
 
-    host = Host(Slow(node, "saving"), Words())
+    host = JournalFollower(Slow(node, "saving"), Words())
     host.open(10)
     host.run()
     try:
         assert host.call(b"one", 10) == 1
-        host.checkpoint()
+        host.take_snapshot()
         assert saving.wait(10)
         assert host.call(b"two", 10) == 2
     finally:
@@ -419,7 +419,7 @@ def test_an_entry_that_was_interrupted_is_not_applied_again(node: Node) -> None:
             raise KeyboardInterrupt
 
     words = Interrupted()
-    host = Host(Journal(node, "interrupted"), words)
+    host = JournalFollower(Journal(node, "interrupted"), words)
     host.submit(b"one", lambda outcome: None)
     assert host.send()
     with pytest.raises(KeyboardInterrupt):

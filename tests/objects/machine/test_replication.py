@@ -1,4 +1,4 @@
-"""Machines of a program's own, kept by a cluster."""
+"""User-defined machines replicated through a cluster."""
 
 from __future__ import annotations
 
@@ -94,9 +94,9 @@ def test_what_comes_from_a_machine_is_a_copy(node: Node) -> None:
         bank.deposit("alice", 5)
         bank.accounts_of(["alice"])["alice"].balance = 100
         assert bank.balance("alice") == 5
-        with pytest.raises(AttributeError, match="read it by a query"):
+        with pytest.raises(AttributeError, match="read it with a query"):
             _ = bank.accounts
-        with pytest.raises(AttributeError, match="change it by a command"):
+        with pytest.raises(AttributeError, match="change it with a command"):
             bank.accounts = {}
 
 
@@ -117,7 +117,7 @@ def test_what_is_not_of_its_type_is_refused_before_it_is_sent(node: Node) -> Non
 
     with Wrong.replicated(node, "wrong") as wrong:
         length = node.client.xlen("wrong")
-        with pytest.raises(raftkv.InvalidRequest, match=r"Wrong.add .* Expected `str`, got `int`"):
+        with pytest.raises(raftkv.InvalidRequest, match=r"Wrong.add: Expected `str`, got `int`"):
             wrong.add(1)  # type: ignore[arg-type]  # what is tested
         with pytest.raises(TypeError, match="missing a required argument"):
             wrong.add()  # type: ignore[call-arg]  # what is tested
@@ -135,10 +135,10 @@ def test_a_new_version_is_used_when_all_nodes_know_it(node: Node) -> None:
         with NewBank.replicated(node, "versions") as new:
             assert new.deposit("alice", 5) == 5
             with pytest.raises(
-                raftkv.Unavailable, match=r"version 2 of NewBank.deposit is not used before .* all nodes have it"
+                raftkv.Unavailable, match=r"version 2 of NewBank.deposit is not active until .* all nodes support it"
             ):
                 new.deposit("alice", 5, "a gift")
-            with pytest.raises(raftkv.Unavailable, match=r"version 1 of NewBank.end is not used"):
+            with pytest.raises(raftkv.Unavailable, match=r"version 1 of NewBank.end is not active"):
                 new.end()
             with pytest.raises(TypeError, match="too many"):
                 new.deposit("alice", 5, "a gift", "or not")  # type: ignore[call-arg]  # what is tested
@@ -206,7 +206,7 @@ def test_programs_are_replaced_one_after_the_other(make_node: MakeNode) -> None:
         new = banks[number] = NewBank.replicated(node.start(), "bank")
         assert new.within(30).deposit("alice", 1) == 2 * number + 2
         if number < 2:
-            with pytest.raises(raftkv.Unavailable, match="not used before the programs of all nodes have it"):
+            with pytest.raises(raftkv.Unavailable, match="not active until the programs on all nodes support it"):
                 new.deposit("alice", 1, "a gift")
     assert new.deposit("alice", 1, "a gift") == 7
     for bank in banks:
@@ -226,7 +226,7 @@ def _refusal(old: Bank) -> bool:
     try:
         old.since()
     except raftkv.Unavailable as error:
-        return "run the program that the others run" in str(error)
+        return "run the same code everywhere" in str(error)
     return False
 
 
@@ -271,10 +271,10 @@ def test_a_consistent_query_waits_for_what_others_have_written(node: Node) -> No
     """Another one answers at once, with what this process has."""
     with Bank.replicated(node, "late reader") as bank, Bank.replicated(node, "late reader") as late:
         late.deposit("alice", 1)
-        with late._replica._host.lock:  # type: ignore[attr-defined]  # so that it hears nothing
+        with late._replica._follower.lock:  # type: ignore[attr-defined]  # so that it hears nothing
             assert bank.deposit("alice", 1) == 2
             assert late.balance("alice") == 1
-            with pytest.raises(raftkv.Unavailable, match=r"was behind for 0\.2 s"):
+            with pytest.raises(raftkv.Unavailable, match=r"did not catch up within 0\.2 s"):
                 late.within(0.2).consistent().balance("alice")
         assert late.consistent().balance("alice") == 2
 
@@ -284,7 +284,7 @@ def test_a_call_in_a_version_that_was_replaced_meanwhile_is_made_in_the_new_one(
     node.client.hset("late:programs", "n2", msgspec.json.encode({"deposit": [1]}))
     with raftkv.connect(node.url) as client, NewBank.replicated(client, "late") as late:
         node.client.delete("late:programs")
-        with late._replica._host.lock, NewBank.replicated(client, "late") as other:  # type: ignore[attr-defined]  # so that it hears nothing
+        with late._replica._follower.lock, NewBank.replicated(client, "late") as other:  # type: ignore[attr-defined]  # so that it hears nothing
             assert other.deposit("alice", 5, "new") == 5
         assert late.deposit("alice", 1) == 6
         assert late.accounts_of(["alice"])["alice"].notes == ["new", ""]
@@ -337,7 +337,7 @@ def test_a_constant_that_could_change_is_refused(node: Node) -> None:
         def open(self, name: str) -> None:
             self.accounts[name] = 0
 
-    with pytest.raises(raftkv.InvalidSettings, match=r"Full\.accounts is Final"):
+    with pytest.raises(raftkv.InvalidSettings, match=r"Full\.accounts is mutable but Final"):
         Full.replicated(node, "full")
 
 
@@ -352,7 +352,7 @@ def test_a_command_may_not_ask_the_cluster(node: Node) -> None:
 
     with Bank.replicated(node, "inner") as bank, Outer.replicated(node, "outer") as outer:
         banks.append(bank)
-        with pytest.raises(raftkv.InvalidRequest, match=r"Outer\.act asks for deposit of the replicated inner"):
+        with pytest.raises(raftkv.InvalidRequest, match=r"Outer\.act calls deposit on the replicated machine inner"):
             outer.act()
         assert bank.deposit("alice", 1) == 1
 
@@ -363,9 +363,9 @@ def test_a_node_that_has_ended_is_no_place_to_read_from(make_node: MakeNode) -> 
     with node:
         bank = Bank.replicated(node, "bank")
         bank.deposit("alice", 1)
-    with pytest.raises(raftkv.Unavailable, match="does not run"):
+    with pytest.raises(raftkv.Unavailable, match="is not running"):
         bank.balance("alice")
-    with pytest.raises(raftkv.Unavailable, match="does not run"):
+    with pytest.raises(raftkv.Unavailable, match="is not running"):
         bank.deposit("alice", 1)
     bank.close()
     with node, Bank.replicated(node, "bank") as again:
@@ -425,7 +425,7 @@ def test_a_class_that_cannot_be_replicated_is_refused(node: Node) -> None:
 
     for kind, message in (
         (Timed, r"Timed\.now needs another name"),
-        (Begun, r"Begun\(\) is not a state to begin with"),
+        (Begun, r"Begun\(\) does not give an initial state"),
         (Silent, "Silent.add has no annotation for amount, return"),
         (Loose, r"Loose.add takes \*amounts: 'int'"),
         (Taken, "Taken.close needs another name"),
@@ -480,7 +480,7 @@ def test_a_state_that_cannot_be_saved_is_no_end(node: Node) -> None:
 
     with Large.replicated(node, "large") as large:
         assert large.add(100) == 1
-        large._replica._host.checkpoint()  # type: ignore[attr-defined]  # as it comes when the journal is long
+        large._replica._follower.take_snapshot()  # type: ignore[attr-defined]  # as it comes when the journal is long
         assert large.add(1) == 2
         with Large.replicated(node, "large") as later:
             assert later.add(1) == 3
@@ -572,7 +572,7 @@ def test_a_machine_waits_for_no_node_that_is_gone(make_node: MakeNode) -> None:
 def test_to_show_a_machine_waits_for_no_command(node: Node) -> None:
     """A debugger has stopped the thread that runs it, or this process was forked while it ran: nobody gives the lock back."""
     with Bank.replicated(node, "shown") as bank, ThreadPoolExecutor(1) as other:
-        with bank._replica._host.lock:  # type: ignore[attr-defined]
+        with bank._replica._follower.lock:  # type: ignore[attr-defined]
             shown = other.submit(repr, bank)
-            assert "a command runs" in shown.result(10)
+            assert "busy with a command" in shown.result(10)
         assert repr(bank) == "<replicated Bank(accounts={}, opened=None)>"

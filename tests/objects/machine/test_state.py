@@ -1,4 +1,4 @@
-"""The state of a machine without a cluster: what records make of it, and what is left after an exception and a checkpoint."""
+"""A machine's state without a cluster: applying records, rollback and snapshots."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_an_exception_after_a_checkpoint_goes_back_to_what_was_loaded() -> None:
 
 def test_the_state_is_saved_now_and_then_so_that_to_undo_stays_cheap(monkeypatch: pytest.MonkeyPatch) -> None:
     """However long nobody has asked for a checkpoint, few commands are run again after an exception."""
-    monkeypatch.setattr(machine_state, "_LEAST_BYTES", 1000)
+    monkeypatch.setattr(machine_state, "_MIN_REPLAY_BYTES", 1000)
     state = begun()
     for number in range(100):
         deposit(state, "alice", 1, number + 2)
@@ -96,11 +96,11 @@ class Shop(raftkv.Machine):
 def test_what_is_in_two_places_is_not_saved(monkeypatch: pytest.MonkeyPatch) -> None:
     """It would be two objects in a process that begins with that. The state goes on as it is, also after a command that was undone; where
     commands are checked before, the first that does so is refused."""
-    monkeypatch.setattr(machine_state, "_LEAST_BYTES", 1)
+    monkeypatch.setattr(machine_state, "_MIN_REPLAY_BYTES", 1)
     state = MachineState(Shop)
     state.apply(state.activation_record({"place": 1, "fill": 1}), 1)
     with pytest.raises(raftkv.InvalidRequest, match="one list is in two places"):
-        state.rehearse(state.call("place", ("one",), {}))
+        state.dry_run(state.call("place", ("one",), {}))
     calls = [("place", "one", None), ("fill", 60, 40), ("fill", -1, Raised), ("fill", 30, 10)]
     for time_ms, (name, argument, outcome) in enumerate(calls, 2):
         come = state.apply(msgspec.msgpack.encode(state.call(name, (argument,), {})), time_ms)
@@ -150,7 +150,7 @@ def test_an_int_in_a_field_for_floats_stays_one() -> None:
     other.restore(one.snapshot())
     assert repr(other.machine) == repr(one.machine)
     assert str(2**53 + 1) in repr(other.machine)
-    one.rehearse(one.call("read", ("cellar", 3), {}))
+    one.dry_run(one.call("read", ("cellar", 3), {}))
 
 
 class Half(raftkv.Machine):
@@ -172,11 +172,11 @@ class Half(raftkv.Machine):
 def test_a_state_that_would_not_come_back_is_not_saved(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody could begin with such a checkpoint, and what made the state would be gone from the log. The state that is there goes on; where
     commands are checked before, the first that does so is refused."""
-    monkeypatch.setattr(machine_state, "_LEAST_BYTES", 1)
+    monkeypatch.setattr(machine_state, "_MIN_REPLAY_BYTES", 1)
     state = MachineState(Half)
     state.apply(state.activation_record({"halve": 1, "fail": 1}), 1)
     with pytest.raises(raftkv.InvalidRequest, match="could not be saved"):
-        state.rehearse(state.call("halve", (), {}))
+        state.dry_run(state.call("halve", (), {}))
     for _ in range(3):
         assert state.apply(msgspec.msgpack.encode(state.call("halve", (), {})), 2) == Returned(None)
         assert isinstance(state.apply(msgspec.msgpack.encode(state.call("fail", (), {})), 3), Raised)
@@ -241,7 +241,7 @@ class Savings(Account):
         ("save", "Savings"),
         ("note", "date"),
         ("choose", "Unit"),
-        ("open", "time of the zone here"),
+        ("open", "datetime in the zone here"),
     ],
 )
 def test_what_would_come_back_as_another_type_is_not_saved(command: str, kind: str) -> None:
@@ -250,7 +250,7 @@ def test_what_would_come_back_as_another_type_is_not_saved(command: str, kind: s
     state.apply(state.activation_record({command: 1}), 1)
     call = state.call(command, ("a",), {})
     with pytest.raises(raftkv.InvalidRequest, match=f"a {kind} is in the state"):
-        state.rehearse(call)
+        state.dry_run(call)
     assert isinstance(state.apply(msgspec.msgpack.encode(call), 2), Returned)
     with pytest.raises(ValueError, match=f"a {kind} is in the state"):
         state.snapshot()
@@ -313,7 +313,7 @@ def test_what_annotations_name_is_saved() -> None:
     """However they name it: as a part of a union, with a parameter or with a limit."""
     state, other = MachineState(Everything), MachineState(Everything)
     state.apply(state.activation_record({"fill": 1}), 1)
-    state.rehearse(state.call("fill", (), {}))
+    state.dry_run(state.call("fill", (), {}))
     assert state.apply(msgspec.msgpack.encode(state.call("fill", (), {})), 2) == Returned(None)
     other.restore(state.snapshot())
     assert other.machine == state.machine
@@ -326,7 +326,7 @@ def test_the_first_state_is_one_that_comes_back() -> None:
     outcome = state.apply(msgspec.msgpack.encode(state.call("add", ("alice",), {})), 2)
     assert isinstance(outcome, Raised)
     assert isinstance(outcome.error, KeyError)
-    with pytest.raises(raftkv.InvalidSettings, match="comes back"):
+    with pytest.raises(raftkv.InvalidSettings, match="saved and restored"):
         MachineState(Counting)
 
 
@@ -351,9 +351,9 @@ def test_what_a_class_does_not_know_is_not_applied() -> None:
         old.apply(agreed, 10)
     with pytest.raises(UnknownFormat, match="version 2 of the command deposit"):
         old.restore(new.snapshot())
-    with pytest.raises(UnknownFormat, match="the checkpoint is not one of this Bank"):
+    with pytest.raises(UnknownFormat, match="the snapshot does not match this Bank"):
         old.restore(b"what")
-    with pytest.raises(raftkv.Corrupt, match="something else wrote it"):
+    with pytest.raises(raftkv.Corrupt, match="another program wrote it"):
         old.apply(b"what", 11)
     assert old.machine == Bank()
 
@@ -370,7 +370,7 @@ def test_a_command_that_is_not_the_same_twice_ends_the_following() -> None:
     moods = [1]
     state = begun(Moody)
     assert deposit(state, "alice", 1, 10) == Returned(1)
-    with pytest.raises(raftkv.InvariantBroken, match=r"Moody\.deposit is not deterministic: run again .* IndexError"):
+    with pytest.raises(raftkv.InvariantBroken, match=r"Moody\.deposit is not deterministic: replayed .* IndexError"):
         deposit(state, "alice", 1, 11)
 
 

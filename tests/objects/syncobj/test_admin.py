@@ -1,4 +1,4 @@
-"""PySyncObj's own command, `syncobj_admin`, asks nodes of raftkv."""
+"""PySyncObj's `syncobj_admin` command against raftkv nodes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pysyncobj.node import TCPNode
 from pysyncobj.utility import TcpUtility, UtilityException
 
 from raftkv.objects.syncobj import ReplDict, SyncObj, replicated
-from raftkv.objects.syncobj.admin import MOST_REQUESTS
+from raftkv.objects.syncobj.admin import MAX_REQUESTS
 from raftkv.objects.syncobj.signed_pickle import pickled
 from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import SECONDS, Counter, MakeObject, addresses
@@ -88,7 +88,7 @@ def test_the_version_is_set_by_the_command(make: MakeObject) -> None:
     assert node.which(sync=True) == 0
     assert admin(node, "-set_version", "1") == "SUCCESS SET_VERSION 1"
     assert node.which(sync=True) == 1
-    assert "version 2 is not to be had" in admin(node, "-set_version", "2")
+    assert "version 2 is not available" in admin(node, "-set_version", "2")
 
 
 @pytest.mark.long
@@ -217,11 +217,11 @@ def test_who_asks_and_goes_away_leaves_room_for_the_node(make: MakeObject) -> No
     node = make(Slow)
     assert node.add(sync=True) == 1
     request = framed(pickled(["status"], 2))
-    for _ in range(MOST_REQUESTS):
+    for _ in range(MAX_REQUESTS):
         with connected_to(node) as connection:
             connection.sendall(request)
-    wait_until("all are under way", lambda: node.asked == MOST_REQUESTS, SECONDS)
+    wait_until("all are under way", lambda: node.asked == MAX_REQUESTS, SECONDS)
     assert said_to(node, request) == b""
-    assert node.asked == MOST_REQUESTS
+    assert node.asked == MAX_REQUESTS
     node.released.set()
     wait_until("there is room again", lambda: admin(node, "-status") == f"asked: {node.asked}", SECONDS)

@@ -1,4 +1,4 @@
-"""What `syncobj_admin` says is read without being unpickled, and believed only on the connection that it was said on."""
+"""`syncobj_admin` requests are parsed without unpickling and cannot be replayed on another connection."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PySyncObj's batteries, which run as they are."""
+"""PySyncObj's batteries on raftkv."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What happens to the same objects on PySyncObj's engine and on raftkv's."""
+"""The same objects on PySyncObj's engine and on raftkv's, compared."""
 
 from __future__ import annotations
 

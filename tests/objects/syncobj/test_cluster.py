@@ -1,4 +1,4 @@
-"""Who belongs to a cluster of objects, and who leads it."""
+"""Membership and leadership of a cluster of `SyncObj` instances."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What PySyncObj has left in its files, taken over."""
+"""Importing PySyncObj's own journal and dump files."""
 
 from __future__ import annotations
 
@@ -110,9 +110,12 @@ def test_what_is_no_file_of_pysyncobj_is_refused(tmp_path: Path) -> None:
     file = tmp_path / "file"
     for content in (b"", bytes(1000)):
         file.write_bytes(content)
-        with pytest.raises(raftkv.InvalidRequest, match="file is no journal"):
+        with pytest.raises(raftkv.InvalidRequest, match="file is not a PySyncObj journal"):
             read_files(file, None, [], 0, 0)
-    for content, reason in ((b"", "EOFError"), (gzip.compress(b"c__main__\nJob\n."), "by takeOver in that script")):
+    for content, reason in (
+        (b"", "EOFError"),
+        (gzip.compress(b"c__main__\nJob\n."), "by calling takeOver in that script"),
+    ):
         file.write_bytes(content)
         with pytest.raises(raftkv.InvalidRequest, match=reason):
             read_files(None, file, [], 0, 0)
@@ -135,7 +138,7 @@ def test_no_consumer_is_left_behind(make: MakeObject, tmp_path: Path) -> None:
     dump = tmp_path / "dump"
     left_by_pysyncobj(tmp_path / "journal", dump)
     for consumers in ([], [ReplDict(), ReplDict()]):
-        with pytest.raises(raftkv.InvalidRequest, match=f"of 1 consumers, and there are {len(consumers)}"):
+        with pytest.raises(raftkv.InvalidRequest, match=f"of 1 consumers, but the object has {len(consumers)}"):
             make(totals_of(syncobj), consumers=consumers).takeOver(fullDumpFile=dump)
 
 

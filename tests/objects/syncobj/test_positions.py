@@ -1,4 +1,4 @@
-"""What a replicated method reads about the log is the same on all replicas; what cannot be is reported."""
+"""A replicated method sees the same position and term on all replicas, and reads of node-local values are logged."""
 
 import pysyncobj
 from structlog.testing import capture_logs
@@ -80,8 +80,8 @@ def test_replicas_read_the_same_live_in_a_replay_and_after_a_checkpoint(make):
 
 def test_a_checkpoint_within_one_millisecond_keeps_the_position():
     """The clock alone does not distinguish these calls. Release 0.1.0 can still unpickle the checkpoint."""
-    seal = Signer(None)
-    live, restored = (ObjectState(type("Empty", (), {})(), [], seal, lambda *_: None) for _ in range(2))
+    signer = Signer(None)
+    live, restored = (ObjectState(type("Empty", (), {})(), [], signer, lambda *_: None) for _ in range(2))
     record = marked(Kind.VERSION, pickled(0))
     for state in (live, restored):
         state.begin()
@@ -90,7 +90,7 @@ def test_a_checkpoint_within_one_millisecond_keeps_the_position():
     for state in (live, restored):
         state.apply(record, 5)
     assert live.last_index == restored.last_index == 5001, "positions differ"
-    assert unpickle(seal.open(live.snapshot())[1:]) == (0, {}, [])
+    assert unpickle(signer.open(live.snapshot())[1:]) == (0, {}, [])
 
 
 def test_imported_calls_keep_the_positions_that_they_had(make, tmp_path):

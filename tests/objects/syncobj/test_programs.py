@@ -1,4 +1,4 @@
-"""Programs in PySyncObj's manner, as processes: on raftkv, and on PySyncObj itself by a change of the import."""
+"""PySyncObj-style programs as processes, on raftkv and, with only the import changed, on PySyncObj."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What proves that a record comes from a member."""
+"""Signatures on journal records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Objects of PySyncObj's kind: what a program sees of one, and of several."""
+"""The behaviour of `SyncObj`, alone and in a cluster."""
 
 from __future__ import annotations
 
@@ -160,7 +160,7 @@ def test_files_may_move_to_other_addresses(make: MakeObject, tmp_path: Path, cou
         assert nodes[-1].add(sync=True) == known + 1
         wait_until("all are where they say", partial(_sees, nodes[0], places[1:]), SECONDS)
         if known == 1:
-            with pytest.raises(raftkv.InvalidRequest, match="needs an address that none has had"):
+            with pytest.raises(raftkv.InvalidRequest, match="needs an address that has not been used before"):
                 nodes[0]._SyncObj__engine.member.change("add", free[0])
         for one in nodes:
             one.destroy()
@@ -180,7 +180,7 @@ def test_a_checkpoint_holds_object_and_consumers(
 ) -> None:
     """When the journal was cut, a new process has everything from the checkpoint, the version of the code too, and members that the older
     code did not have."""
-    monkeypatch.setattr(host_module, "_LEAST_JOURNAL_BYTES", 2000)
+    monkeypatch.setattr(host_module, "_MIN_SNAPSHOT_THRESHOLD_BYTES", 2000)
 
     class Versions(Counter):
         @replicated(ver=1)
@@ -277,7 +277,7 @@ def test_a_checkpoint_comes_at_once(make: MakeObject) -> None:
     counter = make(Counter, consumers=[Looking()])
     counter.add(sync=True)
     state = counter._SyncObj__engine.state
-    with counter._SyncObj__engine.host.lock:
+    with counter._SyncObj__engine.follower.lock:
         state.restore(state.snapshot())
     assert seen
     assert set(seen) == {1}
@@ -289,7 +289,7 @@ def test_what_a_program_keeps_with_an_object_stays_there(make: MakeObject) -> No
     counter = make()
     counter.add(sync=True)
     state = counter._SyncObj__engine.state
-    with counter._SyncObj__engine.host.lock:
+    with counter._SyncObj__engine.follower.lock:
         snapshot = state.snapshot()
         counter.guard = threading.Lock()
         counter.gone = 1
@@ -631,7 +631,7 @@ def test_a_newer_version_is_used_by_all_at_once(make: MakeObject) -> None:
         for place, stock in zip(places, stocks, strict=True)
     ]
     assert stocks[0].take(1) == -1
-    with pytest.raises(SyncObjException, match="2 is not to be had"):
+    with pytest.raises(SyncObjException, match="2 is not available"):
         objects[0].setCodeVersion(2)
     objects[2]._SyncObj__engine.state.newest = 0  # as if its program were older
     objects[0].setCodeVersion(1)
@@ -639,7 +639,7 @@ def test_a_newer_version_is_used_by_all_at_once(make: MakeObject) -> None:
     assert stocks[1].take(1) == 0
     with pytest.raises(SyncObjException) as raised:
         stocks[2].take(1)
-    assert "bring it up to date" in str(raised.value.__cause__)
+    assert "upgrade this program" in str(raised.value.__cause__)
     assert stocks[2].pieces == -1
     assert set(changes) == {(0, 1)}
 
