@@ -8,6 +8,7 @@ Clients and their I/O::
     client.py              Client, with its pipelines, transactions and subscriptions
     pool.py                blocking connections and their pool
     dedicated.py           Dedicated: one connection for stateful commands
+    direct.py              DirectConnection: one node, without failover or retries, for administration
     aio.py                 AsyncClient, with its connections and pool
 
 Commands and replies::

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import cast
 
-from raftkv.client.pool import Line, _connect
+from raftkv.client.pool import Connection, _connect
 from raftkv.client.protocol import Broken, Exchange, Open, Slot
 from raftkv.client.replies import Answer, ReplyReader, encode_request
 from raftkv.client.session import Session
@@ -46,10 +46,10 @@ class DirectConnection:
     def __init__(self, address: str, *, timeout_s: float = 5.0) -> None:
         self.address = address
         self._timeout_s = timeout_s
-        self._line = Line(Slot(Session(os.urandom)), 0, ReplyReader, _connect)
+        self._conn = Connection(Slot(Session(os.urandom)), 0, ReplyReader, _connect)
         host, _, port = address.rpartition(":")
         try:
-            outcome = self._line.do(Open(Address(host.strip("[]"), int(port)), timeout_s))
+            outcome = self._conn.do(Open(Address(host.strip("[]"), int(port)), timeout_s))
         except (ValueError, OverflowError) as error:
             raise Unreachable(f"{address}: {error}") from error
         if isinstance(outcome, Broken):
@@ -65,7 +65,7 @@ class DirectConnection:
 
     def close(self) -> None:
         """Close the connection, if it is open."""
-        self._line.close()
+        self._conn.close()
 
     def call(self, *arguments: Argument) -> Answer:
         """Send one command and return its reply.
@@ -86,7 +86,7 @@ class DirectConnection:
             Unreachable: Not all replies arrived. The connection is closed.
         """
         data = b"".join(encode_request(map(_as_bytes, command)) for command in commands)
-        outcome = self._line.do(Exchange(data, len(commands), self._timeout_s, math.inf))
+        outcome = self._conn.do(Exchange(data, len(commands), self._timeout_s, math.inf))
         if isinstance(outcome, Broken):
             raise self._fail(outcome)
         return cast("list[Answer]", outcome)
