@@ -6,6 +6,7 @@ input in a documented way.
 Client protocol
     `resp`           parses Redis requests and encodes replies
     `resp_chunked`   encodes long replies incrementally
+    `status`         the JSON document of RAFTKV.STATUS and the HTTP status page
 
 Peer protocol
     `frames`         splits payloads into checksummed frames on a control and a bulk stream
