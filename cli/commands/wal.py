@@ -138,8 +138,8 @@ def _inspect_segment(
     try:
         header = read_header(file)
         found = check_header(header, _expected(manifest, entry, before), first=before is None)
-        if header is None or found is not HeaderStatus.SOUND:
-            return before, None, Problem(path, 0, f"the header of the segment is {found.value}")
+        if header is None or found is not HeaderStatus.VALID:
+            return before, None, Problem(path, 0, f"segment header: {found.value}")
         is_newest = entry is manifest.segments[-1]
         recorded = None if is_newest else (entry.number, entry.checksum)
         scan = SegmentScan(file, header, entry.capacity if is_newest else entry.end, recorded)

@@ -133,7 +133,7 @@ def test_a_node_that_dies_is_reported_and_the_others_go_on(development: Developm
     rows = json.loads(raftkv("cluster", "ps", "--data-dir", str(development.directory), "--json").stdout)
     os.kill(rows[2]["pid"], signal.SIGKILL)
     wait_until("the report", lambda: "n3 (pid" in development.output.read_text(), DEADLINE_SECONDS)
-    assert "was ended by signal 9" in development.output.read_text()
+    assert "was killed by signal 9" in development.output.read_text()
     wait_until("writes to go on", development._takes_writes, DEADLINE_SECONDS)
     assert development.stop() == 0
 
@@ -169,7 +169,7 @@ def test_a_node_that_was_started_by_hand_is_not_restarted(development: Developme
             "cluster", "start", "--data-dir", str(development.directory), "--base-port", str(development.base_port)
         )
         assert (done.returncode, done.stdout) == (2, "")
-        assert "n3 still runs: if it was started by hand, stop it" in done.stderr
+        assert "n3 is still running; if it was started by hand, stop it" in done.stderr
         assert by_hand.poll() is None
     finally:
         by_hand.terminate()
@@ -179,7 +179,7 @@ def test_a_node_that_was_started_by_hand_is_not_restarted(development: Developme
     done = raftkv(
         "cluster", "start", "--data-dir", str(development.directory), "--base-port", str(development.base_port)
     )
-    assert "the cluster runs already" in done.stderr
+    assert "the cluster is already running" in done.stderr
     assert processes() == running
     assert development.stop() == 0
 
@@ -189,13 +189,13 @@ def test_a_node_that_was_removed_is_left_out(development: DevelopmentCluster) ->
     """`raftkv cluster start` says how it could join again, also at the next start, and `restart` restarts the rest."""
 
     def reported(times: int) -> bool:
-        return development.output.read_text().count("no member of the cluster any more") == times
+        return development.output.read_text().count("no longer a member of the cluster") == times
 
     development.start()
     assert raftkv("member", "remove", "n3", "--server", development.address).returncode == 0
     for times in (1, 2):
         wait_until("the report", partial(reported, times), DEADLINE_SECONDS)
-        assert "--join" in development.output.read_text().rpartition("To have it join again")[2]
+        assert "--join" in development.output.read_text().rpartition("To rejoin")[2]
         assert "To start it again" not in development.output.read_text()
         done = raftkv("cluster", "restart", "--rolling", "--data-dir", str(development.directory))
         assert done.returncode == 0, done.stderr
@@ -251,7 +251,7 @@ def test_a_rolling_restart_is_nothing_to_clients(development: DevelopmentCluster
     assert result.returncode == 0, result.stderr
     restarted = [line.split()[1].strip(";") for line in result.stdout.splitlines() if line.startswith("restarted")]
     assert sorted(restarted) == ["n1", "n2", "n3"]
-    assert f"{restarted[-1]} has handed over" in result.stdout
+    assert f"{restarted[-1]} transferred leadership" in result.stdout
     after = processes()
     assert after.keys() == before.keys()
     assert not set(after.values()) & set(before.values())
@@ -262,7 +262,7 @@ def test_a_rolling_restart_is_nothing_to_clients(development: DevelopmentCluster
     listed = json.loads((development.directory / "cluster.json").read_text())
     (earlier / "cluster.json").write_text(json.dumps([{**node, "pid": 1} for node in listed]))
     refused = raftkv("cluster", "restart", "--data-dir", str(earlier))
-    assert (refused.returncode, "another cluster, on the same ports" in refused.stderr) == (1, True), refused.stderr
+    assert (refused.returncode, "another cluster using the same ports" in refused.stderr) == (1, True), refused.stderr
     assert development.stop() == 0
 
 

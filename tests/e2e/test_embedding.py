@@ -191,7 +191,7 @@ def test_the_order_book_is_the_same_whatever_is_ordered() -> None:
         command, cwd=ROOT / "examples", capture_output=True, text=True, timeout=3 * DEADLINE_SECONDS, check=False
     )
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert "always the same" in ended.stdout
+    assert "no differences" in ended.stdout
 
 
 @pytest.mark.parametrize("example", sorted((ROOT / "examples").glob("*.py")), ids=lambda path: path.name)

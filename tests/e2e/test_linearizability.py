@@ -36,7 +36,7 @@ def test_histories_are_linearizable(tmp_path: Path) -> None:
     run = Run(Settings(seed=1, seconds=60.0, min_rate=10.0), tmp_path, [Action(kind, 1, 2.0, 3.0) for kind in KINDS])
     report = run.run()
     assert report.findings == []
-    assert report.actions == {str(kind): 1 for kind in KINDS}
+    assert report.faults == {str(kind): 1 for kind in KINDS}
     assert min(report.operations[name] for name in ("GET", "SET", "INCR", "DEL")) > OPERATIONS // 5
     assert sum(report.operations.values()) > OPERATIONS
     assert overall(check_keys(with_one_wrong_answer(run.history)).values()) is Verdict.NOT_LINEARIZABLE
@@ -61,8 +61,8 @@ def test_rot_is_repaired_and_noticed(tmp_path: Path) -> None:
     made = Run(settings, tmp_path, until_it_rotted_twice())
     report = made.run()
     assert report.findings == []
-    assert report.actions[str(Kind.CORRUPT_LOG)] == 2, report.skipped
-    assert report.actions[str(Kind.KILL_ALL)] >= 2
+    assert report.faults[str(Kind.CORRUPT_LOG)] == 2, report.skipped
+    assert report.faults[str(Kind.KILL_ALL)] >= 2
     assert sum(report.recoveries.values()) >= 2
 
 
@@ -76,7 +76,7 @@ def test_a_node_whose_fsync_fails_stops_and_comes_back(tmp_path: Path) -> None:
     actions = [Action(Kind.FAIL_FSYNC, choice, 1.5, 3.0) for choice in (1, 2, 3)]
     report = Run(Settings(seed=3, seconds=40.0, min_rate=10.0), tmp_path, actions).run()
     assert report.findings == []
-    assert report.actions == {str(Kind.FAIL_FSYNC): 3}
+    assert report.faults == {str(Kind.FAIL_FSYNC): 3}
     assert report.recoveries == {"stopped after a failed fsync": 3}
 
 
@@ -103,7 +103,7 @@ def test_a_run_that_does_too_little_fails(tmp_path: Path) -> None:
     report = Run(Settings(seed=1, seconds=1.0, min_rate=1e9, clients=2), tmp_path, []).run()
     assert not report.ok
     [finding] = report.findings
-    assert finding.startswith("too little was done to judge")
+    assert finding.startswith("too few operations to check")
     assert report.directory == str(tmp_path)
     assert (tmp_path / HISTORY_FILE).stat().st_size > 0
 

@@ -225,10 +225,10 @@ def test_the_old_self_of_a_replaced_voter_is_missed() -> None:
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        (Change(removed=("n1", "n2", "n3")), "nobody would be left to vote"),
-        (Change(removed=("n9",)), "n9: cannot be removed, for it is no member; the members are n1, n2, n3"),
+        (Change(removed=("n1", "n2", "n3")), "would leave no voters"),
+        (Change(removed=("n9",)), "cannot remove n9: not a member; the members are n1, n2, n3"),
         (Change(removed=("n2",), standbys=(Member("n2"),)), "n2: named twice"),
-        (Change(joining=(Member("n4", 104),)), "n4 is new: say at which address"),
+        (Change(joining=(Member("n4", 104),)), "n4 is a new member and needs a peer address"),
     ],
 )
 def test_what_makes_no_sense_is_refused(change: Change, why: str) -> None:

@@ -204,7 +204,7 @@ def test_the_shell_cannot_apply_what_it_was_not_given(index: int) -> None:
 
 def test_the_disk_cannot_be_ahead_of_the_core() -> None:
     """A Ready that was never made cannot be durable."""
-    with pytest.raises(InvariantBroken, match="said to be durable"):
+    with pytest.raises(InvariantBroken, match="reported durable"):
         bare(1).persisted(1)
 
 
@@ -632,7 +632,7 @@ def test_proposals_are_bounded() -> None:
     """Proposals beyond the bound of uncommitted bytes are refused, definitely; one larger than the bound is taken when nothing waits."""
     raft = leading(config=_config(max_uncommitted_bytes=10))
     raft.propose(b"x" * 50)
-    with pytest.raises(Busy, match="50 bytes wait"):
+    with pytest.raises(Busy, match="50 bytes are waiting"):
         raft.propose(b"y")
     last = raft.last_index
     settle(raft)

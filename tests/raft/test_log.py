@@ -170,7 +170,7 @@ def test_only_what_is_applied_is_forgotten(index: int) -> None:
     """The log never begins after an entry that is not applied, nor before where it begins already."""
     log = log_of(1, 1, 1, begin=EntryId(2, 1))
     commit(log, 4)
-    with pytest.raises(InvariantBroken, match="would begin"):
+    with pytest.raises(InvariantBroken, match="cannot compact"):
         log.compact(SnapshotMeta(index, 1, THREE))
 
 

@@ -125,7 +125,7 @@ def test_who_has_nobody_to_hand_over_to_does_not_campaign() -> None:
 def test_a_fenced_leader_takes_no_proposals() -> None:
     """What it cannot answer it does not take."""
     raft = leading_without_state()
-    with pytest.raises(Busy, match="no state"):
+    with pytest.raises(Busy, match="quarantined"):
         raft.propose(b"a")
     assert raft.last_index == 7
 

@@ -71,11 +71,11 @@ def test_4_1_one_change_after_the_other() -> None:
     """4.1: a change is refused until the one before it is committed (HAZARDS 43)."""
     network = four(joined=False)
     change(network, Change(joining=(Member("n4", 104, "n4:1"),)))
-    with pytest.raises(Busy, match="another change of the membership is not committed yet"):
+    with pytest.raises(Busy, match="another membership change is not committed yet"):
         change(network, Change(removed=("n3",)))
     network.stabilize()
     change(network, Change(removed=("n3",)))
-    with pytest.raises(Busy, match="another change"):
+    with pytest.raises(Busy, match="another membership change"):
         change(network, Change(removed=("n2",)))
 
 
@@ -87,7 +87,7 @@ def test_4_1_a_new_leader_commits_before_it_changes() -> None:
     network.campaign("n2")
     while network["n2"].raft.role is not Role.LEADER:
         network.deliver(network.flights[0])
-    with pytest.raises(Busy, match="committed nothing in its term"):
+    with pytest.raises(Busy, match="not committed an entry in its term"):
         change(network, Change(removed=("n1",)), "n2")
     network.stabilize()
     change(network, Change(removed=("n1",)), "n2")
@@ -102,7 +102,7 @@ def test_4_1_only_the_leader_changes() -> None:
 def test_4_2_1_a_new_server_learns_before_it_votes() -> None:
     """4.2.1: who joins gets the log without a vote, and has one as soon as it keeps up."""
     network = four(joined=False)
-    with pytest.raises(Busy, match="n4 has not caught up; let it join"):
+    with pytest.raises(Busy, match="n4 has not caught up; add it as a learner"):
         change(network, Change(voters=(Member("n4", 104, "n4:1"),)))
     change(network, Change(joining=(Member("n4", 0, "n4:1"),)))
     network["n4"].crash()
@@ -246,7 +246,7 @@ def test_4_4_a_change_that_would_stop_the_cluster_is_refused() -> None:
     network = three()
     network["n3"].crash()
     passes(network, 2 * ELECTION)
-    with pytest.raises(Busy, match="n3 cannot be reached, and the 2 voters n1, n3 can do without 0 of them"):
+    with pytest.raises(Busy, match="n3 cannot be reached, and the 2 voters n1, n3 tolerate the failure of only 0"):
         change(network, Change(removed=("n2",)))
     change(network, Change(removed=("n3",)))
     passes(network, HEARTBEAT)
@@ -260,7 +260,7 @@ def test_a_wiped_node_is_replaced_by_itself() -> None:
     network.add("n3", 999, EntryId(0, 0), fraction=0.9)
     passes(network, HEARTBEAT)
     assert not network["n1"].raft.progress()["n3"].counts
-    with pytest.raises(InvalidRequest, match="n1 leads, and cannot replace itself"):
+    with pytest.raises(InvalidRequest, match="n1 is the leader and cannot replace itself"):
         change(network, Change(voters=(Member("n1", 998),)))
     change(network, Change(joining=(Member("n3", 999),)))
     passes(network, 3 * ELECTION)
@@ -278,7 +278,7 @@ def test_who_votes_knows_itself() -> None:
     network["n3"].crash()
     network.add("n3", 999, EntryId(0, 0), fraction=0.9)
     passes(network, 2 * ELECTION)
-    with pytest.raises(Busy, match="n3 has not caught up; let it join"):
+    with pytest.raises(Busy, match="n3 has not caught up; add it as a learner"):
         change(network, Change(voters=(Member("n3", 999),)))
     network["n3"].held.persist = True
     change(network, Change(joining=(Member("n3", 999),)))

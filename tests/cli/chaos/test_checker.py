@@ -63,10 +63,10 @@ def test_a_sound_run_has_no_finding() -> None:
             "1 acknowledged writes, each of which has another value",
         ),
         (replace(SOUND, found={}), "1 acknowledged writes, each of which could not be read"),
-        (replace(SOUND, answered=499), "too little was done to judge: 49.9 operations/s of 50 required"),
-        (replace(SOUND, acknowledged={}), "too little was done to judge"),
-        (replace(SOUND, answered=0, history=[], acknowledged={}), "too little was done to judge"),
-        (replace(SOUND, nodes=["n1 (pid 1) ended by itself with exit code 1"]), "n1 (pid 1) ended by itself"),
+        (replace(SOUND, answered=499), "too few operations to check: 49.9 operations/s of 50 required"),
+        (replace(SOUND, acknowledged={}), "too few operations to check"),
+        (replace(SOUND, answered=0, history=[], acknowledged={}), "too few operations to check"),
+        (replace(SOUND, nodes=["n1 (pid 1) exited unexpectedly with exit code 1"]), "n1 (pid 1) exited unexpectedly"),
         (replace(SOUND, unexpected_replies=["a: GET was answered ERR"]), "a: GET was answered ERR"),
     ],
 )
@@ -132,7 +132,7 @@ def test_what_nodes_did_about_their_disks_is_counted(tmp_path: Path) -> None:
     )
     assert recoveries(log) == {
         "log repaired: all entries were had again": 2,
-        "log cut behind the rot: the state held it": 1,
+        "corrupt entries compacted: the state store covered them": 1,
         "stopped after a failed fsync": 1,
     }
     assert recoveries(tmp_path / "n2.log") == {}
@@ -145,12 +145,12 @@ def found(offset: int) -> str:
 
 def unnoticed(offset: int) -> str:
     """The finding of a node that did not say so."""
-    return f"the log of n1 rotted in wal/1.log at offset {offset}: entry 3, and the node did not notice"
+    return f"the log of n1 was corrupted in wal/1.log at offset {offset}: entry 3, and the node did not notice"
 
 
 def strange(offset: int) -> str:
     """The finding of a node that said so of what had not rotted."""
-    return f"n1 found rot that is not the last that there was: wal/1.log at offset {offset}: the payload of a record"
+    return f"n1 reported corruption other than the latest injected one: wal/1.log at offset {offset}: the payload of a record"
 
 
 @pytest.mark.parametrize(
@@ -228,7 +228,7 @@ def test_what_is_no_history_is_refused(tmp_path: Path, line: bytes) -> None:
     write_history(path, HISTORY[:1])
     with path.open("ab") as file:
         file.write(line + b"\n")
-    with pytest.raises(InvalidSettings, match=r"h:2 is no line of a history"):
+    with pytest.raises(InvalidSettings, match=r"h:2 is not a valid history line"):
         read_history(path)
 
 

@@ -239,7 +239,7 @@ def test_one_log_is_rotten_at_a_time(stand: Stand) -> None:
     for choice in range(50):
         assert not stand.act(Kind.CORRUPT_LOG, choice)
     stand.nemesis.run([Action(Kind.CORRUPT_LOG, 1, 0.0, 0.0)], 0.0)
-    assert stand.nemesis.skipped == {f"rot log: the log of {name} was not whole again yet": 1}
+    assert stand.nemesis.skipped == {f"corrupt log: the log of {name} had not been repaired yet": 1}
     stand.members.rotten.clear()
     assert stand.act(Kind.CORRUPT_LOG)
     assert sum(map(len, stand.nemesis.corruptions.values())) == stand.nemesis.counts[Kind.CORRUPT_LOG] == 2
@@ -271,7 +271,7 @@ def test_without_a_closed_segment_nothing_rots(stand: Stand) -> None:
     stand.members.closed.clear()
     stand.nemesis.run([Action(Kind.CORRUPT_LOG, 1, 0.0, 0.0)], 0.0)
     assert stand.members.done == ["kill n4", "rot n4"]
-    assert stand.nemesis.skipped == {"rot log: no node that might had a closed segment with entries that count": 1}
+    assert stand.nemesis.skipped == {"corrupt log: no eligible node had live entries in a closed segment": 1}
     assert stand.nemesis.no_target == {Kind.CORRUPT_LOG: 1}
 
 
@@ -343,7 +343,7 @@ def test_a_process_that_ends_by_itself_is_found(tmp_path: Path) -> None:
         pid = members.nodes.running["n1"].pid
         wait_until("the end of the process", lambda: "n1" not in members.up, TIMEOUT_SECONDS)
         members.check_exits()
-    assert members.deaths == [f"n1 (pid {pid}) ended by itself with exit code 0"]
+    assert members.deaths == [f"n1 (pid {pid}) exited unexpectedly with exit code 0"]
 
 
 def test_a_process_that_is_ended_is_no_death(tmp_path: Path) -> None:
@@ -450,7 +450,7 @@ def test_a_process_that_goes_on_after_a_failed_fsync_is_found(tmp_path: Path, mo
         wait_until("the verdict", lambda: members.has_failed("n1"), TIMEOUT_SECONDS)
         assert members.nodes.running["n1"].exit_code is not None
     [death] = members.deaths
-    assert "went on for 0.2 s after an fsync had failed" in death
+    assert "kept running for 0.2 s after an fsync failed" in death
 
 
 @pytest.mark.usefixtures("strace")
@@ -468,4 +468,4 @@ def test_a_machine_without_strace_says_so(monkeypatch: pytest.MonkeyPatch) -> No
     """What is missing is named, and nothing is tried."""
     monkeypatch.setattr("sys.platform", "linux")
     monkeypatch.setattr("shutil.which", lambda name: None)
-    assert fsync_fault.unsupported_reason() == "strace, which would fail the fsyncs of a process, is not installed"
+    assert fsync_fault.unsupported_reason() == "injecting fsync failures needs strace, which is not installed"

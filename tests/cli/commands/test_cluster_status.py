@@ -8,7 +8,6 @@ import pytest
 from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv.errors import ReplyError, Unavailable, Uncertain
 from raftkv_cli.commands import member
-from raftkv_cli.commands import status as module
 from raftkv_cli.queries import ask, cluster_status, leader_status
 from tests.cli.fake_node import FakeNode, bulk
 
@@ -17,8 +16,8 @@ def test_a_leader_that_was_removed_is_none(monkeypatch: pytest.MonkeyPatch) -> N
     """It leads until another has taken over, and is no member meanwhile: there is nobody to ask at present."""
     node = NodeStatus("n1", "follower", 1, "127.0.0.1:1", "127.0.0.1:2", 1, 1, 1, None, 0)
     answer = msgspec.json.encode(ClusterStatus("c", "n3", 1, [node]))
-    monkeypatch.setattr(module, "answers", lambda *arguments, timeout_s: iter([answer]))
-    assert module.cluster_status("127.0.0.1:1").leader is None
+    monkeypatch.setattr("raftkv_cli.queries.answers", lambda *arguments, timeout_s: iter([answer]))
+    assert cluster_status("127.0.0.1:1").leader is None
     with pytest.raises(Unavailable, match="no leader at present"):
         leader_status("127.0.0.1:1")
 

@@ -124,7 +124,7 @@ def test_a_node_gets_what_the_command_line_says(started: list[NodeSettings], tmp
     ("extra", "says"),
     [
         (["--client", "nowhere"], "HOST:PORT"),
-        (["--client", "10.0.0.1:7001"], "secret"),
+        (["--client", "10.0.0.1:7001"], "--insecure"),
         (["--cluster", "n2=127.0.0.1:7102"], "does not list"),
         (["--cluster", "n1"], "NAME=HOST:PORT"),
         (["--name", "a/b"], "--name"),
@@ -207,7 +207,7 @@ def test_what_the_leader_does_by_itself_is_shown() -> None:
         result = run("autopilot", "status", "--server", leader.address)
     assert result.exit_code == 0, result.output
     first, _, step, last = result.stdout.splitlines()
-    assert first == "the autopilot is on; n2 leads"
+    assert first == "the autopilot is on; the leader is n2"
     assert step.split() == ["remove", "n1", "1", "day,", "1:01:01", "silent"]
     assert "lead n2; a priority" in last
 
@@ -228,7 +228,7 @@ def test_a_server_that_is_no_node_is_called_so(command: tuple[str, ...]) -> None
     with FakeNode(lambda request: b"-ERR unknown command '%b'\r\n" % request[0]) as node:
         result = run(*command, "--server", node.address)
         assert result.exit_code == 1
-        assert f"what answers at {node.address} is no node of raftkv" in result.output
+        assert f"the server at {node.address} is not a raftkv node" in result.output
 
 
 def test_a_refused_transfer_fails() -> None:
@@ -301,7 +301,7 @@ def test_of_two_that_start_a_cluster_at_once_one_does(tmp_path: Path, monkeypatc
     monkeypatch.setattr(Ports, "taken", lambda ports: [])
     with cluster_lock(tmp_path):
         result = run("cluster", "start", "--data-dir", str(tmp_path))
-    assert (result.exit_code, "the cluster runs already" in result.output) == (2, True)
+    assert (result.exit_code, "the cluster is already running" in result.output) == (2, True)
 
 
 def test_a_demonstration_that_is_interrupted_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -312,7 +312,7 @@ def test_a_demonstration_that_is_interrupted_leaves_nothing(tmp_path: Path, monk
         raise KeyboardInterrupt
 
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    monkeypatch.setattr(demo, "run_story", interrupt)
+    monkeypatch.setattr(demo, "run_demo", interrupt)
     assert run("demo").exit_code == 1
     assert list(tmp_path.iterdir()) == []
 
@@ -359,7 +359,7 @@ def test_a_cluster_does_not_begin_among_the_data_of_a_node(tmp_path: Path, monke
     OsDisk(tmp_path).lock(LOCK_PATH).release()
     result = run("cluster", "start", "--data-dir", str(tmp_path))
     assert result.exit_code == 2
-    assert f"{tmp_path} is the data directory of a node" in result.output
+    assert f"{tmp_path} is the data directory of a single node" in result.output
 
 
 def test_a_cluster_whose_ports_are_taken_is_not_told_to_take_others(tmp_path: Path) -> None:

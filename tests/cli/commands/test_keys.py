@@ -152,7 +152,7 @@ def test_what_was_done_and_cannot_be_told_is_not_taken_for_undone(arguments: tup
         command = [sys.executable, "-m", "raftkv_cli", name, "--server", node.address, *rest]
         ended = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False, timeout=60)
     assert ended.returncode == 3
-    assert "it was done, and the answer could not be written" in ended.stderr
+    assert "the request succeeded, but its result could not be written" in ended.stderr
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="there are no such shells")
@@ -221,7 +221,7 @@ def test_an_outcome_that_nobody_knows_has_a_code_of_its_own(arguments: tuple[str
     with answering(lambda request: None) as node:
         result = CliRunner().invoke(main, [name, "--server", node.address, "--timeout", "0.3", *rest])
     assert (result.exit_code, result.stdout) == (3, "")
-    assert all(part in result.stderr for part in ("the outcome is unknown", "may have happened", "Look before"))
+    assert all(part in result.stderr for part in ("the outcome is unknown", "may have happened", "before you retry"))
 
 
 @pytest.mark.parametrize("arguments", [("set", "a", "-5"), ("del", "-5")])
@@ -248,7 +248,7 @@ def test_a_node_without_a_majority_is_heard() -> None:
         result = CliRunner().invoke(main, ["get", "--server", node.address, "--timeout", "0.5", "k"])
     assert result.exit_code == 1
     assert "CLUSTERDOWN there was no leader" in result.stderr
-    assert "`raftkv status` shows which nodes are missing" in result.stderr
+    assert "`raftkv status` shows which nodes are unreachable" in result.stderr
     assert "is a node running there" not in result.stderr
 
 

@@ -27,7 +27,7 @@ def test_an_entry_that_is_nowhere_here_is_looked_for_elsewhere(tmp_path: Path) -
     before = contents(tmp_path)
     result = CliRunner().invoke(main, ["recover", "--data-dir", str(tmp_path), "--show"])
     assert result.exit_code == 1
-    assert f"{flip.file} at offset {flip.offset}: entry {flip.index} has rotted" in result.output
+    assert f"{flip.file} at offset {flip.offset}: entry {flip.index} is corrupt" in result.output
     assert "Keep this directory" in result.output
     assert "move the directory away" not in result.output
     assert contents(tmp_path) == before

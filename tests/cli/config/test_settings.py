@@ -159,8 +159,8 @@ def test_a_variable_that_is_no_setting_is_warned_of() -> None:
     """`config check` names it and the one that was perhaps meant, never what it holds, and it is no problem."""
     result = run("config", "check", *_options(PLAIN), RAFTKV_COMPACT_ENTRYS="5", RAFTKV_SECRET=SECRET, RAFTKV_FOO="1")
     assert result.exit_code == 0, result.output
-    assert "RAFTKV_COMPACT_ENTRYS is not a setting; is RAFTKV_COMPACT_ENTRIES meant?" in result.output
-    assert "RAFTKV_SECRET is not a setting; is RAFTKV_SECRET_FILE meant?" in result.output
+    assert "RAFTKV_COMPACT_ENTRYS is not a setting; did you mean RAFTKV_COMPACT_ENTRIES?" in result.output
+    assert "RAFTKV_SECRET is not a setting; did you mean RAFTKV_SECRET_FILE?" in result.output
     assert "RAFTKV_FOO is not a setting\n" in result.output
     assert SECRET not in result.output
 
@@ -245,18 +245,18 @@ BAD_FILES = [
     (b'\nname = "\xff"', ["line 2", "UTF-8"]),
     ("compact_bytes = " + "9" * 5000, ["number that is too long"]),
     ("name = " + "[" * 5000, ["nested too deep"]),
-    ("#" * (MAX_FILE_BYTES + 1), [f"more than {MAX_FILE_BYTES} bytes"]),
-    ("compact_entrys = 5", ["compact_entrys in", "is compact_entries meant?"]),
-    ("compact-entries = 5", ["is compact_entries meant?"]),
-    (f'secret = "{SECRET}"', ["secret in", "is secret_file meant?"]),
+    ("#" * (MAX_FILE_BYTES + 1), [f"larger than {MAX_FILE_BYTES} bytes"]),
+    ("compact_entrys = 5", ["compact_entrys in", "did you mean compact_entries?"]),
+    ("compact-entries = 5", ["did you mean compact_entries?"]),
+    (f'secret = "{SECRET}"', ["secret in", "did you mean secret_file?"]),
     ("xyzzy = 5", ["xyzzy in", "config show"]),
     ('"a\\nb" = 5', [r"'a\nb' in", "is not a setting"]),
-    ('compact_entries = "5"', ["compact_entries in", "is a string", "a whole number, without quotes"]),
-    ("compact_entries = true", ["is true or false", "a whole number"]),
-    ("compact_entries = 5.0", ["is a fraction", "a whole number"]),
+    ('compact_entries = "5"', ["compact_entries in", "is a string", "an integer, without quotes"]),
+    ("compact_entries = true", ["is true or false", "an integer"]),
+    ("compact_entries = 5.0", ["is a float", "an integer"]),
     ("compact_entries = 0", ["compact_entries in", "1<=x<=1000000000"]),
-    ("insecure = 1", ["is a whole number", "true or false, without quotes"]),
-    ("name = 1", ["is a whole number", "a string in quotes"]),
+    ("insecure = 1", ["is an integer", "true or false, without quotes"]),
+    ("name = 1", ["is an integer", "a string in quotes"]),
     ("name = 2026-01-01", ["is a date or time"]),
     ("name = ['n1']", ["is a list"]),
     ('client = "7001"', ["client in", "HOST:PORT"]),
@@ -269,9 +269,9 @@ BAD_FILES = [
     ("[limits]\nmax_connections = 5", ["limits in", "max_connections in", "above the first table, not in [limits]"]),
     ("development = 3", ["development in", "[development]"]),
     ("[development]\nnodes = 8", ["development.nodes in", "1<=x<=7"]),
-    ("[development]\nnode = 3", ["[development]", "is nodes meant?"]),
+    ("[development]\nnode = 3", ["[development]", "did you mean nodes?"]),
     ('[development]\nlog_level = "info"', ["not a setting of this table", "above the first table"]),
-    ('[development]\ndata_dir = "x"\n[developement]', ["is development meant?"]),
+    ('[development]\ndata_dir = "x"\n[developement]', ["did you mean development?"]),
 ]
 
 
@@ -364,7 +364,7 @@ def test_show_says_where_each_value_comes_from(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("changes", "says"),
     [
-        ({"cluster": None}, ["data is empty: --cluster has to say"]),
+        ({"cluster": None}, ["data is empty: give the initial members with --cluster"]),
         ({"cluster": {"n2": "h:1"}}, ["name in FILE is n1, which cluster in FILE does not list"]),
         ({"cluster": {"n1": "h:1"}}, ["cluster in FILE says", "peer in FILE is 127.0.0.1:7101"]),
         (

@@ -111,7 +111,7 @@ def test_a_request_to_restart_is_for_one_process(tmp_path: Path) -> None:
         assert process.wait(20) == 0
         assert take_restart_request(tmp_path, "n1", process.pid)
         assert not take_restart_request(tmp_path, "n1", process.pid)
-        with pytest.raises(Unavailable, match="n1 does not run any more"):
+        with pytest.raises(Unavailable, match="n1 is no longer running"):
             ask_to_restart(tmp_path, "n1", process.pid)
         assert not take_restart_request(tmp_path, "n1", process.pid + 1)
         assert not take_restart_request(tmp_path, "n1", process.pid)

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from raftkv.server.status import NodeStatus
+from raftkv.codec.status import NodeStatus
 from raftkv_cli.devcluster.registry import STATE_FILE, RunningNode
 from raftkv_cli.devcluster.restart import Restart
 
@@ -26,6 +26,6 @@ def test_a_voter_from_elsewhere_has_to_be_up_too(
     roles = [("leader", "voter"), ("follower", "voter"), ("follower", "voter"), (role, membership)]
     nodes = [NodeStatus(f"n{number}", one, membership=kind) for number, (one, kind) in enumerate(roles, 1)]
     monkeypatch.setattr(
-        "raftkv_cli.devcluster.restart.leaders_view", lambda servers: SimpleNamespace(leader="n1", nodes=nodes)
+        "raftkv_cli.devcluster.restart.leader_status", lambda servers: SimpleNamespace(leader="n1", nodes=nodes)
     )
     assert (Restart(tmp_path, print)._healthy_status() is not None) is complete

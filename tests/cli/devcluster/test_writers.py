@@ -57,9 +57,9 @@ def test_the_gap_is_the_longest_silence_around_the_fault() -> None:
     assert writers.longest_gap_ms(10.0) == pytest.approx(600)
 
 
-def test_waiting_in_vain_says_for_what() -> None:
+def test_a_timeout_names_the_condition() -> None:
     """Nothing false is what was waited for, and a wait that fails names that and how long it took."""
     falsehoods: tuple[object, ...] = (None, False, [], 0)
     for nothing in falsehoods:
-        with pytest.raises(WaitTimeout, match=r"0\.03 s in vain for the moon"):
+        with pytest.raises(WaitTimeout, match=r"0\.03 s waiting for the moon"):
             wait_until("the moon", lambda: nothing, 0.03)  # noqa: B023 - called before the loop goes on

@@ -95,7 +95,7 @@ def test_a_transaction_with_a_line_that_cannot_be_read_does_not_happen() -> None
     """What is left of it is not executed without that line, nor are those after it, which would stand alone."""
     result, asked = run(stdin=b'MULTI\nSET a "1\nSET b 2\nEXEC\nSET c 3\n')
     assert (result.exit_code, result.stdout, asked) == (1, "OK\n", [[b"MULTI"]])
-    assert "line 2: a quote is not closed. Nothing of the transaction happened" in result.stderr
+    assert "line 2: a quote is not closed. The transaction was not applied" in result.stderr
 
 
 def test_an_error_inside_a_reply_is_a_failure() -> None:
@@ -165,7 +165,7 @@ def played(*lines: str | None) -> tuple[Played, list[list[bytes]]]:
     prompt = Played(lines)
     with answering(remember) as node:
         connection = Dedicated(client_settings(node.address, 0.5))
-        interact(Shell(connection, people=True), prompt)
+        interact(Shell(connection, pretty=True), prompt)
         connection.close()
         prompt.prompts = [shown.replace(node.address, "node") for shown in prompt.prompts]
     return prompt, asked
@@ -187,7 +187,7 @@ def test_a_prompt_shows_where_and_whether_commands_are_queued(capfdbinary: pytes
     assert asked == [[b"GET", b"a"], [b"MULTI"], [b"PING", b"gone"], [b"GET", b"hash"]]
     output = capfdbinary.readouterr().out.decode()
     assert output.startswith('"a"\n\nOK\n(error) the connection is gone')
-    assert "(error) WRONGTYPE no\n(error) a quote is not closed; it was not sent\nAny command" in output
+    assert "(error) WRONGTYPE no\n(error) a quote is not closed; it was not sent\nType any command" in output
 
 
 def test_a_person_is_told_that_an_outcome_is_unknown(capfdbinary: pytest.CaptureFixture[bytes]) -> None:

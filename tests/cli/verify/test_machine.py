@@ -33,10 +33,10 @@ def test_a_machine_that_is_right_stays_the_same() -> None:
 
 
 def test_a_machine_without_commands_has_not_passed() -> None:
-    """Whoever forgot to mark the methods is told so, instead of that the replicas are always the same."""
+    """Whoever forgot to mark the methods is told so, instead of that the replicas are no differences."""
     result = run("Unmarked", "--sequences", "3")
     assert result.exit_code == 2
-    assert ":Unmarked has no command and no query" in result.output
+    assert ":Unmarked has no commands or queries" in result.output
 
 
 @pytest.mark.long
@@ -66,7 +66,7 @@ def test_each_mistake_is_found_with_its_shortest_sequence(kind: str, what: str, 
 
 
 @pytest.mark.parametrize(
-    ("kind", "what"), [("Endless", "has not come to an end within 1 s"), ("Deadly", "a process that ran the machine")]
+    ("kind", "what"), [("Endless", "did not finish the calls within 1 s"), ("Deadly", "a replica process has exited")]
 )
 def test_a_machine_that_does_not_answer_is_shown_with_what_it_was_asked(
     kind: str, what: str, monkeypatch: pytest.MonkeyPatch
@@ -82,7 +82,7 @@ def test_a_machine_that_does_not_answer_is_shown_with_what_it_was_asked(
 def test_what_is_no_machine_is_refused() -> None:
     """With exit code 2, and a message that names it."""
     for kind, message in (
-        ("Account", "is no subclass of raftkv.Machine"),
+        ("Account", "is not a subclass of raftkv.Machine"),
         ("Nobody", "is not the MODULE:CLASS of a machine"),
     ):
         result = run(kind)

@@ -91,5 +91,5 @@ def test_small_values_come_again_and_others_come_too() -> None:
 
 def test_a_type_without_values_is_refused() -> None:
     """The message names it."""
-    with pytest.raises(InvalidSettings, match="no values can be made for"):
+    with pytest.raises(InvalidSettings, match="cannot generate values for"):
         Values().of(msgspec.inspect.type_info(msgspec.Raw))

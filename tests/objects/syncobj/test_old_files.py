@@ -201,7 +201,7 @@ def make():
     taken = subprocess.run(
         [sys.executable, "-m", "raftkv", *command], capture_output=True, text=True, timeout=60, check=False
     )
-    assert (taken.returncode, taken.stdout) == (0, "taken over: 3 calls\n"), taken.stderr
+    assert (taken.returncode, taken.stdout) == (0, "imported 3 calls\n"), taken.stderr
     assert run(f"from new_program import *; made = make(); print(counter.inc(sync=True)); {ending}") == "4\n"
 
 
@@ -212,7 +212,7 @@ def test_a_program_with_the_old_import_is_told(tmp_path: Path) -> None:
     result = CliRunner().invoke(
         main, ["import", "pysyncobj", "--factory", "pysyncobj:SyncObjConsumer", "--journal", str(journal)]
     )
-    assert "<class 'pysyncobj.syncobj.SyncObjConsumer'>; it is to be one of raftkv" in result.output
+    assert "<class 'pysyncobj.syncobj.SyncObjConsumer'>; it must return a raftkv" in result.output
 
 
 def run(code: str) -> str:
