@@ -418,14 +418,16 @@ def events_documented(text: str) -> set[str]:
 
 def check_events(logged: set[str], documented: set[str]) -> list[str]:
     """What is missing on either side."""
-    findings = [f"docs/operations.md does not say what the event {name} means" for name in sorted(logged - documented)]
+    findings = [
+        f"docs/operations/deploy.md does not say what the event {name} means" for name in sorted(logged - documented)
+    ]
     return findings + [
-        f"docs/operations.md explains {name}, which nothing logs" for name in sorted(documented - logged)
+        f"docs/operations/deploy.md explains {name}, which nothing logs" for name in sorted(documented - logged)
     ]
 
 
 def test_operators_find_every_event_explained() -> None:
-    """Each event that a node can log has its row in docs/operations.md, and no row is left over."""
+    """Each event that a node can log has its row in docs/operations/deploy.md, and no row is left over."""
     logged: set[str] = set()
     findings: list[str] = []
     for source in sources("raftkv", "cli"):
@@ -433,7 +435,10 @@ def test_operators_find_every_event_explained() -> None:
             names, unnamed = events_logged(source)
             logged |= names
             findings += unnamed
-    check(findings + check_events(logged, events_documented((ROOT / "docs/operations.md").read_text(encoding="utf-8"))))
+    check(
+        findings
+        + check_events(logged, events_documented((ROOT / "docs/operations/deploy.md").read_text(encoding="utf-8")))
+    )
 
 
 def test_an_event_without_a_row_is_noticed_however_it_is_logged() -> None:

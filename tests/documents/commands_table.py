@@ -1,4 +1,4 @@
-"""Writes docs/commands.md from the table of commands: `python -m tests.documents.commands_table`."""
+"""Writes docs/reference/commands.md from the table of commands: `python -m tests.documents.commands_table`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftkv.kv.commands.table import SPECS
 from raftkv.kv.cost_limits import LONG_BYTES, MAX_ANSWERED_BYTES, MAX_HELD_BYTES, MAX_STEPS
 from raftkv.server.settings import Limits
 
-PATH: Final = Path(__file__).parents[2] / "docs" / "commands.md"
+PATH: Final = Path(__file__).parents[2] / "docs/reference/commands.md"
 
 _GROUPS: Final = {
     "string": "Strings",

@@ -1,4 +1,4 @@
-"""Writes the table of settings in docs/operations.md from the options of the commands: `python -m tests.documents.settings_table`."""
+"""Writes the table of settings in docs/operations/deploy.md from the options of the commands: `python -m tests.documents.settings_table`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import click
 from raftkv_cli.config.options import AddressType, MembersType, NameType, Setting, as_text, settings_of
 from raftkv_cli.main import main
 
-PATH: Final = Path(__file__).parents[2] / "docs" / "operations.md"
+PATH: Final = Path(__file__).parents[2] / "docs/operations/deploy.md"
 BEGIN: Final = "<!-- The table is made by `python -m tests.documents.settings_table`. -->\n"
 END: Final = "<!-- The end of the table. -->\n"
 
@@ -49,7 +49,7 @@ def _values(setting: Setting) -> str:
 
 
 def page() -> str:
-    """docs/operations.md with the table as it should be."""
+    """docs/operations/deploy.md with the table as it should be."""
     before, begin, rest = PATH.read_text(encoding="utf-8").partition(BEGIN)
     _, end, after = rest.partition(END)
     if not begin or not end:

@@ -13,7 +13,7 @@ from raftkv_cli.main import main
 from tests.cli.config.settings import parsed, told
 from tests.documents import settings_table
 
-EXAMPLE = Path(__file__).parents[2] / "docs" / "node.toml"
+EXAMPLE = Path(__file__).parents[2] / "docs/operations/node.toml"
 EXAMPLES_WITHOUT_A_DEFAULT = {"advertise_client", "advertise_peer", "join", "trust_copy"}
 
 

@@ -1,4 +1,4 @@
-"""The examples of docs/client.md run, in their order, against a cluster."""
+"""The examples of docs/guides/python-client.md run, in their order, against a cluster."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from raftkv.client.commands import Commands
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs" / "client.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/python-client.md"
 NODES = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
 
 

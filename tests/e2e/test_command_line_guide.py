@@ -1,4 +1,4 @@
-"""The examples of docs/command_line.md run, in their order, against a cluster."""
+"""The examples of docs/guides/shell.md run, in their order, against a cluster."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs" / "command_line.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/shell.md"
 
 
 @pytest.mark.long

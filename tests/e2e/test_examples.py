@@ -132,8 +132,8 @@ def test_a_job_runs_once_in_each_period(tmp_path: Path) -> None:
 
 
 def test_the_guide_shows_what_the_examples_have() -> None:
-    """Each part that docs/embedding.md shows of an example stands there, but for how far it is indented."""
-    guide = (EXAMPLES.parent / "docs/embedding.md").read_text(encoding="utf-8")
+    """Each part that docs/guides/embedding.md shows of an example stands there, but for how far it is indented."""
+    guide = (EXAMPLES.parent / "docs/guides/embedding.md").read_text(encoding="utf-8")
     texts = [re.sub(r"(?m)^ +", "", example.read_text(encoding="utf-8")) for example in EXAMPLES.glob("*.py")]
     parts = re.findall(r"^```py\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)
     assert len(parts) == 3

@@ -1,4 +1,4 @@
-"""The patterns of docs/programs.md run, in their order, against a cluster; and while its leader is killed."""
+"""The patterns of docs/guides/redis-programs.md run, in their order, against a cluster; and while its leader is killed."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs" / "programs.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/redis-programs.md"
 PLACE = 'host="127.0.0.1", port=7001'
 
 

@@ -43,8 +43,8 @@ def test_a_project_that_does_not_use_it_loads_nothing(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_the_examples_of_the_guide_pass(tmp_path: Path) -> None:
-    """Every Python block of docs/testing.md is run as it stands."""
-    guide = (ROOT / "docs/testing.md").read_text(encoding="utf-8")
+    """Every Python block of docs/guides/testing.md is run as it stands."""
+    guide = (ROOT / "docs/guides/testing.md").read_text(encoding="utf-8")
     blocks = re.findall(r"^```python\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)
     text = "\n".join(blocks)
     assert f"{text.count('def test_')} passed" in run_tests(text, tmp_path)

@@ -79,8 +79,8 @@ def test_a_call_happens_once_though_the_leader_is_killed() -> None:
 
 @pytest.mark.long
 def test_the_example_of_the_guide_runs(tmp_path: Path) -> None:
-    """What docs/from-pysyncobj.md begins with is run as it stands, but for the port."""
-    guide = (ROOT / "docs/from-pysyncobj.md").read_text(encoding="utf-8")
+    """What docs/guides/pysyncobj.md begins with is run as it stands, but for the port."""
+    guide = (ROOT / "docs/guides/pysyncobj.md").read_text(encoding="utf-8")
     [block] = re.findall(r"^```python\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)
     program = tmp_path / "guide.py"
     program.write_text(block.replace("127.0.0.1:4321", addresses(1)[0]), encoding="utf-8")
