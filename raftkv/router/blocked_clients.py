@@ -1,29 +1,31 @@
-"""Clients that wait for an element: blocking pops, from the first attempt to the answer.
+"""Blocking commands (BLPOP, XREAD BLOCK and the like), from the first attempt to the reply.
 
-A blocking pop is a write like any other that takes an element if there is one; so is a read of streams, which takes nothing away. When
-it is answered that there is none, its connection is *parked*: nothing that the client asks behind it is taken up. When an entry that this
-node applies says that one of the keys has gained elements, the first one here that waits to pop from that key tries again, through the
-log, and so do all who only read. Those who read streams for a consumer group stand in a line of their own for each group, as what is given
-to one group is not gone for others.
+Nothing blocks in the log. An *attempt* is an ordinary write that returns an element if there is one. If it finds
+nothing, the client is *parked* in a queue for each of its keys, and its later requests are not dispatched. When this
+node applies an entry that adds elements to a key, the first parked popper of that key makes another attempt, and so do
+all parked readers (XREAD). Each consumer group has its own queue, because an entry delivered to one group is still
+there for the others.
 
-What always holds:
+Invariants:
 
-- No wake-up is lost. An attempt that finds nothing parks while its entry is applied, so that a key which gains elements in a later entry
-  meets a waiter. A key whose waiter is trying needs nobody else who pops: that attempt comes behind the push in the log. When it ends in
-  any other way than by finding nothing, the next one tries, for there may be more. When entries were skipped, one waiter of each key
-  tries, and every reader.
-- Who has waited is not refused for what others cost who were woken with him: he tries again, some hundred times at most.
-- A waiter keeps its place until it is answered, however often somebody else takes the element: nobody starves. Between nodes there is no
-  order.
-- An element that was taken is never given twice, and one answer is given: an attempt is a write of this node's session, which is applied
-  once whoever leads. While one is under way, the end of the waiting waits for its outcome, and an element goes before that end.
-- A pop that is numbered in its client's session (`kv.commands.sessions`) ends with an attempt that uses the number up, whatever it finds,
-  unless it ends with a refusal: then the client goes on waiting at another node. He stands in line for his session, too, since an attempt
-  of the node that he was connected to before may take an element for him. Where the number was used up elsewhere, his waiting is over.
-- An attempt has the deadline of a request; being parked has the deadline that the client asked for, and counts among the requests held,
-  with what its places in line take.
+- No wake-up is lost. A client is parked while the entry of its failed attempt is applied, so every later push finds it.
+  While one popper of a key has an attempt in flight, no other is woken, because that attempt follows the push in the
+  log. If the attempt ends in any way except finding nothing, the next popper is woken, since there may be more
+  elements. After a snapshot install, one popper of each key and all readers are woken.
+- An attempt that is refused because other woken clients used up the entry's cost budget is retried, up to 100 times.
+- A client keeps its queue position until it is answered, however often it loses the element to another, so none
+  starves. There is no order between nodes.
+- An element is never delivered twice, and a command gets one reply: attempts belong to this node's write session, so
+  each is applied once whichever node leads. A timeout waits for the attempt in flight, and an element wins over the
+  timeout.
+- A command in a client session (RAFTKV.ONCE) ends with a final attempt that uses up its sequence number, whatever it
+  finds. The exception is a refusal, after which the client can continue to wait at another node. Such a client also
+  queues for its session, because an attempt by its previous node may still pop an element for it. The wait is over once
+  the sequence number has been used elsewhere.
+- Each attempt has the request timeout, and the whole wait has the client's timeout. A parked command counts as a
+  request in flight, including the memory of its queue entries.
 
-An attempt of a client that is gone is what it is: the element may be taken, and nobody gets it.
+If a client disconnects during an attempt, the element may be popped and lost, as in Redis.
 """
 
 from __future__ import annotations
@@ -49,23 +51,23 @@ from raftkv.router.connection import Connection
 UNBLOCKED: Final = Failure("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
 
 QueueKey = bytes | tuple[bytes, bytes | None]
-"""What a line is for: a key; a key and a consumer group; or a key and None, for who waits for a sorted set there: whoever waits for another
-type must not stand before him."""
+"""What a queue waits for: a key; a key and a consumer group; or a key and None for sorted sets. Sorted sets have their
+own queue, so that a client that waits for another type at the same key cannot block them."""
 
 Watched = Mapping[bytes, Callable[[], None]]
-"""Who is told when elements may have come to a key, besides those who stand in line. Who holds it may add to it, in any thread."""
+"""In-process callbacks, by key, for when the key may have gained elements. The owner may add keys from any thread."""
 
 QUEUE_ENTRY_BYTES: Final = 448
-"""About what a place in the line for a key takes beyond the key, where nobody else waits for it."""
+"""The approximate memory of one queue entry beyond the key's bytes, if it is the only entry of its queue."""
 
 _MIN_STALE_DEADLINES: Final = 64
 
 _MAX_REFUSALS: Final = 100
-"""So often in a row an attempt may be refused for what others cost."""
+"""How many consecutive attempts may be refused because other commands used up the entry's cost budget."""
 
 
 def blocking_in(command: Command) -> Blocking | None:
-    """What a client may wait for who asks for `command`, also in a session; None when he waits for nothing."""
+    """Return `command` if it is blocking, or the blocking command inside a RAFTKV.ONCE; otherwise None."""
     if isinstance(command, Blocking):
         return command
     if type(command) is Once and command.waits:
@@ -75,7 +77,7 @@ def blocking_in(command: Command) -> Blocking | None:
 
 
 def queue_entries(command: Blocking) -> int:
-    """How many entries of a table its client takes while he waits in line."""
+    """Return how many table entries a client takes while it is parked for `command`."""
     return len(command.sources) * (1 if _queues_by_key(command) else 2)
 
 
@@ -84,10 +86,10 @@ def _queues_by_key(command: Blocking) -> bool:
 
 
 class Waiter:
-    """One blocking pop of a connection, in the place of the connection where its attempts are answered.
+    """One blocking command in progress. It is the `ReplyTarget` of its attempts.
 
-    `once` is its place in the client's session, if it has one. `end` is what it will be answered if the attempt that is under way finds
-    nothing; None: it goes on waiting.
+    `once` is its RAFTKV.ONCE wrapper, if it has one. `trying` is set while an attempt is due or in flight. `end` is the
+    reply to give if that attempt finds nothing; with None the client keeps waiting.
     """
 
     __slots__ = (
@@ -135,12 +137,12 @@ class Waiter:
         self.end: Reply = None
         self.trying = True
         self.refused = 0
-        """How often in a row an attempt was refused for what others cost."""
+        """Consecutive attempts refused because the entry's cost budget was used up."""
         self.parked = False
-        """Whether it stands in line, which it does also while it tries again."""
+        """Whether it is in the queues. It stays there during later attempts."""
 
     def attempt(self) -> Command:
-        """What the log is to hold of the next attempt."""
+        """Return the command to log for the next attempt."""
         if self.once is None:
             return self.command
         self._last = self.end is not None
@@ -148,17 +150,17 @@ class Waiter:
 
     @property
     def may_end(self) -> bool:
-        """Whether it may be answered `end`, its last attempt having found nothing."""
+        """Whether `end` may be the reply now, without a final attempt to use up the session's sequence number."""
         return self._last or (isinstance(self.end, Failure) and self.end is not UNBLOCKED)
 
     @property
     def closed(self) -> bool:
-        """Whether nobody wants the answer."""
+        """Whether the client has disconnected."""
         return self.connection.closed
 
     @property
     def timed_out(self) -> bool:
-        """Whether the attempt was not answered in its time."""
+        """Whether the attempt timed out."""
         return self.connection.timed_out
 
     @timed_out.setter
@@ -166,14 +168,14 @@ class Waiter:
         self.connection.timed_out = value
 
     def writes_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
-        """The attempt has come to an end."""
+        """Take the reply to an attempt."""
         self._owner.attempt_ended(self, replies[0], index)
 
 
 class BlockedClients:
-    """All who wait at this node.
+    """The blocked clients of one node.
 
-    `refusal` is what those are told who would wait from now on; None while they may.
+    While `refusal` is set, it is the reply to every command that would have to wait.
     """
 
     def __init__(self) -> None:
@@ -182,24 +184,24 @@ class BlockedClients:
         self.waiters: dict[Connection, Waiter] = {}
         """The blocking command of each connection that has one, parked or not."""
         self._queues: dict[QueueKey, OrderedDict[Waiter, None]] = {}
-        """Who would take elements away, in order."""
+        """The queues of poppers, in arrival order."""
         self._groups: dict[bytes, dict[QueueKey, None]] = {}
-        """By key, the lines of consumer groups."""
+        """For each key, the queues of its consumer groups and of its sorted-set poppers."""
         self._readers: dict[QueueKey, OrderedDict[Waiter, None]] = {}
-        """Who would take nothing, but look at the elements of a key."""
+        """The clients that read a key without removing anything."""
         self._trying: Counter[QueueKey] = Counter()
-        """How many in a line are trying."""
+        """How many poppers of each queue have an attempt due or in flight."""
         self.woken: list[Waiter] = []
-        """Who is to try again, or was and has gone."""
+        """The waiters whose next attempt is due. Some may have disconnected since."""
         self._deadlines: list[tuple[int, int, Waiter]] = []
         self._numbers = itertools.count()
         self._parked: dict[Waiter, None] = {}
         self.held_bytes = 0
-        """What all who are waiting, or about to, take here."""
+        """The memory charged for all waiters."""
 
     @property
     def waiting(self) -> int:
-        """How many stand in line."""
+        """The number of parked clients."""
         return len(self._parked)
 
     def is_parked(self, connection: Connection) -> bool:
@@ -216,8 +218,10 @@ class BlockedClients:
         held_bytes: int,
         now_ms: int,
     ) -> Waiter:
-        """A client asks for an element, with `command` in `request`: the first attempt is for the caller to make. `ticket` is the request, of
-        `size` bytes, which takes `held_bytes` until it is answered."""
+        """Register the blocking `command`, which is `request` or wrapped in it. The caller makes the first attempt.
+
+        The request has `size` bytes, and is charged `held_bytes` until it is answered.
+        """
         deadline_ms = now_ms + command.timeout_ms if command.timeout_ms else None
         self.waiters[connection] = waiter = Waiter(
             self, connection, ticket, request, command.begin(), size, held_bytes, deadline_ms
@@ -225,10 +229,11 @@ class BlockedClients:
         self.held_bytes += held_bytes
         return waiter
 
-    # What happens to those who wait.
+    # Wake-ups and attempts.
 
     def pushed(self, keys: Sequence[bytes] | None) -> None:
-        """An entry has been applied in which these keys gained elements, or in which streams are gone from there; None: it may be any."""
+        """Wake the waiters of `keys`, which gained elements or lost their stream in an applied entry. None means any
+        key."""
         if keys is None:
             self.skipped()
             return
@@ -244,19 +249,22 @@ class BlockedClients:
                         self._wake(waiter)
 
     def skipped(self) -> None:
-        """Entries were skipped: any key may have gained elements."""
+        """Wake the waiters of all keys, because a snapshot has skipped entries."""
         for notify in tuple(self.watched.values()):
             notify()
         self._wake_first(self._queues)
         self.pushed([key for key in self._readers if isinstance(key, bytes)])
 
     def take_woken(self) -> list[Waiter]:
-        """Who is to try again now. Whose client has ended is gone before this turn is, and then the next one tries."""
+        """Remove and return the waiters whose attempt is due.
+
+        Closing connections are left out. They are closed in this flush, which wakes the next in their queues.
+        """
         woken, self.woken = self.woken, []
         return [waiter for waiter in woken if waiter.parked and not waiter.connection.closing]
 
     def attempt_ended(self, waiter: Waiter, reply: Reply, index: Index) -> None:
-        """An attempt of `waiter` was answered `reply`, by the state machine in the entry `index`, or because it could not be made (0)."""
+        """Handle the reply to an attempt. `index` is the entry that applied it, or 0."""
         if self._should_retry(waiter, reply):
             self.woken.append(waiter)
             return
@@ -268,7 +276,7 @@ class BlockedClients:
         if tried_again:
             self._count(waiter, -1)
         if waiter.closed:
-            nothing = False  # whatever there is, somebody else may get it
+            nothing = False  # another client may get what is there
         elif following is None:
             self._answer(waiter, reply, index)
         else:
@@ -284,12 +292,12 @@ class BlockedClients:
 
     @staticmethod
     def _should_retry(waiter: Waiter, reply: Reply) -> bool:
-        """Whether the attempt is as if it had not been made. In a session its number is used up."""
+        """Return whether to repeat an attempt that the cost budget refused. In a session its number is used up."""
         waiter.refused = waiter.refused + 1 if is_budget_refusal(reply) else 0
         return 0 < waiter.refused <= _MAX_REFUSALS and waiter.parked and waiter.end is None and waiter.once is None
 
     def _park(self, waiter: Waiter) -> None:
-        """Stand in line."""
+        """Add `waiter` to the end of its queues."""
         waiter.parked = True
         self._parked[waiter] = None
         queues = self._queues_of(waiter)
@@ -304,7 +312,7 @@ class BlockedClients:
         return self._readers if waiter.command.shares else self._queues
 
     def _wake_first(self, queue_keys: Iterable[QueueKey]) -> None:
-        """In each of these lines the first one tries, unless somebody does."""
+        """Wake the first popper of each queue, unless one of that queue is already trying."""
         for queue_key in queue_keys:
             if queue_key in self._queues and not self._trying[queue_key]:
                 self._wake(next(iter(self._queues[queue_key])))
@@ -315,7 +323,7 @@ class BlockedClients:
         self.woken.append(waiter)
 
     def _count(self, waiter: Waiter, difference: int) -> None:
-        """One more, or one less, is trying of those who take elements away."""
+        """Adjust the number of trying poppers in the queues of `waiter`."""
         if waiter.command.shares:
             return
         for queue_key in dict.fromkeys(waiter.queue_keys):
@@ -330,7 +338,7 @@ class BlockedClients:
         waiter.connection.writes_answered(waiter.ticket, [reply], index)
 
     def _leave(self, waiter: Waiter) -> None:
-        """Stand in line no longer."""
+        """Remove `waiter` from its queues."""
         if not waiter.parked:
             return
         waiter.parked = False
@@ -348,23 +356,23 @@ class BlockedClients:
             heapq.heapify(self._deadlines)
 
     def _leave_group(self, queue_key: tuple[bytes, bytes | None]) -> None:
-        """Nobody is in this line any more."""
+        """Unregister a queue that has become empty."""
         groups = self._groups[queue_key[0]]
         del groups[queue_key]
         if not groups:
             del self._groups[queue_key[0]]
 
-    # How waiting ends without an element.
+    # Ending a wait without an element.
 
     def expire(self, now_ms: int) -> None:
-        """Answer those whose time is over."""
+        """End the waits whose timeout has passed."""
         while self._deadlines and self._deadlines[0][0] <= now_ms:
             _, _, waiter = heapq.heappop(self._deadlines)
             if waiter.parked:
                 self._end(waiter, NO_ARRAY)
 
     def unblock(self, connection: Connection, *, error: bool) -> bool:
-        """CLIENT UNBLOCK; whether the connection was waiting."""
+        """Execute CLIENT UNBLOCK, and return whether the connection was blocked."""
         waiter = self.waiters.get(connection)
         if waiter is None:
             return False
@@ -372,12 +380,12 @@ class BlockedClients:
         return True
 
     def end_all(self, failure: Failure) -> None:
-        """Nobody can wait here at present."""
+        """End all waits with `failure`."""
         for waiter in tuple(self._parked):
             self._end(waiter, failure)
 
     def _end(self, waiter: Waiter, reply: Reply) -> None:
-        """Answer `reply`, now or when the attempt that is under way, or that it takes, has found nothing."""
+        """Answer `reply`: now, or once the attempt in flight or the session's final attempt has found nothing."""
         waiter.end = reply
         if waiter.trying:
             return
@@ -387,7 +395,7 @@ class BlockedClients:
             self._wake(waiter)
 
     def client_ended(self, connection: Connection) -> None:
-        """The client will ask nothing more. Redis takes him for gone, and so he waits for nothing."""
+        """Handle a half-close. Like Redis, treat a blocked client as disconnected."""
         connection.ended = True
         waiter = self.waiters.get(connection)
         if waiter is not None and not waiter.trying:
@@ -395,7 +403,7 @@ class BlockedClients:
             connection.mark_dirty()
 
     def forget(self, connection: Connection) -> None:
-        """The connection is closed. If it was trying to pop, the next one does: its attempt may never be made."""
+        """Remove a closed connection. If it was trying to pop, wake the next popper: its attempt may never be sent."""
         waiter = self.waiters.pop(connection, None)
         if waiter is None:
             return

@@ -82,9 +82,8 @@ def collect_run(
     commands = [command]
     if counted := returns_values(requests[position]):
         window.add()
-    if (
-        position + 1 == len(requests) and requests[position][0].lower() not in EDITS
-    ):  # most clients ask for one thing at a time
+    # most clients ask for one thing at a time
+    if position + 1 == len(requests) and requests[position][0].lower() not in EDITS:
         return commands, rewritten_bytes
     kind = command.kind
     end = 1
@@ -95,9 +94,8 @@ def collect_run(
     for request in requests[position + 1 :]:
         if edits.total_bytes >= REWRITTEN_BYTES or window.full:
             break
-        alike = (
-            spec if request[0] == name and len(request) == count else None
-        )  # most are, and so have passed the table already
+        # most are, and so have passed the table already
+        alike = spec if request[0] == name and len(request) == count else None
         try:
             command = parse_request(request, draw) if alike is None else parse_as(alike, request, draw)
             if version < MACHINE_VERSION and needed_version(command) > version:

@@ -188,9 +188,8 @@ class ReadScheduler:
     def add(self, reads: ReadRun, now_ms: int) -> None:
         """Reads of a client of this node have come in."""
         if reads.freshness is LINEARIZABLE and not (reads.connection.logged_index or self._missed):
-            self._collected.append(
-                reads
-            )  # a read point is as new as all that the client was told is on a majority's disks
+            # a read point is as new as all that the client was told is on a majority's disks
+            self._collected.append(reads)
         elif reads.least > self._replica.applied_index and self._may_come(reads):
             self._early.append(reads)
         elif self._may_read_locally(reads.freshness, now_ms):

@@ -430,9 +430,8 @@ class Router:
                 break
         for connection in sorted(self._dispatcher.next_iteration, key=self._dispatcher.next_iteration.__getitem__):
             connection.mark_dirty()
-        if (
-            self._blocked.woken or self._dispatcher.next_iteration or self._fast_path.answered
-        ):  # by those whom this flush has closed
+        # by those whom this flush has closed
+        if self._blocked.woken or self._dispatcher.next_iteration or self._fast_path.answered:
             self._dispatcher.next_iteration.clear()
             self._wake()
 

@@ -1,16 +1,15 @@
-"""MULTI, EXEC, DISCARD, WATCH, UNWATCH: what a connection has watched and queued, and how it becomes one write.
+"""MULTI, EXEC, DISCARD, WATCH and UNWATCH: turns a connection's queued commands into one write.
 
-What always holds:
+Invariants:
 
-- Between MULTI and EXEC nothing is executed. EXEC is a write of its connection like any other: in its order, with its deadline, once.
-- If a request after MULTI was refused for whatever reason, also because this node is overloaded, nothing of the transaction is done.
-- After a WATCH that was refused, EXEC does nothing and says so, where Redis would watch nothing: a client that did not look at the refusal
-  would overwrite what others have written. Who has let go of his transaction says UNWATCH.
-- What is queued and watched is bounded for all clients together, of which none may take more than he leaves (`shares`), and for each
-  connection by the largest entry.
+- Nothing is executed between MULTI and EXEC. EXEC is an ordinary write: ordered, with a deadline, and applied once.
+- If any request after MULTI is refused, even for overload, none of the transaction is executed.
+- After a refused WATCH, EXEC fails. Redis would run it unwatched, and a client that ignored the refusal would overwrite
+  other clients' writes. UNWATCH clears this state.
+- Queued commands and watched keys are limited by a per-client quota (overload/quotas.py) and by `max_entry_bytes`.
 
-A command that concerns the connection or the node is executed here when the transaction has been, and answered in its place. Those that
-would change how the replies before them are to be read are refused when they are queued.
+Local commands in a transaction are executed on this node after the write has been applied, and their replies are merged
+into the EXEC reply. Those that would change how earlier replies must be read are refused when they are queued.
 """
 
 from __future__ import annotations
@@ -34,40 +33,38 @@ from raftkv.router.writes.ack_levels import UNDER_REPLICATED
 from raftkv.router.writes.proposer import OVERHEAD_BYTES
 
 NAMES: Final = frozenset(("discard", "exec", "multi", "unwatch", "watch"))
-"""The commands that are known here."""
+"""The commands that this module handles."""
 
 QUEUED: Final = Simple("QUEUED")
 ABORTED: Final = Failure("EXECABORT", "Transaction discarded because of previous errors.")
-UNWATCHED: Final = Failure(
-    "EXECABORT", "Transaction discarded because a WATCH before it was refused; nothing of it is done."
-)
+UNWATCHED: Final = Failure("EXECABORT", "Transaction discarded because a WATCH before it was refused.")
 NOT_INSIDE: Final = Failure("ERR", "Command not allowed inside a transaction")
 
 _NESTED: Final = Failure("ERR", "MULTI calls can not be nested")
 _PARSER_FAILED: Final = Failure("ERR", "internal error while parsing the request; the node has logged it")
 _WATCH_INSIDE: Final = Failure("ERR", "WATCH inside MULTI is not allowed")
 _IMMEDIATE: Final = frozenset(("quit", "reset"))
-"""Commands that are executed also between MULTI and EXEC."""
+"""Commands that are executed at once even after MULTI."""
 _FORBIDDEN_LOCAL: Final = frozenset(("hello", "monitor", "raftkv.ack", "raftkv.change", "raftkv.transfer"))
-"""Commands that change how the replies before or behind them are to be read (as CLIENT REPLY does, which is told by its arguments), how
-safe the writes behind them are to be, or who leads while the transaction is under way."""
+"""Local commands that cannot be queued, because they change how the surrounding replies must be read, the ack level of
+later writes, or the leader. CLIENT REPLY is refused too, by its arguments."""
 _OTHER_SETS: Final = 2
-"""Most commands take as long as so many SETs of short values, or some more. What follows from what there is already is bounded by the
-budget of an entry (`kv.cost_limits`)."""
+"""A typical command other than GET and SET takes at least as long as this many short SETs. Costs that depend on the
+stored data are limited separately (`kv.cost_limits`)."""
 _LOCAL_COMMANDS: Final = 20
-"""How many commands of a transaction may concern the connection or the node: they are all executed in one turn of the event loop."""
+"""The most local commands in one transaction. They are all executed in one loop iteration."""
 
 
 class Transactions:
-    """Takes up these commands, and every request between MULTI and EXEC.
+    """Dispatches the transaction commands, and every request between MULTI and EXEC.
 
     Args:
-        settings: the bounds.
-        local: the names of the commands that `execute_local` executes.
-        attend: executes a command that concerns the connection or the node.
-        write: takes up a write of a connection, of so many bytes, with a deadline.
-        read: takes up reads of a connection, with a deadline.
-        draw: draws a random number of 63 bits, for a command that needs one.
+        settings: the limits.
+        local: the names of the commands that `execute_local` knows.
+        execute_local: executes a local command.
+        write: issues a write, given its size and deadline.
+        read: issues reads, given their deadline.
+        draw: returns a 63-bit random number, for commands that need one.
         report: logs an unexpected exception.
     """
 
@@ -91,30 +88,28 @@ class Transactions:
         self._report = report
         limit = settings.max_entry_bytes
         self._too_large = Failure(
-            "ERR", f"the transaction has more than {limit} bytes, which is max_entry_bytes; nothing of it is done"
+            "ERR", f"the transaction has more than {limit} bytes (max_entry_bytes); it was not executed"
         )
         limits = f"{settings.transaction_sets} SETs or {settings.transaction_sets // _OTHER_SETS} other commands"
-        self._too_long = Failure(
-            "ERR", f"the transaction takes longer than {limits}, which is the most; nothing of it is done"
-        )
+        self._too_long = Failure("ERR", f"the transaction exceeds the limit of {limits}; it was not executed")
         self._too_many_local = Failure(
             "ERR",
-            f"the transaction has more than {_LOCAL_COMMANDS} commands like PING and INFO, which is the most; nothing of it is done",
+            f"the transaction has more than {_LOCAL_COMMANDS} commands like PING and INFO; it was not executed",
         )
         self._over_quota = Failure(
             "OVERLOADED", "the transaction exceeds the per-client memory quota; it was not executed"
         )
 
     def open(self) -> ClientTransaction:
-        """For a new connection."""
+        """Return the transaction state for a new connection."""
         return ClientTransaction(self.totals)
 
-    # Outside of MULTI.
+    # Outside MULTI.
 
     def dispatch(
         self, connection: Connection, command: ConnectionCommand, deadline_ms: int, refusal: Failure | None
     ) -> bool:
-        """Take up one of the commands of this module outside of MULTI; False when it has to wait. With `refusal` nothing is asked."""
+        """Dispatch a transaction command outside MULTI, or return False if it must wait. `refusal` fails a WATCH."""
         transaction = connection.transaction
         match command.name:
             case "multi":
@@ -161,8 +156,8 @@ class Transactions:
 
     @staticmethod
     def refused(connection: Connection, args: Sequence[bytes], error: CommandError) -> Failure:
-        """The reply to a request that is no command, or has wrong arguments, or was skipped. Such an EXEC is the end of everything, as in
-        Redis."""
+        """Return the reply to a request that was shed or did not parse. As in Redis, a malformed EXEC ends the
+        transaction."""
         if args is SKIPPED:
             return WRITE_SHED
         if args[0].lower() == b"exec":
@@ -175,7 +170,7 @@ class Transactions:
     def dispatch_in_multi(
         self, connection: Connection, args: Sequence[bytes], size: int, deadline_ms: int, refusal: Failure | None
     ) -> bool:
-        """Take up a request of `size` bytes; False when it has to wait. With `refusal` nothing of the transaction will be done."""
+        """Dispatch a request of `size` bytes, or return False if it must wait. `refusal` aborts the transaction."""
         transaction = connection.transaction
         try:
             spec = spec_of(args)
@@ -196,9 +191,8 @@ class Transactions:
             case name if name in _IMMEDIATE:
                 if not connection.idle:
                     return False
-                if (
-                    name == "reset" and not connection.delivered
-                ):  # replies may be written in another way than those before it
+                # RESET may change the protocol, so earlier replies must be encoded first.
+                if name == "reset" and not connection.delivered:
                     connection.awaits_delivery = True
                     return False
                 connection.reply(self._execute(connection, parse_as(spec, args)))
@@ -209,7 +203,7 @@ class Transactions:
     def _queue(
         self, transaction: ClientTransaction, spec: Spec, args: Sequence[bytes], size: int, refusal: Failure | None
     ) -> Reply:
-        """QUEUED, or why nothing of the transaction will be done."""
+        """Queue a command and return QUEUED, or abort the transaction and return the reason."""
         sets = _sets(spec, args)
         if refusal is None and self._forbidden_in_multi(spec, args):
             refusal = NOT_INSIDE
@@ -236,7 +230,7 @@ class Transactions:
         return QUEUED
 
     def _within_quota(self, transaction: ClientTransaction, commands: int, held_bytes: int) -> bool:
-        """Whether `transaction` may hold so much more."""
+        """Return whether `transaction` may grow by `commands` commands and `held_bytes` bytes."""
         settings, totals = self._settings, self.totals
         queued, held = len(transaction.items or ()), transaction.held_bytes
         return within_quota(queued + commands, totals.commands - queued, settings.max_commands) and within_quota(
@@ -244,7 +238,7 @@ class Transactions:
         )
 
     def _forbidden_in_multi(self, spec: Spec, args: Sequence[bytes]) -> bool:
-        """Whether the request can be no part of a transaction."""
+        """Return whether the request is not allowed in a transaction."""
         if "no_multi" in spec.flags:
             return True
         if spec.kind is not Kind.CONNECTION:
@@ -252,7 +246,7 @@ class Transactions:
         return spec.name not in self._allowed_local or (spec.name == "client" and args[1].lower() == b"reply")
 
     def _item(self, spec: Spec, args: Sequence[bytes]) -> Item:
-        """What a request comes to. What is wrong with its arguments is told by EXEC, as Redis does."""
+        """Parse a request. As in Redis, an error in its arguments is reported by EXEC."""
         try:
             return cast("Item", parse_as(spec, args, self._draw))
         except CommandError as error:
@@ -268,13 +262,12 @@ class Transactions:
             connection.reply(refusal)
             return True
         members = [item for item in items if isinstance(item, (Read, Write))]
-        if not connection.may_write:  # also until what is watched is known
+        if not connection.may_write:  # this also waits for pending WATCH reads
             return False
-        connection.run_conversions()  # a local read has been answered at once, and what it watches must not be missed
+        connection.run_conversions()  # record the revisions from a WATCH that a local read answered at once
         if transaction.watch_lost:
-            answer = (
-                NO_ARRAY if transaction.watched else UNWATCHED
-            )  # who watches nothing expects no nil, and others begin again by it
+            # Nil makes a client retry, but one that watches no key does not expect it.
+            answer = NO_ARRAY if transaction.watched else UNWATCHED
             transaction.abandon()
             connection.reply(answer)
             return True
@@ -289,7 +282,7 @@ class Transactions:
         watches = tuple(transaction.watched.items())
         transaction.abandon()
         limit = self._settings.max_entry_bytes
-        if size > limit + OVERHEAD_BYTES // 2:  # an entry has room for what the encoding of one command adds to it
+        if size > limit + OVERHEAD_BYTES // 2:  # allow for the encoding overhead of one command
             connection.reply(self._too_large)
             return True
         if len(members) < len(items):
@@ -299,11 +292,9 @@ class Transactions:
         return True
 
     def _merge(self, connection: Connection, items: Sequence[Item | None], replies: Reply) -> Reply:
-        """The reply to EXEC: `replies`, which are those of the reads and writes, and between them what is answered here: `items`, with None
-        in the places of those."""
-        if (
-            isinstance(replies, Failure) and replies.code == UNDER_REPLICATED
-        ):  # it has happened all the same, and so does the rest
+        """Build the EXEC reply: execute the local commands in `items`, and fill each None with the next of `replies`."""
+        # The write has been applied, so the local commands must run too.
+        if isinstance(replies, Failure) and replies.code == UNDER_REPLICATED:
             for item in items:
                 if isinstance(item, ConnectionCommand):
                     self._execute(connection, item)
@@ -316,7 +307,7 @@ class Transactions:
         if not isinstance(item, ConnectionCommand):
             return cast("Simple | Failure", item)
         if connection.closed and item.name not in PUBLISHING:
-            return None  # it would be done for him
+            return None  # the other local commands affect only the closed connection
         try:
             return self._execute_local(connection, item)
         except CommandError as error:
@@ -324,5 +315,5 @@ class Transactions:
 
 
 def _sets(spec: Spec, args: Sequence[bytes]) -> int:
-    """How many SETs take about as long as a request."""
+    """Estimate the time to apply a request, as a number of short SETs."""
     return max(1 if spec.name in ("get", "set") else _OTHER_SETS, len(args) // 4)

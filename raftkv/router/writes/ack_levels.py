@@ -168,9 +168,8 @@ class ReplicationWaits:
                 self._kept_bytes -= kept.size
                 replies = kept.told(missing) if missing else kept.replies
                 kept.connection.writes_answered(kept.ticket, replies, kept.index)
-                kept.connection.timed_out |= bool(
-                    missing
-                )  # what waits behind it has no more time than it had when it came
+                # what waits behind it has no more time than it had when it came
+                kept.connection.timed_out |= bool(missing)
         self.kept = later
         self._soonest_ms = min([kept.deadline_ms for kept in later], default=0)
 

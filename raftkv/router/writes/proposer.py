@@ -140,9 +140,8 @@ class Proposer:
             return f"the group has {size} bytes and an entry holds at most {most}"
         if self.unavailable is not None:
             return self.unavailable
-        if (
-            self.waiting_bytes and self.waiting_bytes + size > self._settings.max_forwarded_bytes
-        ):  # one is taken, however large
+        # one is taken, however large
+        if self.waiting_bytes and self.waiting_bytes + size > self._settings.max_forwarded_bytes:
             return "too much waits at the leader"
         return None
 

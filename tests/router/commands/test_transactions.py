@@ -286,7 +286,7 @@ def test_a_node_that_serves_nothing_takes_no_transaction() -> None:
 def test_a_transaction_is_as_large_as_an_entry_at_most() -> None:
     """What is queued beyond that is refused with the limit named, is not kept, and nothing of the transaction is done."""
     stand = leading(max_entry_bytes=1000)
-    refusal = err("the transaction has more than 1000 bytes, which is max_entry_bytes; nothing of it is done")
+    refusal = err("the transaction has more than 1000 bytes (max_entry_bytes); it was not executed")
     value = "x" * 400
     assert ask(stand, "MULTI", f"SET a {value}", f"SET b {value}", f"SET c {value}") == [OK, QUEUED, QUEUED, refusal]
     assert (
@@ -313,9 +313,7 @@ def test_a_transaction_takes_a_bounded_time(line: str, most: int) -> None:
     """One command more is refused with what would do, and nothing of the transaction is done. What a command takes goes by its kind and by
     how many arguments it has."""
     stand = leading(transaction_sets=16)
-    refusal = err(
-        "the transaction takes longer than 16 SETs or 8 other commands, which is the most; nothing of it is done"
-    )
+    refusal = err("the transaction exceeds the limit of 16 SETs or 8 other commands; it was not executed")
     assert len(ask(stand, "MULTI", *[line] * most, "EXEC")) == most + 2
     assert isinstance(stand.answers()[-1], list)
     assert ask(stand, "MULTI", *[line] * (most + 1), "EXEC")[-2:] == [refusal, ABORTED]
@@ -324,9 +322,7 @@ def test_a_transaction_takes_a_bounded_time(line: str, most: int) -> None:
 def test_a_transaction_has_few_commands_about_the_node() -> None:
     """They are all executed at once, when it is."""
     stand = leading()
-    refusal = err(
-        "the transaction has more than 20 commands like PING and INFO, which is the most; nothing of it is done"
-    )
+    refusal = err("the transaction has more than 20 commands like PING and INFO; it was not executed")
     assert ask(stand, "MULTI", *["PING"] * 20, "INCR n", "EXEC")[-1] == [PONG] * 20 + [1]
     assert ask(stand, "MULTI", *["PING"] * 21, "INCR n", "EXEC", "GET n")[-4:] == [refusal, QUEUED, ABORTED, b"1"]
 
