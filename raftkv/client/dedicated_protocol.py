@@ -50,7 +50,7 @@ class DedicatedProtocol:
 
     Args:
         core: Finds and connects to nodes.
-        lane: The slot to use exclusively.
+        slot: The slot to use exclusively.
     """
 
     def __init__(self, core: Core, slot: Slot) -> None:

@@ -106,9 +106,9 @@ class Slot:
     Attributes:
         session: The session for writes. It survives reconnections.
         address: The connected node, or None.
-        aim: The node to connect to next, or None for no preference.
+        target: The node to connect to next, or None for no preference.
         ended: Why the slot is permanently closed, or None.
-        told: The consistency options last set on the connection.
+        options: The consistency options last set on the connection.
     """
 
     __slots__ = ("address", "ended", "options", "session", "target")
@@ -201,7 +201,7 @@ class Core:
         """Run `commands` in order, retrying until each has an outcome or the time is up.
 
         Args:
-            lane: The slot to use exclusively.
+            slot: The slot to use exclusively.
             commands: The commands.
             timeout_s: Seconds allowed for the call. The waits of blocking commands are added.
             view: The consistency and load-balancing options.

@@ -55,7 +55,7 @@ class Listener:
 
     Args:
         core: Finds and connects to nodes.
-        lane: The slot to use exclusively.
+        slot: The slot to use exclusively.
         channels: Channel names.
         patterns: Glob patterns for channel names.
         timeout_s: Seconds allowed for connecting and for the reply to a probe.

@@ -45,7 +45,7 @@ class Attempt:
 
     Args:
         core: Finds and connects to nodes.
-        lane: The slot to use exclusively.
+        slot: The slot to use exclusively.
         keys: The keys to watch.
         timeout_s: Seconds allowed per step.
         view: Supplies the write acknowledgement level. A transaction's reads are always linearizable.

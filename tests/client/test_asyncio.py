@@ -76,7 +76,7 @@ def test_a_connection_on_which_a_task_reads_yet_is_nobody_elses() -> None:
     asyncio.run(main())
 
 
-def test_who_waits_for_a_connection_hears_that_the_client_was_closed() -> None:
+def test_closing_the_client_wakes_calls_waiting_for_a_connection() -> None:
     """All who wait do so at once, and not when a call is over that has the place which they would get."""
 
     async def main() -> None:

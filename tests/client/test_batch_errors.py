@@ -32,7 +32,7 @@ NOT_READ = Unavailable("no leader; GET did not happen")
 NOT_DONE = Busy("INCR did not happen")
 
 
-def test_nothing_happens_behind_what_a_node_cannot_read() -> None:
+def test_commands_after_a_protocol_error_are_not_applied() -> None:
     """It says so of the first of three commands and closes the connection: the others are done at another node, none is uncertain."""
     stand = Stand()
     stand.do(INCR)
@@ -105,7 +105,7 @@ def test_an_answer_that_is_no_text_takes_no_other_along(monkeypatch: pytest.Monk
     assert caught.value.stored is message
 
 
-def test_who_is_let_in_no_more_keeps_what_he_was_answered() -> None:
+def test_a_rejected_login_keeps_earlier_results() -> None:
     """The password is changed in the middle of a pipeline: what had happened is told."""
     stand = Stand()
     stand.do(INCR)
@@ -127,7 +127,7 @@ def test_who_is_let_in_no_more_keeps_what_he_was_answered() -> None:
     assert "WRONGPASS" in str(second)
 
 
-def test_who_is_let_in_no_more_keeps_his_transaction() -> None:
+def test_a_rejected_login_keeps_the_transaction_results() -> None:
     """It has happened when what it publishes is refused."""
     stand = Stand()
     begun = attempt(stand)

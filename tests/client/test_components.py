@@ -131,7 +131,7 @@ def test_a_request_is_an_array_of_strings() -> None:
     assert encode_request((b"GET", b"a\r\nb")) == b"*2\r\n$3\r\nGET\r\n$4\r\na\r\nb\r\n"
 
 
-def test_nodes_have_their_turn() -> None:
+def test_nodes_are_tried_in_rotation() -> None:
     """One that failed is left alone while there are others, and is tried again when it has had time, or when all have failed."""
     topology = Topology(NODES, 1)
     assert topology.pick(0) == NODES[1]

@@ -59,7 +59,7 @@ def test_a_node_that_hangs_is_given_the_time_that_a_pop_may_wait() -> None:
     assert 31.0 < stand.patience_s < 33.0
 
 
-def test_who_waited_for_a_connection_for_all_of_the_time_is_told_so() -> None:
+def test_a_timeout_spent_waiting_for_a_connection_is_reported() -> None:
     """Nothing is asked then, and the error names no time below nothing."""
     stand = Stand()
     [outcome] = stand.do(INCR, timeout_s=-0.0004)

@@ -109,7 +109,7 @@ def test_what_concerns_only_the_connection_is_said_again() -> None:
         ("HELLO 2 SETNAME auth", []),
     ],
 )
-def test_who_has_logged_in_is_so_on_the_next_connection(said: str, login: list[bytes]) -> None:
+def test_a_login_survives_reconnection(said: str, login: list[bytes]) -> None:
     """A name and password that were accepted are given to the next node too, until RESET."""
     answers: list[Answer | OSError] = [GONE, b"1", b"RESET", GONE, b"1"]
     talk = Talk(then(*answers) if said.startswith("HELLO") else then(b"OK", *answers))  # the stand answers HELLO itself

@@ -39,7 +39,7 @@ WAITING: list[AnyCommand] = [blocking(as_it_is, 5.0, "BLPOP", "jobs")]
 READING: list[AnyCommand] = [read(as_it_is, "GET", "key")]
 
 
-def test_calls_take_turns() -> None:
+def test_calls_queue_for_connections() -> None:
     """Who has just given a place back is served after those who wait, each of them once."""
     pool = pool_of(1)
     order: list[int] = []
@@ -62,7 +62,7 @@ def test_calls_take_turns() -> None:
         thread.join()
 
 
-def test_who_waits_for_something_leaves_room_for_who_makes_it_happen() -> None:
+def test_blocking_commands_do_not_exhaust_the_pool() -> None:
     """Any number may wait. Of calls that do not, there are as many as was said."""
     pool = pool_of(2)
     waiting = [pool.take(0.01, WAITING) for _ in range(20)]
@@ -74,7 +74,7 @@ def test_who_waits_for_something_leaves_room_for_who_makes_it_happen() -> None:
     assert len(pool._idle) <= 2
 
 
-def test_who_waits_again_and_again_keeps_his_connection() -> None:
+def test_repeated_blocking_commands_reuse_their_connection() -> None:
     """Else a hundred consumers of a queue would connect anew, and open a session, whenever their time is over."""
     pool = pool_of(2)
     waiting = [pool.take(0.01, WAITING) for _ in range(20)]

@@ -169,14 +169,14 @@ def run(seed: int, trouble: float | None = None, sessions: bool = True) -> tuple
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=scaled(150), deadline=None)
-def test_a_client_tells_the_truth(seed: int) -> None:
+def test_a_client_reports_correct_outcomes(seed: int) -> None:
     """A write that was answered happened once, one that was refused did not and never will, and what a program sees is in order."""
     assert run(seed)[0] == []
 
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=scaled(50), deadline=None)
-def test_a_client_of_nodes_without_sessions_tells_the_truth(seed: int) -> None:
+def test_a_client_without_sessions_reports_correct_outcomes(seed: int) -> None:
     """Without sessions less is known, and what is said is as true. (Order is not promised after a failure: the runs have none.)"""
     wrong, programs = run(seed, sessions=False)
     assert [complaint for complaint in wrong if "once:" in complaint] == []

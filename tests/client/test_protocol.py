@@ -127,7 +127,7 @@ def test_the_leader_is_followed() -> None:
     assert stand.line.address in NODES[:2]
 
 
-def test_only_nodes_that_the_client_was_told_of_are_followed() -> None:
+def test_only_a_leader_with_a_known_address_is_followed() -> None:
     """A node may be known to the others under an address that means somebody else here."""
     stand = Stand()
     stand.world.leader = Address("127.0.0.1", 7001)
@@ -243,7 +243,7 @@ def test_a_node_of_another_cluster_is_asked_nothing(cluster: bytes) -> None:
     assert stand.do(INCR) == [2]
 
 
-def test_a_client_of_nodes_that_tell_no_cluster_goes_to_any() -> None:
+def test_nodes_without_a_cluster_id_are_all_accepted() -> None:
     """As Redis servers are; when one tells it, the client belongs there."""
     stand = Stand()
     stand.world.clusters = {NODES[0]: b"", NODES[1]: b"", NODES[2]: b"c1"}
@@ -500,7 +500,7 @@ def test_a_command_that_changes_a_connection_is_refused(name: str) -> None:
     assert any_command(("CLIENT", "ID")).name == "CLIENT"
 
 
-def test_who_is_not_let_in_is_told_at_once() -> None:
+def test_a_rejected_login_fails_at_once() -> None:
     """A wrong password is wrong at every node."""
     stand = Stand()
     step = stand.step
@@ -581,7 +581,7 @@ def test_a_call_ends_with_its_node() -> None:
         assert stand.world.now_s - began_s < 1.0
 
 
-def test_a_cancelled_call_leaves_its_connection_and_its_session_behind() -> None:
+def test_a_cancelled_call_abandons_its_connection_and_session() -> None:
     """The answers to what was sent may come, and must not be taken for those of the next call."""
     stand = Stand()
     stand.do(INCR)
@@ -619,7 +619,7 @@ def test_a_flow_that_is_carried_out_alone_ends() -> None:
     assert drive(Line(world), core.perform(core.slot(), [INCR, GET], 1.0)) == [1, b"1"]
 
 
-def test_a_call_that_is_cancelled_while_it_opens_a_session_leaves_its_name_behind() -> None:
+def test_cancelling_while_a_session_opens_abandons_its_id() -> None:
     """The request may take effect late, when the nodes have forgotten the session: nobody may count on that name then."""
     stand = Stand()
     stand.do(GET)
@@ -641,7 +641,7 @@ def test_a_call_that_is_cancelled_while_it_opens_a_session_leaves_its_name_behin
         (INCR, "WRONGTYPE Operation against a key", ReplyError),
     ],
 )
-def test_what_is_done_on_a_connection_that_watches_tells_its_outcome(
+def test_commands_on_a_watching_connection_report_their_outcome(
     command: AnyCommand, answer: str, error: type[Exception]
 ) -> None:
     """A node that does not know what became of a write does not say that it did not happen."""

@@ -89,7 +89,7 @@ def test_messages_are_delivered_in_order_and_once() -> None:
     assert events == [Message(b"c", b"1"), Message(b"c", b"2"), Message(b"p1", b"3", b"p*"), None]
 
 
-def test_where_messages_may_be_missing_is_told_before_those_that_follow() -> None:
+def test_a_gap_is_reported_before_later_messages() -> None:
     """The connection breaks, behind a message; the subscription is made again, and its first message comes behind `Missed`."""
     script = Script([CONFIRMED], Broken("reset", [[b"message", b"c", b"1"]]), [CONFIRMED, [b"message", b"c", b"2"]])
     script.drive(script.listener.begin())
@@ -151,7 +151,7 @@ def test_a_call_takes_its_time_and_no_more() -> None:
     assert script.drive(script.listener.next(0.0)) == Message(b"c", b"1")
 
 
-def test_a_refusal_is_tried_again_or_told() -> None:
+def test_a_refusal_is_retried_or_raised() -> None:
     """Nodes that are overloaded are asked again, until the time is over; another error is final."""
     script = Script([ReplyError("OVERLOADED later")], [CONFIRMED])
     assert script.drive(script.listener.begin()) is None
@@ -224,7 +224,7 @@ def test_tasks_hear_what_others_publish(redis_server: Redis) -> None:
     assert asyncio.run(main()) == [Message("c", str(number)) for number in range(3)]
 
 
-def test_who_stops_waiting_for_a_message_misses_none(redis_server: Redis) -> None:
+def test_cancelling_a_wait_loses_no_message(redis_server: Redis) -> None:
     """A task that is cancelled while it waits leaves the connection, and what comes on it, to the next one."""
 
     async def main() -> None:
@@ -405,7 +405,7 @@ def test_without_word_of_what_is_missing_these_tests_fail(monkeypatch: pytest.Mo
 
     monkeypatch.setattr(Listener, "begin", silent)
     with pytest.raises(AssertionError):
-        test_where_messages_may_be_missing_is_told_before_those_that_follow()
+        test_a_gap_is_reported_before_later_messages()
 
 
 def types_of_subscriptions(client: Client[str]) -> None:

@@ -25,7 +25,7 @@ def choices(policy: str, *latencies_s: float, count: int = 3000) -> Counter[str]
     return Counter(found.choose(nodes, turn, rng).address.host for turn in range(count))
 
 
-def test_in_turn_and_at_random() -> None:
+def test_round_robin_and_random() -> None:
     """In turn each has exactly its share, at random about that."""
     assert choices("round-robin", 0, 0, 0) == {"a": 1000, "b": 1000, "c": 1000}
     assert all(900 < share < 1100 for share in choices("random", 0, 0, 0).values())

@@ -66,7 +66,7 @@ def test_an_answer_that_is_lost_is_asked_for_again_with_the_revisions_of_the_fir
     assert stand.do(GET, INCR) == [b"2", 3]
 
 
-def test_that_a_watched_key_has_changed_is_told_the_same_again() -> None:
+def test_a_retry_repeats_the_watch_failure() -> None:
     """Nothing happened, and that is the stored reply."""
     stand = Stand()
     begun = attempt(stand, b"n")

@@ -19,9 +19,7 @@ SHELF = Shelf()
 plant = SHELF.plant
 
 
-@plant(
-    "journal-retention", by=Checks((test_journal_follower.test_what_a_checkpoint_does_not_have_stays,), r"\[b'early'\]")
-)
+@plant("journal-retention", by=Checks((test_journal_follower.test_records_after_a_snapshot_are_kept,), r"\[b'early'\]"))
 def a_checkpoint_takes_the_newest_records_with_it(patch: pytest.MonkeyPatch) -> None:
     """The journal is cut up to its end, and not up to where the state was that was saved."""
     original = Journal.save
@@ -52,10 +50,10 @@ def every_connection_of_the_admin_command_has_the_same_number(patch: pytest.Monk
     patch.setattr(admin_protocol, "secrets", SimpleNamespace(token_bytes=bytes))
 
 
-@plant("no-unpickling", by=Checks((test_signed_pickle.test_records_that_no_member_wrote_are_passed_over,), "forged"))
+@plant("no-unpickling", by=Checks((test_signed_pickle.test_unsigned_records_are_skipped,), "forged"))
 def records_need_no_proof(patch: pytest.MonkeyPatch) -> None:
     """What comes with a record instead of its proof is not looked at."""
-    patch.setattr(Signer, "open", lambda signer, signed: signed[32:])
+    patch.setattr(Signer, "verify", lambda signer, signed: signed[32:])
 
 
 @plant("reply-after-apply", by=Checks((test_write_coalescing.test_what_comes_at_once_goes_at_once,), "told too early"))
@@ -86,7 +84,7 @@ def two_commands_write_a_field(patch: pytest.MonkeyPatch) -> None:
 
 @plant(
     "deterministic-apply",
-    by=Checks((test_positions.test_a_checkpoint_within_one_millisecond_keeps_the_position,), "positions differ"),
+    by=Checks((test_positions.test_a_snapshot_within_one_millisecond_keeps_the_position,), "positions differ"),
 )
 def a_checkpoint_omits_the_position(patch: pytest.MonkeyPatch) -> None:
     """A replica that loads a checkpoint gives the next call another position than the others do."""

@@ -215,7 +215,7 @@ def test_a_node_without_a_port_has_objects_for_tasks(make_node: MakeNode, recwar
     assert not [warning for warning in recwarn if issubclass(warning.category, ResourceWarning)]
 
 
-def test_who_waits_is_told_that_the_node_has_ended(make_node: MakeNode) -> None:
+def test_a_waiting_call_fails_when_the_node_has_stopped(make_node: MakeNode) -> None:
     """At once, and not when his time is over."""
     node = make_node()
 

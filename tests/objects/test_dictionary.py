@@ -321,7 +321,7 @@ def test_it_works_over_a_client(node: Node) -> None:
         ReplicatedDict(wrong, "x")
 
 
-def test_a_key_that_holds_something_else_is_told(node: Node) -> None:
+def test_a_key_with_foreign_data_raises(node: Node) -> None:
     """An object does not overwrite what is not its own."""
     node.client.set("a string", 1)
     with pytest.raises(raftkv.ReplyError, match="WRONGTYPE"):

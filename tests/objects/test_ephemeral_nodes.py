@@ -40,7 +40,7 @@ def start(nodes: Nodes) -> None:
 
 
 @pytest.mark.long
-def test_they_can_be_restarted_in_turn(nodes: Nodes) -> None:
+def test_a_rolling_restart_works(nodes: Nodes) -> None:
     """Each comes back with nothing, is given all by the others, and votes again when it has started: so the next one may go, twice round,
     and nothing that was acknowledged is lost. No operator has anything to do."""
     expected = {}
@@ -104,7 +104,7 @@ def test_the_first_nodes_of_a_cluster_that_has_grown_find_it_again(own_logging: 
             node.close()
 
 
-def test_who_was_removed_meanwhile_is_told_so(nodes: Nodes) -> None:
+def test_a_node_removed_while_down_reports_it(nodes: Nodes) -> None:
     """It has forgotten the cluster, and the others tell it that it belongs to that no more; it does not wait for them."""
     gone, others = nodes[2], nodes[:2]
     gone.close()

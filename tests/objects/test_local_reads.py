@@ -22,7 +22,7 @@ REQUESTS = [
 ]  # fmt: skip
 
 
-def test_a_read_at_hand_is_answered_as_by_the_node(node: Node) -> None:
+def test_a_local_read_matches_the_reply_of_the_node(node: Node) -> None:
     """Every type of reply and of error; twice, for what is kept."""
     client = node.client
     client.flushall()
@@ -77,7 +77,7 @@ def test_a_thread_never_sees_a_part_of_a_write(node: Node) -> None:
     assert len(set(seen)) > 10
 
 
-def test_nothing_is_at_hand_when_the_node_is_closed(make_node: MakeNode) -> None:
+def test_a_closed_node_serves_no_local_reads(make_node: MakeNode) -> None:
     """Whatever was kept: a program must not go on with the state of a node that does not run."""
     node = make_node()
     with node:
@@ -94,7 +94,7 @@ def test_nothing_is_at_hand_when_the_node_is_closed(make_node: MakeNode) -> None
         assert settings["colour"] == "blue"
 
 
-def test_what_was_kept_of_a_state_is_not_told_of_the_one_in_its_place() -> None:
+def test_cached_reads_do_not_survive_a_replaced_state() -> None:
     """After a snapshot, moments are counted anew: another state may have reached the number that belongs to what was kept."""
     before, after = Driver(), Driver()
     before.write("SET k old")
@@ -107,7 +107,7 @@ def test_what_was_kept_of_a_state_is_not_told_of_the_one_in_its_place() -> None:
     assert state.read((b"GET", b"k")) == b"new"
 
 
-def test_who_waits_hears_when_there_is_something_to_read(make_node: MakeNode) -> None:
+def test_a_waiting_reader_is_notified_of_changes(make_node: MakeNode) -> None:
     """What came before he began to wait counts too, and so does the end of the node."""
     with make_node() as node:
         news = node.state.notifier_for(b"stream")
@@ -124,7 +124,7 @@ def test_who_waits_hears_when_there_is_something_to_read(make_node: MakeNode) ->
     assert news.count != known
 
 
-def test_nothing_is_at_hand_of_a_node_that_has_failed(make_node: MakeNode) -> None:
+def test_a_failed_node_serves_no_local_reads(make_node: MakeNode) -> None:
     """It may be long in ending, if its disk hangs, and no client is answered meanwhile: its state may be what was wrong."""
     with make_node() as node:
         node.client.set("k", "v")

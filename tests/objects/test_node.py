@@ -225,7 +225,7 @@ def test_a_mistake_in_the_initial_members_can_be_corrected(make_node: MakeNode) 
     assert ReplicatedDict(again, "settings") == {"colour": "blue"}
 
 
-def test_who_has_voted_keeps_the_members_that_it_voted_among(make_node: MakeNode, tmp_path: Path) -> None:
+def test_a_node_that_has_voted_keeps_its_initial_members(make_node: MakeNode, tmp_path: Path) -> None:
     """A promise counts in the cluster that it was given to, also when the log holds nothing yet."""
     members = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(Ports.free(2).peer, 1)}
     make_node(peer=members["n1"], cluster=members).start(serving=False).close()
@@ -379,7 +379,7 @@ def run_program(text: str, directory: Path) -> tuple[int, str, str]:
 
 
 @pytest.mark.long
-def test_a_program_that_closes_nothing_ends_in_order(tmp_path: Path) -> None:
+def test_an_unclosed_node_shuts_down_gracefully_at_exit(tmp_path: Path) -> None:
     """The interpreter ends the node before it ends itself: it comes to its end, with its state on disk and its log sealed."""
     for run in ("1", "2"):
         code, output, events = run_program(ENDS, tmp_path)
@@ -394,7 +394,7 @@ def test_a_program_that_closes_nothing_ends_in_order(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("fails", [False, True])
-def test_who_waits_is_told_when_the_node_ends(make_node: MakeNode, fails: bool) -> None:
+def test_a_waiting_call_fails_when_the_node_stops(make_node: MakeNode, fails: bool) -> None:
     """A thread that waits for something gets its error when the node is closed, or fails, and not when its time is over."""
     errors: list[raftkv.RaftkvError] = []
     with make_node() as node:
@@ -558,7 +558,7 @@ def test_a_node_that_has_failed_says_why(make_node: MakeNode) -> None:
         node.start()
 
 
-def test_a_node_that_ends_in_order_was_not_removed(make_node: MakeNode) -> None:
+def test_a_graceful_shutdown_is_not_reported_as_removal(make_node: MakeNode) -> None:
     """A thread that asks while the node is being closed is told that, as when the interpreter ends and closes it."""
     node = make_node().start()
     node._live_run().end()
@@ -583,7 +583,7 @@ def test_the_client_of_a_node_says_why_it_asks_no_more(make_node: MakeNode) -> N
         client.get("colour")
 
 
-def test_who_waits_for_a_node_that_is_closed_is_told_so(make_node: MakeNode) -> None:
+def test_waiting_for_a_closed_node_raises(make_node: MakeNode) -> None:
     """It was not removed from its cluster, which would be worse."""
     ports = Ports.free(2)
     members = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(ports.peer, 1)}
@@ -630,7 +630,7 @@ def test_a_node_keeps_its_directory_until_its_last_work_there_has_ended(make_nod
         pass
 
 
-def test_a_disk_that_hangs_keeps_the_directory_and_nobody_who_closes_the_node(
+def test_a_hung_disk_keeps_the_directory_locked_but_does_not_block_close(
     make_node: MakeNode, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """To close a node takes a bounded time. It can be started again when what hung has come to its end."""

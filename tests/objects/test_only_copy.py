@@ -58,7 +58,7 @@ def test_the_only_copy_of_a_state_stays_where_it_is(tmp_path: Path, rotten: bool
     assert "no other voter has it" in str(refused.value)
 
 
-def test_who_looks_for_a_survivor_leaves_the_state_where_it_is(tmp_path: Path) -> None:
+def test_inspecting_a_survivor_leaves_its_state_in_place(tmp_path: Path) -> None:
     """`raftkv recover` is for when the others are lost for ever: it may look at the last copy that there is."""
     _alone(tmp_path)
     disk = OsDisk(tmp_path)

@@ -107,7 +107,7 @@ def test_few_never_wait_and_the_rest_goes_together() -> None:
     gather(work)
 
 
-def test_each_is_told_what_came_of_his_command() -> None:
+def test_each_call_gets_the_outcome_of_its_command() -> None:
     """All that it was for; and the next command goes all the same."""
 
     async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
@@ -128,7 +128,7 @@ def test_each_is_told_what_came_of_his_command() -> None:
     gather(work)
 
 
-def test_who_was_cancelled_in_time_stores_nothing() -> None:
+def test_a_call_cancelled_before_sending_stores_nothing() -> None:
     """A call that no command has left with never happens; one that has left goes on for the others."""
 
     async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
@@ -150,7 +150,7 @@ def test_who_was_cancelled_in_time_stores_nothing() -> None:
     gather(work)
 
 
-def test_who_came_late_keeps_his_time() -> None:
+def test_a_later_call_keeps_its_timeout() -> None:
     """A command has the time that its first call has left, and no call loses more than a tenth of its own by that."""
 
     async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
@@ -241,7 +241,7 @@ def test_a_loop_that_was_closed_in_the_middle_keeps_nobody_apart(node: Node, mon
     assert together == [b"a"]
 
 
-def test_who_waited_for_too_long_stores_nothing() -> None:
+def test_a_call_that_timed_out_in_the_queue_stores_nothing() -> None:
     """It is too late to ask for anything whose outcome would not be known in time."""
 
     async def work(writer: Writer, coalescer: WriteCoalescer) -> None:
@@ -284,7 +284,7 @@ def test_a_command_that_nobody_waits_for_is_given_up() -> None:
     gather(work)
 
 
-def test_who_asks_for_what_is_refused_spoils_nothing_for_others(node: Node) -> None:
+def test_a_rejected_write_does_not_fail_the_others(node: Node) -> None:
     """A key that is too long is an error for who wanted it, and what others store at the same time is there."""
 
     async def work() -> None:
@@ -317,7 +317,7 @@ def test_what_was_stored_last_stays() -> None:
     gather(work)
 
 
-def test_event_loops_that_use_an_object_by_turns_keep_their_order(node: Node) -> None:
+def test_alternating_event_loops_keep_their_write_order(node: Node) -> None:
     """Each has its own commands under way, which it remembers while another thread's loop stores something."""
     settings = aio.ReplicatedDict(node, "two loops", int)
     with asyncio.Runner() as one, asyncio.Runner() as other:

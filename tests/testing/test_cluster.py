@@ -85,7 +85,7 @@ def test_a_paused_node_may_be_closed(raftkv_cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test_a_running_node_restarts_in_order(raftkv_cluster: Cluster) -> None:
+def test_a_running_node_restarts_gracefully(raftkv_cluster: Cluster) -> None:
     """A paused one too: what it was held up in does not keep it."""
     for node in raftkv_cluster.nodes:
         raftkv_cluster.pause(node)

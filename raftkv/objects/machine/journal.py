@@ -52,10 +52,10 @@ _events: structlog.typing.FilteringBoundLogger = structlog.get_logger("raftkv")
 class Signer(Protocol):
     """Signs journal entries, so that readers accept only entries from cluster members."""
 
-    def close(self, data: bytes) -> bytes:
+    def sign(self, data: bytes) -> bytes:
         """Return `data` with a signature."""
 
-    def open(self, signed: bytes) -> bytes:
+    def verify(self, signed: bytes) -> bytes:
         """Verify the signature and return the data. Raise `Corrupt` if it is invalid."""
 
 
@@ -100,7 +100,7 @@ class Journal:
             Uncertain: The entry may have been appended.
         """
         together = msgspec.msgpack.encode(records)
-        data = together if self._signer is None else self._signer.close(together)
+        data = together if self._signer is None else self._signer.sign(together)
         entry = self._client().within(timeout_s).xadd(self.name, {_RECORDS_FIELD: data})
         return _parse_id(entry or b"")
 
@@ -172,7 +172,7 @@ class Journal:
         found: dict[str, bytes] = {}
         for name, data in fields.items():
             try:
-                record = data if self._signer is None else self._signer.open(data)
+                record = data if self._signer is None else self._signer.verify(data)
                 if self._signer is not None and name != _RECORDS_FIELD:
                     raise Corrupt("it is signed by a member but is not a journal record")
             except Corrupt as error:

@@ -33,7 +33,7 @@ MAX_QUEUED: Final = 100_000
 """Default limit on records waiting to be sent."""
 _MAX_BATCH_RECORDS: Final = 1_000
 _MAX_BATCH_BYTES: Final = 1 << 20
-MOST_BYTES: Final = 7 << 20
+MAX_RECORD_BYTES: Final = 7 << 20
 """Maximum record size. A log entry can hold such a record plus `_MAX_BATCH_BYTES` of others."""
 _READ_ENTRIES: Final = 100
 _SEND_SECONDS: Final = 10.0
@@ -61,14 +61,14 @@ class State(Protocol):
 
 
 class _Record:
-    """A submitted record that awaits its outcome. `place` is the ID of its entry, once known."""
+    """A submitted record that awaits its outcome. `entry_id` is the ID of its entry, once known."""
 
-    __slots__ = ("data", "done", "place")
+    __slots__ = ("data", "done", "entry_id")
 
     def __init__(self, data: bytes, done: Done) -> None:
         self.data = data
         self.done = done
-        self.place: EntryId | None = None
+        self.entry_id: EntryId | None = None
 
 
 class JournalFollower:
@@ -86,7 +86,7 @@ class JournalFollower:
 
     def __init__(self, journal: Journal, state: State, *, patient: bool = False) -> None:
         self.lock = threading.RLock()
-        self.place: EntryId = START
+        self.entry_id: EntryId = START
         """The ID of the last applied entry."""
         self.patient = patient
         self.max_queued = MAX_QUEUED
@@ -126,8 +126,8 @@ class JournalFollower:
             InvalidRequest: The record does not fit in a log entry, or this process is a forked child.
             Unavailable: The follower has stopped.
         """
-        if len(record) > MOST_BYTES:
-            raise InvalidRequest(f"a record of {len(record)} bytes is too large; the limit is {MOST_BYTES} bytes")
+        if len(record) > MAX_RECORD_BYTES:
+            raise InvalidRequest(f"a record of {len(record)} bytes is too large; the limit is {MAX_RECORD_BYTES} bytes")
         self.check()
         with self._changed:
             self._check()
@@ -219,11 +219,11 @@ class JournalFollower:
             self._queue.extendleft(name for name in reversed(names) if name in self._records)
             self._changed.wait_for(lambda: self._closed, _PAUSE_SECONDS)
 
-    def _sent(self, names: list[str], place: EntryId) -> None:
+    def _sent(self, names: list[str], entry_id: EntryId) -> None:
         with self._changed:
             for name in names:
                 if name in self._records:
-                    self._records[name].place = place
+                    self._records[name].entry_id = entry_id
         self._fail_skipped()
 
     def save(self) -> bool:
@@ -262,7 +262,7 @@ class JournalFollower:
         end_s = time.monotonic() + timeout_s
         last = self._journal.last(timeout_s)
         self._load()
-        while self.place < last:
+        while self.entry_id < last:
             if time.monotonic() > end_s:
                 raise Unavailable(f"the journal {self._journal.name} was not read to its end within {timeout_s:g} s")
             self._check()
@@ -285,17 +285,17 @@ class JournalFollower:
             Exception: The state failed to apply a record. The entry may be partly applied, so the follower stops.
         """
         self._check()
-        entries = self._journal.read(self.place, _READ_ENTRIES, wait_s)
+        entries = self._journal.read(self.entry_id, _READ_ENTRIES, wait_s)
         with self._changed:
             self._reason = ""
         if entries is None:
             self._load()
             return True
-        for place, records in entries:
+        for entry_id, records in entries:
             if self._closed:
                 break
             try:
-                outcomes = self._apply(place, records)
+                outcomes = self._apply(entry_id, records)
             except BaseException as error:
                 self.fail(error)
                 raise
@@ -303,20 +303,20 @@ class JournalFollower:
                 self._complete(name, outcome)
         return bool(entries)
 
-    def _apply(self, place: EntryId, records: dict[str, bytes]) -> list[tuple[str, object]]:
+    def _apply(self, entry_id: EntryId, records: dict[str, bytes]) -> list[tuple[str, object]]:
         """Apply one entry and return (name, outcome) for the records that this process submitted."""
         outcomes = []
         own = self._process_tag
         with self.lock:
             for name, record in records.items():
                 try:
-                    outcome = self._state.apply(record, place[0])
+                    outcome = self._state.apply(record, entry_id[0])
                 except BaseException as error:  # set under the lock, so that no reader sees a partly applied entry
                     self._failure = error
                     raise
                 if name.startswith(own):
                     outcomes.append((name, outcome))
-            self._advance_to(place)
+            self._advance_to(entry_id)
             before = self._journal_bytes
             self._journal_bytes += sum(len(record) + _RECORD_BYTES for record in records.values())
             limit = self._snapshot_threshold_bytes
@@ -341,26 +341,26 @@ class JournalFollower:
                 return
             self._saved_bytes = len(state)
             with self._changed:
-                self._unsaved = self.place, state
+                self._unsaved = self.entry_id, state
                 self._to_save.notify()
 
     def _load(self) -> None:
-        place, state = self._journal.load()
+        entry_id, state = self._journal.load()
         # The node has reverted to an older state and is catching up, or the journal was deleted.
-        if place < self.place:
+        if entry_id < self.entry_id:
             return
         with self.lock:
             if state is not None:
                 self._state.restore(state)
             self._journal_bytes, self._saved_bytes = 0, len(state or b"")
-            self._advance_to(place)
+            self._advance_to(entry_id)
         with self._changed:
-            self._skipped = place
+            self._skipped = entry_id
         self._fail_skipped()
 
-    def _advance_to(self, place: EntryId) -> None:
+    def _advance_to(self, entry_id: EntryId) -> None:
         with self._changed:
-            self.place = place
+            self.entry_id = entry_id
             self._changed.notify_all()
 
     def _fail_skipped(self) -> None:
@@ -369,7 +369,7 @@ class JournalFollower:
             skipped = [
                 name
                 for name, record in self._records.items()
-                if record.place is not None and record.place <= self._skipped
+                if record.entry_id is not None and record.entry_id <= self._skipped
             ]
         for name in skipped:
             self._complete(
@@ -388,7 +388,7 @@ class JournalFollower:
         end_s = time.monotonic() + timeout_s
         last = self._journal.last(timeout_s)
         with self._changed:
-            if not self._changed.wait_for(lambda: self._closed or self.place >= last, end_s - time.monotonic()):
+            if not self._changed.wait_for(lambda: self._closed or self.entry_id >= last, end_s - time.monotonic()):
                 raise Unavailable(
                     f"the state of {self._journal.name} did not catch up within {timeout_s:g} "
                     f"s{self._reason and f': {self._reason}'}"

@@ -64,7 +64,7 @@ class Engine:
     Args:
         member: The embedded node.
         state: The state of the object and its consumers.
-        seal: Signs the journal's entries.
+        signer: Signs the journal's entries.
         conf: The PySyncObj configuration, which the program may change at any time.
     """
 

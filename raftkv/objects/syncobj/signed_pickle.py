@@ -44,11 +44,11 @@ class Signer:
     def __init__(self, secret: bytes | None) -> None:
         self._key = hmac.digest(secret or b"", b"pickles", "sha256")
 
-    def close(self, data: bytes) -> bytes:
+    def sign(self, data: bytes) -> bytes:
         """Return `data` prefixed with its signature."""
         return hmac.digest(self._key, data, "sha256") + data
 
-    def open(self, signed: bytes) -> bytes:
+    def verify(self, signed: bytes) -> bytes:
         """Verify the signature and return the data.
 
         Raises:

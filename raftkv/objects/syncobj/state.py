@@ -44,7 +44,7 @@ class ObjectState:
     Args:
         owner: The `SyncObj`.
         consumers: The other replicated objects.
-        seal: Signs snapshots.
+        signer: Signs snapshots.
         version_changed: Called with the old and the new code version.
     """
 
@@ -208,7 +208,7 @@ class ObjectState:
 
     def snapshot(self) -> bytes:
         """Return the signed pickle of the whole state."""
-        return self._signer.close(marked(Kind.STATE, with_number(self._pickled(), self.last_index)))
+        return self._signer.sign(marked(Kind.STATE, with_number(self._pickled(), self.last_index)))
 
     def restore(self, snapshot: bytes) -> None:
         """Replace the state with `snapshot`.
@@ -216,7 +216,7 @@ class ObjectState:
         Attributes that an older snapshot lacks get their initial values. Unpicklable attributes such as locks, which
         the program has set since, are kept.
         """
-        data = self._signer.open(snapshot)
+        data = self._signer.verify(snapshot)
         if data[0] != Kind.STATE:
             raise Corrupt("the snapshot does not hold a state")
         _, first, first_parts = unpickle(self._initial)

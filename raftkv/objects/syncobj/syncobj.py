@@ -244,7 +244,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
                     )
                 time.sleep(_PAUSE_SECONDS)
             with engine.follower.lock:
-                if engine.follower.place != START and not engine.state.is_initial:
+                if engine.follower.entry_id != START and not engine.state.is_initial:
                     raise SyncObjException(_HAS_STATE)
             journal, dump = (None if file is None else Path(file) for file in (journalFile, fullDumpFile))
             state = engine.state

@@ -176,7 +176,7 @@ def test_a_transaction_happens_together_or_not_at_all(redis_server: Redis) -> No
             transaction.now.get("stock")
 
 
-def test_errors_in_a_transaction_are_told(redis_server: Redis) -> None:
+def test_errors_in_a_transaction_are_reported(redis_server: Redis) -> None:
     """A command that cannot be understood stops everything; one that fails does not stop the others, and is raised when they are done."""
     with connect(redis_server.url) as client:
         client.execute("LPUSH", "list", 1)
@@ -302,7 +302,7 @@ def test_tasks_may_read_at_once_in_a_transaction(redis_server: Redis, watched: t
 
 
 @pytest.mark.parametrize("watched", [(), ("a",)])
-def test_a_transaction_ends_behind_what_its_tasks_read(redis_server: Redis, watched: tuple[str, ...]) -> None:
+def test_a_transaction_commits_after_the_reads_of_its_tasks(redis_server: Redis, watched: tuple[str, ...]) -> None:
     """A task that nobody awaited has its answer, and the transaction has its own: they have one connection, and take turns."""
 
     async def leave_early() -> None:

@@ -79,7 +79,7 @@ def test_all_states_become_the_same(node: Node) -> None:
 
 
 @pytest.mark.long
-def test_a_checkpoint_takes_the_place_of_records(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_snapshot_replaces_records(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """The journal stays short, whoever comes later has all of it, and who was behind is told what cannot be known any more."""
     monkeypatch.setattr(host_module, "_MIN_SNAPSHOT_THRESHOLD_BYTES", 2000)
     monkeypatch.setattr(journal_module, "_PIECE_BYTES", 100)
@@ -104,7 +104,7 @@ def test_a_checkpoint_takes_the_place_of_records(node: Node, monkeypatch: pytest
         assert time.monotonic() < deadline_s, "pieces of old checkpoints are left"
 
 
-def test_what_a_checkpoint_does_not_have_stays() -> None:
+def test_records_after_a_snapshot_are_kept() -> None:
     """A state is saved while the journal goes on: whoever comes then has the records behind the checkpoint too, which are nowhere else."""
     with node_at(None) as alone:
         host = JournalFollower(Journal(alone, "cut"), Words())
@@ -171,7 +171,7 @@ def test_an_error_of_the_state_ends_the_following(node: Node) -> None:
         host.call(b"two", 10)
 
 
-def test_a_checkpoint_that_is_older_is_not_kept(node: Node) -> None:
+def test_an_older_snapshot_is_discarded(node: Node) -> None:
     """Two processes may save at a time."""
     journal = Journal(node, "saved")
     places = [journal.append({str(number): b"x"}, 5) for number in range(3)]
@@ -185,7 +185,7 @@ def test_a_checkpoint_that_is_older_is_not_kept(node: Node) -> None:
     assert journal.last(5) == places[2]
 
 
-def test_checkpoints_that_are_saved_at_a_time_are_both_looked_at(node: Node) -> None:
+def test_concurrent_snapshots_are_compared(node: Node) -> None:
     """The newest stays, whoever came first, and nothing is left of the others."""
     journal = Journal(node, "together")
     places = [journal.append({str(number): b"x"}, 5) for number in range(8)]
@@ -204,7 +204,7 @@ def test_older_entries_are_read(node: Node) -> None:
         assert words.words == [b"one", b"two", b"three"]
 
 
-def test_what_is_no_entry_is_not_passed_over(node: Node) -> None:
+def test_a_malformed_entry_is_not_skipped(node: Node) -> None:
     """Something else has written to the stream: nobody knows what it meant, so no state goes on behind it."""
     node.client.xadd("foreign", {"records": b"hello"})
     with pytest.raises(Corrupt, match="another program wrote it"):
@@ -218,8 +218,8 @@ def test_a_record_that_is_too_large_harms_no_other(node: Node) -> None:
     host.open(10)
     told: list[object] = []
     with pytest.raises(raftkv.InvalidRequest, match="too large"):
-        host.submit(bytes(host_module.MOST_BYTES + 1), told.append)
-    for size in (1, host_module._MAX_BATCH_BYTES - 2, host_module.MOST_BYTES, 2):
+        host.submit(bytes(host_module.MAX_RECORD_BYTES + 1), told.append)
+    for size in (1, host_module._MAX_BATCH_BYTES - 2, host_module.MAX_RECORD_BYTES, 2):
         host.submit(bytes(size), told.append)
     while host.send():
         pass
@@ -244,7 +244,7 @@ def test_a_state_that_cannot_be_saved_is_followed_on(node: Node, monkeypatch: py
     assert node.client.xlen("unsaved") == 5
 
 
-def test_a_forked_process_is_told_that_it_follows_nothing(node: Node) -> None:
+def test_a_forked_child_cannot_use_the_follower(node: Node) -> None:
     """There it would read an old state for ever, and wait for threads that it does not have."""
     with following(node, "forked") as (host, _):
         host.check()
@@ -290,7 +290,7 @@ def test_the_end_of_a_journal_is_never_an_old_one(node: Node) -> None:
         assert Journal(client.reading("local"), "end")._client(reads=True)._view.reads == "session"
 
 
-def test_a_checkpoint_that_is_behind_the_state_is_not_loaded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_snapshot_older_than_the_state_is_not_loaded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """A node may have gone back to an older state between two reads. Records would be applied again on top of themselves."""
     words = Words()
     host = JournalFollower(Journal(node, "back"), words)

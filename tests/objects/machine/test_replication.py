@@ -69,7 +69,7 @@ def test_every_process_has_the_same_state(node: Node) -> None:
             assert repr(later) == repr(bank) == repr(other)
 
 
-def test_an_exception_leaves_nothing_behind(node: Node) -> None:
+def test_an_exception_rolls_the_command_back(node: Node) -> None:
     """It reaches its caller as it is; what the command had changed is undone in every process, whatever each had as its last checkpoint."""
     with Bank.replicated(node, "raised") as bank:
         bank.deposit("alice", 5)

@@ -37,7 +37,7 @@ def begun(kind: type[raftkv.Machine] = Bank) -> MachineState:
     return state
 
 
-def test_an_exception_after_a_checkpoint_goes_back_to_what_was_loaded() -> None:
+def test_rollback_starts_from_the_loaded_snapshot() -> None:
     """Also where the state had commands of its own before it was loaded, as in a process that was far behind; the time goes on."""
     one, other = begun(), begun()
     deposit(other, "bob", 7, 1000)

@@ -93,7 +93,7 @@ def test_the_version_is_set_by_the_command(make: MakeObject) -> None:
 
 @pytest.mark.long
 @needs_cryptography
-def test_a_cluster_with_a_password_answers_who_knows_it(make: MakeObject) -> None:
+def test_a_cluster_with_a_password_requires_it(make: MakeObject) -> None:
     """And nobody else, whatever he asks for."""
     node = make(password="cats and dogs", dynamicMembershipChange=True)
     assert node.add(sync=True) == 1
@@ -189,7 +189,7 @@ class Talkative(Counter):
         return {**super().getStatus(), "since": lambda: 0}
 
 
-def test_a_status_that_cannot_be_told_harms_nobody(make: MakeObject) -> None:
+def test_a_status_that_cannot_be_sent_does_no_harm(make: MakeObject) -> None:
     """Who asked is told why, and the node goes on."""
     node = make(Talkative)
     assert "local object" in admin(node, "-status")
@@ -212,7 +212,7 @@ class Slow(Counter):
 
 
 @pytest.mark.long
-def test_who_asks_and_goes_away_leaves_room_for_the_node(make: MakeObject) -> None:
+def test_abandoned_requests_count_towards_the_limit(make: MakeObject) -> None:
     """What he has asked for is under way all the same, and no more of it than there may be. When it is over, others may ask."""
     node = make(Slow)
     assert node.add(sync=True) == 1

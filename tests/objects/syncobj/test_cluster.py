@@ -83,7 +83,7 @@ def test_all_may_be_restarted_without_files(make: MakeObject) -> None:
 
 
 @pytest.mark.long
-def test_who_has_lost_his_directory_is_taken_back(make: MakeObject, tmp_path: Path) -> None:
+def test_a_node_that_lost_its_directory_rejoins(make: MakeObject, tmp_path: Path) -> None:
     """Without an operator, whom such nodes do not know."""
     places = addresses(3)
     objects = [make(own=place, others=places, journalFile=str(tmp_path / place)) for place in places]

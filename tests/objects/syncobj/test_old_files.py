@@ -122,7 +122,7 @@ def test_what_is_no_file_of_pysyncobj_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_who_cannot_take_over_is_told_why(make: MakeObject, tmp_path: Path) -> None:
+def test_a_failed_import_reports_why(make: MakeObject, tmp_path: Path) -> None:
     """Where nodes are missing that a new cluster waits for; and at once where the node itself cannot run."""
     places = addresses(2)
     with pytest.raises(SyncObjException, match="Timeout") as raised:
@@ -205,7 +205,7 @@ def make():
     assert run(f"from new_program import *; made = make(); print(counter.inc(sync=True)); {ending}") == "4\n"
 
 
-def test_a_program_with_the_old_import_is_told(tmp_path: Path) -> None:
+def test_a_program_with_the_old_import_gets_an_error(tmp_path: Path) -> None:
     """What it makes is PySyncObj's own, and takes nothing over."""
     journal = tmp_path / "journal"
     journal.touch()

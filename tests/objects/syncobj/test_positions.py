@@ -53,7 +53,7 @@ class Consumer(syncobj.SyncObjConsumer):
         self.stamps.append(self._syncObj.raftLastApplied + 1)
 
 
-def test_replicas_read_the_same_live_in_a_replay_and_after_a_checkpoint(make):
+def test_replicas_read_the_same_live_in_a_replay_and_after_a_snapshot(make):
     """Calls that share a log entry have positions of their own, and the object's position afterwards is not below any of them."""
     places, kind = addresses(3), stamps_of(syncobj)
     consumers = [Consumer() for _ in places]
@@ -78,7 +78,7 @@ def test_replicas_read_the_same_live_in_a_replay_and_after_a_checkpoint(make):
     assert first.raftCommitIndex >= first.stamps[-1] == first.raftLastApplied == first.getStatus()["last_applied"]
 
 
-def test_a_checkpoint_within_one_millisecond_keeps_the_position():
+def test_a_snapshot_within_one_millisecond_keeps_the_position():
     """The clock alone does not distinguish these calls. Release 0.1.0 can still unpickle the checkpoint."""
     signer = Signer(None)
     live, restored = (ObjectState(type("Empty", (), {})(), [], signer, lambda *_: None) for _ in range(2))
@@ -90,7 +90,7 @@ def test_a_checkpoint_within_one_millisecond_keeps_the_position():
     for state in (live, restored):
         state.apply(record, 5)
     assert live.last_index == restored.last_index == 5001, "positions differ"
-    assert unpickle(signer.open(live.snapshot())[1:]) == (0, {}, [])
+    assert unpickle(signer.verify(live.snapshot())[1:]) == (0, {}, [])
 
 
 def test_imported_calls_keep_the_positions_that_they_had(make, tmp_path):

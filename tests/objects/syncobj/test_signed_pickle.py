@@ -7,7 +7,7 @@ from raftkv.objects.syncobj.signed_pickle import Signer
 from tests.objects.conftest import node_at
 
 
-def test_records_that_no_member_wrote_are_passed_over() -> None:
+def test_unsigned_records_are_skipped() -> None:
     """Not even their names are read: neither in the one field of an entry, nor in the fields that older entries have."""
     with node_at(None) as node:
         own, other = Journal(node, "sealed", Signer(b"ours")), Journal(node, "sealed", Signer(b"theirs"))

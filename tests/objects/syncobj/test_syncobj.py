@@ -120,7 +120,7 @@ def test_a_journal_may_be_named_later(make: MakeObject, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_who_ticks_no_more_leads_no_more(make: MakeObject) -> None:
+def test_a_leader_that_stops_ticking_transfers_leadership(make: MakeObject) -> None:
     """Programs ask who leads to know who is to act; one that stands would keep all others from it. When nobody ticks, somebody leads."""
     places = addresses(3)
     nodes = [make(own=place, others=places, autoTick=False) for place in places]
@@ -175,7 +175,7 @@ def test_files_of_no_cluster_do_not_move(make: MakeObject, tmp_path: Path) -> No
 
 
 @pytest.mark.long
-def test_a_checkpoint_holds_object_and_consumers(
+def test_a_snapshot_holds_object_and_consumers(
     make: MakeObject, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When the journal was cut, a new process has everything from the checkpoint, the version of the code too, and members that the older
@@ -210,7 +210,7 @@ def test_a_checkpoint_holds_object_and_consumers(
     assert (len(names), later.new, later.getCodeVersion()) == (100, "new", 1)
 
 
-def test_a_method_may_ask_for_a_checkpoint(make: MakeObject, tmp_path: Path) -> None:
+def test_a_method_may_request_a_snapshot(make: MakeObject, tmp_path: Path) -> None:
     """It is made between two calls: one in the middle of a call would have that call count again when the object comes back."""
 
     class Saving(Counter):
@@ -258,7 +258,7 @@ def test_the_end_waits_for_a_callback(make: MakeObject) -> None:
     assert not counter.tick_thread_alive()
 
 
-def test_who_has_no_node_any_more_does_not_lead(make: MakeObject) -> None:
+def test_an_object_whose_node_stopped_is_not_the_leader(make: MakeObject) -> None:
     """By who leads, programs tell who is to act: a disk that fails must not leave two."""
     counter = make()
     wait_until("it leads", counter._isLeader, SECONDS)
@@ -266,7 +266,7 @@ def test_who_has_no_node_any_more_does_not_lead(make: MakeObject) -> None:
     wait_until("it leads no more", lambda: not counter._isLeader(), SECONDS)
 
 
-def test_a_checkpoint_comes_at_once(make: MakeObject) -> None:
+def test_a_snapshot_is_restored_in_one_step(make: MakeObject) -> None:
     """Threads that read while one is loaded see what was there, or what is there then, and never what the object began with."""
     seen: list[int] = []
 
@@ -392,7 +392,7 @@ def test_without_ticks_of_its_own_nothing_happens_between_them(make: MakeObject)
     wait_until("the calls are applied", lambda: noting.doTick() or "MainThread" in threads, SECONDS)
 
 
-def test_who_ticks_what_was_destroyed_does_not_spin(make: MakeObject) -> None:
+def test_ticking_a_destroyed_object_does_not_spin(make: MakeObject) -> None:
     """A program may tick in a loop that knows nothing of the end: each tick takes its time then, as with PySyncObj, or a moment if that is
     long. One that waits when the end comes returns."""
     counter = make(autoTick=False)
@@ -415,7 +415,7 @@ def test_who_ticks_what_was_destroyed_does_not_spin(make: MakeObject) -> None:
         assert least_s <= time.monotonic() - began_s < SECONDS
 
 
-def test_a_callback_that_waits_for_itself_is_told(make: MakeObject) -> None:
+def test_a_synchronous_call_in_a_callback_raises(make: MakeObject) -> None:
     """Only the thread that ticks could apply the call, and it is in the callback. The object goes on."""
     counter = make()
     told: list[object] = []
@@ -453,7 +453,7 @@ def test_a_callback_may_try_again_at_once(make: MakeObject) -> None:
 
 
 @pytest.mark.long
-def test_who_does_not_wait_for_a_leader_is_told(make: MakeObject, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_call_that_may_not_wait_for_a_leader_fails(make: MakeObject, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also who calls in the moments before it is known that there is none any more."""
     monkeypatch.setattr(host_module, "_SEND_SECONDS", 0.5)
     places = addresses(2)
@@ -544,7 +544,7 @@ def test_another_may_follow_at_once(make: MakeObject, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_who_is_destroyed_while_it_starts_leaves_no_node(make: MakeObject, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_destroying_during_startup_leaves_no_node(make: MakeObject, monkeypatch: pytest.MonkeyPatch) -> None:
     """It would keep its address and its directory for as long as the process lives."""
     leader, begins, destroyed, start = make(), threading.Event(), threading.Event(), raftkv.Node.start
 
