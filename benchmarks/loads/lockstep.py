@@ -13,26 +13,24 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
-from typing import Final, Self, TypeVar, cast
+from typing import Final, Self
 
 from raftkv.codec.frames import FrameDecoder, FrameSender
 from raftkv.codec.handshake import KIND_MESSAGE
-from raftkv.codec.peer_messages import Health, PeerMessage, decode_message, encode_message, stream_of
+from raftkv.codec.peer_messages import PeerMessage, decode_message, encode_message, stream_of
 from raftkv.codec.resp import RequestLimits, RequestParser, encode_replies
-from raftkv.kv.log_clock import LogClock
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
-from raftkv.membership.join import JoinProtocol, MemberInfo
-from raftkv.node.driver import Turns
+from raftkv.membership.join import MemberInfo
+from raftkv.node.assembly import Node
+from raftkv.node.interfaces import NodeConfig, NodeRuntime, NodeStorage
 from raftkv.raft import Raft, Role
 from raftkv.raft.config import Config
 from raftkv.raft.membership import View
 from raftkv.raft.types import Member, NodeId
 from raftkv.recovery.startup import snapshot_meta_of, stored_state
 from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.replica.replica import Replica
-from raftkv.router.interfaces import RouterSettings, SingleRequest
-from raftkv.router.router import Router
+from raftkv.router.interfaces import SingleRequest
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, cluster_id, create_identity
 from raftkv.storage.state.directory import StateDirectory
@@ -45,8 +43,6 @@ MEMBERS: Final = tuple(Member(name, 0, f"{name}:1") for name in ("n1", "n2", "n3
 SETTINGS: Final = ReplicaSettings()
 MAX_TICKS: Final = 1_000
 
-_Result = TypeVar("_Result")
-
 
 class Lockstep:
     """A cluster that stores its data in `directory`. Entering the context elects a leader.
@@ -57,12 +53,14 @@ class Lockstep:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.now_ms = 0
-        self.due: deque[tuple[Node, Callable[[], object]]] = deque()
-        self.active_node: Node | None = None
+        self.due: deque[tuple[LockstepNode, Callable[[], object]]] = deque()
+        self.active_node: LockstepNode | None = None
 
     def __enter__(self) -> Self:
         with ExitStack() as files:
-            self.nodes = {member.id: Node(member.id, self, self._directory / member.id, files) for member in MEMBERS}
+            self.nodes = {
+                member.id: LockstepNode(member.id, self, self._directory / member.id, files) for member in MEMBERS
+            }
             self.leader = self._elect()
             self._files = files.pop_all()
         return self
@@ -70,7 +68,7 @@ class Lockstep:
     def __exit__(self, *error: object) -> None:
         self._files.close()
 
-    def _elect(self) -> Node:
+    def _elect(self) -> LockstepNode:
         """Tick until a leader is elected and every node has applied its log. The clock stops after this."""
         for _ in range(MAX_TICKS):
             self.now_ms += SETTINGS.tick_ms
@@ -99,8 +97,8 @@ class Lockstep:
         self.active_node = None
 
 
-class Node:
-    """A replica and its environment. Implements the runtime, log and peer interfaces that the replica needs.
+class LockstepNode:
+    """A `Node` whose timers, sockets and WAL writer thread are replaced by the cluster's queue.
 
     The files that it opens are registered in `files`, which closes them.
     """
@@ -109,7 +107,6 @@ class Node:
 
     def __init__(self, name: NodeId, cluster: Lockstep, directory: Path, files: ExitStack) -> None:
         self._name, self._cluster = name, cluster
-        self._woken = False
         self._parsers: list[RequestParser] = []
         self._frames = FrameSender()
         self._decoder = FrameDecoder()
@@ -123,36 +120,31 @@ class Node:
         )
         identity = create_identity(disk, Identity(cluster_id("lockstep", MEMBERS), "lockstep", name, 1, 0, MEMBERS))
         state = files.enter_context(closing(StateDirectory(disk, RocksEngine(disk.root), snapshot_meta_of)))
-        machine, clock, rng = KvMachine(state.store), LogClock(name), random.Random(name)
-        self.replica = Replica(
-            raft=Raft(Config(), stored_state(identity, self._wal, machine, None), rng),
-            log=self,
-            state=state,
-            machine=machine,
-            make_machine=KvMachine,
-            runtime=self,
-            settings=SETTINGS,
-            health=lambda digests: Health(digests, cluster.now_ms, self.replica.applied_index, None, ""),
-            heard=lambda node, health: clock.observe(node, health.wall_ms, cluster.now_ms),
+        machine, rng = KvMachine(state.store), random.Random(name)
+        runtime = NodeRuntime(
+            monotonic_ms=lambda: cluster.now_ms,
+            wall_ms=lambda: cluster.now_ms,
+            rng=rng,
+            call_soon=self._later,
+            after=lambda delay_ms, act: None,  # the clock is frozen, so no timer fires
+            background=self._background,
+            background_read=self._background,
+            send=self._send,
+            is_connected=lambda node: True,
+            membership=self,
+            reply=self._reply,
+            submit_requests=lambda: None,  # requests and output are not buffered
+            flushes=(),
+            wait_for_wal=lambda: None,
         )
-        session = partial(rng.randbytes, 16)
-        self._router = Router(
-            self.replica, RouterSettings(), session(), self.send, self._reply, clock, session, self.wake
+        self.node = Node(
+            Raft(Config(), stored_state(identity, self._wal, machine, None), rng),
+            NodeStorage(disk=disk, wal=self._wal, log=self, state=state, machine=machine),
+            NodeConfig(member=MemberInfo(incarnation=1, peer_address=f"{name}:1"), replica=SETTINGS),
+            runtime,
         )
-        self.replica.attach(self._router)
-        self._turns = Turns(
-            self.replica,
-            self._router,
-            clock,
-            self._wal,
-            self,
-            lambda: cluster.now_ms,
-            JoinProtocol(self.replica, MemberInfo(incarnation=1, peer_address=f"{name}:1"), self.send, self),
-            lambda to: None,
-            tick_ms=SETTINGS.tick_ms,
-            heartbeat_ticks=SETTINGS.heartbeat_ticks,
-        )
-        self._turns.begin(cluster.now_ms)
+        self.replica, self._router, self.wake = self.node.replica, self.node.router, self.node.driver.wake
+        self._later(self.node.start)
 
     # Clients.
 
@@ -179,27 +171,9 @@ class Node:
     def _later(self, act: Callable[[], object]) -> None:
         self._cluster.due.append((self, act))
 
-    def wake(self) -> None:
-        """Queue a loop iteration after the work that is already queued."""
-        if not self._woken:
-            self._woken = True
-            self._later(self._work)
-
-    def _work(self) -> None:
-        self._woken = False
-        self._turns.work(self._cluster.now_ms)
-        if self.replica.apply_deferred:
-            self._turns.finish(self._cluster.now_ms)
-
-    def after(self, delay_ms: int, act: Callable[[], None]) -> None:
-        """Ignore the timer: the clock is frozen."""
-
-    def background(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
+    def _background(self, work: Callable[[], object], done: Callable[[object], None]) -> None:
         """Queue `work` to run later in this thread."""
         self._later(lambda: done(work()))
-        self._later(self.wake)
-
-    background_read = background
 
     def submit(self, write: LogWrite) -> None:
         """Queue a WAL write with its own fsync."""
@@ -208,17 +182,16 @@ class Node:
 
     # Peers.
 
-    def send(self, node: NodeId, value: object) -> bool:
-        """Encode `value` into frames and deliver them in one piece."""
-        sent = cast("PeerMessage", value)
-        self._frames.queue(KIND_MESSAGE, stream_of(sent), encode_message(sent))
+    def _send(self, node: NodeId, message: PeerMessage) -> bool:
+        """Encode `message` into frames and deliver them in one piece."""
+        self._frames.queue(KIND_MESSAGE, stream_of(message), encode_message(message))
         other = self._cluster.nodes[node]
         other._later(partial(other._receive, self._name, self._frames.take(self._frames.queued_bytes + (1 << 20))))
         return True
 
     def _receive(self, sender: NodeId, data: bytes) -> None:
         for payload in self._decoder.feed(data):
-            self._turns.take(sender, decode_message(payload.data), self._cluster.now_ms)
+            self.node.peers.received(sender, decode_message(payload.data))
 
     def members_changed(self, view: View) -> None:
         """Do nothing: all nodes are always connected."""

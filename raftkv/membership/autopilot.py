@@ -24,6 +24,7 @@ import structlog
 from msgspec import Struct
 
 from raftkv.codec.peer_messages import Health
+from raftkv.codec.status import Done, Step
 from raftkv.errors import InvalidRequest, Refused
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
@@ -73,25 +74,6 @@ class MemberState(Struct, frozen=True):
     fit: bool = False
     fsync_us: int = 0
     priority: int = 0
-
-
-class Step(Struct, frozen=True):
-    """What the leader is going to do: `remove` the node, or let it `lead`. `in_ms`: when, if all stays as it is; None: not as long as
-    something stands against it, which `reason` tells too."""
-
-    action: str
-    node: NodeId
-    reason: str
-    in_ms: int | None
-
-
-class Done(Struct, frozen=True):
-    """What a node did last by itself, while it led, and when by its wall clock."""
-
-    action: str
-    node: NodeId
-    reason: str
-    wall_ms: int
 
 
 class AutopilotPolicy:
@@ -232,7 +214,7 @@ class Autopilot:
         due = next((step for step in self.steps if step.in_ms == 0), None)
         if due is not None:
             self._rests_until_ms = now_ms + RETRY_MS
-            self._take(due, now_ms)
+            self.execute(due, now_ms)
 
     def _members(self) -> dict[NodeId, MemberState]:
         raft = self._replica.raft
@@ -252,7 +234,8 @@ class Autopilot:
             members[node] = MemberState(node in voters, heard, fit, health.fsync_us, health.leader_priority)
         return members
 
-    def _take(self, step: Step, now_ms: int) -> None:
+    def execute(self, step: Step, now_ms: int) -> None:
+        """Take `step`. A refusal by the core is logged, and the step is retried later."""
         try:
             if step.action == REMOVE:
                 self._replica.propose_change(Change(removed=(step.node,)))

@@ -40,7 +40,7 @@ LEADERLESS_ANNOUNCE_MS: Final = 3_000
 HOPELESS_MS: Final = 6_000
 """After so long without a leader, and without an answer to that, a node that waits for one asks whether there can be any."""
 
-NOBODY: Final[Mapping[NodeId, str]] = MappingProxyType({})
+NO_CONTACTS: Final[Mapping[NodeId, str]] = MappingProxyType({})
 
 
 class MemberInfo(Struct, frozen=True, kw_only=True):
@@ -96,13 +96,13 @@ class JoinProtocol:
         place: MemberInfo,
         send: Callable[[NodeId, object], bool],
         neighbours: MembershipListener,
-        sought: Mapping[NodeId, str] = NOBODY,
+        contacts: Mapping[NodeId, str] = NO_CONTACTS,
     ) -> None:
         self._replica = replica
         self._place = place
         self._send = send
         self._neighbours = neighbours
-        self._sought = dict(sought)
+        self.contacts = dict(contacts)
         self.view: View | None = None
         """Whom the surroundings know as members."""
         self._formed: set[NodeId] = set()
@@ -115,7 +115,7 @@ class JoinProtocol:
 
     # What the log says.
 
-    def look(self) -> bool:
+    def publish_membership(self) -> bool:
         """Tell the surroundings if the members are others than before; whether they are."""
         view = self._replica.raft.view
         if view is self.view:
@@ -155,9 +155,9 @@ class JoinProtocol:
             self._decide(raft.node, announce)
         else:  # also where no cluster is known that has formed: there may be one that this node belonged to
             if raft.leader is None:
-                for node, address in self._sought.items():
+                for node, address in self.contacts.items():
                     self._neighbours.seek(node, address)
-            asked = {*raft.view.nodes, *self._sought} - {raft.node} if raft.leader is None else {raft.leader}
+            asked = {*raft.view.nodes, *self.contacts} - {raft.node} if raft.leader is None else {raft.leader}
             for node in sorted(asked):
                 self._send(node, announce)
 
@@ -202,12 +202,12 @@ class JoinProtocol:
         raft = self._replica.raft
         return raft.membership.last_referring_to(raft.node, self._place.incarnation, raft.committed)
 
-    def answered(self, sender: NodeId, standing: AnnounceResponse) -> None:
+    def on_response(self, sender: NodeId, standing: AnnounceResponse) -> None:
         """A node that this one has announced itself to answers."""
         match standing.verdict:
             case Verdict.ASK_LEADER:
                 if standing.leader is not None and standing.leader != self._replica.node:
-                    self._sought[standing.leader] = standing.leader_address
+                    self.contacts[standing.leader] = standing.leader_address
             case Verdict.REMOVED if standing.configuration > self._last_naming:
                 self._events.warning("node_removed", by=sender, reason=standing.reason)
                 self._neighbours.dismissed(standing.reason)
@@ -217,12 +217,12 @@ class JoinProtocol:
 
     # Other nodes.
 
-    def hears(self, sender: NodeId, health: Health) -> None:
+    def on_health(self, sender: NodeId, health: Health) -> None:
         """A node, which need be no member as far as is known here, tells how it is. One that has lost everything since is no cluster."""
         (self._formed.add if health.committed else self._formed.discard)(sender)
         self._replica.raft.cluster_exists = bool(self._formed)
 
-    def announced(self, sender: NodeId, announce: Announce) -> None:
+    def on_announce(self, sender: NodeId, announce: Announce) -> None:
         """A node announces itself."""
         self._send(sender, self._decide(sender, announce))
 

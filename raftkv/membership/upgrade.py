@@ -66,6 +66,8 @@ class Versions:
         self._logged_version = FIRST_VERSION
         self._reports: dict[NodeId, tuple[Health, int]] = {}
         self._proposed: tuple[Term, int] = (0, 0)
+        self._fully_upgraded = False
+        """Whether the cluster is known to run at `supported`. Versions never fall, so the hot path can rely on it."""
 
     # Reports.
 
@@ -179,7 +181,8 @@ class Versions:
 
     def batch_version(self) -> int | None:
         """The version to stamp on a batch now; None if the batch has to wait."""
-        if self.applied == self.supported:
+        if self._fully_upgraded or self.applied == self.supported:
+            self._fully_upgraded = True
             return self.supported
         agreed = self._agreed()
         version = max(self.required, agreed)
@@ -199,4 +202,4 @@ class Versions:
     @property
     def raise_is_due(self) -> bool:
         """Whether the next batch would raise the version, so that an idle leader should propose an empty one."""
-        return self.applied < self.allowed and self.required < self._agreed()
+        return not self._fully_upgraded and self.applied < self.allowed and self.required < self._agreed()

@@ -1,234 +1,216 @@
-"""What a node does in the turns of its loop, around its replica and its router: time passes, other nodes' frames arrive, work is done.
+"""The loop iteration of a node: when it runs, and in which order it does its work.
 
-What always holds: the core gets as many ticks as time has passed, also after a pause, so that a leader that slept knows it before it
-answers; a frame goes to the one part that it is for; what the replica and the router have ready leaves at the end of a turn.
+Input does little work of its own. A client request, a peer message, a completed WAL write or a timer updates a
+component and calls `Driver.wake`. One iteration then handles everything that has arrived, which is how requests are
+batched. `Driver.run_iteration` does the following:
 
-What is not here: when a turn comes, what a clock shows, and connections. The server and the simulator each bring their own, and both run
-this. An error goes up to whoever runs the turn: it stops the node.
+1. Submit the buffered client requests to the router.
+2. Give the core the ticks that are due. At each heartbeat interval, also run the periodic tasks.
+3. Process the core's Readies: queue WAL writes and messages, and apply committed entries.
+4. Serve: the router answers clients, proposes or forwards writes, and requests read indexes. If the core now has
+   another Ready, process it in the same iteration. Then handle membership changes and pending notifications.
+5. Flush output, to peers first: they can write to their disks while this node answers clients.
+6. Start the WAL write. If fsync is usually fast, wait for it inline, report it to the replica, and flush again.
+
+A follower that received new entries postpones applying and step 4 until after step 6, because the leader is waiting
+for its acknowledgement. It then repeats steps 2, 5 and 6 around the postponed work.
+
+The core always gets its ticks before any other event, also after a process pause. A leader whose lease expired during
+the pause therefore knows that before it answers a read. An idle node wakes only for heartbeats.
+
+Exceptions propagate to the runtime, which stops the node.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
 
-from raftkv.codec.peer_messages import (
-    Announce,
-    AnnounceResponse,
-    EntriesRequest,
-    EntriesResponse,
-    ForwardWrites,
-    Health,
-    MatchIndexRequest,
-    MatchIndexResponse,
-    PeerMessage,
-    Publish,
-    ReadIndexRequest,
-    ReadIndexResponse,
-    ReadsRefused,
-    TransferRequest,
-    WritesRefused,
-)
 from raftkv.kv.log_clock import LogClock
-from raftkv.membership.autopilot import Autopilot
 from raftkv.membership.join import JoinProtocol
+from raftkv.node.commit_notifier import CommitNotifier
+from raftkv.node.interfaces import NodeRuntime
 from raftkv.raft import Role
-from raftkv.raft.messages import MessageBase
-from raftkv.raft.types import Index, NodeId
-from raftkv.recovery.log_repair import ReadableLog, answer
-from raftkv.replica.clock_drift import DriftLog
-from raftkv.replica.interfaces import Runtime
+from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.replica.match_index import MatchIndexExchange
 from raftkv.replica.replica import Replica
 from raftkv.router.router import Router
 
-NEWS_MS = 2
-"""How long a leader waits for an append to tell the others what is committed, unless somebody there waits for it. What is committed while
-it waits may take twice as long: there is one timer for all."""
 
-_FOR_ROUTER = (ForwardWrites, WritesRefused, ReadIndexRequest, ReadIndexResponse, ReadsRefused, Publish)
+class Driver:
+    """Schedules and runs the loop iterations of one node. Also serves as the replica's `Runtime`.
 
-
-class Turns:
-    """One node's turns.
-
-    Args:
-        replica: the replica.
-        router: its router.
-        clock: the clock of the log, which is told what this machine's shows.
-        log: the durable log, from which other nodes are given entries that are rotten in theirs.
-        shell: the surroundings.
-        wall_ms: this machine's clock.
-        admission: who is a member.
-        transfer: does what an operator asks for at another node: to hand over the leadership, to a node or to whichever is best.
-        tick_ms: how long a tick takes.
-        heartbeat_ticks: the period of what is done now and then.
-        ticks: how much of that period has passed.
-        autopilot: what the node does by itself while it leads, if anything.
+    The components need the driver to be constructed, so they are given to it afterwards, with `attach`.
     """
 
-    def __init__(
+    def __init__(self, runtime: NodeRuntime, settings: ReplicaSettings) -> None:
+        self._runtime = runtime
+        self._tick_ms = settings.tick_ms
+        self._heartbeat_ticks = settings.heartbeat_ticks
+        self.send = runtime.send
+        self.after = runtime.after
+        self.next_tick_ms = 0
+        """The monotonic time at which the next tick is due."""
+        self._ticks_since_heartbeat = 0
+        self._iteration_scheduled = False
+        self._flush_follows = False
+        """Whether the running iteration will flush the output that is being produced now."""
+        self._timer_id = 0
+        """Identifies the current tick timer. A replaced timer still fires, but does nothing."""
+        self._timer_skips_ticks = False
+        self._wall_clock_read_ms = 0
+
+    def attach(
         self,
         replica: Replica,
         router: Router,
         clock: LogClock,
-        log: ReadableLog,
-        runtime: Runtime,
-        wall_ms: Callable[[], int],
-        admission: JoinProtocol,
-        transfer: Callable[[NodeId | None], None],
-        *,
-        tick_ms: int,
-        heartbeat_ticks: int,
-        ticks: int = 0,
-        autopilot: Autopilot | None = None,
+        join: JoinProtocol,
+        match_exchange: MatchIndexExchange,
+        periodic: Sequence[Callable[[int], None]],
     ) -> None:
+        """Set the components and start counting time. `periodic` tasks get the time at each heartbeat interval."""
         self._replica = replica
         self._router = router
         self._clock = clock
-        self._drift_log = DriftLog(clock, replica.events)
+        self._join = join
+        self._match_exchange = match_exchange
+        self._periodic = periodic
+        self._commit_notifier = CommitNotifier(replica.raft, self)
         self._view = replica.raft.membership.view
         clock.keep(self._view.configuration.voters)
-        self._log = log
-        self._runtime = runtime
-        self._wall_ms = wall_ms
-        self._admission = admission
-        self._transfer = transfer
-        self._tick_ms = tick_ms
-        self._heartbeat_ticks = heartbeat_ticks
-        self._autopilot = autopilot
-        self.ticks = ticks
-        """Ticks since the last heartbeat."""
-        self._copy_news = MatchIndexExchange(replica.raft, replica.match_indexes, runtime.send, heartbeat_ticks)
-        self._ticked_ms = 0
-        self._observed_ms = 0
-        self._news: Index = 0
-        """What was committed when the timer was set that tells the others; 0 while it is not set."""
+        now_ms = self._runtime.monotonic_ms()
+        self.next_tick_ms = now_ms + self._tick_ms
+        clock.observe_own(self._runtime.wall_ms(), now_ms)
 
-    def begin(self, now_ms: int) -> None:
-        """Time passes from now on. What others say may only come later."""
-        self._ticked_ms = now_ms
-        self._clock.observe_own(self._wall_ms(), now_ms)
+    # Scheduling.
 
-    def due_ms(self, *, idle: bool) -> int:
-        """When there is something to do if nothing happens: at the next tick, or when it is `idle` at the next heartbeat."""
-        return self._ticked_ms + (self._heartbeat_ticks - self.ticks if idle else 1) * self._tick_ms
+    def start(self) -> None:
+        """Start the tick timer."""
+        self._set_timer()
 
-    def pass_time(self, now_ms: int) -> None:
-        """Give the core the ticks that are due. After a long pause two election timeouts tell it all there is to know."""
-        due = (now_ms - self._ticked_ms) // self._tick_ms
-        if due < 1:
-            return
-        self._ticked_ms += due * self._tick_ms
-        self.ticks += due
-        self._replica.tick(min(due, 2 * self._replica.raft.config.election_ticks))
-        if self.ticks >= self._heartbeat_ticks:
-            self.ticks = 0
-            self._clock.observe_own(self._wall_ms(), now_ms)
-            self._drift_log.check()
-            self._router.tick(now_ms)
-            self._admission.tick(now_ms)
-            if self._autopilot is not None:
-                self._autopilot.tick(now_ms)
-            self._runtime.wake()
+    def wake(self) -> None:
+        """Schedule a loop iteration, unless one is already scheduled."""
+        if not self._iteration_scheduled:
+            self._iteration_scheduled = True
+            self._runtime.call_soon(self.run_iteration)
 
-    def work(self, now_ms: int) -> None:
-        """Do what there is to do, all of it at once for whatever came in this iteration of the loop; but if `replica.apply_deferred` is true
-        then, `finish` does the rest."""
-        if now_ms != self._observed_ms and self._replica.raft.role is Role.LEADER:
-            self._observed_ms = now_ms  # a batch must not be stamped between a step and the heartbeat that notices it
-            self._clock.observe_own(self._wall_ms(), now_ms)
-        self.pass_time(now_ms)
-        self._replica.process_ready(now_ms)
-        if not self._replica.apply_deferred:
+    def request_flush(self) -> None:
+        """Make sure that newly buffered output is flushed soon."""
+        if not self._flush_follows:
+            self.wake()
+
+    def background(self, work: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        """Run `work` off the event loop, call `done` with its result or exception, and schedule an iteration."""
+        self._runtime.background(work, partial(self._finish_background, done))
+
+    def background_read(self, work: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        """Like `background`, for long client reads."""
+        self._runtime.background_read(work, partial(self._finish_background, done))
+
+    def _finish_background(self, done: Callable[[Any], None], result: object) -> None:
+        done(result)
+        self.wake()
+
+    # The iteration.
+
+    def run_iteration(self) -> None:
+        """Run one loop iteration, in the order given in the module docstring."""
+        runtime, replica = self._runtime, self._replica
+        self._iteration_scheduled = False
+        self._flush_follows = True
+        runtime.submit_requests()
+        now_ms = runtime.monotonic_ms()
+        if now_ms != self._wall_clock_read_ms and replica.raft.role is Role.LEADER:
+            # A leader must notice a step of the wall clock before it stamps a batch, not at the next heartbeat.
+            self._wall_clock_read_ms = now_ms
+            self._clock.observe_own(runtime.wall_ms(), now_ms)
+        if now_ms >= self.next_tick_ms:
+            self.advance_time(now_ms)
+        replica.process_ready(now_ms)
+        if not replica.apply_deferred:
             self._serve(now_ms)
-
-    def finish(self, now_ms: int) -> None:
-        """The log has begun with what the turn had for it, which may have taken a while: apply what waited for that, and do the rest."""
-        self.pass_time(now_ms)
-        self._replica.resume_apply(now_ms)
-        self._serve(now_ms)
+        self._write_output()
+        if replica.apply_deferred:
+            self._flush_follows = True
+            now_ms = runtime.monotonic_ms()  # waiting for the WAL took time
+            if now_ms >= self.next_tick_ms:
+                self.advance_time(now_ms)
+            replica.resume_apply(now_ms)
+            self._serve(now_ms)
+            self._write_output()
+        if self._timer_skips_ticks and not replica.idle:
+            self._set_timer()
 
     def _serve(self, now_ms: int) -> None:
-        """Do what follows from what has been applied and heard: for clients, for other nodes that wait for this one, for the members."""
-        replica, raft = self._replica, self._replica.raft
+        """Step 4: act on what has been applied and received."""
+        replica, router, raft = self._replica, self._router, self._replica.raft
         view = raft.membership.view
         if view is not self._view:
             self._view = view
             self._clock.keep(view.configuration.voters)
-        self._router.flush(now_ms)
-        if replica.has_work:  # the router has proposed something, or asked for a read point
+        router.flush(now_ms)
+        if replica.has_work:  # the router proposed an entry or requested a read index
             if replica.process_ready(now_ms):
-                self._router.flush(now_ms)
-            if replica.has_work or replica.apply_deferred:
-                self._runtime.wake()
-        if raft.membership.view is not self._admission.view:
-            self._admission.look()
+                router.flush(now_ms)
+                if replica.has_work:
+                    self.wake()
+            if replica.apply_deferred:
+                self.wake()
+        if raft.membership.view is not self._join.view:
+            self._join.publish_membership()
         if self._clock.has_news:
             self._clock.has_news = False
             replica.exchange_health()
-        awaited = self._router.awaited_match_index
-        if awaited or self._copy_news.wanted:
-            self._copy_news.exchange(awaited)
-        if not self._news and raft.role is Role.LEADER:
-            self._look_for_news()
+        awaited = router.awaited_match_index
+        if awaited or self._match_exchange.requests:
+            self._match_exchange.exchange(awaited)
+        if not self._commit_notifier.pending and raft.role is Role.LEADER:
+            self._commit_notifier.schedule()
 
-    def _look_for_news(self) -> None:
-        """If there is something committed that the others are yet to hear of, see that they do."""
-        committed = self._replica.raft.committed
-        self._news = committed if self._replica.raft.has_news(committed) else 0
-        if self._news:
-            self._runtime.after(NEWS_MS, self._tell_news)
+    def _write_output(self) -> None:
+        """Steps 5 and 6: flush the sockets and start the WAL write."""
+        runtime = self._runtime
+        self._flush_follows = False
+        for flush in runtime.flushes:
+            flush()
+        number = runtime.wait_for_wal()
+        if number is not None:
+            self._flush_follows = True
+            self._replica.persisted(number)
+            self._flush_follows = False
+            for flush in runtime.flushes:
+                flush()
 
-    def _tell_news(self) -> None:
-        """Tell the others what was committed when the timer was set, if no append has. What has been since has its own time."""
-        if self._replica.raft.has_news(self._news):
-            self._news = 0
-            self._replica.raft.tell_commit()
-            self._runtime.wake()
-        else:
-            self._look_for_news()
+    # Time.
 
-    def take(self, sender: NodeId, value: PeerMessage, now_ms: int) -> None:
-        """Another node sent `value`. The core is to know what time it is when it hears that."""
-        self.pass_time(now_ms)
-        if isinstance(value, MessageBase):
-            self._replica.receive(sender, value)  # which asks for a turn if it has something to do
-            if not (self._copy_news.wanted or self._router.awaited_match_index):
-                return
-        elif isinstance(value, _FOR_ROUTER):
-            self._router.received(sender, value, now_ms)
-        elif isinstance(value, EntriesRequest):
-            self._answer(sender, value)
-        elif isinstance(value, TransferRequest):
-            self._transfer(value.to or None)
-        elif isinstance(value, MatchIndexRequest | MatchIndexResponse):
-            self._copy_news.received(sender, value)
-        elif isinstance(value, Announce):
-            self._admission.announced(sender, value)
-        elif isinstance(value, AnnounceResponse):
-            self._admission.answered(sender, value)
-        else:
-            if isinstance(value, Health):
-                self._admission.hears(sender, value)
-            self._replica.receive(sender, value)
-        self._runtime.wake()
+    def advance_time(self, now_ms: int) -> None:
+        """Give the core the ticks that are due, and run the periodic tasks if a heartbeat interval has passed."""
+        due = (now_ms - self.next_tick_ms) // self._tick_ms + 1
+        if due < 1:
+            return
+        self.next_tick_ms += due * self._tick_ms
+        self._ticks_since_heartbeat += due
+        # Every timeout of the core expires within 2 election timeouts, so more ticks would change nothing.
+        self._replica.tick(min(due, 2 * self._replica.raft.config.election_ticks))
+        if self._ticks_since_heartbeat >= self._heartbeat_ticks:
+            self._ticks_since_heartbeat = 0
+            self._clock.observe_own(self._runtime.wall_ms(), now_ms)
+            for task in self._periodic:
+                task(now_ms)
+            self.wake()
 
-    def _answer(self, sender: NodeId, want: EntriesRequest) -> None:
-        """A node whose log is rotten asks for entries."""
-        raft, leads = self._replica.raft, self._replica.is_authoritative
-        term, follows = raft.term, not leads and raft.leader is not None and raft.fenced is None
-        can_serve_state = (
-            self._replica.ready_to_serve
-            and raft.node in raft.view.voting
-            and raft.view.knows(raft.node, raft.incarnation)
-        )
-        applied = raft.snapshot_meta(raft.applied_index) if can_serve_state else None
+    def _set_timer(self) -> None:
+        """Set the timer to the next tick, or to the next heartbeat if the replica is idle."""
+        due_ms = self.next_tick_ms
+        self._timer_skips_ticks = self._replica.idle
+        if self._timer_skips_ticks:
+            due_ms += (self._heartbeat_ticks - self._ticks_since_heartbeat - 1) * self._tick_ms
+        self._timer_id += 1
+        self.after(max(due_ms - self._runtime.monotonic_ms(), 1), partial(self._on_timer, self._timer_id))
 
-        def answered(result: EntriesResponse | BaseException) -> None:
-            if isinstance(result, BaseException):
-                raise result
-            self._runtime.send(sender, result)
-
-        self._runtime.background(
-            lambda: answer(self._log, want, leads=leads, term=term, follows=follows, applied=applied), answered
-        )
+    def _on_timer(self, timer_id: int) -> None:
+        if timer_id == self._timer_id:
+            self.advance_time(self._runtime.monotonic_ms())
+            self._set_timer()

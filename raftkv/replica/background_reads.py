@@ -45,7 +45,7 @@ class BackgroundReads:
 
         self._runtime.background_read(lambda: view.read(command), finish)
 
-    def give_up(self) -> None:
+    def cancel_all(self) -> None:
         """The node ends, and its directory is not free before its last read has ended."""
         for view in self._views:
             view.cancelled = True

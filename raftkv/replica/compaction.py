@@ -5,17 +5,33 @@ What always holds: the log is cut only behind what a flush has made durable in t
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Protocol
+
+from structlog.typing import FilteringBoundLogger
 
 from raftkv.errors import Busy, DiskFull
+from raftkv.kv.state_machine import KvMachine
+from raftkv.raft import Raft
 from raftkv.replica.disk_space import DiskSpace
 from raftkv.replica.interfaces import DurableLog, ReplicaSettings, Runtime
 from raftkv.replica.log_retention import LogRetention
 from raftkv.replica.quarantine import PAUSE_TICKS
 from raftkv.storage.state.directory import StateDirectory
 
-if TYPE_CHECKING:
-    from raftkv.replica.replica import Replica
+
+class CompactedReplica(Protocol):
+    """The part of `Replica` that compaction uses."""
+
+    raft: Raft
+    machine: KvMachine
+    events: FilteringBoundLogger
+
+    @property
+    def ready_to_serve(self) -> bool:
+        """False while the state is being rebuilt."""
+
+    def is_live(self, machine: KvMachine) -> bool:
+        """Return whether `machine` is the current state machine and is not being replaced."""
 
 
 class Compaction:
@@ -33,7 +49,7 @@ class Compaction:
 
     def __init__(
         self,
-        replica: Replica,
+        replica: CompactedReplica,
         log: DurableLog,
         state: StateDirectory,
         runtime: Runtime,
@@ -57,7 +73,7 @@ class Compaction:
         """`ticks` have passed since the start. Flush the state when the log has grown by a quarter of its bound, so that a restart replays
         no more than that; cut the log when it has reached the bound, forgetting most of what is durable in the state."""
         self._ticks = ticks
-        entries = self._replica.applied_index - self._replica.raft.log.begin.index
+        entries = self._replica.machine.applied_index - self._replica.raft.log.begin.index
         size = self._log.size_bytes
         cut = (
             size > self._settings.compact_bytes or entries > self._settings.compact_entries

@@ -56,8 +56,8 @@ class MatchIndexes:
     def lacking(self, index: Index) -> Sequence[NodeId]:
         """The voters and standbys that are not known to have the entry `index`."""
         configuration, copies = self._raft.configuration, self.all()
-        wanted = sorted({*configuration.voters, *configuration.standbys} - {self._raft.node})
-        return [node for node in wanted if copies.get(node, -1) < index]
+        requests = sorted({*configuration.voters, *configuration.standbys} - {self._raft.node})
+        return [node for node in requests if copies.get(node, -1) < index]
 
 
 def _acknowledged(raft: Raft) -> dict[NodeId, Index]:
@@ -98,7 +98,7 @@ class MatchIndexExchange:
         self._send = send
         self._heartbeat_ticks = heartbeat_ticks
         self._asked: Index = 0
-        self.wanted: dict[NodeId, _Question] = {}
+        self.requests: dict[NodeId, _Question] = {}
         """Which other nodes wait to be told, and what they want to know."""
 
     def received(self, sender: NodeId, value: MatchIndexRequest | MatchIndexResponse) -> None:
@@ -106,16 +106,16 @@ class MatchIndexExchange:
         if isinstance(value, MatchIndexResponse):
             self._copies.told(value.copies)
         elif self._raft.role is Role.LEADER:
-            self.wanted[sender] = _Question(value.index, self._raft.ticks + self._heartbeat_ticks)
+            self.requests[sender] = _Question(value.index, self._raft.ticks + self._heartbeat_ticks)
 
     def exchange(self, awaited: Index) -> None:
         """Ask and tell what there is to ask and tell now. `awaited`: the newest entry for whose copies clients of this node wait, or 0."""
         raft = self._raft
         if raft.role is Role.LEADER:
-            if self.wanted:
+            if self.requests:
                 self._answer()
         else:
-            self.wanted.clear()
+            self.requests.clear()
             if (
                 awaited > self._asked
                 and raft.leader is not None
@@ -126,7 +126,7 @@ class MatchIndexExchange:
     def _answer(self) -> None:
         raft = self._raft
         copies = {raft.node: raft.persisted_index, **_acknowledged(raft)}
-        for node, question in list(self.wanted.items()):
+        for node, question in list(self.requests.items()):
             have = sum([index >= question.index for index in copies.values()])
             if have > question.told:
                 question.told = have
@@ -135,4 +135,4 @@ class MatchIndexExchange:
                     MatchIndexResponse(tuple([(peer, min(index, raft.committed)) for peer, index in copies.items()])),
                 )
             if have == len(copies) or raft.ticks >= question.until:
-                del self.wanted[node]
+                del self.requests[node]

@@ -109,6 +109,7 @@ class Replica:
         settings: ReplicaSettings,
         health: Callable[[tuple[Pair, ...]], Health],
         heard: Callable[[NodeId, Health], None],
+        should_send_health: Callable[[NodeId, Health], bool] = lambda node, health: True,
     ) -> None:
         self.raft = raft
         self.machine = machine
@@ -120,6 +121,7 @@ class Replica:
         self._settings = settings
         self._health = health
         self._heard = heard
+        self._should_send_health = should_send_health
         self._unpersisted: deque[Ready] = deque()
         self._to_apply: deque[Entry] = deque()
         self._apply_room = 0  # what is left of APPLY_BYTES in this turn
@@ -218,7 +220,7 @@ class Replica:
     @property
     def idle(self) -> bool:
         """Whether nothing waits for the next tick in particular, so that several may pass at once."""
-        return self.raft.leader is not None and not self._to_apply and self._sender.floor is None
+        return self.raft.leader is not None and not self._to_apply and not self._sender.transfers
 
     @property
     def has_work(self) -> bool:
@@ -243,7 +245,7 @@ class Replica:
             NotLeader, Busy: see the core; the entry does not exist.
             Unavailable: the disk is full or the state is being rebuilt; the entry does not exist.
         """
-        if (full := self.out_of_space) is not None:
+        if (full := self._space.out_of_space) is not None:
             raise Unavailable(full)
         if not self.ready_to_serve:
             raise Unavailable("the leader is rebuilding its state")
@@ -397,7 +399,8 @@ class Replica:
         while self._unpersisted and (self._unpersisted[0].number <= number or not self._unpersisted[0].must_persist):
             ready = self._unpersisted.popleft()
             self.raft.persisted(ready.number)
-            self._send(ready.messages_after_persist)
+            if ready.messages_after_persist:
+                self._send(ready.messages_after_persist)
         if self._was_suspect and self.raft.suspect is None:
             self._was_suspect = False
             self._log.clear_uncertain_tail()
@@ -423,7 +426,8 @@ class Replica:
                 return False
             self._resume(now_ms)
             told = True
-        self._apply(now_ms)
+        if self._to_apply:
+            self._apply(now_ms)
         for _ in range(MAX_READIES_PER_CALL):
             if self._installing is not None or not raft.has_ready():
                 break
@@ -451,7 +455,8 @@ class Replica:
         must_persist = ready.must_persist
         if must_persist:
             self._log.submit(LogWrite(ready.number, ready.hard_state, ready.snapshot, ready.entries, ready.commit))
-        self._send(ready.messages)
+        if ready.messages:
+            self._send(ready.messages)
         if not must_persist and self._unpersisted and self._unpersisted[0] is ready:
             self._acknowledge(ready.number)
         for fetch in ready.fetch:
@@ -676,7 +681,7 @@ class Replica:
         """Send this node's health to the other members."""
         health = self._own_health()
         for peer in self.raft.view.nodes:
-            if peer != self.node:
+            if peer != self.node and self._should_send_health(peer, health):
                 self._runtime.send(peer, health)
         if self.raft.role is Role.LEADER and self.ready_to_serve:
             self._judge()

@@ -89,7 +89,7 @@ class SnapshotSender:
         self._finished = finished
         self._bytes_per_second = bytes_per_second
         self._budget = bytes_per_second // 10
-        self._outgoing: dict[NodeId, _Outgoing] = {}
+        self.transfers: dict[NodeId, _Outgoing] = {}
         self._failures: Counter[NodeId] = Counter()
         """How many transfers in a row each peer has failed to take."""
         self._rests_ms: dict[NodeId, int] = {}
@@ -105,20 +105,20 @@ class SnapshotSender:
     @property
     def floor(self) -> Index | None:
         """The log must keep everything after this index, for a peer that is receiving a snapshot at it. None: no transfer runs."""
-        if not self._outgoing:
+        if not self.transfers:
             return None
-        sent = [transfer.checkpoint or self._checkpoint for transfer in self._outgoing.values()]
+        sent = [transfer.checkpoint or self._checkpoint for transfer in self.transfers.values()]
         return min([0 if checkpoint is None else checkpoint.meta.index for checkpoint in sent])
 
     def start(self, message: InstallSnapshot) -> None:
         """A peer needs a snapshot at or after `message.snapshot.index`. Does nothing while one is on its way to it."""
-        if message.to in self._outgoing:
+        if message.to in self.transfers:
             return
         if message.to in self._rests_ms:
             self._finished(message.to, False)
             return
         transfer = _Outgoing(message)
-        self._outgoing[message.to] = transfer
+        self.transfers[message.to] = transfer
         if self._checkpoint is not None and not self._doubted and self._checkpoint.meta.index >= message.snapshot.index:
             self._offer(transfer, self._checkpoint)
         elif not self._making:
@@ -126,7 +126,7 @@ class SnapshotSender:
 
     def wanted(self, peer: NodeId, want: SnapshotChunkRequest) -> None:
         """`peer` asks for a chunk, or says that it is at work."""
-        transfer = self._outgoing.get(peer)
+        transfer = self.transfers.get(peer)
         if transfer is None or transfer.checkpoint is None or transfer.checkpoint.name != want.id:
             self._send(peer, SnapshotDone(want.id, False, "the snapshot is no longer offered"))
             return
@@ -137,7 +137,7 @@ class SnapshotSender:
 
     def done(self, peer: NodeId, done: SnapshotDone) -> None:
         """`peer` has everything, or has given up."""
-        transfer = self._outgoing.get(peer)
+        transfer = self.transfers.get(peer)
         if transfer is not None and transfer.checkpoint is not None and transfer.checkpoint.name == done.id:
             self._events.info(
                 "snapshot_sent", to=peer, ok=done.ok, reason=done.reason, index=transfer.checkpoint.meta.index
@@ -157,7 +157,7 @@ class SnapshotSender:
 
     def stop_all(self) -> None:
         """This node leads no more."""
-        for peer in sorted(self._outgoing):
+        for peer in sorted(self.transfers):
             self._end(peer, False)
 
     def distrust(self) -> None:
@@ -172,11 +172,11 @@ class SnapshotSender:
         self._rests_ms = {
             peer: left_ms - elapsed_ms for peer, left_ms in self._rests_ms.items() if left_ms > elapsed_ms
         }
-        if self._keep_ms > 0 and not self._outgoing:
+        if self._keep_ms > 0 and not self.transfers:
             self._keep_ms -= elapsed_ms
             self._release()
         self._budget = min(self._budget + self._bytes_per_second * elapsed_ms // 1000, self._bytes_per_second // 10)
-        for peer, transfer in sorted(self._outgoing.items()):
+        for peer, transfer in sorted(self.transfers.items()):
             if transfer.checkpoint is not None:  # one of a large state takes its time to make
                 transfer.quiet_ms += elapsed_ms
             if transfer.quiet_ms > GIVE_UP_MS:
@@ -200,13 +200,13 @@ class SnapshotSender:
             raise result
         if distrusted:
             self._background(result.discard, raise_error)
-            if self._outgoing:
+            if self.transfers:
                 self._make()
             return
         old, self._checkpoint = self._checkpoint, result
         self._doubted = False
         self._discard_replaced(old)
-        for _, transfer in sorted(self._outgoing.items()):
+        for _, transfer in sorted(self.transfers.items()):
             if transfer.checkpoint is None:
                 self._offer(transfer, result)
         self._release()
@@ -240,7 +240,7 @@ class SnapshotSender:
         self, peer: NodeId, checkpoint: StateCheckpoint, want: SnapshotChunkRequest
     ) -> Callable[[bytes | BaseException], None]:
         def send(data: bytes | BaseException) -> None:
-            transfer = self._outgoing.get(peer)
+            transfer = self.transfers.get(peer)
             if transfer is None or transfer.checkpoint is not checkpoint:
                 return
             if isinstance(data, Unreadable):  # if the state has the same block, the next checkpoint finds it
@@ -253,7 +253,7 @@ class SnapshotSender:
         return send
 
     def _end(self, peer: NodeId, ok: bool) -> None:
-        transfer = self._outgoing.pop(peer, None)
+        transfer = self.transfers.pop(peer, None)
         if transfer is not None:
             self._discard_replaced(transfer.checkpoint)
             self._keep_ms = 0 if ok or self._doubted else KEEP_MS
@@ -261,7 +261,7 @@ class SnapshotSender:
             self._release()
 
     def _release(self) -> None:
-        if not self._outgoing and not self._making and self._keep_ms <= 0:
+        if not self.transfers and not self._making and self._keep_ms <= 0:
             self._discard()
 
     def _discard_replaced(self, old: StateCheckpoint | None) -> None:
@@ -269,7 +269,7 @@ class SnapshotSender:
         if (
             old is not None
             and old is not self._checkpoint
-            and not any(one.checkpoint is old for one in self._outgoing.values())
+            and not any(one.checkpoint is old for one in self.transfers.values())
         ):
             self._background(old.discard, raise_error)
 

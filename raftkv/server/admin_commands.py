@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from raftkv.codec.peer_messages import TransferRequest
+from raftkv.codec.peer_messages import PeerMessage, TransferRequest
 from raftkv.errors import Busy, InvalidRequest, NotLeader, Unavailable
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
 from raftkv.raft.types import Index, Member, NodeId
 from raftkv.replica.replica import Replica
 from raftkv.server.settings import Address, check_name
-from raftkv.server.status import Reporter
+from raftkv.server.status import StatusReporter
 
 
 class AdminCommands:
@@ -23,7 +23,7 @@ class AdminCommands:
         send: sends a frame to a node; False when it surely was not sent.
     """
 
-    def __init__(self, replica: Replica, reporter: Reporter, send: Callable[[NodeId, object], bool]) -> None:
+    def __init__(self, replica: Replica, reporter: StatusReporter, send: Callable[[NodeId, PeerMessage], bool]) -> None:
         self._replica = replica
         self._reporter = reporter
         self._send = send

@@ -19,6 +19,7 @@ import structlog
 from raftkv import __version__
 from raftkv.codec.handshake import Hello
 from raftkv.codec.peer_messages import Health, PeerMessage
+from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.types import NodeId
 from raftkv.recovery.log_repair import Ending, Repair
@@ -26,7 +27,7 @@ from raftkv.server.http import AdminPages, AdminServer, Check
 from raftkv.server.peer_transport import NodeInfo, PeerNetwork
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at
-from raftkv.server.status import REPAIRING, ClusterStatus, NodeStatus
+from raftkv.server.status import REPAIRING
 from raftkv.storage.wal.corrupt_log import CorruptLog
 
 TICK_MS = 50
@@ -200,7 +201,9 @@ class RepairPhase:
             role = "unreachable" if health is None else health.role
             nodes.append(NodeStatus(member, role, peer=address, last=None if health is None else health.last))
         leader = next((node.name for node in nodes if node.role == "leader"), None)
-        return ClusterStatus(self._cluster, leader, self._log.term, sorted(nodes, key=lambda node: node.name))
+        return ClusterStatus(
+            self._cluster, leader, self._log.term, sorted(nodes, key=lambda node: node.name), machine_version=None
+        )
 
     def _metrics(self) -> bytes:
         from raftkv.server.metrics import as_text

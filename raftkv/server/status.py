@@ -13,75 +13,26 @@ import sys
 import time
 
 import msgspec
-from msgspec import Struct, structs
+from msgspec import structs
 
 from raftkv import __version__
 from raftkv.codec.peer_messages import Health
-from raftkv.kv.digest import Pair
-from raftkv.kv.log_clock import TOLERANCE_MS, LogClock
-from raftkv.membership.autopilot import Autopilot, Done, Step
+from raftkv.codec.status import AutopilotStatus, ClusterStatus, NodeStatus
+from raftkv.kv.log_clock import TOLERANCE_MS
+from raftkv.node.assembly import Node
 from raftkv.raft.ready import Role
-from raftkv.raft.types import Configuration, Index, NodeId
-from raftkv.recovery.old_copy import OldCopyGuard
-from raftkv.replica.replica import Replica
+from raftkv.raft.types import Configuration, NodeId
 from raftkv.router.commands.info import Counts
 from raftkv.router.interfaces import NodeFacts, PeerFacts
 from raftkv.server.client_listener import BACKLOG, KEEP_ALIVE_SECONDS, ClientServer
 from raftkv.server.monotonic import monotonic_ms
-from raftkv.server.peer_transport import SILENCE_SECONDS, PeerNetwork
+from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import NodeSettings
 from raftkv.storage.identity import Identity
-from raftkv.storage.wal.wal import Wal
 from raftkv.storage.wal.writer import WalWriter
 
 REPAIRING = "repairing"
 """The role that a node tells whose log is being repaired: its core does not run."""
-TELL_AGAIN_MS = 1_000
-"""How often a node tells what has not changed: its clock goes with it."""
-
-
-class NodeStatus(Struct, frozen=True):
-    """One node of the cluster, as the node that was asked sees it. `lag` is how many committed entries it has not applied; `membership` is
-    voter, learner (it votes as soon as it has caught up), standby, or leaving. `version` is the newest machine version that its `release`
-    supports, and `max_version` the newest to which it lets the cluster be raised."""
-
-    name: NodeId
-    role: str
-    pid: int | None = None
-    client: str | None = None
-    peer: str | None = None
-    last: Index | None = None
-    committed: Index | None = None
-    applied: Index | None = None
-    digest: str | None = None
-    lag: int | None = None
-    membership: str = ""
-    release: str | None = None
-    version: int | None = None
-    max_version: int | None = None
-
-
-class AutopilotStatus(Struct, frozen=True):
-    """What the node is going to do by itself, which is nothing unless it leads, and what it did last."""
-
-    paused: bool
-    steps: list[Step]
-    last: Done | None
-
-
-class ClusterStatus(Struct, frozen=True):
-    """The whole cluster. `configuration` is the index of the entry that brought the membership; `changing`: a change is not over.
-    `machine_version` is the one in force. `restored` has the nodes that may be old copies, each with what it waits for."""
-
-    cluster: str
-    leader: NodeId | None
-    term: int
-    nodes: list[NodeStatus]
-    configuration: Index = 0
-    changing: bool = False
-    autopilot: AutopilotStatus | None = None
-    machine_version: int | None = None
-    restored: dict[NodeId, str] = {}
 
 
 def memberships(configuration: Configuration) -> dict[NodeId, str]:
@@ -96,99 +47,36 @@ def memberships(configuration: Configuration) -> dict[NodeId, str]:
     return roles
 
 
-class Reporter:
-    """Answers for one node.
+class StatusReporter:
+    """Reports on one node. The node needs the reporter to be assembled, so it is set afterwards, with `attach`."""
 
-    Args:
-        settings: the node's settings.
-        identity: who it is.
-        wal: its log.
-    """
-
-    def __init__(self, settings: NodeSettings, identity: Identity, wal: Wal) -> None:
+    def __init__(
+        self, settings: NodeSettings, identity: Identity, network: PeerNetwork, clients: ClientServer, log: WalWriter
+    ) -> None:
         self._settings = settings
         self._identity = identity
-        self._wal = wal
-        self.old_copy: OldCopyGuard | None = None
-        self.clock = LogClock(identity.node)
-        """This node's view of the log's clock and of the wall clocks."""
-        self._started = time.monotonic()
-        self._data_dir = "" if settings.data_dir is None else str(settings.data_dir.absolute())
-        self._client_address, self._peer_address = str(settings.client_address), str(settings.peer_address)
-        self._run_id = secrets.token_hex(20)
-        self._heard: dict[NodeId, Health] = {}
-        self._heard_s: dict[NodeId, float] = {}
-        self._told: dict[NodeId, tuple[Health, int]] = {}
-
-    def wall_ms(self) -> int:
-        """Milliseconds since the epoch, by the clock of this machine."""
-        return time.time_ns() // 1_000_000 + self._settings.injected.clock_ahead_ms
-
-    def _cluster_time_us(self) -> int:
-        """The time for TIME: this machine's clock, unless the voters' majority disagrees. Clients compute absolute expiries from it."""
-        now_us = time.time_ns() // 1000 + 1000 * self._settings.injected.clock_ahead_ms
-        correction_ms = self.clock.walls.distance_ms(now_us // 1000 - monotonic_ms())
-        return now_us + 1000 * correction_ms if abs(correction_ms) > TOLERANCE_MS else now_us
-
-    def attach(
-        self, replica: Replica, autopilot: Autopilot, network: PeerNetwork, clients: ClientServer, log: WalWriter
-    ) -> None:
-        """Name the parts that exist only later."""
-        self._replica = replica
-        self._autopilot = autopilot
         self._network = network
         self._clients = clients
         self._log = log
+        self._started = time.monotonic()
+        self._data_dir = "" if settings.data_dir is None else str(settings.data_dir.absolute())
+        self._run_id = secrets.token_hex(20)
 
-    def heard(self, node: NodeId, health: Health) -> None:
-        """Another node told its health."""
-        self._heard[node] = health
-        self._heard_s[node] = time.monotonic()
+    def attach(self, node: Node) -> None:
+        """Set the node to report on."""
+        self._replica = node.replica
+        self._autopilot = node.autopilot
+        self._health = node.health
+        self._clock = node.clock
 
-    def forget(self, node: NodeId) -> None:
-        """The connection to `node` broke, or a process of it has connected: what was heard may have been said by another one."""
-        self._heard.pop(node, None)
-        self._told.pop(node, None)
+    def _cluster_time_us(self) -> int:
+        """Return the time for TIME: this machine's clock, corrected if the majority of voters disagrees.
 
-    def is_news(self, node: NodeId, health: Health, now_ms: int) -> bool:
-        """Whether `node` has to be told `health`: it differs from what it was told last, or that was long ago. To wake every node for
-        every other at every heartbeat is a large part of what an idle cluster costs."""
-        facts = structs.replace(health, wall_ms=0, clocks=health.clocks and structs.replace(health.clocks, mono_ms=0))
-        told, when_ms = self._told.get(node, (None, 0))
-        if told == facts and now_ms - when_ms < TELL_AGAIN_MS:
-            return False
-        self._told[node] = facts, now_ms
-        return True
-
-    def health_of(self, node: NodeId) -> Health | None:
-        """What `node` tells of itself; None if it is not connected, or has said nothing since, or has fallen silent: it hangs."""
-        if node == self._identity.node:
-            return self.health(())
-        if self._network.connected(node) is None or time.monotonic() - self._heard_s.get(node, 0.0) >= SILENCE_SECONDS:
-            return None
-        return self._heard.get(node)
-
-    def health(self, digests: tuple[Pair, ...]) -> Health:
-        """What this node tells the others."""
-        replica, raft = self._replica, self._replica.raft
-        return Health(
-            digests=digests,
-            wall_ms=self.wall_ms(),
-            applied=replica.applied_index,
-            quarantined=raft.fenced,
-            client_address=self._client_address,
-            peer_address=self._peer_address,
-            process_id=os.getpid(),
-            role=str(raft.role),
-            term=raft.term,
-            last=raft.last_index,
-            committed=raft.committed,
-            refusing_writes=replica.out_of_space or "",
-            fsync_us=round(self._log.usual_fsync_seconds * 1e6),
-            leader_priority=self._settings.tuning.leader_priority,
-            history=None if self.old_copy is None else self.old_copy.report(),
-            clocks=self.clock.report(monotonic_ms()),
-        )
+        Clients compute absolute expiry times from it.
+        """
+        now_us = time.time_ns() // 1000 + 1000 * self._settings.injected.clock_ahead_ms
+        correction_ms = self._clock.walls.distance_ms(now_us // 1000 - monotonic_ms())
+        return now_us + 1000 * correction_ms if abs(correction_ms) > TOLERANCE_MS else now_us
 
     def status(self) -> ClusterStatus:
         """The whole cluster as this node sees it."""
@@ -196,10 +84,10 @@ class Reporter:
         nodes = []
         for member in raft.configuration.members:
             if member.id == self._identity.node:
-                own = self.health(((replica.applied_index, replica.machine.digest),))
+                own = self._health.own_report(((replica.applied_index, replica.machine.digest),))
                 nodes.append(self._status_of(member.id, replica.versions.add_report(own)))
             else:
-                health = self.health_of(member.id)
+                health = self._health.current(member.id)
                 nodes.append(
                     NodeStatus(member.id, "unreachable", peer=member.peer_address)
                     if health is None
@@ -209,7 +97,7 @@ class Reporter:
         nodes = [structs.replace(node, role=self._role_of(node), membership=roles[node.name]) for node in nodes]
         changing = bool(raft.configuration.outgoing) or raft.membership.index > raft.committed
         autopilot = AutopilotStatus(raft.configuration.autopilot_paused, self._autopilot.steps, self._autopilot.last)
-        restored = {node: waiting for node in raft.view.nodes if (waiting := _waiting(self.health_of(node)))}
+        restored = {node: waiting for node in raft.view.nodes if (waiting := _waiting(self._health.current(node)))}
         name, version = self._identity.cluster_name, replica.versions.applied
         return ClusterStatus(
             name, raft.leader, raft.term, nodes, raft.membership.index, changing, autopilot, version, restored
@@ -281,7 +169,7 @@ class Reporter:
             memory_peak_bytes=usage[0],
             cpu_user_seconds=usage[1],
             cpu_system_seconds=usage[2],
-            log_bytes=self._wal.size_bytes,
+            log_bytes=self._log.size_bytes,
             disk_full=self._replica.out_of_space is not None,
             fenced=self._replica.raft.fenced,
             peers=tuple(
@@ -291,7 +179,7 @@ class Reporter:
 
     def _peer_facts(self, peer: NodeId) -> PeerFacts:
         hello = self._network.connected(peer)
-        health = self._heard.get(peer)
+        health = self._health.latest(peer)
         address = hello.client_address if hello is not None else health.client_address if health is not None else ""
         host, _, port = address.rpartition(":")
         peer_port = (
@@ -340,13 +228,13 @@ class Reporter:
                 ),
                 "raftkv_clock_skew_seconds": (
                     "This node's wall clock minus that of the voters' majority",
-                    self.clock.skew_ms / 1000,
+                    self._clock.skew_ms / 1000,
                 ),
                 "raftkv_clock_drift_seconds": (
                     "The wall clock of the voters' majority minus the log's clock",
-                    self.clock.drift_ms / 1000,
+                    self._clock.drift_ms / 1000,
                 ),
-                "raftkv_log_bytes": ("Bytes of log on disk", self._wal.size_bytes),
+                "raftkv_log_bytes": ("Bytes of log on disk", self._log.size_bytes),
                 "raftkv_log_backlog_bytes": ("Bytes that wait to be written to the log", self._log.backlog_bytes),
                 "raftkv_log_last_fsync_seconds": (
                     "How long the last write of the log took",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from raftkv.kv.deferral import ENTRY_LOAD
+from raftkv.membership.autopilot import AutopilotSettings
 from raftkv.raft.config import Config
 from raftkv.raft.types import Member, NodeId
 from raftkv.replica.interfaces import ReplicaSettings
@@ -23,6 +24,9 @@ class Tuning(Struct, frozen=True, kw_only=True):
     replica: ReplicaSettings = ReplicaSettings()
     router: RouterSettings = RouterSettings()
     wal: WalSettings = WalSettings()
+    autopilot: AutopilotSettings = AutopilotSettings()
+    preferred_leaders: tuple[NodeId, ...] = ()
+    """The nodes that have a higher leader priority than the others."""
     fsync_us: tuple[int, int] = (100, 2_000)
     stall_us: tuple[int, int] = (20_000, 1_500_000)
     """How long a write takes on a slow disk. On one that hangs it takes one to four of the longest election timeouts."""

@@ -1,19 +1,22 @@
-"""One node of a simulated cluster: the production parts, joined as `server.server` joins them, on simulated surroundings.
+"""A simulated node: the shipped `raftkv.node` assembly, running on simulated clocks, disk and network.
 
-It runs in *lives*. A life begins with opening the data directory and ends with a crash (of the process, or of the machine, at any
-moment or in the middle of a disk operation), or with an error that the product does not survive. Everything that was to happen in a
-life ends with it: only the disk remains, and of that only what was durable. A pause stops everything in the node but its clock and
-its machine's connections. A life whose log is rotten begins with a repair, in which there is no replica; when it has ended the node
-opens its log as at a start.
+A `SimNode` outlives its processes. A process starts by opening the data directory. It ends with a graceful shutdown, a
+kill, a power loss, a crash inside a disk operation, or a fatal error. Its timers end with it, and only what was durable
+remains. A pause stops everything but the clock and the TCP connections. A process that finds its log corrupt first
+repairs it, without a replica, and then starts again.
 
 An error that no injected fault explains is a `Violation`.
 """
 
 from __future__ import annotations
 
+import contextlib
+import math
 import random
+import statistics
+from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeVar
+from typing import Any, Protocol
 
 import structlog
 from msgspec.structs import replace
@@ -29,20 +32,20 @@ from raftkv.codec.peer_messages import (
     stream_of,
 )
 from raftkv.errors import Corrupt, DiskFull, InvalidRequest, LogCorrupt, Refused, StorageError, UnknownFormat
-from raftkv.kv.digest import Pair
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.membership.join import JoinProtocol, MemberInfo
-from raftkv.node.driver import Turns
+from raftkv.membership.join import MemberInfo
+from raftkv.node.assembly import Node
+from raftkv.node.interfaces import NodeConfig, NodeRuntime, NodeStorage
+from raftkv.node.shutdown import POLL_MS
 from raftkv.raft.membership import View
 from raftkv.raft.messages import MessageBase
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Index, Member, NodeId, Stored
 from raftkv.recovery.log_repair import Ending, Repair
-from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.recovery.startup import (
     is_only_copy,
     is_only_copy_for_corrupt_log,
@@ -56,7 +59,9 @@ from raftkv.recovery.startup import (
 )
 from raftkv.replica.replica import Replica
 from raftkv.router.router import Router
+from raftkv.sim.checkers.autopilot import AutopilotChecker
 from raftkv.sim.checkers.clock import ObservedClock
+from raftkv.sim.checkers.shutdown import ShutdownChecker
 from raftkv.sim.coverage.crash_points import point_of
 from raftkv.sim.coverage.probes import ProbedRaft
 from raftkv.sim.env.disk import Crashed, Survival
@@ -71,10 +76,10 @@ from raftkv.storage.identity import Identity, cluster_id, create_identity, load_
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.wal.wal import Wal
 
-_Result = TypeVar("_Result")
-
 CLUSTER_NAME = "simulated"
 REPAIR_TICK_MS = 100
+FSYNC_SAMPLES = 15
+"""The number of recent WAL writes whose median is reported as the typical fsync time."""
 
 
 class Replies(Protocol):
@@ -88,72 +93,75 @@ class Replies(Protocol):
 
 
 class SimNode(Host):
-    """See the module.
+    """One machine of a simulated cluster and the process that runs on it.
 
     Args:
-        name: its name in `world.members`.
-        world: what it shares with the others.
-        replies: takes replies to clients.
-        rng: every choice of this node and its surroundings.
+        name: the node's name in `world.members`.
+        world: the environment shared by all nodes.
+        replies: receives the replies to clients.
+        rng: the source of all random choices of the node and its host.
     """
+
+    # Set at each start, and kept after the process has ended.
+    wal: Wal
+    node: Node
+    replica: Replica
+    router: Router
 
     def __init__(self, name: NodeId, world: World, replies: Replies, rng: random.Random) -> None:
         super().__init__(name, world, rng)
         self.alive = False
         self.paused = False
+        self.stopping = False
+        """Whether a graceful shutdown is in progress."""
         self.lost_data = False
-        """It went down while it had lost something, or lost it when it was down."""
+        """Whether the node was impaired when it went down, or lost data while it was down."""
         self.crash_in: tuple[int, random.Random] | None = None
-        """It is to die in that many operations of its disk from now on."""
+        """The number of disk operations after which the process crashes, and the generator for that crash."""
         self.inject_divergence: Callable[[Index], None] | None = None
-        """Its machine is to miscalculate at the next entry; told which."""
+        """If set, the state machine computes a wrong result for the next entry, and calls this with its index."""
         self.ask_crash: Callable[[SimNode, str, str, int], Survival | None] = lambda node, kind, path, offset: None
-        """Asked before each operation of its disk: does it die in that, and what survives?"""
+        """Called before each disk operation. Returns what survives if the node is to crash in it, otherwise None."""
         self.died: Callable[[SimNode], None] = lambda node: None
-        """Told when a life has ended."""
+        """Called when a process has ended."""
         self.torn = False
-        """The end of its log may be such that nobody can judge it, or its log is rotten."""
+        """Whether a fault may have left the log's tail uncertain or the log corrupt."""
         self.repair: Repair | None = None
-        """What the node does until its log is whole, while it is."""
+        """The log repair in progress, if any."""
         self.start_count = 0
         self.as_standby = False
-        """When it joins, it is to have no vote."""
+        """Whether the node joins without a vote."""
         self.declared_restored = False
-        """The operator starts it with the setting `restored`, until a leader has caught it up."""
-        self.old_copy: OldCopyGuard | None = None
-        self.wal: Wal
-        self.replica: Replica
-        self.router: Router
-        self.turns: Turns
+        """Whether the operator starts the node with the setting `restored`, until a leader has caught it up."""
         self._replies = replies
         self._violation: Violation | None = None
-        self._life = 0
+        self._process = 0
+        """Changes at each start and each death, which cancels the timers of the previous process."""
         self._opening = False
-        self._without_state = False
-        """It began this life without a state."""
+        self._started_without_state = False
+        self._removed = False
         self._boot = 0
         self._deferred: list[Callable[[], None]] = []
+        self._connected: set[NodeId] = set()
+        self._fsyncs_us: deque[int] = deque(maxlen=FSYNC_SAMPLES)
         self._state: StateDirectory | None = None
         self._point = "-"
-        """The failure point at which it died last."""
-        self._work_due = False
-        self._ticks = 0
-        """Where in a heartbeat the last life ended, as the next begins: anywhere."""
+        """The crash point at which the node last died."""
 
-    # What happens in a life.
+    # The event loop.
 
     def later(self, delay_us: int, action: Callable[[], None]) -> None:
-        """Let `action` happen in this life of the node."""
-        life = self._life
+        """Run `action` after `delay_us` of simulated time, unless the process has ended by then."""
+        process = self._process
 
-        def happen() -> None:
-            if self._life == life:
+        def fire() -> None:
+            if self._process == process:
                 self.run(action)
 
-        self.world.schedule.after(delay_us, happen)
+        self.world.schedule.after(delay_us, fire)
 
     def run(self, action: Callable[[], None]) -> None:
-        """Let `action` happen on the node's loop now, or when its pause is over. What it raises ends this life."""
+        """Run `action` on the node's loop, now or when its pause ends. An exception ends the process."""
         if not self.alive:
             return
         if self.paused:
@@ -162,13 +170,13 @@ class SimNode(Host):
             self._perform(action)
 
     def _perform(self, action: Callable[[], None]) -> None:
-        life = self._life
+        process = self._process
         self.world.running = self.name
         try:
             action()
             if self._violation is not None:
                 raise self._violation
-            if self._life == life and self.repair is None:
+            if self._process == process and self.repair is None:
                 self.world.checker.after_event(self)
         except Crashed as error:
             self._crashed(error)
@@ -179,73 +187,116 @@ class SimNode(Host):
         finally:
             self.world.running = "-"
 
+    def call_soon(self, action: Callable[[], None]) -> None:
+        """Run `action` after one pass of the event loop."""
+        self.later(self._rng.randint(*self.world.tuning.turn_us), action)
+
+    def after(self, delay_ms: int, action: Callable[[], None]) -> None:
+        """Run `action` after `delay_ms` on the node's own clock."""
+        self.later(math.ceil(delay_ms * 1_000 / self.clock_rate), action)
+
+    def background(self, work: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        """Run `work` after a random delay and `done` after another, so that jobs finish in any order."""
+
+        def begin() -> None:
+            try:
+                result = work()
+            except Crashed:
+                raise
+            except Exception as error:
+                result = error
+            self.later(self._rng.randint(*self.world.tuning.work_us), lambda: done(result))
+
+        self.later(self._rng.randint(*self.world.tuning.work_us), begin)
+
+    def pause(self) -> None:
+        """Freeze the process. Its clock keeps running."""
+        if self.alive and not self.paused:
+            self.paused = True
+            self.world.trace.note(self.name, "paused")
+
+    def resume(self) -> None:
+        """End a pause: handle the deferred events in order, with loop iterations in between."""
+        if not self.alive or not self.paused:
+            return
+        process = self._process
+        count = self._rng.randint(1, 12)
+        now, self._deferred = self._deferred[:count], self._deferred[count:]
+        for action in now:
+            self._perform(action)
+            if self._process != process:
+                return
+        if self._deferred:
+            if self.repair is None:
+                self._perform(self.node.driver.run_iteration)
+            self.world.schedule.after(self._rng.randint(0, 100), self.resume)
+        else:
+            self.paused = False
+            self.world.trace.note(self.name, "resumed")
+
+    # What the faults and the checkers ask.
+
     @property
     def impaired(self) -> bool:
-        """Whether it has lost something that it was trusted to keep, and has not got it back."""
+        """Whether the node has lost data that it was trusted to keep, and has not recovered it."""
         if not self.alive or self.repair is not None:
             return self.wiped or self.lost_data or self.repair is not None
         raft = self.replica.raft
-        if (
-            self.wiped
-            or not raft.counts
-            or raft.fenced is not None
-            or self.inject_divergence is not None
-            or self.diverged
-        ):
+        wrong_state = raft.fenced is not None or self.inject_divergence is not None or self.diverged
+        if self.wiped or not raft.counts or wrong_state:
             return True
-        # The core does not doubt itself any more as soon as it takes a snapshot; the state comes a little later.
-        return self._without_state and (raft.snapshot is not None or self.replica._installing is not None)
+        # The core leaves quarantine when it accepts a snapshot, but the state is installed a little later.
+        return self._started_without_state and (raft.snapshot is not None or self.replica._installing is not None)
 
     @property
     def diverged(self) -> bool:
-        """Whether its state is not what the log says."""
+        """Whether the state differs from the result of applying the log."""
         return self.serves and self.world.checker.divergence.holds(self.replica.machine.digest)
 
     @property
     def serves(self) -> bool:
-        """Whether it lives, and takes part in the cluster."""
+        """Whether the node is running and not repairing its log."""
         return self.alive and self.repair is None
 
     @property
     def history(self) -> Sequence[tuple[Index, Configuration]]:
-        """The configurations in its log, or in that of its last life."""
+        """The configurations in the log of the current or last process."""
         return self.replica.raft.membership._history if hasattr(self, "replica") else ()
 
     @property
     def known_peers(self) -> set[NodeId]:
-        """The other nodes that it can ask whether it is a member, or for what is rotten in its log."""
+        """The nodes that this one can ask about its membership, or for entries to repair its log."""
         if self.repair is not None:
             return set(self.repair._members)
-        return {*self.replica.raft.view.nodes, *self.turns._admission._sought} - {self.name}
+        return {*self.replica.raft.view.nodes, *self.node.join.contacts} - {self.name}
 
-    # Life and death.
+    # Starting.
 
     def start(self) -> None:
-        """Begin a life."""
+        """Start a process, unless one is running or the machine is a spare."""
         if self.alive or self.spare:
             return
         world = self.world
-        self._life += 1
+        self._process += 1
         self.start_count += 1
         self._boot += 1
-        self._work_due = False
         self._deferred.clear()
-        self.paused = (
-            False  # a pause ends with the life in which it began, also when a repair ends it while the node resumes
-        )
+        self._connected.clear()
+        self._fsyncs_us.clear()
+        self.paused = self._removed = False  # a repair may end its process in the middle of `resume`
         world.running = self.name
         self._opening = True
-        world.trace.note(self.name, "starts", self._life)
+        world.trace.note(self.name, "starts", self._process)
         try:
             self._open()
         except Crashed as error:
             self._crashed(error)
             return
         except StorageError as error:
-            if not (self.unrecoverable and isinstance(error, Corrupt)):
+            if self.unrecoverable and isinstance(error, Corrupt):
+                self._move_directory_away(error)
+            else:
                 self._fail(error)
-                return
-            self._move_directory_away(error)
             return
         finally:
             self._opening = False
@@ -255,16 +306,10 @@ class SimNode(Host):
         if self.repair is not None:
             self._tick_repair()
         else:
-            self._begin()
-
-    def _begin(self) -> None:
-        self.turns.begin(self.now_ms)
-        self.replica.raft.look_for_leader()
-        self.later(self._rng.randint(0, 20_000), self._tick)
-        self.run(self.wake)
+            self.run(self.node.start)
 
     def _move_directory_away(self, error: Corrupt) -> None:
-        """What an operator does about a node that refuses to start."""
+        """Do what an operator does when a node refuses to start: give it an empty directory."""
         self.world.trace.count(self.name, "moved_away", str(error).partition(":")[0])
         self.replace_disk()
         self.start()
@@ -272,9 +317,7 @@ class SimNode(Host):
     def _before_operation(self, kind: str, path: str, offset: int) -> Survival | None:
         if not self.alive and not self._opening:
             return None
-        if path.startswith(
-            (HISTORY_PATH, STAMP_PREFIX)
-        ):  # too rare here to count as failure points; a storage test crashes at each
+        if path.startswith((HISTORY_PATH, STAMP_PREFIX)):  # a storage test crashes at each of these operations
             return None
         if self.corrupt_next_snapshot is not None and kind == "write" and path.endswith("/PROGRESS"):
             self._corrupt_snapshot(path.replace("/PROGRESS", "/data/"))
@@ -284,21 +327,19 @@ class SimNode(Host):
         return survival
 
     def _open(self) -> None:
-        world, tuning = self.world, self.world.tuning
-        disk = self.disk
+        world, disk = self.world, self.disk
         self._state = None
         self.repair = None
-        self._events = structlog.get_logger("raftkv").bind(
-            node=self.name
-        )  # in each life: who records them is not known before
+        # Bound at each start, because the trace replaces structlog's configuration after the node is created.
+        self._events = structlog.get_logger("raftkv").bind(node=self.name)
         try:
-            self.wal = open_log(disk, tuning.wal, self._events)
+            self.wal = open_log(disk, world.tuning.wal, self._events)
         except LogCorrupt:
             if self._begin_repair():
                 return
-            self.wal = open_log(disk, tuning.wal, self._events)
-        met = self._meet_cluster() if self.wal.recovered.last.index == 0 else ()
-        identity = load_identity(disk) or self._new_identity(met)
+            self.wal = open_log(disk, world.tuning.wal, self._events)
+        contacts = self._choose_contact() if self.wal.recovered.last.index == 0 else ()
+        identity = load_identity(disk) or self._new_identity(contacts)
         self.incarnation = identity.incarnation
         state, machine = self._open_state(only_copy=is_only_copy(self.wal.recovered, self.name))
         world.checker.probes.opens(self.name, self.wal.recovered, machine, state.installed)
@@ -307,69 +348,74 @@ class SimNode(Host):
             lambda: stored_state(identity, self.wal, machine, state.quarantined),
             self._events,
         )
-        self._without_state = stored.fenced is not None
-        if stored.fenced is not None:
-            world.trace.count(self.name, "state_lost")
-            if not self.lost_data:
-                raise Violation("state kept", f"{self.name} starts without a state, and nothing has destroyed it")
-        if stored.suspect is not None:
-            world.trace.count(self.name, "suspect", stored.suspect)
-            if not self.torn:
-                raise Violation(
-                    "log judged", f"{self.name} doubts its log up to {stored.suspect}, and nothing was torn"
-                )
-        self._assemble(
-            identity, stored, state, machine, {member.id: member.peer_address for member in met if identity.joins}
-        )
-        if world.restores:
-            self.old_copy = OldCopyGuard(self.replica.raft, disk, self, lambda: self.wall_ms, self._rng, self._events)
-            self.old_copy.open(restored=self.declared_restored)
+        self._check_recovery(stored)
+        self._assemble(stored, state, machine, self._config(identity, contacts))
         world.checker.started(self)
 
-    def _assemble(
-        self, identity: Identity, stored: Stored, state: StateDirectory, machine: KvMachine, sought: dict[NodeId, str]
-    ) -> None:
-        """Put the parts of a life together, as `server.server` does."""
-        tuning = self.world.tuning
-        self.clock = ObservedClock(self.name, lambda: self.world.schedule.now_us // 1_000)
-        self.replica = Replica(
-            raft=self.make_raft(stored),
+    def _check_recovery(self, stored: Stored) -> None:
+        """Raise a `Violation` if recovery reports a loss that no fault caused."""
+        self._started_without_state = stored.fenced is not None
+        if stored.fenced is not None:
+            self.world.trace.count(self.name, "state_lost")
+            if not self.lost_data:
+                raise Violation("state kept", f"{self.name} starts without a state, but no fault destroyed it")
+        if stored.suspect is not None:
+            self.world.trace.count(self.name, "suspect", stored.suspect)
+            if not self.torn:
+                raise Violation(
+                    "log judged", f"the log of {self.name} is uncertain up to {stored.suspect}, but nothing was torn"
+                )
+
+    def _assemble(self, stored: Stored, state: StateDirectory, machine: KvMachine, config: NodeConfig) -> None:
+        raft, checker = self.make_raft(stored), self.world.checker
+        storage = NodeStorage(
+            disk=self.disk,
+            wal=self.wal,
             log=self.make_log(),
             state=state,
             machine=machine,
             make_machine=self.make_machine,
-            runtime=self,
-            settings=replace(
-                tuning.replica, max_machine_version=tuning.replica.max_machine_version or self.max_version
-            ),
-            health=self._health,
-            heard=self._heard,
         )
-        self.router = Router(
-            self.replica,
-            tuning.router,
-            self._session(),
-            self.send,
-            self._reply,
-            self.clock,
-            self._session,
-            self.wake,
+        runtime = NodeRuntime(
+            monotonic_ms=lambda: self.now_ms,
+            wall_ms=lambda: self.wall_ms,
+            rng=self._rng,
+            call_soon=self.call_soon,
             after=self.after,
+            background=self.background,
+            background_read=self.background,
+            send=self.send,
+            is_connected=self._connected.__contains__,
+            membership=self,
+            reply=self._reply,
+            submit_requests=lambda: None,  # requests and output are not buffered
+            flushes=(),
+            wait_for_wal=lambda: None,
+            fsync_seconds=lambda: statistics.median(self._fsyncs_us or (0,)) / 1e6,
         )
-        self.replica.attach(self.router)
-        self.world.checker.clocks.observe(self.replica, self.clock)
-        self.turns = Turns(
-            self.replica,
-            self.router,
-            self.clock,
-            self.wal,
-            self,
-            lambda: self.wall_ms,
-            JoinProtocol(self.replica, self._place(identity), self.send, self, sought),
-            self.transfer,
-            tick_ms=tuning.replica.tick_ms,
-            heartbeat_ticks=tuning.replica.heartbeat_ticks,
-            ticks=self._ticks,
+        clock = ObservedClock(self.name, lambda: self.world.schedule.now_us // 1_000)
+        self.node = Node(raft, storage, config, runtime, clock)
+        self.replica, self.router = self.node.replica, self.node.router
+        checker.clocks.observe(self.replica, clock)
+        self._autopilot_checker = AutopilotChecker(self.node.autopilot, raft, config.autopilot, runtime.monotonic_ms)
+        self._shutdown_checker = ShutdownChecker(self.name, self.world.trace)
+
+    def _config(self, identity: Identity, contacts: Sequence[Member]) -> NodeConfig:
+        tuning = self.world.tuning
+        return NodeConfig(
+            member=self._member_info(identity),
+            replica=replace(tuning.replica, max_machine_version=tuning.replica.max_machine_version or self.max_version),
+            router=tuning.router,
+            autopilot=tuning.autopilot,
+            contacts={member.id: member.peer_address for member in contacts if identity.joins},
+            leader_priority=int(self.name in tuning.preferred_leaders),
+            restored=self.declared_restored,
+        )
+
+    def _member_info(self, identity: Identity) -> MemberInfo:
+        address = f"{self.name}:7000"
+        return MemberInfo(
+            incarnation=identity.incarnation, peer_address=address, joins=identity.joins, standby=identity.standby
         )
 
     def _open_state(self, *, only_copy: bool) -> tuple[StateDirectory, KvMachine]:
@@ -379,24 +425,23 @@ class SimNode(Host):
             engine = ModelEngine(disk, random.Random(self._rng.getrandbits(64)), tuning.refusals)
             return StateDirectory(disk, engine, snapshot_meta_of, token=lambda: f"{self._rng.getrandbits(64):016x}")
 
-        def found(reason: str) -> None:
+        def damaged(reason: str) -> None:
             if not self.lost_data:
-                raise Violation(
-                    "state kept", f"{self.name} finds its state damaged, and nothing has damaged it: {reason}"
-                )
+                raise Violation("state kept", f"{self.name} finds its state damaged, but no fault did that: {reason}")
 
-        self._state, machine = open_state(disk, directory, self.make_machine, self._events, found, only_copy=only_copy)
+        self._state, machine = open_state(
+            disk, directory, self.make_machine, self._events, damaged, only_copy=only_copy
+        )
         return self._state, machine
 
     def _begin_repair(self) -> bool:
-        """Have a rotten log repaired with the others; False if the state holds what is rotten."""
+        """Start repairing a corrupt log. Return False if the state already covers the corrupt entries."""
         identity = load_identity(self.disk)
         if identity is None:
-            raise Corrupt(f"{self.name} has a rotten log and no identity")
-        settings = self.world.tuning.wal
+            raise Corrupt(f"{self.name} has a corrupt log and no identity")
         log = open_corrupt_log(
             self.disk,
-            settings,
+            self.world.tuning.wal,
             lambda log: self._open_state(only_copy=is_only_copy_for_corrupt_log(log, identity)),
             self._events,
         )
@@ -409,13 +454,13 @@ class SimNode(Host):
         def ended(ending: Ending) -> None:
             log.close()
             self.torn |= ending is Ending.TRUNCATED
-            self.later(0, self._open_repaired)
+            self.later(0, self._restart_after_repair)
 
         others = sorted(other_members(log, identity))
         self.repair = Repair(self.name, log, others, self.background, self.send, ended, identity.incarnation)
         return True
 
-    def _open_repaired(self) -> None:
+    def _restart_after_repair(self) -> None:
         self.world.network.detach(self.name, silent=False)
         self.alive = False
         self.repair = None
@@ -426,74 +471,93 @@ class SimNode(Host):
             self.repair.tick(REPAIR_TICK_MS)
             self.later(REPAIR_TICK_MS * 1_000, self._tick_repair)
 
-    def _meet_cluster(self) -> tuple[Member, ...]:
-        """Where members change, a node without a log joins the cluster by way of a member, if there is one: whom its operator names."""
+    def _choose_contact(self) -> tuple[Member, ...]:
+        """Return the member, if any, that an operator would name with --join. Only seeds that change members do so."""
         members = self.world.checker.members if self.world.changing else ()
         others = [member for member in members if member.id != self.name]
         return (self._rng.choice(others),) if others else ()
 
-    def _new_identity(self, met: tuple[Member, ...]) -> Identity:
-        """That of a node that joins by way of those whom it has `met`, or of one that the cluster begins with."""
+    def _new_identity(self, contacts: tuple[Member, ...]) -> Identity:
+        """Create the identity of a node that joins through `contacts`, or of an initial member if there are none."""
         members = tuple(Member(member.id, 0, member.peer_address) for member in self.world.members)
-        own, incarnation = cluster_id(CLUSTER_NAME, members), self._rng.getrandbits(62) + 1
+        cluster, incarnation = cluster_id(CLUSTER_NAME, members), self._rng.getrandbits(62) + 1
+        known, joins = contacts or members, bool(contacts)
         identity = Identity(
-            own, CLUSTER_NAME, self.name, incarnation, 0, met or members, joins=bool(met), standby=self.as_standby
+            cluster, CLUSTER_NAME, self.name, incarnation, 0, known, joins=joins, standby=self.as_standby
         )
         return create_identity(self.disk, identity)
 
-    def _place(self, identity: Identity) -> MemberInfo:
-        return MemberInfo(
-            incarnation=identity.incarnation,
-            peer_address=f"{self.name}:7000",
-            joins=identity.joins,
-            standby=identity.standby,
-        )
-
     def make_raft(self, stored: Stored) -> Raft:
-        """The core of this life."""
-        return ProbedRaft(
-            self.world.tuning.config, stored, random.Random(self._rng.getrandbits(64)), self.world.checker.probes
-        )
+        """Create the Raft core of a process."""
+        rng = random.Random(self._rng.getrandbits(64))
+        return ProbedRaft(self.world.tuning.config, stored, rng, self.world.checker.probes)
 
     def make_machine(self, store: Store) -> KvMachine:
-        """The state machine on `store`."""
+        """Create the state machine on `store`."""
         return ObservedMachine(store, self)
 
     def make_log(self) -> SimWalWriter:
-        """The writer of this life's log."""
+        """Create the WAL writer of a process."""
         return SimWalWriter(
             self.wal,
             self.later,
-            self._fsync_us,
-            lambda number: self._persisted(number),
+            self._sample_fsync_us,
+            self._persisted,
             self._fail,
             lambda full: self.replica.log_full(full),
         )
+
+    def _sample_fsync_us(self) -> int:
+        self._fsyncs_us.append(self._fsync_us())
+        return self._fsyncs_us[-1]
 
     def _persisted(self, number: int) -> None:
         self.world.checker.probes.persists(self.replica, number)
         self.replica.persisted(number)
 
-    def _session(self) -> bytes:
-        return self._rng.randbytes(16)
+    # Stopping.
+
+    def shut_down(self) -> None:
+        """Begin a graceful shutdown, as SIGTERM does."""
+        if self.serves and not self.stopping:
+            self.stopping = True
+            self.run(self._begin_shutdown)
+
+    def _begin_shutdown(self) -> None:
+        self._shutdown_checker.started(self.replica.raft, self.now_ms)
+        self._poll_shutdown()
+
+    def _poll_shutdown(self) -> None:
+        self.node.shutdown.poll()
+        if not self.node.shutdown.finished:
+            self.after(POLL_MS, self._poll_shutdown)
+            return
+        self._shutdown_checker.finished(self.replica.raft, self._connected, self.now_ms)
+        with contextlib.suppress(StorageError):  # the next start scans the log anyway
+            self.wal.close()
+        self.node.close()
+        self._state = None
+        if self._removed:
+            self.world.trace.count(self.name, "retired")
+            self.spare = True
+        self.die(Survival.CLEAN, "removed" if self._removed else "shut down")
 
     def kill(self, *, power: Survival | None = None) -> None:
-        """End this life: of the process, or with `power` of the machine."""
+        """Kill the process, or with `power` cut the machine's power."""
         if self.alive:
             self.die(power or Survival.CLEAN, "power" if power else "killed")
 
     def _crashed(self, crash: Crashed) -> None:
-        """It died in the middle of an operation of its disk."""
+        """Handle a crash inside a disk operation."""
         self.world.trace.points[self._point] += 1
         self.world.checker.probes.crashes(self._point)
         self.die(crash.survival or self.default_survival(), f"at {self._point}, {crash}")
 
     def die(self, survival: Survival, reason: str) -> None:
-        """The node is gone. `survival` says what becomes of what was not durable."""
+        """End the process. `survival` decides what happens to writes that were not durable."""
         self.world.trace.note(self.name, "dies", survival.name, reason)
         was_alive = self.alive
         if self.serves:
-            self._ticks = self.turns.ticks
             self.declared_restored &= not self.replica.raft.counts
         if was_alive:
             self.world.checker.probes.dies(self.replica)
@@ -502,9 +566,8 @@ class SimNode(Host):
         self.torn |= survival is Survival.TORN
         self.inject_divergence = None
         self.lost_data = self.impaired or survival is Survival.TORN
-        self.alive = False
-        self.paused = False
-        self._life += 1
+        self.alive = self.paused = self.stopping = False
+        self._process += 1
         self._deferred.clear()
         if survival is Survival.CLEAN:
             self.disk.restart()
@@ -518,7 +581,7 @@ class SimNode(Host):
         self.died(self)
 
     def _crash_store(self) -> None:
-        """The state store flushes when it likes, so what it had not been told to flush may be there or not."""
+        """Keep a random prefix of the store's unflushed writes, because a real store also flushes on its own."""
         store = self._state.store if self._state is not None else None
         self._state = None
         if isinstance(store, ModelStore):
@@ -529,202 +592,96 @@ class SimNode(Host):
                 self.world.trace.note(self.name, "store_gone")
 
     def _fail(self, error: BaseException) -> None:
-        """The product stops itself."""
+        """Handle an error that stops the node. It is a `Violation` unless a fault explains it."""
         if isinstance(error, UnknownFormat) and self.supported_version < self.world.checker.versions.version:
             # The version checker has ruled out that it is a member, so it was removed while it ran the old release.
             self.supported_version = self.max_version = MACHINE_VERSION
             self.die(Survival.CLEAN, str(error))
             return
-        expected = (
-            isinstance(error, StorageError)
-            and not isinstance(error, Corrupt)
-            and (self.faulty_disk or isinstance(error, DiskFull))
-        )
-        if not expected:
+        is_io_error = isinstance(error, StorageError) and not isinstance(error, Corrupt)
+        if not (is_io_error and (self.faulty_disk or isinstance(error, DiskFull))):
             raise Violation("no failure", f"{self.name} stopped: {type(error).__name__}: {error}") from error
         self.world.trace.count(self.name, "stopped", type(error).__name__)
         self.die(Survival.CLEAN, str(error))
 
-    def pause(self) -> None:
-        """Everything in the node stands still from now on, but its clock."""
-        if self.alive and not self.paused:
-            self.paused = True
-            self.world.trace.note(self.name, "paused")
+    # Peers.
 
-    def resume(self) -> None:
-        """The pause is over: what came meanwhile is dealt with, in its order and with turns of the loop in between."""
-        if not self.alive or not self.paused:
-            return
-        life = self._life
-        count = self._rng.randint(1, 12)
-        now, self._deferred = self._deferred[:count], self._deferred[count:]
-        for action in now:
-            self._perform(action)
-            if self._life != life:
-                return
-        if self._deferred:
-            self._perform(self._work)
-            self.world.schedule.after(self._rng.randint(0, 100), self.resume)
-        else:
-            self.paused = False
-            self.world.trace.note(self.name, "resumed")
-            self._perform(self.wake)
-
-    # Running, as in `server.server`.
-
-    def _tick(self) -> None:
-        self.later(int(self.world.tuning.replica.tick_ms * 1_000 / self.clock_rate), self._tick)
-        self.turns.pass_time(self.now_ms)
-
-    def wake(self) -> None:
-        """Let the node work at the end of this iteration of its loop."""
-        if not self._work_due:
-            self._work_due = True
-            self.later(self._rng.randint(*self.world.tuning.turn_us), self._work)
-
-    def _work(self) -> None:
-        self._work_due = False
-        if self.repair is None:
-            self.turns.work(self.now_ms)
-            if self.replica.apply_deferred:
-                self.later(self._rng.randint(*self.world.tuning.turn_us), lambda: self.turns.finish(self.now_ms))
-
-    def after(self, delay_ms: int, act: Callable[[], None]) -> None:
-        """Call `act` on the node's loop in `delay_ms`."""
-        self.later(delay_ms * 1_000, act)
-
-    def background_read(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
-        """As `background`; nothing waits for anything else here."""
-        self.background(work, done)
-
-    def background(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
-        """Run `work` a little later, and tell its result later still; several run at the same time, and end in any order."""
-
-        def begin() -> None:
-            result: _Result | BaseException
-            try:
-                result = work()
-            except Crashed:
-                raise
-            except Exception as error:
-                result = error
-            self.later(self._rng.randint(*self.world.tuning.work_us), lambda: finish(result))
-
-        def finish(result: _Result | BaseException) -> None:
-            done(result)
-            self.wake()
-
-        self.later(self._rng.randint(*self.world.tuning.work_us), begin)
-
-    # Other nodes.
-
-    def send(self, node: NodeId, value: object) -> bool:
-        """Send a value to another node."""
-        data = encode_message(value)  # type: ignore[arg-type]  # the replica and the router send nothing that the codec does not know
-        loose = isinstance(value, (MessageBase, Health))
-        if isinstance(value, ForwardWrites):
-            self.world.checker.probes.forwards(self.name, node, value)
-        if isinstance(value, SnapshotOffer) and self.diverged:
-            self.later(0, self._lose_wrong_state)
+    def send(self, node: NodeId, message: Any) -> bool:
+        """Send a peer message. Return False if it was definitely not sent."""
+        data = encode_message(message)
+        loose = isinstance(message, (MessageBase, Health))
+        if isinstance(message, ForwardWrites):
+            self.world.checker.probes.forwards(self.name, node, message)
+        if isinstance(message, SnapshotOffer) and self.diverged:
+            self.later(0, self._wipe_diverged_state)
             return False
-        if isinstance(value, MessageBase):
-            self.world.checker.sends(self, value)  # type: ignore[arg-type]  # every message is one of the union
-        return self.world.network.send(self.name, node, stream_of(value), data, loose=loose)  # type: ignore[arg-type]
+        if isinstance(message, MessageBase):
+            self.world.checker.sends(self, message)  # type: ignore[arg-type]  # every subclass is in the union
+        return self.world.network.send(self.name, node, stream_of(message), data, loose=loose)
 
-    def _lose_wrong_state(self) -> None:
-        """It would have handed a state that is astray to another node before that was found, and nobody could tell any more which of
-        them are right. It may lose everything, and does."""
+    def _wipe_diverged_state(self) -> None:
+        """Wipe a diverged node instead of letting it send a snapshot.
+
+        A second copy of the wrong state could form a majority, which no consistency check can survive. The node is
+        already impaired, so the wipe stays within the fault budget.
+        """
         if self.diverged:
             self.world.trace.faults["wipe"] += 1
-            self.world.trace.note(self.name, "FAULT wipe", "instead of sending a state that is astray")
+            self.world.trace.note(self.name, "FAULT wipe", "instead of sending a diverged state")
             self.kill()
             self.replace_disk()
 
     def deliver(self, sender: NodeId, data: bytes) -> None:
-        """Bytes have come from `sender`."""
-        value = decode_message(data)
-        self.world.trace.arrives(self.name, sender, value, len(data))
-        self.run(lambda: self._take(sender, value))
+        """Receive an encoded message from `sender`."""
+        message = decode_message(data)
+        self.world.trace.arrives(self.name, sender, message, len(data))
+        self.run(lambda: self._receive(sender, message))
 
-    def _take(self, sender: NodeId, value: PeerMessage) -> None:
+    def _receive(self, sender: NodeId, message: PeerMessage) -> None:
         if self.repair is not None:
-            self.repair.received(sender, value)
+            self.repair.received(sender, message)
             return
-        if self.corrupt_next_snapshot is not None and isinstance(value, SnapshotChunkRequest):
-            self._corrupt_snapshot(f"state/snap-{value.id}/")
-        self.turns.take(sender, value, self.now_ms)
+        if self.corrupt_next_snapshot is not None and isinstance(message, SnapshotChunkRequest):
+            self._corrupt_snapshot(f"state/snap-{message.id}/")
+        self._autopilot_checker.receives(sender, message)
+        self.node.peers.received(sender, message)
 
     def peer_connected(self, node: NodeId) -> None:
-        """Both directions to `node` are open."""
-        self.world.trace.note(self.name, "connected", node)
-        self.run(lambda: self._connected(node))
+        """Report that both directions to `node` are open."""
 
-    def _connected(self, node: NodeId) -> None:
-        if self.repair is not None:
-            self.repair.connected(node)
-            return
-        self.replica.peer_connected(node)
-        self.router.peer_connected(node)
-        self.wake()
+        def connected() -> None:
+            self._connected.add(node)
+            (self.repair or self.node.peers).connected(node)
+
+        self.world.trace.note(self.name, "connected", node)
+        self.run(connected)
 
     def peer_disconnected(self, node: NodeId) -> None:
-        """They no longer are."""
+        """Report that the connection to `node` broke."""
+
+        def disconnected() -> None:
+            self._connected.discard(node)
+            (self.repair or self.node.peers).disconnected(node)
+
         self.world.trace.note(self.name, "disconnected", node)
-        self.run(lambda: self._disconnected(node))
-
-    def _disconnected(self, node: NodeId) -> None:
-        if self.repair is not None:
-            self.repair.disconnected(node)
-            return
-        if self.old_copy is not None:
-            self.old_copy.peer_lost()
-        self.replica.peer_lost(node)
-        self.router.peer_disconnected(node)
-        self.wake()
-
-    def _health(self, digests: tuple[Pair, ...]) -> Health:
-        raft = self.replica.raft
-        return Health(
-            digests,
-            self.wall_ms,
-            self.replica.applied_index,
-            raft.fenced,
-            "",
-            role=str(raft.role),
-            term=raft.term,
-            last=raft.last_index,
-            committed=raft.committed,
-            refusing_writes=self.replica.out_of_space or "",
-            history=None if self.old_copy is None else self.old_copy.report(),
-            clocks=self.clock.report(self.now_ms),
-        )
-
-    def _heard(self, node: NodeId, health: Health) -> None:
-        self.clock.observe(node, health.wall_ms, self.now_ms, health.clocks)
-        self.router.peer_refuses_writes(node, health.refusing_writes)
-        if self.old_copy is not None:
-            self.old_copy.heard(node, health.history)
+        self.run(disconnected)
 
     def members_changed(self, view: View) -> None:
-        """Keep connections to the members."""
+        """Keep connections to the members in `view`."""
         self.world.network.set_peers(self.name, view.nodes)
 
     def seek(self, node: NodeId, peer_address: str) -> None:
-        """Connect to a node that is no member as far as is known here."""
+        """Connect to a node that is not a known member."""
         self.world.network.seek(self.name, node)
 
     def dismissed(self, reason: str) -> None:
-        """It has been removed, and ends."""
+        """Shut down gracefully after being removed from the cluster. The machine becomes a spare."""
         self.world.checker.dismissed(self.name, reason)
-        self.later(self._rng.randint(0, 50_000), self._retire)
-
-    def _retire(self) -> None:
-        self.world.trace.count(self.name, "retired")
-        self.spare = True
-        self.die(Survival.CLEAN, "removed")
+        self._removed = True
+        self.later(self._rng.randint(0, 50_000), self.shut_down)
 
     def transfer(self, to: NodeId | None) -> None:
-        """An operator wants the leadership handed over."""
+        """Transfer leadership as an operator would, if this node leads."""
         if not self.serves or self.replica.role is not Role.LEADER:
             return
         try:
@@ -737,30 +694,42 @@ class SimNode(Host):
     # Clients.
 
     def open_client(self, connection: int) -> None:
-        """A client connects."""
+        """Open a client connection."""
+
+        def opened() -> None:
+            self._shutdown_checker.opened(connection)
+            self.router.open(connection, "client")
+
         if self.serves:
-            self.run(lambda: self.router.open(connection, "client"))
+            self.run(opened)
 
     def close_client(self, connection: int) -> None:
-        """A client disconnects."""
+        """Close a client connection."""
+
+        def closed() -> None:
+            self._shutdown_checker.closed(connection)
+            self.router.closed(connection)
+
         if self.serves:
-            self.run(lambda: self.router.closed(connection))
+            self.run(closed)
 
     def submit(self, connection: int, requests: list[list[bytes]]) -> None:
-        """A client asks."""
+        """Submit a client's requests."""
 
-        def ask() -> None:
+        def submitted() -> None:
             self.world.checker.probes.asked(self.replica.raft, requests)
+            self._shutdown_checker.submitted(connection, len(requests))
             self.router.submit(connection, requests, self.now_ms)
-            self.wake()
+            self.node.driver.wake()
 
         if self.serves:
-            self.run(ask)
+            self.run(submitted)
 
     def _reply(self, connection_id: int, replies: list[Reply], protocol: int, close: bool, unasked: int = 0) -> None:
+        self._shutdown_checker.replied(connection_id, len(replies) - unasked)
+        if close:
+            self._shutdown_checker.closed(connection_id)
         try:
             self._replies.replied(self, connection_id, replies, close)
-        except (
-            Violation
-        ) as violation:  # the router gives up a connection whose replies cannot be taken, whatever the reason
+        except Violation as violation:  # the router would swallow it and close the connection
             self._violation = violation

@@ -42,7 +42,7 @@ def test_a_removal_is_older_than_the_node_or_believed(configuration: int, believ
     surroundings: Any = Surroundings()
     place = MemberInfo(incarnation=4, peer_address="host:4", joins=True)
     admission = JoinProtocol(replica, place, lambda node, value: True, surroundings)
-    admission.answered("n1", AnnounceResponse(Verdict.REMOVED, "not in my log", configuration=configuration))
+    admission.on_response("n1", AnnounceResponse(Verdict.REMOVED, "not in my log", configuration=configuration))
     assert surroundings.reasons == (["not in my log"] if believed else [])
 
 

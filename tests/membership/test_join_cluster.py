@@ -66,7 +66,9 @@ class Town:
                 sender, to, value = self._said.pop(0)
                 if to in self.admissions:
                     hear = (
-                        self.admissions[to].announced if isinstance(value, Announce) else self.admissions[to].answered
+                        self.admissions[to].on_announce
+                        if isinstance(value, Announce)
+                        else self.admissions[to].on_response
                     )
                     hear(sender, value)
 
@@ -184,5 +186,5 @@ def test_a_cluster_that_has_lost_everything_is_none() -> None:
     town = Town()
     raft, admission = town.network["n4"].raft, town.admissions["n4"]
     for committed, exists in ((5, True), (0, False)):
-        admission.hears("n1", Health((), 0, 0, None, "", committed=committed))
+        admission.on_health("n1", Health((), 0, 0, None, "", committed=committed))
         assert raft.cluster_exists is exists

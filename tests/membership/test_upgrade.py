@@ -60,7 +60,7 @@ class Leader(Lone):
             lambda node, value: answers.append(value),
             None,
         )
-        admission.announced("n4", Announce(4, "host:4", joins=True, machine_version=version))
+        admission.on_announce("n4", Announce(4, "host:4", joins=True, machine_version=version))
         return answers[0]
 
 

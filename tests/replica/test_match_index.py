@@ -118,7 +118,7 @@ def test_a_leader_tells_of_each_copy_as_it_comes() -> None:
     lone.replica.receive("n3", AppendResponse("n3", "n1", raft.term, 3, last))
     tells.exchange(0)
     assert said(lone) == [("n2", MatchIndexResponse((("n1", last), ("n2", last), ("n3", last))))]
-    assert not tells.wanted
+    assert not tells.requests
 
 
 def test_a_leader_leaves_the_rest_to_heartbeats() -> None:
@@ -129,13 +129,13 @@ def test_a_leader_leaves_the_rest_to_heartbeats() -> None:
     for steps_down in (False, True):
         tells.received("n2", MatchIndexRequest(raft.last_index))
         tells.exchange(0)
-        assert tells.wanted
+        assert tells.requests
         if steps_down:
             raft.become_follower(raft.term + 1, None)
         else:
             lone.tick(HEARTBEAT)
         tells.exchange(0)
-        assert not tells.wanted
+        assert not tells.requests
 
 
 def test_copies_of_what_may_be_replaced_are_not_told() -> None:

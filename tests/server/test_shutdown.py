@@ -24,6 +24,6 @@ def test_who_was_looking_for_moved_members_ends_in_silence(tmp_path: Path) -> No
         return node
 
     node = asyncio.run(live())
-    del node._asking
+    node._io.topology._searches.clear()
     gc.collect()
     assert node.failure is None

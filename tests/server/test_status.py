@@ -6,21 +6,18 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
-from typing import cast
 
 import pytest
 from msgspec import structs
-from structlog.testing import capture_logs
 
 from raftkv.codec.peer_messages import Health
+from raftkv.codec.status import NodeStatus
 from raftkv.raft.types import Member
-from raftkv.server import client_listener, status
+from raftkv.server import client_listener
 from raftkv.server.http import Check
 from raftkv.server.server import Server
 from raftkv.server.settings import Address, NodeSettings
-from raftkv.server.status import NodeStatus, Reporter
-from raftkv.storage.identity import Identity, cluster_id
-from raftkv.storage.wal.wal import Wal
+from raftkv.storage.identity import cluster_id
 from raftkv_cli.devcluster.processes import HOST, Ports
 from tests.server import peer_doubles
 from tests.server.conftest import Run
@@ -55,24 +52,23 @@ class Pair:
         other = peer_doubles.Node(peer_doubles.facts("n2", boot, cluster_id=self._cluster_id), b"")
         await other.network.listen(self._addresses["n2"])
         other.network.set_peers(self._addresses)
-        await until(lambda: (hello := self._node._network.connected("n2")) is not None and hello.boot == boot)
+        await until(
+            lambda: (
+                (hello := self._node._io and self._node._io.network.connected("n2")) is not None and hello.boot == boot
+            )
+        )
         await until(lambda: other.network.connected("n1") is not None)
         return other
 
-    def reporter(self) -> Reporter:
-        """One of n1's, with nothing to report of."""
-        identity = Identity(self._cluster_id, "raftkv", "n1", 1, 0, ())
-        return Reporter(self._node._settings, identity, cast(Wal, None))
-
     def known(self) -> NodeStatus:
         """What n1 tells of n2."""
-        return next(node for node in self._node._reporter.status().nodes if node.name == "n2")
+        return next(node for node in self._node._io.reporter.status().nodes if node.name == "n2")
 
     async def heard(self, other: peer_doubles.Node, process_id: int) -> None:
         """`other` tells its health, and n1 has heard it."""
         told = Health((), 1, 7, None, "c:2", process_id=process_id, role="follower", last=9, committed=8)
         assert other.network.send("n1", told)
-        await until(lambda: self._node._reporter._heard.get("n2") == told)
+        await until(lambda: self._node._node.health.latest("n2") == told)
 
 
 async def until(condition: Callable[[], bool]) -> None:
@@ -119,7 +115,7 @@ def test_a_node_that_has_fallen_silent_is_not_told_to_be_well(
             other = await pair.start_other(1)
             await pair.heard(other, 111)
             assert pair.known().role == "follower"
-            monkeypatch.setattr(status, "SILENCE_SECONDS", 0)
+            monkeypatch.setattr("raftkv.node.health.MAX_REPORT_AGE_MS", 0)
             assert structs.replace(pair.known(), peer=None) == NOTHING
             await peer_doubles.close(other)
 
@@ -144,32 +140,14 @@ def test_the_last_words_over_half_a_connection_are_not_taken_for_the_next_proces
     run(main())
 
 
-def test_what_has_not_changed_is_told_seldom(tmp_path: Path) -> None:
-    """Each node is told every change, after a time what has not changed, and everything anew after a break; a clock that went on is
-    no change."""
-    reporter = Pair(tmp_path).reporter()
-    health = Health((), 1, 7, None, "c:1")
-    assert reporter.is_news("n2", health, 5_000)
-    assert not reporter.is_news("n2", structs.replace(health, wall_ms=2), 5_100)
-    assert reporter.is_news("n3", health, 5_100)
-    assert reporter.is_news("n2", structs.replace(health, applied=8), 5_200)
-    assert reporter.is_news("n2", health, 5_300)
-    assert not reporter.is_news("n2", health, 5_299 + status.TELL_AGAIN_MS)
-    assert reporter.is_news("n2", health, 5_300 + status.TELL_AGAIN_MS)
-    assert not reporter.is_news("n2", health, 6_400)
-    reporter.forget("n2")
-    assert reporter.is_news("n2", health, 6_500)
-    assert not reporter.is_news("n2", health, 6_600)
-
-
 def test_each_run_has_an_id_of_its_own(run: Run, tmp_path: Path) -> None:
     """A node that was started again in its directory tells another `run_id` than before, also as a process with the same number."""
 
     async def run_id() -> str:
         pair = Pair(tmp_path)
         async with pair.running():
-            await until(lambda: hasattr(pair._node, "_admin"))
-            return pair._node._reporter.facts().run_id
+            await until(lambda: pair._node._admin is not None)
+            return pair._node._io.reporter.facts().run_id
 
     async def main() -> None:
         first, second = await run_id(), await run_id()
@@ -186,8 +164,8 @@ def test_a_node_says_where_its_data_are_from_the_root_on(tmp_path: Path, monkeyp
     async def main() -> None:
         pair = Pair(Path("data"))
         async with pair.running():
-            await until(lambda: hasattr(pair._node, "_admin"))
-            assert pair._node._reporter.facts().data_dir == str(tmp_path / "data")
+            await until(lambda: pair._node._admin is not None)
+            assert pair._node._io.reporter.facts().data_dir == str(tmp_path / "data")
 
     asyncio.run(main())
 
@@ -198,10 +176,10 @@ def test_a_node_that_stops_is_not_ready(run: Run, tmp_path: Path) -> None:
     async def main() -> None:
         pair = Pair(tmp_path)
         async with pair.running():
-            await until(lambda: hasattr(pair._node, "_admin"))
-            assert pair._node._ready() == Check(False, "no leader is known")
+            await until(lambda: pair._node._admin is not None)
+            assert pair._node._admin._pages.ready() == Check(False, "no leader is known")
             pair._node.stop()
-            assert pair._node._ready() == Check(False, "the node is stopping")
+            assert pair._node._admin._pages.ready() == Check(False, "the node is stopping")
 
     run(main())
 
@@ -215,21 +193,7 @@ def test_as_many_clients_are_told_as_there_is_room_for(
     async def main() -> None:
         pair = Pair(tmp_path)
         async with pair.running():
-            await until(lambda: hasattr(pair._node, "_admin"))
-            assert pair._node._reporter.facts().max_clients == 1_000
-
-    run(main())
-
-
-def test_who_cannot_hand_over_says_so(run: Run, tmp_path: Path) -> None:
-    """An operator asks one node, and another has to do it: why it does not stands in its log at least."""
-
-    async def main() -> None:
-        pair = Pair(tmp_path)
-        async with pair.running():
-            await until(lambda: hasattr(pair._node, "_admin"))
-            with capture_logs() as logged:
-                pair._node._transfer_asked("n2")
-            assert [(one["event"], one["to"]) for one in logged] == [("leadership_stays", "n2")]
+            await until(lambda: pair._node._admin is not None)
+            assert pair._node._io.reporter.facts().max_clients == 1_000
 
     run(main())

@@ -69,6 +69,6 @@ async def _serve_until_told(settings: NodeSettings) -> int:
 
         when_input_ends(input_ended)
     code = await node.serve(gc.freeze)
-    if node.at_work:  # the interpreter would wait for it, for ever if the disk hangs; to the directory this is a kill, which it survives
+    if node.storage_busy:  # the interpreter would wait for it, for ever if the disk hangs; to the directory this is a kill, which it survives
         os._exit(code)
     return code

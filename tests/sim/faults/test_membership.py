@@ -64,8 +64,8 @@ def test_a_storm_may_not_take_what_a_configuration_needs() -> None:
 @pytest.mark.long
 def test_nodes_that_keep_nothing_replace_themselves_safely(monkeypatch: pytest.MonkeyPatch) -> None:
     """In storms that wipe nodes, each takes its own place again as soon as the leader lets it, and every promise is kept."""
-    place, rates = SimNode._place, replace(CHANGES.rates, **dict.fromkeys(KINDS, 0), wipe=900)
-    monkeypatch.setattr(SimNode, "_place", lambda node, identity: replace(place(node, identity), ephemeral=True))
+    place, rates = SimNode._member_info, replace(CHANGES.rates, **dict.fromkeys(KINDS, 0), wipe=900)
+    monkeypatch.setattr(SimNode, "_member_info", lambda node, identity: replace(place(node, identity), ephemeral=True))
     wiped = 0
     for seed in range(1, 4):
         outcome = simulate(Cluster(seed, Run(swarm=replace(CHANGES, rates=rates))))

@@ -1,0 +1,98 @@
+"""The health reports that nodes exchange: builds this node's report, and keeps the latest report of each peer.
+
+A report belongs to a connection. It is dropped when the connection changes, because the next process of that peer may
+be in a different state. The replica decides when reports are sent.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import structs
+
+from raftkv.codec.peer_messages import Health
+from raftkv.kv.digest import Pair
+from raftkv.kv.log_clock import LogClock
+from raftkv.node.interfaces import NodeConfig, NodeRuntime
+from raftkv.raft.types import NodeId
+from raftkv.recovery.old_copy import OldCopyGuard
+from raftkv.replica.replica import Replica
+
+RESEND_MS: Final = 1_000
+"""Interval at which an unchanged report is sent again, to carry a fresh clock reading."""
+MAX_REPORT_AGE_MS: Final = 5_000
+"""A connected peer that sends no report for this long is considered hung."""
+
+
+class HealthReports:
+    """The health of this node and its peers, as known to this node."""
+
+    def __init__(
+        self, replica: Replica, clock: LogClock, old_copy: OldCopyGuard, config: NodeConfig, runtime: NodeRuntime
+    ) -> None:
+        self._replica = replica
+        self._clock = clock
+        self._old_copy = old_copy
+        self._config = config
+        self._runtime = runtime
+        self._received: dict[NodeId, tuple[Health, int]] = {}
+        self._sent: dict[NodeId, tuple[Health, int]] = {}
+
+    def own_report(self, digests: tuple[Pair, ...]) -> Health:
+        """Return this node's report, with the given state digests."""
+        replica, raft, config, runtime = self._replica, self._replica.raft, self._config, self._runtime
+        return Health(
+            digests=digests,
+            wall_ms=runtime.wall_ms(),
+            applied=replica.applied_index,
+            quarantined=raft.fenced,
+            client_address=config.client_address,
+            peer_address=config.member.peer_address,
+            process_id=config.process_id,
+            role=str(raft.role),
+            term=raft.term,
+            last=raft.last_index,
+            committed=raft.committed,
+            refusing_writes=replica.out_of_space or "",
+            fsync_us=round(runtime.fsync_seconds() * 1e6),
+            leader_priority=config.leader_priority,
+            history=self._old_copy.report(),
+            clocks=self._clock.report(runtime.monotonic_ms()),
+        )
+
+    def should_send(self, node: NodeId, health: Health) -> bool:
+        """Return whether `health` has changed or is due again for `node`, and if so record it as sent.
+
+        Waking every peer at every heartbeat would be a large part of an idle cluster's CPU use.
+        """
+        now_ms = self._runtime.monotonic_ms()
+        timeless = structs.replace(
+            health, wall_ms=0, clocks=health.clocks and structs.replace(health.clocks, mono_ms=0)
+        )
+        sent, sent_ms = self._sent.get(node, (None, 0))
+        if sent == timeless and now_ms - sent_ms < RESEND_MS:
+            return False
+        self._sent[node] = timeless, now_ms
+        return True
+
+    def record(self, node: NodeId, health: Health) -> None:
+        """Store a report from `node`."""
+        self._received[node] = health, self._runtime.monotonic_ms()
+
+    def forget(self, node: NodeId) -> None:
+        """Drop what was received from and sent to `node`, whose connection has changed."""
+        self._received.pop(node, None)
+        self._sent.pop(node, None)
+
+    def latest(self, node: NodeId) -> Health | None:
+        """Return the last report that the peer `node` sent on its current connection, however old."""
+        return self._received[node][0] if node in self._received else None
+
+    def current(self, node: NodeId) -> Health | None:
+        """Return the health of `node`, which may be this node. None if it is disconnected, hung or yet to report."""
+        if node == self._replica.node:
+            return self.own_report(())
+        if node not in self._received or not self._runtime.is_connected(node):
+            return None
+        health, received_ms = self._received[node]
+        return health if self._runtime.monotonic_ms() - received_ms < MAX_REPORT_AGE_MS else None

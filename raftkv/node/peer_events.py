@@ -1,0 +1,132 @@
+"""Passes peer messages and connection changes to the components that they concern.
+
+Due ticks are delivered first, so that a timeout which the event starts is measured from now.
+"""
+
+from __future__ import annotations
+
+from raftkv.codec.peer_messages import (
+    Announce,
+    AnnounceResponse,
+    EntriesRequest,
+    EntriesResponse,
+    ForwardWrites,
+    Health,
+    MatchIndexRequest,
+    MatchIndexResponse,
+    PeerMessage,
+    Publish,
+    ReadIndexRequest,
+    ReadIndexResponse,
+    ReadsRefused,
+    TransferRequest,
+    WritesRefused,
+)
+from raftkv.errors import InvalidRequest, Refused
+from raftkv.membership.join import JoinProtocol
+from raftkv.node.driver import Driver
+from raftkv.node.health import HealthReports
+from raftkv.node.interfaces import NodeRuntime
+from raftkv.raft.messages import MessageBase
+from raftkv.raft.types import NodeId
+from raftkv.recovery.log_repair import ReadableLog, answer
+from raftkv.recovery.old_copy import OldCopyGuard
+from raftkv.replica.match_index import MatchIndexExchange
+from raftkv.replica.replica import Replica
+from raftkv.router.router import Router
+
+_ROUTER_MESSAGES = (ForwardWrites, WritesRefused, ReadIndexRequest, ReadIndexResponse, ReadsRefused, Publish)
+
+
+class PeerEvents:
+    """The entry point for everything that the peer transport reports."""
+
+    def __init__(
+        self,
+        driver: Driver,
+        runtime: NodeRuntime,
+        replica: Replica,
+        router: Router,
+        join: JoinProtocol,
+        match_exchange: MatchIndexExchange,
+        health: HealthReports,
+        old_copy: OldCopyGuard,
+        wal: ReadableLog,
+    ) -> None:
+        self._driver = driver
+        self._runtime = runtime
+        self._replica = replica
+        self._router = router
+        self._join = join
+        self._match_exchange = match_exchange
+        self._health = health
+        self._old_copy = old_copy
+        self._wal = wal
+
+    def received(self, sender: NodeId, message: PeerMessage) -> None:
+        """Dispatch a message from `sender`."""
+        driver, now_ms = self._driver, self._runtime.monotonic_ms()
+        if now_ms >= driver.next_tick_ms:
+            driver.advance_time(now_ms)
+        if isinstance(message, MessageBase):
+            self._replica.receive(sender, message)  # wakes the driver if the core has work
+            if not (self._match_exchange.requests or self._router.awaited_match_index):
+                return
+        elif isinstance(message, _ROUTER_MESSAGES):
+            self._router.received(sender, message, now_ms)
+        elif isinstance(message, EntriesRequest):
+            self._send_entries(sender, message)
+        elif isinstance(message, TransferRequest):
+            self._transfer_leadership(message.to or None)
+        elif isinstance(message, MatchIndexRequest | MatchIndexResponse):
+            self._match_exchange.received(sender, message)
+        elif isinstance(message, Announce):
+            self._join.on_announce(sender, message)
+        elif isinstance(message, AnnounceResponse):
+            self._join.on_response(sender, message)
+        else:
+            if isinstance(message, Health):
+                self._join.on_health(sender, message)
+            self._replica.receive(sender, message)
+        driver.wake()
+
+    def connected(self, node: NodeId) -> None:
+        """Handle a new connection to `node`. Messages sent before it may have been lost."""
+        self._health.forget(node)
+        self._replica.peer_connected(node)
+        self._health.forget(node)  # the peer may drop the report just sent when it sees the connection, so resend it
+        self._router.peer_connected(node)
+        self._driver.wake()
+
+    def disconnected(self, node: NodeId) -> None:
+        """Handle the loss of the connection to `node`."""
+        self._health.forget(node)
+        self._old_copy.peer_lost()
+        self._driver.advance_time(self._runtime.monotonic_ms())
+        self._replica.peer_lost(node)
+        self._router.peer_disconnected(node)
+        self._driver.wake()
+
+    def _transfer_leadership(self, to: NodeId | None) -> None:
+        """Execute a leadership transfer that an operator requested at another node."""
+        try:
+            self._replica.transfer_leadership(to)
+        except (Refused, InvalidRequest) as error:  # a forwarded request has no reply, so log the refusal
+            self._replica.events.warning("leadership_stays", to=to, reason=str(error))
+
+    def _send_entries(self, sender: NodeId, request: EntriesRequest) -> None:
+        """Serve a node that is repairing its corrupt log."""
+        replica, raft = self._replica, self._replica.raft
+        leads, term = replica.is_authoritative, raft.term
+        follows = not leads and raft.leader is not None and raft.fenced is None
+        is_voter = raft.node in raft.view.voting and raft.view.knows(raft.node, raft.incarnation)
+        applied = raft.snapshot_meta(raft.applied_index) if replica.ready_to_serve and is_voter else None
+
+        def send(result: EntriesResponse | BaseException) -> None:
+            if isinstance(result, BaseException):
+                raise result
+            self._runtime.send(sender, result)
+
+        self._driver.background(
+            lambda: answer(self._wal, request, leads=leads, term=term, follows=follows, applied=applied), send
+        )

@@ -1,0 +1,64 @@
+"""Graceful shutdown: refuse new requests, answer those in flight, and transfer leadership.
+
+The node keeps running meanwhile. The runtime closes the sockets and the storage afterwards.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Final
+
+from raftkv.errors import InvalidRequest, Refused
+from raftkv.node.driver import Driver
+from raftkv.node.interfaces import NodeRuntime
+from raftkv.raft import Role
+from raftkv.replica.replica import Replica
+from raftkv.router.router import Router
+
+POLL_MS: Final = 5
+"""Interval at which the runtime calls `GracefulShutdown.poll`."""
+DRAIN_TIMEOUT_MS: Final = 5_000
+"""The longest wait for requests in flight and for the leadership transfer."""
+TRANSFER_AFTER_MS: Final = 1_000
+"""A leader starts the transfer after this long even if requests remain, because they may never finish."""
+TRANSFER_RETRY_MS: Final = 1_000
+
+
+class GracefulShutdown:
+    """The graceful shutdown of one node. It begins with the first `poll`."""
+
+    def __init__(self, driver: Driver, runtime: NodeRuntime, replica: Replica, router: Router) -> None:
+        self._driver = driver
+        self._runtime = runtime
+        self._replica = replica
+        self._router = router
+        self._started_ms: int | None = None
+        self._next_transfer_ms = 0
+        self.finished = False
+        """Whether the node may stop: it has drained, or the timeout has expired."""
+
+    def poll(self) -> None:
+        """Advance the shutdown. Call this every `POLL_MS` until `finished` is true."""
+        now_ms = self._runtime.monotonic_ms()
+        if self._started_ms is None:
+            self._started_ms = self._next_transfer_ms = now_ms
+        elapsed_ms = now_ms - self._started_ms
+        if elapsed_ms >= DRAIN_TIMEOUT_MS:
+            in_flight, role = self._router.counts().held, str(self._replica.role)
+            self._replica.events.warning("drain_incomplete", in_flight=in_flight, role=role)
+            self.finished = True
+            return
+        self._runtime.submit_requests()
+        drained = self._router.drain()
+        self._driver.wake()
+        if not self._can_transfer():
+            self.finished = drained
+        elif (drained or elapsed_ms > TRANSFER_AFTER_MS) and now_ms >= self._next_transfer_ms:
+            self._next_transfer_ms = now_ms + TRANSFER_RETRY_MS
+            with contextlib.suppress(Refused, InvalidRequest):
+                self._replica.transfer_leadership(None)
+
+    def _can_transfer(self) -> bool:
+        """Return whether this node leads and another voter is connected."""
+        raft = self._replica.raft
+        return raft.role is Role.LEADER and any(map(self._runtime.is_connected, raft.view.voting))

@@ -1,0 +1,228 @@
+"""Opens a node's data directory: takes its lock, repairs the log, establishes the identity, and recovers the state.
+
+The recovery rules are in `raftkv.recovery`. This module applies them to a real disk, and asks the network where a
+decision depends on other nodes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from functools import partial
+from typing import Final
+
+from structlog.typing import FilteringBoundLogger
+
+from raftkv.codec.handshake import Hello
+from raftkv.errors import Corrupt, InvalidSettings, LogCorrupt, StorageError
+from raftkv.kv.state_machine import KvMachine
+from raftkv.raft.types import HardState, Stored
+from raftkv.recovery.startup import (
+    ONLY_COPY_ADVICE,
+    check_data_directory,
+    is_only_copy,
+    is_only_copy_for_corrupt_log,
+    open_corrupt_log,
+    open_log,
+    open_state,
+    other_members,
+    retry_with_space,
+    snapshot_meta_of,
+    stored_state,
+)
+from raftkv.server.founding import FounderGuard, find_existing_cluster
+from raftkv.server.join import adopt_epoch, find_cluster, new_identity, update_initial_members
+from raftkv.server.peer_transport import NodeInfo
+from raftkv.server.process.rlimit import max_table_files
+from raftkv.server.repair import RepairPhase
+from raftkv.server.settings import NodeSettings
+from raftkv.server.sockets import check_free
+from raftkv.storage.disk import DirectoryLock, OsDisk
+from raftkv.storage.ephemeral_disk import EphemeralDisk
+from raftkv.storage.identity import Identity, create_identity, load_identity
+from raftkv.storage.state.directory import StateDirectory
+from raftkv.storage.state.rocksdb import RocksEngine, StoreSettings
+from raftkv.storage.wal.wal import LOCK_PATH, Wal, WalSettings
+
+WAL_SETTINGS: Final = WalSettings(segment_bytes=32 << 20)
+
+
+class DataDirectory:
+    """The data directory of one node. Call `open`, then `recover`, and always `release`.
+
+    Args:
+        settings: the node's settings. Without a `data_dir`, a temporary directory is used.
+        stop: interrupts the waits for other nodes.
+        events: the node's logger.
+    """
+
+    identity: Identity
+    founder: FounderGuard
+
+    def __init__(self, settings: NodeSettings, stop: asyncio.Event, events: FilteringBoundLogger) -> None:
+        self._settings = settings
+        self._stop = stop
+        self._events = events
+        self._lock: DirectoryLock | None = None
+        self._wal: Wal | None = None
+        self.disk: OsDisk = (
+            EphemeralDisk()
+            if settings.data_dir is None
+            else OsDisk(settings.data_dir, lambda: settings.injected.disk_full)
+        )
+        self.state: StateDirectory | None = None
+        self.contact: Hello | None = None
+        """The member through which this node joins a cluster, if it does so at this start."""
+
+    async def open(self) -> Wal | None:
+        """Lock the directory, open the log, and set `identity` and `founder`. Return None if `stop` was set first.
+
+        Raises:
+            RaftkvError, OSError: the directory cannot be used, or does not match the settings.
+        """
+        disk, events = self.disk, self._events
+        check_data_directory(self._settings.data_dir, disk.list(""))
+        self._lock = disk.lock(LOCK_PATH)
+        disk.check(LOCK_PATH)
+        try:
+            wal = self._wal = open_log(disk, WAL_SETTINGS, events)
+        except LogCorrupt as corruption:
+            events.warning("rot_found", what=str(corruption))
+            if not await self._repair_log(corruption):
+                return None
+            wal = self._wal = open_log(disk, WAL_SETTINGS, events)
+        for what in wal.skipped_corruption:
+            events.warning("rot_ignored", what=what)
+        identity = await self._establish_identity(wal)
+        if identity is None:
+            return None
+        self.identity = identity
+        self.founder = FounderGuard(self._settings, disk, identity, wal.recovered)
+        self.founder.check_settings(events)
+        return wal if await self.founder.listen_if_contested(self._stop) else None
+
+    async def _establish_identity(self, wal: Wal) -> Identity | None:
+        """Load the identity, or create one for an empty directory. Return None if `stop` was set first."""
+        settings, disk, events = self._settings, self.disk, self._events
+        log_is_empty = wal.recovered.last.index == 0
+        identity = load_identity(disk)
+        if settings.join is not None and log_is_empty:
+            self.contact = await find_cluster(settings, settings.join, self._stop, events)
+            if self.contact is None:
+                return None
+            if identity is not None:
+                identity = adopt_epoch(disk, identity, self.contact)
+        if identity is None:
+            await self._check_ports()
+            self.contact = self.contact or await find_existing_cluster(settings, self._stop, events)
+            if self._stop.is_set():
+                return None
+            identity = create_identity(disk, new_identity(settings, self.contact))
+            events.info("node_created", cluster=identity.cluster_name, incarnation=identity.incarnation)
+        self._check_name(identity)
+        if log_is_empty and wal.hard_state == HardState():
+            stored, identity = identity, update_initial_members(disk, identity, settings)
+            if identity != stored:
+                events.info("members_corrected", members=[f"{one.id}={one.peer_address}" for one in identity.members])
+        return identity
+
+    async def _repair_log(self, corruption: LogCorrupt) -> bool:
+        """Fetch the corrupt entries from the other members. Return False if `stop` was set first.
+
+        Raises:
+            LogCorrupt: there is no other member to ask.
+        """
+        identity = load_identity(self.disk)
+        if identity is None:
+            raise corruption
+        self._check_name(identity)
+        log = open_corrupt_log(
+            self.disk,
+            WAL_SETTINGS,
+            lambda log: self._open_state(only_copy=is_only_copy_for_corrupt_log(log, identity)),
+            self._events,
+        )
+        if not log.needed:
+            self._events.info("rot_forgotten", begin=log.begin.index)
+        members = other_members(log, identity)
+        if not log.needed or not members:
+            log.close()
+            if log.needed:
+                raise corruption
+            return True
+        info = node_info(self._settings, identity)
+        return await RepairPhase(self._settings, identity.cluster_name, info, members, log, self._stop).run()
+
+    def _check_name(self, identity: Identity) -> None:
+        """Raise `InvalidSettings` if the directory belongs to another node."""
+        settings = self._settings
+        if identity.node != settings.name:
+            raise InvalidSettings(f"{settings.data_dir} belongs to node {identity.node}; --name says {settings.name}")
+
+    async def _check_ports(self) -> None:
+        """Fail before an identity is stored if a port is in use: the name may have been copied by mistake, too."""
+        settings = self._settings
+        client = None if settings.private else settings.client
+        for name, address in (("peer", settings.peer), ("client", client), ("admin", settings.admin)):
+            if address is not None:
+                await check_free(name, address)
+
+    def recover(self, wal: Wal) -> tuple[Stored, StateDirectory, KvMachine]:
+        """Open the state and reconcile it with the log. The first result is what the Raft core starts from.
+
+        Raises:
+            Corrupt: the state is lost and no other voter has it.
+            StorageError: the disk failed.
+        """
+        identity, events = self.identity, self._events
+        only_copy = is_only_copy(wal.recovered, identity.node)
+        state, machine = self._open_state(only_copy=only_copy)
+        self.state = state
+        stored = retry_with_space(
+            state.discard_damaged_state, lambda: stored_state(identity, wal, machine, state.quarantined), events
+        )
+        if stored.fenced is not None:
+            if only_copy:
+                raise Corrupt(f"{stored.fenced}, and no other voter has it: {ONLY_COPY_ADVICE}")
+            log_begin = stored.snapshot.index
+            events.warning("state_lost", reason=stored.fenced, log_begin=log_begin, applied=machine.applied_index)
+        if stored.suspect is not None:
+            events.warning("suspect", up_to=stored.suspect, last=stored.last.index)
+        return stored, state, machine
+
+    def _open_state(self, *, only_copy: bool) -> tuple[StateDirectory, KvMachine]:
+        engine = RocksEngine(self.disk.root, StoreSettings(max_open_files=max_table_files()))
+        directory = partial(StateDirectory, self.disk, engine, snapshot_meta_of)
+        return open_state(self.disk, directory, KvMachine, self._events, only_copy=only_copy)
+
+    def close_wal(self) -> None:
+        """Close a log that was never given to a writer thread."""
+        if self._wal is not None:
+            with contextlib.suppress(StorageError):  # the next start scans the log anyway
+                self._wal.close()
+
+    def release(self, *, failed: bool) -> None:
+        """Release the lock, and delete an ephemeral directory.
+
+        After a failure the state stays open and RocksDB may still write, so the lock is kept until the process ends.
+        """
+        if self._lock is not None and not (failed and self.state is not None):
+            self._lock.release()
+        if isinstance(self.disk, EphemeralDisk):
+            self.disk.destroy()
+
+
+def node_info(settings: NodeSettings, identity: Identity) -> NodeInfo:
+    """Return what this process states about itself in peer handshakes."""
+    return NodeInfo(
+        cluster_id=identity.cluster_id,
+        node=identity.node,
+        incarnation=identity.incarnation,
+        boot=time.time_ns(),
+        client_address=str(settings.client_address),
+        peer_address=str(settings.peer_address),
+        cluster_name=identity.cluster_name,
+        epoch=identity.epoch,
+        first_cluster_id=identity.first_cluster_id,
+    )

@@ -1,0 +1,79 @@
+"""Translates the settings that users give into the configuration of the Raft core and of the node's components."""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from raftkv.codec.handshake import Hello
+from raftkv.membership.autopilot import AutopilotSettings
+from raftkv.membership.join import MemberInfo
+from raftkv.node.interfaces import NodeConfig
+from raftkv.raft.config import Config
+from raftkv.replica.interfaces import ReplicaSettings
+from raftkv.router.interfaces import RouterSettings
+from raftkv.server.settings import TICK_MS, Limits, NodeSettings, Tuning
+from raftkv.storage.identity import Identity
+
+FORMING_MS: Final = 500
+"""How long a node with an empty log listens before it forms a cluster. Existing members dial it twice in this time."""
+RESERVE_BYTES: Final = 48 << 20
+"""Free disk space below which a leader refuses writes. It covers a flush of the state; the WAL preallocates its own."""
+
+
+def raft_config(tuning: Tuning) -> Config:
+    """Return the configuration of the Raft core."""
+    return Config(
+        election_ticks=tuning.election_ticks,
+        heartbeat_ticks=tuning.heartbeat_ticks,
+        lease_ticks=max(1, tuning.election_ticks * 4 // 5),
+        forming_ticks=FORMING_MS // TICK_MS,
+        max_page_bytes=1 << 20,
+    )
+
+
+def node_config(settings: NodeSettings, identity: Identity, contact: Hello | None) -> NodeConfig:
+    """Return the configuration of the other components. `contact` is the member through which the node joins."""
+    tuning = settings.tuning
+    return NodeConfig(
+        member=MemberInfo(
+            incarnation=identity.incarnation,
+            peer_address=str(settings.peer_address),
+            joins=identity.joins,
+            standby=identity.standby,
+            ephemeral=settings.data_dir is None,
+        ),
+        replica=ReplicaSettings(
+            heartbeat_ticks=tuning.heartbeat_ticks,
+            tick_ms=TICK_MS,
+            compact_bytes=tuning.compact_bytes,
+            compact_entries=tuning.compact_entries,
+            snapshot_bytes_per_second=tuning.snapshot_bytes_per_second,
+            reserve_bytes=RESERVE_BYTES,
+            max_machine_version=tuning.max_machine_version,
+        ),
+        router=_router_settings(settings.limits),
+        autopilot=AutopilotSettings(
+            remove_after_ms=tuning.remove_member_after_ms,
+            min_voters=tuning.min_voters,
+            move_after_ms=tuning.leader_moves_after_ms,
+        ),
+        contacts={} if contact is None else {contact.node: contact.peer_address},
+        leader_priority=tuning.leader_priority,
+        client_address=str(settings.client_address),
+        process_id=os.getpid(),
+        restored=settings.restored,
+        trust_copy=settings.trust_copy,
+    )
+
+
+def _router_settings(limits: Limits) -> RouterSettings:
+    return RouterSettings(
+        timeout_ms=limits.request_timeout_ms,
+        max_commands=limits.max_commands_in_flight + limits.max_connections,  # every client may always send one
+        max_bytes=limits.max_bytes_in_flight,
+        # The next window is issued before the replies of the previous one are sent.
+        reply_window_bytes=limits.max_output_bytes // 2,
+        max_entry_bytes=limits.max_entry_bytes,
+        max_arguments=limits.max_request_arguments,
+    )

@@ -1,0 +1,97 @@
+"""Timers, worker threads and failure handling for a node on an asyncio event loop.
+
+Any exception that is not a reply to a request stops the node: a node that cannot trust its disk or its own state does
+more harm than a missing one. After that, and after `halt`, no callback runs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final
+
+WORKER_THREADS: Final = 4
+READ_THREADS: Final = 2
+
+
+class EventLoopRuntime:
+    """Runs the callbacks of one node. Use it on the loop's thread, unless a method says otherwise.
+
+    Args:
+        on_failure: called once, with the exception that stops the node.
+    """
+
+    def __init__(self, on_failure: Callable[[BaseException], None]) -> None:
+        self._on_failure = on_failure
+        self._workers = ThreadPoolExecutor(WORKER_THREADS, thread_name_prefix="raftkv-work")
+        self._readers = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="raftkv-read")
+        self.halted = False
+        self.failure: BaseException | None = None
+
+    def bind(self) -> None:
+        """Use the running event loop, and treat its unhandled exceptions as failures."""
+        self._loop = asyncio.get_running_loop()
+        self._loop.set_exception_handler(self._on_unhandled)
+
+    def halt(self) -> None:
+        """Run no more callbacks. Thread-safe."""
+        self.halted = True
+
+    def run(self, callback: Callable[..., None], *arguments: object) -> None:
+        """Call `callback` now, unless the node has halted. An exception stops the node."""
+        if self.halted:
+            return
+        try:
+            callback(*arguments)
+        except Exception as error:
+            self.fail(error)
+
+    def fail(self, error: BaseException) -> None:
+        """Stop the node because of `error`. Only the first failure is reported."""
+        if self.failure is None:
+            self.failure = error
+            self.halted = True
+            self._on_failure(error)
+
+    def _on_unhandled(self, loop: asyncio.AbstractEventLoop, context: dict[str, object]) -> None:
+        error = context.get("exception")
+        self.fail(error if isinstance(error, BaseException) else RuntimeError(str(context.get("message"))))
+
+    def call_soon(self, callback: Callable[[], None]) -> None:
+        """Run `callback` in the event loop's next pass."""
+        self._loop.call_soon(self.run, callback)
+
+    def call_from_thread(self, callback: Callable[..., None], *arguments: object) -> None:
+        """Run `callback` on the event loop, unless that is closed. Thread-safe."""
+        with contextlib.suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self.run, callback, *arguments)
+
+    def fail_from_thread(self, error: BaseException) -> None:
+        """Like `fail`, from any thread."""
+        self._loop.call_soon_threadsafe(self.fail, error)
+
+    def after(self, delay_ms: int, callback: Callable[[], None]) -> None:
+        """Run `callback` in `delay_ms`."""
+        self._loop.call_later(delay_ms / 1000, self.run, callback)
+
+    def background(self, work: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        """Run `work` on a worker thread, then call `done` on the loop with its result or exception."""
+        self._workers.submit(self._run_work, work, done)
+
+    def background_read(self, work: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        """Like `background`, in a separate pool, so that a long scan delays only other long scans."""
+        self._readers.submit(self._run_work, work, done)
+
+    def _run_work(self, work: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        try:
+            result = work()
+        except BaseException as error:  # `done` decides whether it is fatal
+            result = error
+        self.call_from_thread(done, result)
+
+    def join_workers(self) -> None:
+        """Drop the queued background work and wait for the running work. Blocks; call it off the event loop."""
+        self._workers.shutdown(cancel_futures=True)
+        self._readers.shutdown()  # queued reads must run to release their views; cancelled ones return at once

@@ -1,0 +1,121 @@
+"""Keeps the peer transport connected to the right nodes, and notices when this node must leave its cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from structlog.typing import FilteringBoundLogger
+
+from raftkv.codec.handshake import Hello
+from raftkv.errors import InvalidSettings
+from raftkv.raft import Raft
+from raftkv.raft.membership import View
+from raftkv.raft.types import NodeId
+from raftkv.server.founding import FounderGuard
+from raftkv.server.join import find_cluster, warn_of_other_cluster
+from raftkv.server.peer_transport import PeerNetwork
+from raftkv.server.settings import Address, NodeSettings
+from raftkv.storage.identity import Identity
+
+MOVED_SECONDS: Final = 3.0
+"""How long a restarted node looks for a leader at the addresses in its log before it tries those in its settings."""
+
+
+class Topology:
+    """The server's `MembershipListener`.
+
+    Args:
+        settings: the node's settings.
+        identity: the node's identity.
+        founder: tracks whether the node has always been alone.
+        network: the peer transport.
+        stop: set to make the server stop.
+        halt: stops the node at once, so that it acknowledges nothing more.
+        events: the node's logger.
+    """
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        identity: Identity,
+        founder: FounderGuard,
+        network: PeerNetwork,
+        stop: asyncio.Event,
+        halt: Callable[[], None],
+        events: FilteringBoundLogger,
+    ) -> None:
+        self._settings = settings
+        self._identity = identity
+        self._founder = founder
+        self._network = network
+        self._stop = stop
+        self._halt = halt
+        self._events = events
+        self._searches: list[asyncio.Future[None]] = []
+        self.removed = False
+        """Whether the node has learned that it is no longer a member."""
+        self.conflict: InvalidSettings | None = None
+        """Set if this node founded a cluster alone, and a member of another cluster then dialed it."""
+        network.on_superseded = self._superseded
+        network.on_foreign = self._dialed_by_other_cluster if founder.always_alone else None
+
+    def members_changed(self, view: View) -> None:
+        """Keep connections to the members in `view`."""
+        self._founder.members_changed(view.configuration)
+        if not self._founder.always_alone:
+            self._network.on_foreign = None
+        addresses = {member.id: self._parse(member.id, member.peer_address) for member in view.configuration.members}
+        usable = {node: address for node, address in addresses.items() if address is not None}
+        self._network.set_peers(usable, view.incarnations)
+
+    def seek(self, node: NodeId, peer_address: str) -> None:
+        """Connect to a node that is not a known member."""
+        address = self._parse(node, peer_address)
+        if address is not None:
+            self._network.seek(node, address)
+
+    def dismissed(self, reason: str) -> None:
+        """Shut down gracefully, because this node was removed from the cluster."""
+        self.removed = True
+        self._stop.set()
+
+    def find_moved_members(self, raft: Raft, contacts: Sequence[Address]) -> None:
+        """Try `contacts` if no leader is found soon. All members may have moved since the log was written."""
+        self._searches = [asyncio.ensure_future(self._try_contact(raft, contact)) for contact in contacts]
+
+    def close(self) -> None:
+        """Stop looking for moved members."""
+        for search in self._searches:
+            search.cancel()
+
+    async def _try_contact(self, raft: Raft, contact: Address) -> None:
+        await asyncio.sleep(MOVED_SECONDS)
+        if raft.leader is None:
+            found = await find_cluster(self._settings, contact, self._stop, self._events)
+            if found is not None:
+                self.seek(found.node, str(contact))
+        elif raft.view.nodes == (self._identity.node,):
+            await warn_of_other_cluster(self._settings, contact, self._identity, self._events)
+
+    def _parse(self, node: NodeId, text: str) -> Address | None:
+        """Parse an address that came from another node. An invalid one must not stop this node."""
+        try:
+            return Address.parse(text, what=f"the address of {node}")
+        except InvalidSettings as error:
+            if text:
+                self._events.error("peer_address_unusable", peer=node, reason=str(error))
+            return None
+
+    def _dialed_by_other_cluster(self, hello: Hello) -> str:
+        """Stop at once if this node has never had another member. Return the reason for refusing the connection."""
+        if self._founder.always_alone and self.conflict is None:
+            self._halt()
+            self.conflict = self._founder.contested_by(hello)
+            self._stop.set()
+        return f"node {self._identity.node} has founded its own cluster, and {hello.node} belongs to a different one"
+
+    def _superseded(self, reason: str) -> None:
+        self._events.warning("node_removed", reason=reason)
+        self.dismissed(reason)

@@ -1,0 +1,141 @@
+"""Connects a `Node` to real I/O: the WAL writer thread, the peer port and the client port."""
+
+from __future__ import annotations
+
+import random
+import secrets
+import time
+from collections.abc import Callable
+from functools import partial
+
+from raftkv.codec.handshake import Hello
+from raftkv.codec.peer_messages import PeerMessage
+from raftkv.kv.state_machine import KvMachine
+from raftkv.node.assembly import Node
+from raftkv.node.interfaces import NodeRuntime, NodeStorage
+from raftkv.raft import Raft
+from raftkv.raft.types import NodeId, Stored
+from raftkv.server.admin_commands import AdminCommands
+from raftkv.server.client_listener import ClientServer
+from raftkv.server.data_directory import DataDirectory, node_info
+from raftkv.server.monotonic import monotonic_ms
+from raftkv.server.node_config import node_config, raft_config
+from raftkv.server.peer_transport import ConnectionWrapper, PeerNetwork
+from raftkv.server.runtime import EventLoopRuntime
+from raftkv.server.settings import NodeSettings
+from raftkv.server.status import StatusReporter
+from raftkv.server.topology import Topology
+from raftkv.storage.state.directory import StateDirectory
+from raftkv.storage.wal.wal import Wal
+from raftkv.storage.wal.writer import WalWriter
+
+
+class NodeIo:
+    """The I/O of one node. The constructor starts the WAL writer thread; the ports are not listening yet.
+
+    Args:
+        settings: the node's settings.
+        directory: the opened data directory.
+        wal: its log.
+        runtime: the event loop.
+        make_topology: creates the membership listener for the peer transport.
+        greet: see `PeerNetwork`.
+    """
+
+    node: Node
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        directory: DataDirectory,
+        wal: Wal,
+        runtime: EventLoopRuntime,
+        make_topology: Callable[[PeerNetwork], Topology],
+        greet: ConnectionWrapper | None,
+    ) -> None:
+        self._settings = settings
+        self._directory = directory
+        self._wal = wal
+        self._runtime = runtime
+        self.clients = ClientServer(settings.limits, monotonic_ms, self._wake, flush_soon=self._request_flush)
+        self.network = PeerNetwork(
+            node_info(settings, directory.identity),
+            settings.secret or b"",
+            self._on_message,
+            self._on_connected,
+            self._on_disconnected,
+            flush_soon=self._request_flush,
+            greet=greet,
+        )
+        self.topology = make_topology(self.network)
+        # The thread may report a full disk before `node` exists, so its callbacks look the node up on the loop.
+        self.wal_writer = WalWriter(
+            wal,
+            partial(runtime.call_from_thread, self._on_persisted),
+            runtime.fail_from_thread,
+            partial(runtime.call_from_thread, self._on_log_full),
+        )
+        self.reporter = StatusReporter(settings, directory.identity, self.network, self.clients, self.wal_writer)
+
+    def assemble(self, stored: Stored, state: StateDirectory, machine: KvMachine) -> Node:
+        """Create the node from the recovered state.
+
+        Raises:
+            StorageError: the disk failed.
+        """
+        settings, directory = self._settings, self._directory
+        self.node = node = Node(
+            Raft(raft_config(settings.tuning), stored, random.Random(secrets.randbits(64))),
+            NodeStorage(disk=directory.disk, wal=self._wal, log=self.wal_writer, state=state, machine=machine),
+            node_config(settings, directory.identity, directory.contact),
+            self._node_runtime(),
+        )
+        self.clients.sink = node.router
+        self.network.version_objection = node.replica.versions.objection
+        self.reporter.attach(node)
+        return node
+
+    def _node_runtime(self) -> NodeRuntime:
+        runtime, network, clients, injected = self._runtime, self.network, self.clients, self._settings.injected
+        return NodeRuntime(
+            monotonic_ms=monotonic_ms,
+            wall_ms=lambda: time.time_ns() // 1_000_000 + injected.clock_ahead_ms,
+            rng=random.SystemRandom(),
+            call_soon=runtime.call_soon,
+            after=runtime.after,
+            background=runtime.background,
+            background_read=runtime.background_read,
+            send=network.send,
+            is_connected=lambda node: network.connected(node) is not None,
+            membership=self.topology,
+            on_peer_health=network.disconnect_if_too_old,
+            reply=clients.reply,
+            submit_requests=clients.submit_inbox,
+            flushes=(network.flush, clients.flush),
+            wait_for_wal=self.wal_writer.wait_inline,
+            fsync_seconds=lambda: self.wal_writer.usual_fsync_seconds,
+            node_facts=self.reporter.facts,
+            socket_facts=clients.facts_of,
+            admin_commands=lambda replica: AdminCommands(replica, self.reporter, network.send),
+        )
+
+    def _wake(self) -> None:
+        self.node.driver.wake()
+
+    def _request_flush(self) -> None:
+        self.node.driver.request_flush()
+
+    def _on_message(self, sender: NodeId, message: PeerMessage) -> None:
+        self._runtime.run(self.node.peers.received, sender, message)
+
+    def _on_connected(self, peer: NodeId, hello: Hello) -> None:
+        self._runtime.run(self.node.peers.connected, peer)
+
+    def _on_disconnected(self, peer: NodeId) -> None:
+        self._runtime.run(self.node.peers.disconnected, peer)
+
+    def _on_persisted(self, number: int) -> None:
+        self.node.replica.persisted(number)
+
+    def _on_log_full(self, full: bool) -> None:
+        self.node.replica.log_full(full)

@@ -1,0 +1,63 @@
+"""Checks what a graceful shutdown promises, unless it runs into its timeout.
+
+- Every request that the node accepted from a client that is still connected has been answered.
+- The node does not stop as leader while another voter is connected.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection
+
+from raftkv.node.shutdown import DRAIN_TIMEOUT_MS
+from raftkv.raft import Raft, Role
+from raftkv.raft.types import NodeId
+from raftkv.sim.trace import Trace, Violation
+
+
+class ShutdownChecker:
+    """Observes one process of the node `name`."""
+
+    def __init__(self, name: NodeId, trace: Trace) -> None:
+        self._name = name
+        self._trace = trace
+        self._unanswered: Counter[int] = Counter()
+        self._started_ms = 0
+
+    def submitted(self, connection: int, count: int) -> None:
+        """Record `count` requests on an open connection."""
+        if connection in self._unanswered:
+            self._unanswered[connection] += count
+
+    def replied(self, connection: int, count: int) -> None:
+        """Record `count` replies on a connection."""
+        self.submitted(connection, -count)
+
+    def opened(self, connection: int) -> None:
+        """Record a new connection."""
+        self._unanswered[connection] = 0
+
+    def closed(self, connection: int) -> None:
+        """Record the end of a connection, which needs no more replies."""
+        del self._unanswered[connection]
+
+    def started(self, raft: Raft, now_ms: int) -> None:
+        """Record the start of the shutdown, and count the situations that make it hard."""
+        self._started_ms = now_ms
+        if raft.role is Role.LEADER:
+            self._trace.count(self._name, "shutdown_of_leader")
+        if +self._unanswered:
+            self._trace.count(self._name, "shutdown_with_requests")
+
+    def finished(self, raft: Raft, connected: Collection[NodeId], now_ms: int) -> None:
+        """Check the node as it stops.
+
+        Raises:
+            Violation: it stops too early.
+        """
+        if now_ms - self._started_ms >= DRAIN_TIMEOUT_MS:
+            return
+        if waiting := (+self._unanswered).total():
+            raise Violation("shutdown drains", f"{self._name} stops with {waiting} requests unanswered")
+        if raft.role is Role.LEADER and (voters := sorted(set(connected) & set(raft.view.voting))):
+            raise Violation("shutdown transfers", f"{self._name} stops as leader although {voters} are connected")
