@@ -29,6 +29,7 @@ from raftkv.kv.store import Ranges, Rows, Writes
 from raftkv.kv.types import zset
 from raftkv.kv.types.collection import Collection
 from raftkv.kv.types.list import element, pop
+from raftkv.node.assembly import Node
 from raftkv.raft import eligibility
 from raftkv.raft.leader import Leader
 from raftkv.raft.membership import View
@@ -295,7 +296,7 @@ def _renumber(writes: Any) -> None:
 )
 def a_process_goes_on_in_the_session_of_the_last(patch: pytest.MonkeyPatch) -> None:
     """A process that starts again uses the session of the one before it, from number 1."""
-    patch.setattr(SimNode, "_session", lambda node: node.name.encode().rjust(16))
+    patch.setattr(Node, "_new_session", lambda node: node.replica.node.encode().rjust(16))
 
 
 @plant("reply-after-apply", by=found(scenarios.QUIET, "acknowledged writes", "reply", "order of replies"))

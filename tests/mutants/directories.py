@@ -12,12 +12,11 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from raftkv.codec.peer_messages import Health
 from raftkv.errors import DiskFull
 from raftkv.kv.store import Store
+from raftkv.node.health import HealthReports
 from raftkv.recovery import startup
 from raftkv.server import server
-from raftkv.server.status import Reporter
 from raftkv.storage import disk
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.snapshot_staging import Staging
@@ -125,10 +124,4 @@ def _falls_silent(place: Path) -> None:
 @plant("silent-node-status", by=Checks((Somewhere("a silent node", _falls_silent),)))
 def what_a_node_said_last_is_told_for_ever(patch: pytest.MonkeyPatch) -> None:
     """A node that is connected is what it said of itself last, however long ago that was."""
-    heard = Reporter.heard
-
-    def always(reporter: Reporter, name: str, health: Health) -> None:
-        heard(reporter, name, health)
-        reporter._heard_s[name] = float("inf")
-
-    patch.setattr(Reporter, "heard", always)
+    patch.setattr(HealthReports, "current", lambda reports, node: reports.latest(node))

@@ -41,13 +41,13 @@ def a_removed_node_asks_nobody(patch: pytest.MonkeyPatch) -> None:
 @plant("join-via-any-member", by=found(scenarios.CHANGES, "liveness"))
 def a_joiner_asks_only_whom_it_knows(patch: pytest.MonkeyPatch) -> None:
     """A node that joins does not go on to the leader that it is told of."""
-    answered = JoinProtocol.answered
+    answered = JoinProtocol.on_response
 
     def deaf(self: JoinProtocol, sender: NodeId, standing: AnnounceResponse) -> None:
         if standing.verdict is not Verdict.ASK_LEADER:
             answered(self, sender, standing)
 
-    patch.setattr(JoinProtocol, "answered", deaf)
+    patch.setattr(JoinProtocol, "on_response", deaf)
 
 
 @plant("removed-node-connected", by=found(scenarios.CHANGES, "liveness"))

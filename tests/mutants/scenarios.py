@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from raftkv.codec.peer_messages import Quarantine
 from raftkv.codec.wal_record import RECORD_HEADER_BYTES
 from raftkv.kv.batch import SessionBatch
+from raftkv.node.health import HealthReports
 from raftkv.raft.types import Configuration, Member
 from raftkv.recovery import startup
 from raftkv.replica.replica import Replica
@@ -147,16 +148,17 @@ def broken_clients(patch: pytest.MonkeyPatch) -> None:
 def false_fences(patch: pytest.MonkeyPatch) -> None:
     """Nodes that have never led tell others to rebuild their state; who listens is noticed. One that has led may still be taken for the
     leader by a node that has not heard of its end, and is rightly listened to."""
-    original = SimNode._health
+    original = HealthReports.own_report
 
-    def health(node: SimNode, *arguments: Any) -> Any:
+    def health(reports: Any, *arguments: Any) -> Any:
+        node = reports._runtime.membership
         if node.name not in node.world.checker.leaders.values():
             for member in node.world.members:
                 if member.id != node.name:
                     node.send(member.id, Quarantine(1, "I believe that I lead"))
-        return original(node, *arguments)
+        return original(reports, *arguments)
 
-    patch.setattr(SimNode, "_health", health)
+    patch.setattr(HealthReports, "own_report", health)
 
 
 def _dies_with_a_rotten_tail(node: SimNode) -> None:
@@ -322,13 +324,13 @@ def slow_reopening(patch: pytest.MonkeyPatch) -> None:
     original = Replica._reopen
 
     def reopen(replica: Any) -> None:
-        node = replica._runtime
-        background = node.background
-        node.background = lambda work, done: node.later(2_000_000, lambda: background(work, done))
+        driver = replica._runtime
+        background = driver.background
+        driver.background = lambda work, done: driver.after(2_000, lambda: background(work, done))
         try:
             original(replica)
         finally:
-            del node.background
+            del driver.background
         replica._quarantine("the test says so")
 
     patch.setattr(Replica, "_reopen", reopen)

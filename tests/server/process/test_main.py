@@ -17,15 +17,16 @@ DEADLINE_SECONDS = 30
 _HANGS = """
 import sys, threading
 from pathlib import Path
-from raftkv.server import node, process
+from raftkv.server import server as node
+from raftkv.server.process import main as process
 from raftkv.server.settings import Address, NodeSettings
 
 class Hanging(node.Server):
     def stop(self):
-        self.background(threading.Event().wait, print)
+        self._runtime.background(threading.Event().wait, print)
         super().stop()
 
-node.LEAVE_SECONDS = 0.1
+node.CLOSE_STORAGE_SECONDS = 0.1
 process.Server = Hanging
 client, peer = (Address("{host}", port) for port in ({client}, {peer}))
 settings = NodeSettings(
