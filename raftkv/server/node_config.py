@@ -71,6 +71,8 @@ def _router_settings(limits: Limits) -> RouterSettings:
     return RouterSettings(
         timeout_ms=limits.request_timeout_ms,
         max_commands=limits.max_commands_in_flight + limits.max_connections,  # every client may always send one
+        max_commands_per_connection=limits.max_commands_per_connection,
+        backpressure_commands=limits.max_commands_in_flight,
         max_bytes=limits.max_bytes_in_flight,
         # The next window is issued before the replies of the previous one are sent.
         reply_window_bytes=limits.max_output_bytes // 2,
