@@ -84,7 +84,8 @@ def _check_converted_record(value: object, record: object) -> None:
     if isinstance(written, dict) and isinstance(kept, dict):
         if dropped := [name for name in written if name not in kept]:
             raise InvalidRequest(
-                f"a value of type {type(value).__name__} would lose data: {type(record).__name__} has no field {dropped[0]!r}"
+                f"a value of type {type(value).__name__} would lose data: "
+                f"{type(record).__name__} has no field {dropped[0]!r}"
             )
         _check_items(written, kept)
     elif isinstance(written, list | tuple) and isinstance(kept, list) and len(written) <= len(kept):

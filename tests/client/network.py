@@ -169,7 +169,7 @@ class World:
         return self.rng.random() < self.trouble * share
 
     def happen(self) -> None:
-        """Take one random background step: apply queued requests, crash a node, change the leader or take a node down."""
+        """Take one random step: apply queued requests, crash a node, change the leader or take a node down."""
         node = self.nodes[self.rng.choice(NODES)]
         if self.rng.random() < 0.3:
             self.settle(node, self.rng.randrange(3))
