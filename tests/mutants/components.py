@@ -54,9 +54,9 @@ from raftkv.sim.env.store import ModelStore
 from raftkv.storage import identity
 from raftkv.storage.recovery_rules import (
     CopiesAction,
-    Copy,
     CorruptionAction,
     DirectoryAction,
+    FileStatus,
     TailAction,
     TailFacts,
     decide_copies,
@@ -296,7 +296,7 @@ def a_leader_without_space_stays(patch: pytest.MonkeyPatch) -> None:
 @plant("sync-before-reply", by=Checks((test_writer.test_an_inline_wait_times_out_on_a_hung_disk,)))
 def a_moment_is_taken_for_an_fsync(patch: pytest.MonkeyPatch) -> None:
     """Whoever has stayed a moment for a write takes it for durable, although the disk is not done with it."""
-    submit, stay = WalWriter.submit, WalWriter.stay
+    submit, stay = WalWriter.submit, WalWriter.wait_inline
     newest: dict[int, int] = {}
 
     def submitted(thread: WalWriter, write: LogWrite) -> None:
@@ -313,7 +313,7 @@ def a_moment_is_taken_for_an_fsync(patch: pytest.MonkeyPatch) -> None:
 @plant("inline-wait-once", by=Checks((test_writer.test_a_write_is_awaited_inline_only_once,)))
 def every_turn_stays_for_the_disk(patch: pytest.MonkeyPatch) -> None:
     """Whoever comes by again while a write is under way stays for it again."""
-    stay = WalWriter.stay
+    stay = WalWriter.wait_inline
 
     def stayed(thread: WalWriter) -> int | None:
         thread._unawaited_bytes = thread._backlog_bytes
@@ -366,7 +366,7 @@ def rot_is_cut_off(patch: pytest.MonkeyPatch) -> None:
 def a_rotten_identity_is_taken_for_none(patch: pytest.MonkeyPatch) -> None:
     """A node whose identity cannot be read is a new node."""
 
-    def decide(first: Copy, second: Copy, *, differ: bool) -> CopiesAction:
+    def decide(first: FileStatus, second: FileStatus, *, differ: bool) -> CopiesAction:
         action = decide_copies(first, second, differ=differ)
         return CopiesAction.NONE if action is CopiesAction.CORRUPT else action
 
