@@ -1,0 +1,51 @@
+"""The replicated key-value state machine: Redis's data model on top of an ordered store.
+
+The package is pure. It reads no clock, draws no random number, and does I/O only through the `Store` that it is given,
+so every replica computes the same state from the same log. Start with `state_machine`, then `command` and `keyspace`.
+
+Terms used throughout:
+
+* A *row* is a key and value in the store. A user's key is one value row, plus element rows if it is a collection.
+* A *session batch* is a run of consecutive commands of one session. A log entry holds one or more.
+* The *log clock* is the time that leaders write into entries. Commands use no other clock.
+* A *step* is the unit of cost, about 1 microsecond. A *slice* is the part of an entry applied without yielding.
+* A *machine rule* is anything that affects the result of applying an entry. Changing one needs a new machine version.
+
+Applying entries:
+    state_machine      `KvMachine`: applies entries and serves reads
+    batch              the payload of an entry
+    sessions           exactly-once application of retried commands
+    execute            runs one command under a savepoint
+    deferral           moves commands that do not fit an entry to a later one
+    expiry             deletes expired keys and hash fields
+    digest             the running hash that detects diverged replicas
+
+Commands:
+    command            the base classes, and `Spec`
+    commands/          the commands by Redis group, and the command table
+    arguments          parsers for common arguments
+    replies            reply values and their encoding
+    command_codec      decodes logged commands by machine version
+    msgpack_depth      checks nesting depth without recursion
+    algorithms/        cursors, glob patterns, numbers and sampling
+    rdb/               the payload format of DUMP and RESTORE
+
+The state:
+    keyspace           `Keyspace` and `Changes`: how commands read and write
+    keyspace_values    value lookups, the base class of `Keyspace`
+    metered_keyspace   charges reads outside the log for their lookups
+    pending_keys       the sorted index of a batch's own writes
+    cost_limits        what one command may cost
+    types/             the rows of each collection type
+    encoding           the layout of all rows
+    store              the interface of the store
+
+Time:
+    log_clock          how leaders run the log clock
+    wall_clocks        estimates of the nodes' wall clocks
+
+Versions:
+    versions           the machine version numbers
+    v1_rules           the frozen budget and error texts of version 1
+    v1_admission       commands that are kept out of version 1 entries
+"""

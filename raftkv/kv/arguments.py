@@ -61,7 +61,8 @@ def printable(data: bytes) -> str:
 
 
 def printable_text(data: bytes) -> str:
-    """Like `printable`, but replace invalid UTF-8. Use this in errors of writes, which are stored in the state as text."""
+    """Like `printable`, but replace invalid UTF-8. Use this in errors of writes, which are stored in the
+    state as text."""
     return printable(data).encode("utf-8", "surrogateescape").decode("utf-8", "replace")
 
 

@@ -109,5 +109,5 @@ def decode_offsets(row: bytes | None) -> WallOffsets:
         return NO_OFFSETS if row is None else _offsets_decoder.decode(row)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise StateDamaged(
-            "the clock offsets in the state are corrupt; restart the node, and another node sends it the state"
+            "the clock offsets in the state are corrupt; restart the node to fetch the state from a peer"
         ) from error

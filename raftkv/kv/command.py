@@ -59,7 +59,7 @@ class Command(Struct, frozen=True, array_like=True, gc=False):
 
         The node that receives the request draws the seed, so that execution is deterministic.
         """
-        raise InvariantBroken(f"{type(self).__name__} has no place for a random number")
+        raise InvariantBroken(f"{type(self).__name__} takes no random seed")
 
 
 class Read(Command, frozen=True, array_like=True, gc=False):
@@ -73,7 +73,7 @@ class Read(Command, frozen=True, array_like=True, gc=False):
         Raises:
             CommandError: the reply is an error.
         """
-        raise InvariantBroken(f"{type(self).__name__} has no way to read")
+        raise InvariantBroken(f"{type(self).__name__} does not implement read()")
 
     def apply(self, changes: Changes) -> Reply:
         """Compute the reply inside a log entry, such as a transaction, seeing the changes made so far.
@@ -95,7 +95,7 @@ class Write(Command, frozen=True, array_like=True, gc=False):
         Raises:
             CommandError: the reply is an error. The caller rolls back the command's changes.
         """
-        raise InvariantBroken(f"{type(self).__name__} has no way to be applied")
+        raise InvariantBroken(f"{type(self).__name__} does not implement applying")
 
 
 class ConnectionCommand(Command, frozen=True, array_like=True, gc=False):

@@ -1,7 +1,8 @@
 """Decodes lists of logged commands as each machine version knows them.
 
-A version knows the commands whose `since_version` is not above it. In a version 1 entry a newer command is as unreadable as it is to
-release 0.1.0, so that both releases reject it alike. From version 2 on, a tag that this program does not know stops the node instead:
+A version knows the commands whose `since_version` is not above it. In a version 1 entry a newer command is as
+unreadable as it is to release 0.1.0, so that both releases reject it alike. From version 2 on, a tag that this program
+does not know stops the node instead:
 another replica may know it, and skipping it here would make the two diverge.
 """
 
@@ -38,7 +39,8 @@ def decoders_by_version(classes: tuple[type[Command], ...]) -> dict[int, Decoder
 
 
 def _decoder(classes: Iterable[type[Command]]) -> Decoder:
-    kind = cast("type[list[Read | Write]]", list[functools.reduce(operator.or_, classes)])  # type: ignore[misc]  # a union built at run time
+    # a union built at run time
+    kind = cast("type[list[Read | Write]]", list[functools.reduce(operator.or_, classes)])  # type: ignore[misc]
     return msgspec.msgpack.Decoder(kind)
 
 
@@ -66,5 +68,6 @@ def stop_at_unknown(data: bytes, classes: Iterable[type[Command]], version: int)
     """
     if version > FIRST_VERSION and (tag := unknown_tag(data, classes)) is not None:
         raise UnknownFormat(
-            f"upgrade raftkv: an entry of machine version {version} holds command {tag}, which this release does not know"
+            f"upgrade raftkv: an entry of machine version {version} holds command {tag}, "
+            "which this release does not know"
         )

@@ -1,11 +1,13 @@
 """Limits on what one command may cost beyond its own size, and the total cost of the entry that holds it.
 
-Time is counted in *steps* of about a microsecond. Memory is counted in bytes of long values that wait to be written or returned. Every
-command has the same limits whatever else its entry holds; a transaction is one command. One that exceeds a limit fails without effect.
+Time is counted in *steps* of about a microsecond. Memory is counted in bytes of long values that wait to be written or
+returned. Every command has the same limits whatever else its entry holds; a transaction is one command. One that
+exceeds a limit fails without effect.
 
 The entry's total never refuses a command. It decides when the remaining commands move to a later entry (`kv.deferral`).
 
-All numbers here are machine rules, because they decide what a command does. Version 1 entries use `kv.v1_rules.SharedBudget`.
+All numbers here are machine rules, because they decide what a command does. Version 1 entries use
+`kv.v1_rules.SharedBudget`.
 """
 
 from __future__ import annotations
@@ -202,5 +204,6 @@ class Budget:
             Limit.ANSWERED: f"return more than {self._max_answered_bytes} bytes of long values",
         }[limit]
         fail(
-            f"the command would {excess}, the limit for one command or transaction; it had no effect, split it into smaller ones"
+            f"the command would {excess}, the limit for one command or transaction; "
+            "it had no effect, split it into smaller ones"
         )

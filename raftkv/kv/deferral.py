@@ -1,14 +1,15 @@
 """Deferral: how commands that do not fit an entry move to a later one.
 
-All other writes wait while an entry is applied, so an entry stops taking commands once its load (`Changes.load`) reaches `ENTRY_LOAD`. The
-remaining commands get the reply `DEFERRED`. That uses up their sequence numbers and is stored like any reply, so a deferred command has
-certainly not been applied, however often its session batch is sent. Its node submits it again under a new number (`router.writes.resubmission`).
+All other writes wait while an entry is applied, so an entry stops taking commands once its load (`Changes.load`)
+reaches `ENTRY_LOAD`. The remaining commands get the reply `DEFERRED`. That uses up their sequence numbers and is stored
+like any reply, so a deferred command has certainly not been applied, however often its session batch is sent. Its node
+submits it again under a new number (`router.writes.resubmission`).
 
-* **Order.** After a session's command is deferred, so are all its later ones, until a session batch arrives whose floor shows that the node
-  has seen every deferral (`SessionChanges.must_defer`).
+* **Order.** After a session's command is deferred, so are all its later ones, until a session batch arrives whose floor
+  shows that the node has seen every deferral (`SessionChanges.must_defer`).
 * **Progress.** Each session may add a small share to a full entry, so its first command always runs.
-* Unconditional writes are deferred only to keep the order, never for load. They cost little beyond their size, and `RAFTKV.ACK leader`
-  acknowledges them before they are applied.
+* Unconditional writes are deferred only to keep the order, never for load. They cost little beyond their size, and
+  `RAFTKV.ACK leader` acknowledges them before they are applied.
 
 Version 1 entries defer nothing.
 """

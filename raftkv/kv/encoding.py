@@ -151,7 +151,7 @@ def raise_truncated(row: bytes) -> NoReturn:
     """Raise `StateDamaged` for a row that is too short. Corruption must never become a reply, since only this replica
     would give it."""
     raise StateDamaged(
-        f"a row of the state has {len(row)} bytes, which is too few; restart the node, and another one that has it sends it"
+        f"a row of the state is too short ({len(row)} bytes); restart the node to fetch the state from a peer"
     )
 
 

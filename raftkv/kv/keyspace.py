@@ -170,7 +170,8 @@ class Keyspace(Values):
         self.spend(visits)
 
     def expect(self, count: int) -> None:
-        """Fail now, before any work is done, if visiting `count` elements would exceed the limit. Raises like `visit`."""
+        """Fail now, before any work is done, if visiting `count` elements would exceed the limit. Raises
+        like `visit`."""
         if self._visits is not None and self._visits < count:
             self._refuse()
 
@@ -326,10 +327,10 @@ class Changes(Keyspace):
         return data
 
     def count(self) -> int:
-        return fail("the number of keys cannot be told inside of a transaction")
+        return fail("the keys cannot be counted inside a transaction")
 
     def scan(self, hashed: int) -> Iterator[tuple[bytes, bytes]]:
-        return fail("the keys cannot be visited inside of a transaction")
+        return fail("the keys cannot be scanned inside a transaction")
 
     # Values
 
@@ -599,14 +600,16 @@ class Changes(Keyspace):
 
     def _refuse(self) -> NoReturn:
         fail(
-            f"the command would visit more than {ELEMENTS_PER_COMMAND} elements, the limit for one write; split it into smaller commands"
+            f"the command would visit more than {ELEMENTS_PER_COMMAND} elements, the limit for one write; "
+            "split it into smaller commands"
         )
 
     def _step(self, steps: int) -> None:
         self.budget.step(steps)
 
     def walk(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """Like `elements`, but charge only for the seek and for skipped rows. For callers that do their own accounting."""
+        """Like `elements`, but charge only for the seek and for skipped rows. For callers that do their
+        own accounting."""
         self.budget.work(SEEK_STEPS)
         looking = self.edges.looking(start, end)
         if looking is not None:
@@ -658,7 +661,8 @@ class Changes(Keyspace):
             next_put = next(put, None)
 
     def _displace(self, name: bytes, stays: bytes | None = None) -> None:
-        """Prepare to overwrite the value row `name`: if it holds a collection other than `stays`, delete its elements."""
+        """Prepare to overwrite the value row `name`: if it holds a collection other than `stays`, delete
+        its elements."""
         row = self.long_row(name)
         if row is None or row[0] == STRING:
             return
@@ -727,7 +731,8 @@ class Changes(Keyspace):
 
     @property
     def load(self) -> int:
-        """What the entry has cost so far, in steps. A machine rule: it decides which commands are deferred (`kv.deferral`)."""
+        """What the entry has cost so far, in steps. A machine rule: it decides which commands are deferred
+        (`kv.deferral`)."""
         return self.budget.load + _LOAD_PER_ROW * len(self.rows)
 
     def slice_is_over(self) -> bool:

@@ -1,17 +1,18 @@
-"""The log's clock: the time with which leaders stamp batches, and its offset to the wall clock.
+"""The log clock: the time with which leaders stamp batches, and its offset to the wall clock.
 
-Replicas never read a clock when they apply; they follow the stamps (`KvMachine.clock_ms`). Durations are measured on this clock, so it
-counts elapsed time and nothing else:
+Replicas never read a clock when they apply; they follow the stamps (`KvMachine.clock_ms`). Durations are measured on
+this clock, so it counts elapsed time and nothing else:
 
 * A leader advances it by its monotonic clock. It never goes back and never stands still.
-* Every node learns it from the leader's reports and keeps it running on its own monotonic clock. A new leader continues from there, so an
-  election neither loses time nor picks up a step of the wall clocks.
-* Only a leader that cannot know how much time has passed, as after a restart of the whole cluster, consults the wall clocks. It counts the
-  downtime that a majority of the voters has seen, each measured from the offset that the log recorded for that voter.
+* Every node learns it from the leader's reports and keeps it running on its own monotonic clock. A new leader continues
+  from there, so an election neither loses time nor picks up a step of the wall clocks.
+* Only a leader that cannot know how much time has passed, as after a restart of the whole cluster, consults the wall
+  clocks. It counts the downtime that a majority of the voters has seen, each measured from the offset that the log
+  recorded for that voter.
 
-Absolute times are converted with `WallOffsets.cluster_ms`, which the leader changes when the voters' majority has moved by more than
-`TOLERANCE_MS`. Smaller differences are slewed away, so the offset is constant while the clocks are steady. Version 1 batches carry no
-offsets: there all of them count as 0.
+Absolute times are converted with `WallOffsets.cluster_ms`, which the leader changes when the voters' majority has moved
+by more than `TOLERANCE_MS`. Smaller differences are slewed away, so the offset is constant while the clocks are steady.
+Version 1 batches carry no offsets: there all of them count as 0.
 
 No clock is read here: all readings are arguments.
 """
@@ -31,7 +32,8 @@ VOTER_TOLERANCE_MS: Final = 100
 """How far a voter's clock may be from its recorded offset. This bounds the error of the downtime after a restart."""
 
 STEP_PAUSE_MS: Final = 300
-"""How long a leader whose own wall clock has stepped waits to learn whether the other voters' clocks have stepped too."""
+"""How long a leader whose own wall clock has stepped waits to learn whether the other voters' clocks
+have stepped too."""
 
 TIE_WAIT_MS: Final = 1_500
 """How long a new leader waits for the remaining voters when the known ones disagree about the downtime."""
@@ -43,7 +45,7 @@ _SLEW_DEAD_BAND_MS: Final = 10
 
 
 class LogClock:
-    """One node's view of the log's clock. While the node leads, this is the log's clock.
+    """One node's view of the log clock. While the node leads, this is the log clock.
 
     Args:
         node: the name of this node.
@@ -55,7 +57,7 @@ class LogClock:
         """The term of the leader whose clock `_base_ms` follows; 0 if none is known."""
         self._first_hand = False
         self._base_ms = 0
-        """The log's clock minus this node's monotonic clock."""
+        """The log clock minus this node's monotonic clock."""
         self._last_ms = 0
         self._tie: tuple[int, int] = 0, 0
         """The term in which this node began to wait for more voters, and when."""
@@ -78,7 +80,8 @@ class LogClock:
                 self._paused_until_ms = mono_ms + STEP_PAUSE_MS
 
     def observe(self, node: str, wall_ms: int, mono_ms: int, report: ClockReport | None = None) -> None:
-        """Record the clocks of the peer `node`, received at `mono_ms`. Release 0.1.0 sends only `wall_ms`, and no `report`."""
+        """Record the clocks of the peer `node`, received at `mono_ms`. Release 0.1.0 sends only `wall_ms`, and no
+        `report`."""
         report = report or ClockReport(wall_ms, 0)
         lead_ms = self.walls.observe_peer(node, report, mono_ms)
         self._checked = None
@@ -105,7 +108,7 @@ class LogClock:
 
     @property
     def drift_ms(self) -> int:
-        """The wall clock of the voters' majority minus the log's clock; 0 while either is unknown."""
+        """The wall clock of the voters' majority minus the log clock; 0 while either is unknown."""
         return self.walls.distance_ms(self._base_ms) if self._term else 0
 
     @property
@@ -117,7 +120,8 @@ class LogClock:
     # Leading.
 
     def start(self, term: int, log_ms: int, recorded: WallOffsets, mono_ms: int, *, log_is_applied: bool) -> bool:
-        """Take over the clock as the leader of `term`, unless that has happened. Returns False if it is too early; try again later.
+        """Take over the clock as the leader of `term`, unless that has happened. Returns False if it is too early; try
+        again later.
 
         Args:
             term: the term in which this node leads.
@@ -132,7 +136,8 @@ class LogClock:
             base_ms = self._base_by_wall_clocks(term, log_ms, recorded, mono_ms) if log_is_applied else None
             if base_ms is None:
                 return False
-            # The clock of an older term may be ahead of a leader's in between, and the wall clocks may have stepped. The earlier is safe.
+            # The clock of an older term may be ahead of a leader's in between, and the wall clocks may have stepped.
+            # The earlier is safe.
             self._base_ms = min(base_ms, self._base_ms) if self._term else base_ms
         self._term, self._first_hand, self._last_ms, self._slewed_ms = term, True, 0, mono_ms
         self._checked = None
@@ -141,14 +146,16 @@ class LogClock:
         return True
 
     def _base_by_wall_clocks(self, term: int, log_ms: int, recorded: WallOffsets, mono_ms: int) -> int | None:
-        """The base that a majority of the voters has reached since `recorded` was accurate; None while more clocks are awaited."""
+        """The base that a majority of the voters has reached since `recorded` was accurate; None while more clocks are
+        awaited."""
         bases = self.walls.voter_bases()
         bounds = self.walls.median_range(base_ms - recorded.of(node) for node, base_ms in bases.items())
         if bounds is None:
             return None
         low_ms, high_ms = bounds
         if len(bases) < len(self.walls.voters) and high_ms - max(low_ms, log_ms - mono_ms) > TOLERANCE_MS:
-            # Downtime that is not counted now is never counted, because that would shorten the durations set in the meantime.
+            # Downtime that is not counted now is never counted, because that would shorten the durations set in the
+            # meantime.
             if self._tie[0] != term:
                 self._tie = term, mono_ms
             if mono_ms - self._tie[1] < TIE_WAIT_MS:
@@ -156,7 +163,8 @@ class LogClock:
         return low_ms
 
     def is_paused(self, mono_ms: int) -> bool:
-        """Whether batches have to wait because the wall clocks may just have stepped, so that the offsets are in doubt."""
+        """Whether batches have to wait because the wall clocks may just have stepped, so that the offsets are
+        uncertain."""
         return mono_ms < self._paused_until_ms
 
     def stamp(self, log_ms: int, mono_ms: int) -> int:
@@ -169,7 +177,8 @@ class LogClock:
         return self._last_ms
 
     def new_offsets(self, recorded: WallOffsets) -> WallOffsets | None:
-        """The offsets that the next batch must carry, given the newest ones in the log; None if those are still accurate."""
+        """The offsets that the next batch must carry, given the newest ones in the log; None if those are still
+        accurate."""
         if recorded is self._checked:
             return None
         offsets = {node: base_ms - self._base_ms for node, base_ms in self.walls.voter_bases().items()}
@@ -186,7 +195,8 @@ class LogClock:
         return WallOffsets(cluster_ms, tuple(sorted(offsets.items())))
 
     def slew(self, recorded: WallOffsets, mono_ms: int) -> None:
-        """Work off a small difference to the wall clocks, such as the message delay that each election loses. Called periodically."""
+        """Work off a small difference to the wall clocks, such as the message delay that each election loses. Called
+        periodically."""
         if mono_ms - self._slewed_ms < SLEW_PERIOD_MS:
             return
         self._slewed_ms = mono_ms

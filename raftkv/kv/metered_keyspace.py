@@ -20,7 +20,8 @@ _BYTES_SHIFT: Final = 11
 
 
 class MeteredKeyspace(Keyspace):
-    """A `Keyspace` that counts lookups as work. Each is charged at the next one, so a single long value is never refused."""
+    """A `Keyspace` that counts lookups as work. Each is charged at the next one, so a single long value is never
+    refused."""
 
     _unpaid = 0
 

@@ -40,7 +40,8 @@ class Simple(Struct, frozen=True, array_like=True, tag=1, gc=False):
 
 
 class Failure(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """An error reply. `code` is its first word (ERR, WRONGTYPE, …) and `message` the rest. Neither contains CR or LF."""
+    """An error reply. `code` is its first word (ERR, WRONGTYPE, …) and `message` the rest. Neither
+    contains CR or LF."""
 
     code: str
     message: str
@@ -205,4 +206,4 @@ def _untagged(item: object) -> Reply:
             plain = [_untagged(half) for half in halves]
             return Named(list(zip(plain[::2], plain[1::2], strict=True)))
         case _:
-            raise ValueError("an array in a reply does not say what it is")
+            raise ValueError("an array in a reply has no valid type tag")

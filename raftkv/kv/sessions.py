@@ -114,7 +114,7 @@ class Sessions:
         for name, row in rows.scan(where.sessions, where.sessions_end):
             if len(row) not in (_ROW.size, _DEFERRED_ROW.size) or len(name) != 1 + SESSION_BYTES:
                 raise StateDamaged(
-                    f"the state has a damaged session {name.hex()}; restart the node, and another one that has it sends it"
+                    f"session {name.hex()} in the state is corrupt; restart the node to fetch the state from a peer"
                 )
             last, floor, used_ms = _ROW.unpack_from(row)
             deferred = int.from_bytes(row[_ROW.size :])
@@ -175,7 +175,8 @@ class SessionChanges(Struct, dict=True):
         return session is not None and batch.floor < session.deferred
 
     def kept(self, session: bytes, first: int, count: int) -> list[Reply]:
-        """Return the stored replies to `count` commands starting at `first`, with FORGOTTEN for those no longer stored."""
+        """Return the stored replies to `count` commands starting at `first`, with FORGOTTEN for those no
+        longer stored."""
         known = self._find(session)
         replies: list[Reply] = [FORGOTTEN] * count
         for start, size, _ in () if known is None else known.groups:
@@ -269,7 +270,8 @@ class SessionChanges(Struct, dict=True):
         return self.rows[name] if name in self.rows else self._store.get(name)
 
     def _drop_replies(self, most: int) -> None:
-        """Drop stored replies until at most `most` bytes remain. The sessions stay, so duplicates are still detected."""
+        """Drop stored replies until at most `most` bytes remain. The sessions stay, so duplicates are
+        still detected."""
         idle = (name for name in self._by_last_use() if name not in self._changed)
         for name in chain(idle, sorted(self._changed)):
             if self._sessions.size + self._more_bytes <= most:
@@ -342,7 +344,7 @@ def _decode(row: bytes) -> list[Reply]:
         replies = decode_replies(row[4:])
     except ProtocolError as error:
         raise StateDamaged(
-            f"the state holds damaged replies ({error}); restart the node, and another one that has it sends it"
+            f"stored replies in the state are corrupt ({error}); restart the node to fetch the state from a peer"
         ) from error
     count = _decode_count(row)
     return replies * count if len(replies) == 1 else replies

@@ -158,12 +158,11 @@ def read_position(rows: Rows) -> Position:
         return Position(0, 0, 0, 0, FIRST_VERSION, digests.EMPTY, None)
     if row[:2] != STATE_FORMAT.to_bytes(2, "big"):
         raise UnknownFormat(
-            f"upgrade raftkv: the state is in format {int.from_bytes(row[:2], 'big')}, this raftkv knows {STATE_FORMAT}"
+            f"upgrade raftkv: the state is in format {int.from_bytes(row[:2], 'big')}, this release knows "
+            f"{STATE_FORMAT}"
         )
     if len(row) != _STATE.size:
-        raise StateDamaged(
-            "the state does not say where it stands; restart the node, and another one that has it sends it"
-        )
+        raise StateDamaged("the position row of the state is corrupt; restart the node to fetch the state from a peer")
     _, index, term, clock_ms, sessions_ms, version, digest = _STATE.unpack(row)
     return Position(
         index,
@@ -437,17 +436,17 @@ class KvMachine:
         try:
             batch = decode_batch(payload)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise InvariantBroken(f"entry {index} is committed and is not a batch: {error}") from error
+            raise InvariantBroken(f"committed entry {index} is not a valid batch: {error}") from error
         if batch.format != FORMAT_VERSION:
             raise UnknownFormat(
-                f"upgrade raftkv: entry {index} has format {batch.format}, this raftkv knows {FORMAT_VERSION}"
+                f"upgrade raftkv: entry {index} has format {batch.format}, this release knows {FORMAT_VERSION}"
             )
         _check_version(batch.machine_version, self.supported_version, "entry", index)
         return batch
 
     def _check_index(self, index: int) -> None:
         if index != self._position.index + 1:
-            raise InvariantBroken(f"entry {index} came to be applied after entry {self._position.index}")
+            raise InvariantBroken(f"entry {index} cannot be applied after entry {self._position.index}")
 
     def _position_after(
         self, index: int, term: int, clock_ms: int, sessions_ms: int, version: int, writes: Writes, cleared: Ranges
@@ -519,7 +518,7 @@ class _BackgroundReadKeys(MeteredKeyspace):
 
     def expect(self, count: int) -> None:
         if self._steps_left < count or self._view.cancelled:
-            fail("the command takes too long; ask for less")
+            fail("the read exceeds the work limit for one command; request less data")
 
 
 class MachineView:
@@ -564,7 +563,8 @@ def _read(command: Command, keys: Keyspace, faults: deque[Exception]) -> Reply:
 def _check_version(version: int, supported: int, what: str, index: int) -> None:
     if version > supported:
         raise UnknownFormat(
-            f"upgrade raftkv: {what} {index} follows version {version} of the rules, this release knows up to {supported}"
+            f"upgrade raftkv: {what} {index} follows version {version} of the rules, "
+            f"this release knows up to {supported}"
         )
 
 
@@ -604,7 +604,8 @@ def _commands_of(session_batch: SessionBatch, version: int) -> list[Read | Write
     """Decode the commands of a session batch. Return None if the sender made a malformed one."""
     if session_batch.machine != MACHINE and version > FIRST_VERSION:
         raise UnknownFormat(
-            f"upgrade raftkv: an entry holds commands for state machine {session_batch.machine}, which this release does not know"
+            f"upgrade raftkv: an entry holds commands for state machine {session_batch.machine}, "
+            "which this release does not know"
         )
     if (
         session_batch.machine != MACHINE
@@ -665,7 +666,7 @@ def _apply_commands(
 def _execute(command: Read | Write | None, changes: Changes) -> Reply:
     """Apply one command, using the error texts of the entry's version. None stands for a malformed client write."""
     if command is None:
-        reply: Reply = Failure("ERR", "this is not one write; it had no effect")
+        reply: Reply = Failure("ERR", "RAFTKV.ONCE must contain exactly one write; the command had no effect")
     else:
         reply = apply_one(command, changes) if command.kind is Kind.WRITE else read_one(command, changes)
     return v1_rules.frozen_reply(reply) if changes.version == FIRST_VERSION else reply

@@ -1,7 +1,7 @@
 """Commands that are kept out of version 1 entries because they could stall every replica.
 
-The version 1 budget does not count the work of these commands, and its rules are frozen. So they are refused before they enter the log,
-as a command of a newer version is. Version 2 counts the work and accepts them.
+The version 1 budget does not count the work of these commands, and its rules are frozen. So they are refused before
+they enter the log, as a command of a newer version is. Version 2 counts the work and accepts them.
 """
 
 from __future__ import annotations

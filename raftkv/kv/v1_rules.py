@@ -1,11 +1,12 @@
 """The rules of machine version 1 that later versions have replaced. They are frozen.
 
-Replies are stored in sessions and enter the digest, so a version 1 entry must get the replies that the first release gave it, byte for
-byte: in a mixed cluster, and whenever an old log is replayed. This module holds what differs: the budget and the error texts.
+Replies are stored in sessions and enter the digest, so a version 1 entry must get the replies that the first release
+gave it, byte for byte: in a mixed cluster, and whenever an old log is replayed. This module holds what differs: the
+budget and the error texts.
 
-To reword an error that can arise while an entry is applied, add a row to `ERROR_TEXTS`. Errors that are found while a request is parsed
-need none. Some of those travel inside a command and are raised when it is applied; they are Redis's texts and must not get a row, because
-a version 1 node stores them as they come.
+To reword an error that can arise while an entry is applied, add a row to `ERROR_TEXTS`. Errors that are found while a
+request is parsed need none. Some of those travel inside a command and are raised when it is applied; they are Redis's
+texts and must not get a row, because a version 1 node stores them as they come.
 """
 
 from __future__ import annotations
@@ -22,6 +23,78 @@ ERROR_TEXTS: Final[tuple[tuple[str, str], ...]] = (
     (
         "the command would visit more than {limit} elements, the limit for one write; split it into smaller commands",
         "the command would visit more than {limit} elements; ask for less",
+    ),
+    (
+        "RAFTKV.ONCE must contain exactly one write; the command had no effect",
+        "this is not one write; it had no effect",
+    ),
+    (
+        "idle times are not tracked",
+        "idle times are not kept",
+    ),
+    (
+        "session commands cannot be nested in another command",
+        "commands of sessions cannot be part of another command",
+    ),
+    (
+        "the command was executed, but its reply was omitted: a transaction's replies are limited to {limit} bytes",
+        "the command was executed, but not answered: the replies to one transaction have {limit} bytes at most",
+    ),
+    (
+        "the command would visit or move too many list elements; the limit for one write is {limit} steps",
+        "the command would visit or move more elements than one write may: it takes more than {limit} steps",
+    ),
+    (
+        "the keys cannot be counted inside a transaction",
+        "the number of keys cannot be told inside of a transaction",
+    ),
+    (
+        "the keys cannot be scanned inside a transaction",
+        "the keys cannot be visited inside of a transaction",
+    ),
+    (
+        "the random elements exceed the reply limit of {limit} bytes; use a smaller count",
+        "more than {limit} bytes were drawn; ask for less",
+    ),
+    (
+        "the session is unknown or has expired; the command had no effect",
+        "this session is not known, or no more; the command had no effect",
+    ),
+    (
+        "the session's previous command has not been applied; this one had no effect",
+        "the command before this one has not been applied in its session; this one had no effect",
+    ),
+    (
+        "the size of the chord is not a number",
+        "the size of a chord is no number",
+    ),
+    (
+        "the string would grow to {size} bytes; the limit is {limit} bytes",
+        "the string would have {size} bytes; no command makes one longer than {limit} bytes",
+    ),
+    (
+        "the value exceeds the element limit of RESTORE",
+        "the value has more elements than one command may write",
+    ),
+    (
+        "the value exceeds the size limit of RESTORE",
+        "the value is longer than one command may write",
+    ),
+    (
+        "the value takes too long to decompress; set rdbcompression to no on the server that dumps it",
+        "the value is compressed in too many pieces; set rdbcompression to no where it is dumped",
+    ),
+    (
+        "this blocking command has already timed out",
+        "the client was told before that there was nothing",
+    ),
+    (
+        "this script requires a window longer than 0 seconds",
+        "this script is known with windows of some seconds only",
+    ),
+    (
+        "this script supports at most {limit} entries per call",
+        "this script is known with {limit} entries at a time only",
     ),
 )
 """Pairs of (current text, version 1 text), without the error code. `{name}` stands for a part that varies."""
@@ -46,7 +119,8 @@ _BUDGET_TEXTS: Final = {
 
 
 class SharedBudget(Budget):
-    """The version 1 budget. All commands of an entry share one, a command that exceeds it is refused, and none is deferred."""
+    """The version 1 budget. All commands of an entry share one, a command that exceeds it is refused, and none is
+    deferred."""
 
     def limits(self) -> tuple[int, int, int]:
         return MAX_STEPS, MAX_HELD_BYTES, MAX_ANSWERED_BYTES
@@ -70,7 +144,8 @@ class SharedBudget(Budget):
 
 
 def is_budget_refusal(reply: Reply) -> bool:
-    """Whether `reply` refuses a command because its version 1 entry ran out of budget. The command may succeed in another entry."""
+    """Whether `reply` refuses a command because its version 1 entry ran out of budget. The command may succeed in
+    another entry."""
     return isinstance(reply, Failure) and reply.message.startswith(_SHARED)
 
 
@@ -84,8 +159,8 @@ def frozen_reply(reply: Reply) -> Reply:
 
 
 def frozen_session_reply(reply: Reply) -> Reply:
-    """`frozen_reply` for the reply to a session command. Only the session's own errors are translated: any other reply was translated
-    when it was produced, or came inside the command and is stored as it is."""
+    """`frozen_reply` for the reply to a session command. Only the session's own errors are translated: any other reply
+    was translated when it was produced, or came inside the command and is stored as it is."""
     return frozen_error(reply) if type(reply) is Failure and reply.code in _SESSION_CODES else reply
 
 

@@ -1,7 +1,8 @@
 """The versions of the state machine's rules.
 
-A version names everything that decides what applying an entry does: the commands, their budgets and limits, and the text of their errors.
-Each batch carries a version, and the state remembers the highest one applied. `raftkv.membership.upgrade` decides when a cluster moves on.
+A version names everything that decides what applying an entry does: the commands, their budgets and limits, and the
+text of their errors. Each batch carries a version, and the state remembers the highest one applied.
+`raftkv.membership.upgrade` decides when a cluster moves on.
 """
 
 from __future__ import annotations
@@ -9,7 +10,8 @@ from __future__ import annotations
 from typing import Final
 
 FIRST_VERSION: Final = 1
-"""The version of release 0.1.0, and of an empty store in every release: the version enters the digest from the first entry on."""
+"""The version of release 0.1.0, and of an empty store in every release: the version enters the digest from the first
+entry on."""
 
 MACHINE_VERSION: Final = 2
 """The newest version that this program can apply."""

@@ -1,10 +1,11 @@
 """One node's estimates of the wall clocks of all nodes, and what the voters among them agree on.
 
-Every clock is kept as a *base*: its reading minus this node's monotonic clock. A base is constant while the clock is steady.
+Every clock is kept as a *base*: its reading minus this node's monotonic clock. A base is constant while the clock is
+steady.
 
-A report arrives later than it was made, so it makes the sender's clock look slow. To keep a delayed report from looking like a step, the
-sender reports its wall clock relative to its own monotonic clock, which shows every step exactly. Only the difference between the two
-monotonic clocks is estimated, from the least delayed of the recent reports.
+A report arrives later than it was made, so it makes the sender's clock look slow. To keep a delayed report from looking
+like a step, the sender reports its wall clock relative to its own monotonic clock, which shows every step exactly. Only
+the difference between the two monotonic clocks is estimated, from the least delayed of the recent reports.
 
 No clock is read here: all readings are arguments.
 """
@@ -28,8 +29,9 @@ _Ms = Annotated[int, Meta(ge=-(1 << 60), le=1 << 60)]
 class ClockReport(Struct, frozen=True, array_like=True):
     """The sender's clocks, as part of its `Health`.
 
-    Its wall clock shows `mono_ms + wall_base_ms`. The log's clock, as the leader of `term` runs it, shows `mono_ms + log_base_ms`; `term`
-    is 0 if the sender has not learned that clock since it started. `first_hand` means that the sender is or was that leader.
+    Its wall clock shows `mono_ms + wall_base_ms`. The log clock, as the leader of `term` runs it, shows `mono_ms +
+    log_base_ms`; `term` is 0 if the sender has not learned that clock since it started. `first_hand` means that the
+    sender is or was that leader.
     """
 
     mono_ms: _Ms
@@ -78,7 +80,8 @@ class WallClocks:
         return self._bases.get(self._node)
 
     def observe_own(self, wall_ms: int, mono_ms: int) -> int:
-        """Record a reading of this node's clocks. Returns by how much the wall clock has stepped since the previous one."""
+        """Record a reading of this node's clocks. Returns by how much the wall clock has stepped since the previous
+        one."""
         base_ms = wall_ms - mono_ms
         step_ms = base_ms - self._bases.setdefault(self._node, base_ms)
         if -_JITTER_MS <= step_ms <= _JITTER_MS:
@@ -87,7 +90,8 @@ class WallClocks:
         return step_ms
 
     def observe_peer(self, node: str, report: ClockReport, mono_ms: int) -> int:
-        """Record a report that arrived at `mono_ms`. Returns by how much the sender's monotonic clock is ahead of this node's."""
+        """Record a report that arrived at `mono_ms`. Returns by how much the sender's monotonic clock is ahead of this
+        node's."""
         peer = self._peers.get(node)
         if peer is None or report.mono_ms < peer.mono_ms:  # its machine has restarted
             peer = self._peers[node] = _Peer(report.mono_ms, mono_ms)
@@ -106,16 +110,18 @@ class WallClocks:
         return {node: self._bases[node] for node in self.voters if node in self._bases}
 
     def median_range(self, values: Iterable[int]) -> tuple[int, int] | None:
-        """The range in which the median over all voters lies, given one value for each known voter; None without a majority.
+        """The range in which the median over all voters lies, given one value for each known voter; None without a
+        majority.
 
-        A majority is at or above the lower end, and a majority is at or below the upper end. So a minority of wrong clocks can widen the
-        range, but cannot move it away from the correct ones.
+        A majority is at or above the lower end, and a majority is at or below the upper end. So a minority of wrong
+        clocks can widen the range, but cannot move it away from the correct ones.
         """
         ordered = sorted(values)
         majority = len(self.voters) // 2 + 1
         return (ordered[-majority], ordered[majority - 1]) if len(ordered) >= majority else None
 
     def distance_ms(self, base_ms: int) -> int:
-        """What to add to a clock with this base so that it agrees with the voters' majority; 0 if it does, or no majority is known."""
+        """What to add to a clock with this base so that it agrees with the voters' majority; 0 if it does, or no
+        majority is known."""
         bounds = self.median_range(self.voter_bases().values())
         return 0 if bounds is None else min(max(base_ms, bounds[0]), bounds[1]) - base_ms

@@ -1,1 +1,2 @@
-"""The judge of the whole: the same requests over sockets to a real redis-server and to a cluster of real nodes, and the same bytes back."""
+"""End-to-end conformance: a real redis-server and a real raftkv cluster must reply to the same requests with the same
+bytes."""

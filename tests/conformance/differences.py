@@ -1,6 +1,6 @@
-"""Where a reply of raftkv need not be the bytes that Redis answers, and what is the same about it then. All of it is in the tables below.
+"""The allowed differences between the replies of raftkv and Redis, and how such replies are compared instead.
 
-Whatever is not in a table is compared byte for byte, and so are errors, always.
+Any reply that the tables below do not mention is compared byte for byte. So is every error.
 """
 
 from __future__ import annotations
@@ -20,11 +20,12 @@ from tests.kv.commands.test_against_redis import near
 
 Request = Sequence[bytes]
 Rule = Callable[[Wire, Wire], bool]
-"""Whether the reply of Redis and that of raftkv, neither of which is an error, agree."""
+"""Decides whether Redis's reply and raftkv's reply agree. Neither is an error."""
 
 
 def _within(tolerance: int) -> Rule:
-    """Times that differ by what passes between two requests; what is no time (-1, -2) is the same."""
+    """Compare times within `tolerance`, which covers the delay between the two requests. -1 and -2 must
+    match exactly."""
 
     def agree(expected: Wire, got: Wire) -> bool:
         one, other = int(expected.data), int(got.data)
@@ -44,7 +45,7 @@ def _pairs_in_any_order(expected: Wire, got: Wire) -> bool:
 
 
 def _of_the_same_shape(expected: Wire, got: Wire) -> bool:
-    """Random, so that only the kind and the number of parts are certain."""
+    """Compare random replies by their types and lengths only."""
     sizes = [len(one.items) for one in (expected, got)]
     kinds = [{item.kind for item in one.items} for one in (expected, got)]
     nils = [one.raw == b"$-1\r\n" for one in (expected, got)]
@@ -52,14 +53,16 @@ def _of_the_same_shape(expected: Wire, got: Wire) -> bool:
 
 
 def _scanned(expected: Wire, got: Wire) -> bool:
-    """Redis returns a small collection whole, whatever COUNT says. When both are through, both have found the same."""
+    """Compare scan results only if both scans are complete: Redis returns a small collection whole, whatever COUNT
+    says."""
     (cursor, found), (our_cursor, our_found) = expected.items, got.items
-    through = cursor.data == our_cursor.data == b"0"
-    return not through or sorted(item.raw for item in found.items) == sorted(item.raw for item in our_found.items)
+    complete = cursor.data == our_cursor.data == b"0"
+    return not complete or sorted(item.raw for item in found.items) == sorted(item.raw for item in our_found.items)
 
 
-def _idle_as_long(expected: Wire, got: Wire) -> bool:
-    """What is told of consumer groups. Times are beside their names, or in front of how often an entry was delivered."""
+def _same_but_for_times(expected: Wire, got: Wire) -> bool:
+    """Compare consumer group reports, with a tolerance for times. A time follows its label, or precedes a delivery
+    count."""
     if expected.kind != got.kind or len(expected.items) != len(got.items):
         return False
     if not expected.items:
@@ -68,16 +71,17 @@ def _idle_as_long(expected: Wire, got: Wire) -> bool:
     times = {len(expected.items) - 2} if delivered else set()
     times |= {at + 1 for at, item in enumerate(expected.items) if item.data in (b"idle", b"seen-time")}
     parts = enumerate(zip(expected.items, got.items, strict=True))
-    return all(_within(5000)(*each) if at in times else _idle_as_long(*each) for at, each in parts)
+    return all(_within(5000)(*each) if at in times else _same_but_for_times(*each) for at, each in parts)
 
 
 def _nearly(expected: Wire, got: Wire) -> bool:
-    """Redis adds with 64 binary digits."""
+    """Compare sums approximately, because Redis adds with a 64-bit mantissa."""
     return expected.kind == got.kind and near(expected.data, got.data)
 
 
 def _the_same_value(expected: Wire, got: Wire) -> bool:
-    """Redis dumps short values in forms of its own, and elements in any order. Of consumers, the time is told."""
+    """Compare DUMP payloads by content. Redis packs small values, orders elements freely, and includes consumers'
+    times."""
     if expected.data[:1] in RDB_TYPES:
         streams = [decode_stream_dump(side.data, 1 << 20, 1 << 10) for side in (expected, got)]
         return len({repr(_without_times(each)) for each in streams}) == 1
@@ -94,7 +98,7 @@ def _without_times(content: StreamContent) -> StreamContent:
 
 
 def _elements(content: Content) -> object:
-    """What is in a value, with its type."""
+    """Return a value's type and its elements, in a canonical order."""
     elements = content.elements
     if content.kind == HASH:
         return content.kind, sorted(zip(elements[::2], elements[1::2], strict=True))
@@ -110,28 +114,34 @@ RULES: Final[dict[str, Rule]] = {
     **dict.fromkeys(("keys", "smembers", "hkeys", "hvals", "sinter", "sunion", "sdiff"), _in_any_order),
     "hgetall": _pairs_in_any_order,
     **dict.fromkeys(("randomkey", "srandmember", "hrandfield", "zrandmember", "spop"), _of_the_same_shape),
-    **dict.fromkeys(("xinfo", "xpending"), _idle_as_long),
+    **dict.fromkeys(("xinfo", "xpending"), _same_but_for_times),
     **dict.fromkeys(("scan", "hscan", "sscan", "zscan"), _scanned),
     **dict.fromkeys(("incrbyfloat", "hincrbyfloat"), _nearly),
 }
-"""Commands whose replies depend on the time, on chance, or on an order that is nobody's."""
+"""Rules for the commands whose replies depend on the time, on randomness or on an unspecified order."""
 
 CORRECTED: Final = ("spop", "incrbyfloat", "hincrbyfloat")
-"""Writes that chance or digits are in: sent alone and never inside of MULTI, so that Redis can be made to have done what raftkv did."""
+"""Writes with random or rounded results. They are sent singly and outside MULTI, so that Redis can be corrected to
+match."""
 
-_NO_COUNT: Final = b"-ERR the number of keys cannot be told inside of a transaction\r\n"
-_NO_VISIT: Final = b"-ERR the keys cannot be visited inside of a transaction\r\n"
+_NO_COUNT: Final = b"-ERR the keys cannot be counted inside a transaction\r\n"
+_NO_VISIT: Final = b"-ERR the keys cannot be scanned inside a transaction\r\n"
 IN_TRANSACTIONS: Final = {"dbsize": _NO_COUNT, "keys": _NO_VISIT, "scan": _NO_VISIT, "randomkey": _NO_VISIT}
-"""What raftkv answers there instead of visiting all keys while an entry of the log is applied."""
+"""raftkv's replies inside a transaction, where it refuses to visit all keys."""
 
 COUNTS_AS_CHANGE: Final = ("flushall", "flushdb")
-"""In raftkv they change also those keys that were not there, for whoever watches them: not sent while somebody watches."""
+"""In raftkv these also trigger WATCH for missing keys, so they are not sent while any client is watching."""
 
 _OF_THE_NODE: Final = (
-    "tells of the node, or changes what it does: tests/router/commands/test_dispatch_against_redis.py compares it"
+    "reports on the node or configures it: tests/router/commands/test_dispatch_against_redis.py compares it"
 )
-_MESSAGES: Final = "other connections are told, and the count is of one node: tests/router/test_two_clients_against_redis.py compares it"
-_SCRIPTS: Final = "few are known: tests/router/commands/test_transactions_against_redis.py and tests/kv/commands/test_known_scripts_against_redis.py"
+_MESSAGES: Final = (
+    "pushes to other connections, and counts per node: tests/router/test_two_clients_against_redis.py compares it"
+)
+_SCRIPTS: Final = (
+    "only known scripts run: tests/router/commands/test_transactions_against_redis.py and "
+    "tests/kv/commands/test_known_scripts_against_redis.py"
+)
 
 
 def _each(*names: str, reason: str) -> dict[str, str]:
@@ -140,7 +150,8 @@ def _each(*names: str, reason: str) -> dict[str, str]:
 
 NOT_SENT: Final[dict[str, str]] = {
     **_each(
-        "acl auth bgrewriteaof bgsave client cluster command config debug function hello info lastsave latency memory module object",
+        "acl auth bgrewriteaof bgsave client cluster command config debug function hello info lastsave",
+        "latency memory module object",
         "monitor readonly readwrite replicaof role save shutdown slaveof slowlog time wait",
         reason=_OF_THE_NODE,
     ),
@@ -149,55 +160,54 @@ NOT_SENT: Final[dict[str, str]] = {
         reason=_MESSAGES,
     ),
     **_each("eval evalsha script", reason=_SCRIPTS),
-    **_each("delex digest", reason="newer than the Redis that judges: tests/kv/commands/test_strings.py"),
+    **_each("delex digest", reason="newer than the reference Redis: tests/kv/commands/test_strings.py"),
     **_each(
         "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",
-        reason="newer than the Redis that judges: tests/kv/commands/test_field_expiry.py",
+        reason="newer than the reference Redis: tests/kv/commands/test_field_expiry.py",
     ),
     **_each(
-        "raftkv.ack raftkv.change raftkv.exec raftkv.index raftkv.once raftkv.read raftkv.revisions raftkv.session raftkv.status"
-        " raftkv.transfer",
+        "raftkv.ack raftkv.change raftkv.exec raftkv.index raftkv.once raftkv.read raftkv.revisions",
+        "raftkv.session raftkv.status raftkv.transfer",
         reason="Redis has none",
     ),
-    **_each("quit reset", reason="ends what the comparison follows: tests/router/commands/test_dispatch.py"),
+    **_each("quit reset", reason="resets the connection: tests/router/commands/test_dispatch.py"),
 }
-"""Commands that no sequence has, and who looks at them instead."""
+"""The commands that the random sequences omit, with the reason and the test that covers them."""
 
 
-def is_of_chance(request: Request) -> bool:
-    """Whether what a request tells or leaves behind is a matter of Redis's own clock, hash seed or leisure, or a text for people."""
+def is_nondeterministic(request: Request) -> bool:
+    """Return whether a request's result depends on Redis's clock, hash seed or internal choices, or is help text."""
     words = [word.lower() for word in request[1:]]
     after = dict(itertools.pairwise(words))
     match name_of(request):
-        case "xadd" | "xtrim":  # `*` is the time, and by `~` as much is cut as is convenient
+        case "xadd" | "xtrim":  # `*` depends on the time, and `~` lets Redis choose how much to trim
             return b"*" in words or b"~" in words
         case "xgroup" | "xinfo":
             return words[:1] == [b"help"]
-        case "scan" | "hscan" | "sscan" | "zscan" as name:  # a cursor that nobody was given is anywhere
+        case "scan" | "hscan" | "sscan" | "zscan" as name:  # an invented cursor can point anywhere
             return any(word != b"0" and word.lstrip(b"+-").isdigit() for word in words[name != "scan" :][:1])
-        case "sort" | "sort_ro":  # elements of a set that weigh the same come in any order
+        case "sort" | "sort_ro":  # set members of equal weight come in any order
             return b"by" in after
-        case "bitfield":  # what is too far below a field overflows in C, and Redis then takes it for too large
+        case "bitfield":  # Redis overflows in C here, and saturates to the maximum
             return b"sat" in words and b"-9223372036854775808" in words
-        case "set":  # what begins too late is counted by DBSIZE until somebody comes upon it
+        case "set":  # DBSIZE counts an already expired key until Redis notices it
             return b"1" in (after.get(b"exat"), after.get(b"pxat"))
     return False
 
 
 def name_of(request: Request) -> str:
-    """The name of a command, as the tables have it; what is no command has none."""
+    """Return the command's name as in the tables, or "" for an unknown command."""
     spec = find_spec(request[0]) if request else None
     return "" if spec is None else spec.name
 
 
 def agree(request: Request, expected: Wire, got: Wire, *, inside: bool = False) -> bool:
-    """Whether the reply of Redis to `request`, `inside` of a transaction or not, and raftkv's are the same as far as they must be."""
+    """Return whether Redis's reply `expected` and raftkv's reply `got` agree. `inside` says that they are part of
+    EXEC's reply."""
     name = name_of(request)
     if inside and name in IN_TRANSACTIONS and not expected.is_error:
         return got.raw == IN_TRANSACTIONS[name]
-    if (
-        expected.is_error and got.is_error
-    ):  # those of writes are part of the state, which is text: what is none is marked so
+    if expected.is_error and got.is_error:  # errors of writes are stored as text, with invalid UTF-8 replaced
         return expected.raw.decode(errors="replace") == got.raw.decode(errors="replace")
     rule = RULES.get(name)
     if rule is None or expected.is_error or got.is_error or expected.raw == got.raw:
@@ -206,7 +216,7 @@ def agree(request: Request, expected: Wire, got: Wire, *, inside: bool = False) 
 
 
 def corrections(request: Request, expected: Wire, got: Wire) -> list[list[bytes]]:
-    """What makes Redis have done what raftkv did with one of `CORRECTED`."""
+    """Return the requests that bring Redis to raftkv's state after one of the `CORRECTED` commands."""
     if got.is_error or expected.raw == got.raw:
         return []
     match name_of(request):

@@ -1,7 +1,7 @@
-"""Random requests, right and wrong, to every command that raftkv and the judge both know.
+"""Generates random requests, valid and invalid, for every command that both raftkv and the reference Redis know.
 
-How a command is called is nobody's to write down here: the judge tells the arguments of its commands (COMMAND DOCS), and what raftkv has is
-in its table. So a command that is new in raftkv joins by itself. Here is only what a sensible argument of a name or type looks like.
+The syntax comes from Redis's COMMAND DOCS and the list of commands from raftkv's table, so a new command is covered
+automatically. This module only defines plausible values for each argument name and type.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 from msgspec import Struct
 
 from raftkv.kv.command import Spec
-from tests.conformance.differences import NOT_SENT, is_of_chance
+from tests.conformance.differences import NOT_SENT, is_nondeterministic
 from tests.kv.commands import test_against_redis as strings
 from tests.kv.commands import test_hashes_and_sets_against_redis as hashes_and_sets
 from tests.kv.commands import test_sorted_sets_against_redis as sorted_sets
@@ -31,9 +31,9 @@ KEYS: Final[dict[str, Words]] = {
     "sorted-set": [b"z1", b"z2", b"z3", b"m1"],
     "stream": [b"x1", b"x2"],
 }
-"""The keys that a group of commands mostly uses."""
+"""The keys that each command group usually uses."""
 COUNTS: Final = [b"p1", b"p2", b"p3"]
-"""Those of HyperLogLogs, which nothing else touches: Redis keeps in them what PFCOUNT has answered."""
+"""The keys of HyperLogLogs. No other command touches them, because Redis caches PFCOUNT's result in the value."""
 ALL_KEYS: Final = sorted({key for keys in KEYS.values() for key in keys} | {b"nothing"})
 
 VALUES: Final = [b"1", b"x", b"", b"-7", b"\r\n\x00", b"9223372036854775807", b"1.5", b"abcabc"]
@@ -41,15 +41,34 @@ NUMBERS: Final = [b"0", b"1", b"-1", b"2", b"-2", b"3", b"5", b"100"]
 LARGE_NUMBERS: Final = [*NUMBERS, b"255", b"-129", b"9223372036854775807", b"-9223372036854775808"]
 FIELDS: Final = [b"0", b"3", b"8", b"77", b"#0", b"#2", b"#-1", b"-1"]
 FIELD_TYPES: Final = [b"u1", b"u4", b"i8", b"u8", b"i13", b"u63", b"i64", b"u64", b"i0"]
-"""Where BITFIELD finds an integer, and how it is written."""
+"""The offsets (above) and types of BITFIELD."""
 ENDS: Final = [*NUMBERS, b"(1", b"[m", b"-", b"+"]
 LIFETIMES: Final = [b"100000000", b"200000000", b"0", b"-5"]
 MOMENTS: Final = [b"9999999999999", b"3000000000000", b"1", b"-5"]
 TIMEOUTS: Final = [b"0.01", b".01", b"0x1p-7"]
-"""Short ones: nobody comes to end the waiting."""
+"""Timeouts are short, because no other client will unblock the request."""
 WRONG_TIMEOUTS: Final = [b"x", b"", b"-1", b"nan", b"inf", b"1e400", b" 1"]
-WILD: Final = [b"x", b"", b"junk", b"\r\n", b"9223372036854775807", b"9223372036854775808", b"-9223372036854775808", b"01", b" 1", b"1.5",
-               b"nx", b"GET", b"count", b"withscores", b"limit", b"(1", b"[a", b"4294967296", b"nan"]  # fmt: skip
+WILD: Final = [
+    b"x",
+    b"",
+    b"junk",
+    b"\r\n",
+    b"9223372036854775807",
+    b"9223372036854775808",
+    b"-9223372036854775808",
+    b"01",
+    b" 1",
+    b"1.5",
+    b"nx",
+    b"GET",
+    b"count",
+    b"withscores",
+    b"limit",
+    b"(1",
+    b"[a",
+    b"4294967296",
+    b"nan",
+]
 
 BY_NAME: Final[dict[str, Words]] = {
     "seconds": LIFETIMES,
@@ -75,7 +94,7 @@ BY_NAME: Final[dict[str, Words]] = {
     **dict.fromkeys(("consumer", "consumername"), stream_groups.CONSUMERS),
     "min-idle-time": [b"0", b"0", b"-1", b"9000000000000000"],
 }
-"""What arguments of some names are, where their type does not say enough."""
+"""Values for arguments whose type is not specific enough, by argument name."""
 
 
 def _ends(commands: str, arguments: str) -> list[tuple[str, str]]:
@@ -106,7 +125,7 @@ BY_NAME_IN: Final[dict[tuple[str, str], Words]] = {
     **dict.fromkeys(_ends("xack xclaim xgroup xsetid", "id last-id max_deleted_entry_id"), streams.IDS),
     **dict.fromkeys(_ends("xpending xautoclaim", "start end"), streams.BOUNDS),
 }
-"""The same in single commands."""
+"""Like `BY_NAME`, by command and argument name."""
 BY_TYPE: Final[dict[str, Words]] = {
     "string": VALUES,
     "integer": NUMBERS,
@@ -117,7 +136,7 @@ BY_TYPE: Final[dict[str, Words]] = {
 
 
 class Argument(Struct, frozen=True):
-    """One argument as the judge tells it."""
+    """One argument, as COMMAND DOCS describes it."""
 
     name: str
     type: str
@@ -126,48 +145,46 @@ class Argument(Struct, frozen=True):
     arguments: tuple[Argument, ...] = ()
 
 
-def described(told: object) -> Argument:
-    """An argument out of a reply to COMMAND DOCS, in RESP2."""
-    fields = _fields(told)
+def described(doc: object) -> Argument:
+    """Parse one argument from a RESP2 reply to COMMAND DOCS."""
+    fields = _fields(doc)
     inner, flags, token = fields.get("arguments", []), fields.get("flags", []), fields.get("token", b"")
     if not isinstance(inner, list) or not isinstance(flags, list) or not isinstance(token, bytes):
-        raise TypeError(f"no argument: {told!r}")
+        raise TypeError(f"no argument: {doc!r}")
     name, kind = (_text(fields[key]) for key in ("name", "type"))
     return Argument(name, kind, token, tuple(map(_text, flags)), tuple(map(described, inner)))
 
 
 def arguments_of(docs: object) -> dict[str, tuple[Argument, ...]]:
-    """By the name of a command, its arguments, out of the reply to COMMAND DOCS. Those of a container are one of its commands with what
-    that takes."""
+    """Parse the reply to COMMAND DOCS into each command's arguments. A container gets a choice among its
+    subcommands."""
     found = {}
-    for name, told in _fields(docs).items():
-        fields = _fields(told)
+    for name, doc in _fields(docs).items():
+        fields = _fields(doc)
         arguments = fields.get("arguments", [])
         if isinstance(arguments, list):
             found[name] = tuple(map(described, arguments))
         if "subcommands" in fields:
             inner = arguments_of(fields["subcommands"])
-            blocks = [
-                Argument(each, "block", each.partition("|")[2].encode(), (), told) for each, told in inner.items()
-            ]
+            blocks = [Argument(each, "block", each.partition("|")[2].encode(), (), doc) for each, doc in inner.items()]
             found[name] = (Argument("subcommand", "oneof", arguments=tuple(blocks)),)
     return found
 
 
-def _fields(told: object) -> dict[str, object]:
-    if not isinstance(told, list):
-        raise TypeError(f"no map: {told!r}")
-    return {_text(name): value for name, value in zip(told[::2], told[1::2], strict=True)}
+def _fields(doc: object) -> dict[str, object]:
+    if not isinstance(doc, list):
+        raise TypeError(f"no map: {doc!r}")
+    return {_text(name): value for name, value in zip(doc[::2], doc[1::2], strict=True)}
 
 
-def _text(told: object) -> str:
-    if not isinstance(told, bytes):
-        raise TypeError(f"no text: {told!r}")
-    return told.decode()
+def _text(doc: object) -> str:
+    if not isinstance(doc, bytes):
+        raise TypeError(f"no text: {doc!r}")
+    return doc.decode()
 
 
 class Grammar:
-    """Requests to the commands of `specs`, as `arguments` tells how they are called."""
+    """Generates requests for the commands in `specs`, with the syntax in `arguments`."""
 
     def __init__(self, specs: Sequence[Spec], arguments: dict[str, tuple[Argument, ...]]) -> None:
         self.specs = [spec for spec in specs if spec.name not in NOT_SENT and spec.name in arguments]
@@ -178,7 +195,7 @@ class Grammar:
         self._weights = [len(specs) ** 0.5 * _WEIGHTS.get(group, 1.0) for group, specs in self._groups.items()]
 
     def piece(self, rng: random.Random) -> list[Words]:
-        """What a client sends in one piece: a few requests, sometimes a transaction, or a part of one."""
+        """Return one pipeline: a few requests, sometimes a transaction or part of one."""
         requests = [self.request(rng) for _ in range(rng.choice([1, 1, 1, 2, 3, 6]))]
         shape = rng.random()
         if shape < 0.06:
@@ -191,7 +208,7 @@ class Grammar:
         return requests
 
     def request(self, rng: random.Random) -> Words:
-        """A request of any kind, now and then a wrong one, or to no command at all."""
+        """Return a request for any command; occasionally an invalid one, or an unknown command."""
         if rng.random() < 0.01:
             return rng.choice([[b"nonsense"], [b"nonsense", b"a\r\nb", b"c"], [b""], [b"watch", rng.choice(ALL_KEYS)]])
         [specs] = rng.choices(list(self._groups.values()), self._weights)
@@ -201,8 +218,8 @@ class Grammar:
         return self.request_to(rng, spec)
 
     def request_to(self, rng: random.Random, spec: Spec) -> Words:
-        """A request to one command that Redis always answers alike, now and then a wrong one."""
-        while is_of_chance(made := self._request_to(rng, spec)):
+        """Return a request for `spec` to which Redis replies deterministically; occasionally an invalid one."""
+        while is_nondeterministic(made := self._request_to(rng, spec)):
             pass
         return made
 
@@ -228,7 +245,7 @@ class Grammar:
         return words
 
     def _one(self, rng: random.Random, spec: Spec, argument: Argument) -> Words:
-        """An argument that is there, perhaps several times."""
+        """Generate one argument, repeated if it allows that."""
         times = rng.choice([1, 1, 2, 4]) if "multiple" in argument.flags else 1
         words: Words = []
         for _ in range(times):
@@ -261,12 +278,12 @@ class Grammar:
 
 
 _RARE: Final = ("flushall", "flushdb")
-"""After them there is nothing to ask about. Those that wait are rare too: they take the time of many."""
+"""These are sent rarely, because they leave no data to query. So are blocking commands, which are slow."""
 _WEIGHTS: Final = {"connection": 0.3, "server": 0.3, "transactions": 0.2}
 
 
 def mutated(rng: random.Random, words: Words) -> Words:
-    """The request with one argument too few, one too many, or another one."""
+    """Return the request with one argument removed, added or replaced."""
     at = rng.randint(1, len(words))
     match rng.randrange(3):
         case 0:
@@ -278,7 +295,7 @@ def mutated(rng: random.Random, words: Words) -> Words:
 
 
 def with_short_timeout(rng: random.Random, spec: Spec, words: Words) -> Words:
-    """A request that waits for a moment only, if at all."""
+    """Return the request changed so that it blocks only briefly, if at all."""
     if spec.name in ("xread", "xreadgroup"):
         at = next((at + 1 for at, word in enumerate(words) if word.lower() == b"block"), 0)
         return [*words[:at], b"10", *words[at + 1 :]] if 0 < at < len(words) else words

@@ -1,13 +1,13 @@
-"""The judge can tell: replies that are not the same are not taken for the same, whatever the tables allow."""
+"""The comparison rules still detect replies that really differ."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.conformance.differences import agree, corrections, is_of_chance
+from tests.conformance.differences import agree, corrections, is_nondeterministic
 from tests.conformance.wire import Wire, parse
 
-NO_COUNT = "-ERR the number of keys cannot be told inside of a transaction"
+NO_COUNT = "-ERR the keys cannot be counted inside a transaction"
 
 
 def wire(text: str) -> Wire:
@@ -64,7 +64,7 @@ def test_what_need_not_be_the_same_bytes_agrees(request_: str, expected: str, go
 
 
 @pytest.mark.parametrize(("request_", "expected", "got"), OTHERS)
-def test_what_differs_is_told(request_: str, expected: str, got: str) -> None:
+def test_differences_are_detected(request_: str, expected: str, got: str) -> None:
     """Another value, kind, order or error does not agree, nor does an error with what is none."""
     assert not agree(request_.encode().split(), wire(expected), wire(got))
 
@@ -97,7 +97,9 @@ def test_what_redis_leaves_to_chance_is_not_asked() -> None:
         "get *",
         "hscan k 0",
     )
-    assert [is_of_chance(request.encode().split()) for request in (*chance, *certain)] == [True] * 8 + [False] * 7
+    assert [is_nondeterministic(request.encode().split()) for request in (*chance, *certain)] == [True] * 8 + [
+        False
+    ] * 7
 
 
 def test_redis_is_made_to_have_drawn_the_same() -> None:

@@ -1,7 +1,7 @@
-"""Random sequences of requests, over sockets, to a real redis-server and to a cluster of three real nodes: the same bytes come back.
+"""Random request sequences get the same bytes from a real redis-server and from a real three-node cluster.
 
-Three clients, one at each node, one of which leads, ask in RESP2 or RESP3, alone and in pipelines, in and out of MULTI and WATCH, right
-and wrong. Where raftkv differs on purpose is in `differences`; how requests are made, in `grammar`.
+Three clients, one per node, send valid and invalid requests in RESP2 or RESP3, singly and pipelined, inside and outside
+MULTI and WATCH. `differences` lists the intended differences, and `grammar` generates the requests.
 
 ``RAFTKV_SEQUENCES=5 pytest tests/conformance`` runs five times as many sequences.
 """

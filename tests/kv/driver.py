@@ -1,4 +1,5 @@
-"""Drives a `KvMachine` the way a node does: requests in, one batch an entry, replies out."""
+"""Drives a `KvMachine` as a node would: parses requests, applies each call's writes as one entry, and returns the
+replies."""
 
 from __future__ import annotations
 
@@ -18,43 +19,44 @@ from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 
 Request = str | Sequence[bytes]
-"""A request as text, split at spaces, or as its arguments."""
+"""A request, either as text to split at spaces or as a list of arguments."""
 
 LogEntry = tuple[bool, bytes]
-"""Whether it is a batch, and its payload."""
+"""Whether the entry is a batch (otherwise a configuration), and its payload."""
 
 SESSION = b"driver's session"
 START_MS = 1_700_000_000_000
 
 
 def arguments(request: Request) -> list[bytes]:
-    """The arguments of a request."""
+    """Convert a request to its list of arguments."""
     return [part.encode() for part in request.split()] if isinstance(request, str) else list(request)
 
 
 def empty_store() -> ModelStore:
-    """A model store with nothing in it."""
+    """Return an empty in-memory store."""
     return ModelStore(SimDisk(random.Random(0)), "store")
 
 
 def group(session: bytes, first: int, requests: Iterable[Request], floor: int = 0) -> SessionBatch:
-    """A group of writes."""
+    """Parse `requests` into a session batch."""
     commands = [parse_request(arguments(request)) for request in requests]
     return SessionBatch(0, session, first, floor, len(commands), encode_commands(commands))
 
 
 def batch(groups: list[SessionBatch], stamp_ms: int, version: int = MACHINE_VERSION) -> bytes:
-    """The payload of an entry."""
+    """Encode session batches as the payload of an entry."""
     return encode_batch(Batch(FORMAT_VERSION, version, stamp_ms, groups))
 
 
 def rows_of(store: Store) -> list[tuple[bytes, bytes]]:
-    """Every row of a store."""
+    """Return every row of a store."""
     return list(store.scan(b"", b"\xff" * 9))
 
 
 class Driver:
-    """One machine and one session of one client. `now_ms` is the stamp of the next batch, and `version` its machine version."""
+    """A state machine with one session. `now_ms` is the timestamp of the next batch, and `version` its
+    machine version."""
 
     def __init__(
         self,
@@ -72,18 +74,18 @@ class Driver:
         self.log: list[LogEntry] = []
 
     def apply(self, payload: bytes) -> Applied:
-        """Apply a batch after all other entries."""
+        """Apply a batch as the next entry."""
         applied = self.machine.apply(self.machine.applied_index + 1, 1, payload)
         self.log.append((True, payload))
         return applied
 
     def configure(self, configuration: bytes) -> None:
-        """Apply a configuration after all other entries."""
+        """Apply a configuration as the next entry."""
         self.machine.apply_empty(self.machine.applied_index + 1, 1, configuration)
         self.log.append((False, configuration))
 
     def follow(self, log: Sequence[LogEntry]) -> None:
-        """Apply those entries of `log` that are not applied yet."""
+        """Apply the entries of `log` that have not been applied yet."""
         for is_batch, payload in log[self.machine.applied_index :]:
             if is_batch:
                 self.apply(payload)
@@ -91,11 +93,11 @@ class Driver:
                 self.configure(payload)
 
     def groups(self, *groups: SessionBatch, stamp_ms: int | None = None) -> list[SessionBatchReplies]:
-        """Apply one batch of groups."""
+        """Apply session batches as one entry, and return their results."""
         return self.apply(batch(list(groups), self.now_ms if stamp_ms is None else stamp_ms, self.version)).groups
 
     def write(self, *requests: Request) -> list[Reply]:
-        """Apply writes in one batch; the replies to them."""
+        """Apply `requests` as one entry, and return their replies."""
         sent = group(self.session, self.next, requests, floor=self.next - 1)
         self.next += len(requests)
         [answer] = self.groups(sent)
@@ -104,26 +106,26 @@ class Driver:
         return answer.replies
 
     def pass_ms(self, ms: int) -> None:
-        """Time passes, and a batch without commands says so."""
+        """Advance the log clock by `ms`, with an empty batch."""
         self.now_ms += ms
         self.groups()
 
     def age_ms(self, ms: int) -> None:
-        """Sessions grow so much older: time passes in steps that their clock follows."""
+        """Advance the session clock by `ms`, in steps small enough for it to follow."""
         while ms > 0:
             step = min(ms, LIMITS.advance_ms)
             self.pass_ms(step)
             ms -= step
 
     def read(self, request: Request) -> Reply:
-        """The reply to a read, which fails for no reason of its own."""
+        """Execute a read and return its reply. Re-raises an unexpected exception of the command."""
         reply = self.machine.read(parse_request(arguments(request)))
         if self.machine.faults:
             raise self.machine.faults.pop()
         return reply
 
     def run(self, request: Request) -> Reply:
-        """The reply to any request, as a client sees it."""
+        """Execute any request, and return the reply that a client would see."""
         try:
             command = parse_request(arguments(request))
         except CommandError as error:

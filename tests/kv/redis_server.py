@@ -1,4 +1,4 @@
-"""A real redis-server to compare with, if one is installed: on a socket of its own, with one database, keeping nothing."""
+"""Runs a real redis-server for comparisons: on a private Unix socket, with one database and no persistence."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from raftkv.kv.replies import NO_ARRAY, OK, Failure, Reply, Simple
 
 
 class RedisServer:
-    """One server, with `options` besides, and one connection to it."""
+    """A redis-server process, started with the extra `options`, and one connection to it."""
 
     def __init__(self, directory: Path, *options: str) -> None:
         program = shutil.which("redis-server")
@@ -23,7 +23,7 @@ class RedisServer:
         self.path = path = directory / "socket"
         fixed = f"--port 0 --unixsocket {path} --databases 1 --appendonly no --dir {directory} --save".split()
         self._process = subprocess.Popen([program, *fixed, "", *options], stdout=subprocess.PIPE)
-        # The server says when it accepts connections; until then there is nothing to connect to.
+        # Wait until the server logs that it accepts connections.
         for line in self._process.stdout or ():
             if b"ready to accept connections at" in line or b"The server is now ready" in line:
                 break
@@ -38,16 +38,16 @@ class RedisServer:
         return made
 
     def connection(self) -> RawConnection:
-        """Another connection, which gives replies as they are on the wire."""
+        """Open another connection, which returns raw reply bytes."""
         return RawConnection(self._connect())
 
     def ask(self, args: Sequence[bytes]) -> Reply:
-        """The reply to one request, of those that RESP2 has."""
+        """Send one request, and return its RESP2 reply as a `Reply`."""
         reply, raw = self._ask(args)
         return plain(reply, raw)
 
     def wire(self, args: Sequence[bytes]) -> bytes:
-        """The reply to one request, as it came."""
+        """Send one request, and return the raw bytes of its reply."""
         return self._ask(args)[1]
 
     def _ask(self, args: Sequence[bytes]) -> tuple[object, bytes]:
@@ -71,7 +71,7 @@ class RedisServer:
 
 
 class RawConnection:
-    """One connection to a server. A context manager, which closes it."""
+    """A connection that returns raw reply bytes. Use it as a context manager."""
 
     def __init__(self, made: socket.socket) -> None:
         self._socket = made
@@ -83,7 +83,7 @@ class RawConnection:
         self._socket.close()
 
     def ask(self, *requests: Sequence[bytes]) -> bytes:
-        """The bytes of the replies to some requests, sent in one piece."""
+        """Send `requests` as one pipeline, and return the bytes of all replies."""
         self._socket.sendall(
             b"".join(
                 b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%s\r\n" % (len(arg), arg) for arg in args)
@@ -103,7 +103,7 @@ class RawConnection:
 
 
 def plain(reply: object, raw: bytes) -> Reply:
-    """What hiredis read, in our terms. `raw` tells a status from a bulk string, and one nil from the other."""
+    """Convert a hiredis result to a `Reply`. `raw` distinguishes simple from bulk strings, and the two kinds of nil."""
     if isinstance(reply, RuntimeError):
         code, _, message = raw[1:].split(b"\r\n")[0].decode("utf-8", "surrogateescape").partition(" ")
         return Failure(code, message)

@@ -1,6 +1,6 @@
-"""Replays a fixed history and writes what came of it: run in processes with different hash seeds, to compare.
+"""Replays a fixed history and prints the resulting state, so that processes with different hash seeds can be compared.
 
-`python -m tests.kv.replay <model|rocks> <directory>` writes one line for the digest and one for each row.
+`python -m tests.kv.replay <model|rocks> <directory>` prints the digest, and then one line per row.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from raftkv.storage.state.rocksdb import RocksStore
 from tests.kv.driver import START_MS, Driver, Request, empty_store, group, rows_of
 
 LIMITS = Limits(age_ms=30_000)
-"""Sessions that age within the few batches of the history."""
+"""Limits under which sessions expire within the short history."""
 
 
 def request(rng: random.Random) -> Request:
-    """A random write."""
+    """Return a random write."""
     key = f"key{rng.randrange(60)}"
     choices = [
         f"set {key} {rng.randrange(100)}",
@@ -37,7 +37,7 @@ def request(rng: random.Random) -> Request:
 
 
 def string_request(rng: random.Random, key: str) -> str:
-    """A random write about strings."""
+    """Return a random write to strings."""
     number = rng.randrange(100)
     choices = [
         f"incrbyfloat {key} {rng.choice(['0.1', '-1.25', '1e-17', '3e20'])}",
@@ -57,7 +57,7 @@ def string_request(rng: random.Random, key: str) -> str:
 
 
 def hash_request(rng: random.Random, key: str) -> str:
-    """A random write about a hash."""
+    """Return a random write to a hash."""
     name = f"f{rng.randrange(9)}"
     choices = [
         f"hset {key} {name} {rng.randrange(9)} f{rng.randrange(9)} v",
@@ -70,7 +70,7 @@ def hash_request(rng: random.Random, key: str) -> str:
 
 
 def set_request(rng: random.Random, key: str) -> str:
-    """A random write about sets."""
+    """Return a random write to sets."""
     member, other = f"m{rng.randrange(9)}", f"key{rng.randrange(60)}"
     choices = [
         f"sadd {key} {member} m{rng.randrange(9)}",
@@ -84,7 +84,7 @@ def set_request(rng: random.Random, key: str) -> str:
 
 
 def stream_request(rng: random.Random, key: str) -> str:
-    """A write to a stream, or to one of its groups."""
+    """Return a random write to a stream or its consumer group."""
     member = f"{key} g c{rng.randrange(3)}"
     choices = [
         f"xadd {key} * f v",
@@ -99,7 +99,7 @@ def stream_request(rng: random.Random, key: str) -> str:
 
 
 def key_request(rng: random.Random, key: str) -> str:
-    """A random write about keys of any type."""
+    """Return a random write to keys of any type."""
     other = f"key{rng.randrange(60)}"
     while other == key:
         other = f"key{rng.randrange(60)}"
@@ -116,7 +116,7 @@ def key_request(rng: random.Random, key: str) -> str:
 
 
 def history(driver: Driver, entries: int = 150, seed: int = 7) -> None:
-    """Apply entries of every kind: several sessions, groups sent again, gaps, time that passes, sessions that age."""
+    """Apply a varied history: several sessions, retries, gaps, clock jumps, session expiry and configurations."""
     rng = random.Random(seed)
     sessions = [b"session %08d" % number for number in range(6)]
     following = dict.fromkeys(sessions, 1)
@@ -137,7 +137,7 @@ def history(driver: Driver, entries: int = 150, seed: int = 7) -> None:
 
 
 def main() -> None:
-    """Replay and report."""
+    """Replay the history and print the state."""
     store: Store = RocksStore(Path(sys.argv[2]) / "live") if sys.argv[1] == "rocks" else empty_store()
     driver = Driver(store, LIMITS)
     history(driver)

@@ -1,4 +1,4 @@
-"""Absolute times mean the wall clock, however far the log's clock is from it."""
+"""Absolute times refer to the wall clock, however far the log clock is from it."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""No command costs out of proportion to what it asks for: counted in rows and bytes, never in time."""
+"""A command's cost is proportional to what it requests. Costs are measured in rows and bytes, never in time."""
 
 from __future__ import annotations
 
@@ -151,7 +151,7 @@ def test_one_command_that_deletes_many_long_values_is_bounded(monkeypatch: pytes
 
 
 @pytest.mark.long
-def test_who_reads_many_long_values_does_so_beside_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reading_many_long_values_leaves_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     """As who visits many elements."""
     driver = Driver()
     driver.write(*[[b"set", b"k%d" % number, bytes(LONG)] for number in range(100)])
@@ -247,7 +247,7 @@ def test_a_long_read_ends(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Also one that names a large set again and again: others wait for its thread."""
     monkeypatch.setattr(state_machine, "MAX_BACKGROUND_READ_STEPS", 20_000)
     driver = large(3000)
-    assert driver.run(text) == Failure("ERR", "the command takes too long; ask for less")
+    assert driver.run(text) == Failure("ERR", "the read exceeds the work limit for one command; request less data")
     assert isinstance(driver.run("sinter s t"), SetReply)
 
 
@@ -354,7 +354,7 @@ TOO_MUCH = (
 
 
 @pytest.mark.parametrize("text", TOO_MUCH.split("|"))
-def test_who_would_visit_too_much_is_refused_before_he_begins(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+def test_a_command_that_would_visit_too_much_is_refused_early(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Where it is known how much it will be."""
     driver = large(500)
     monkeypatch.setattr(keyspace, "ELEMENTS_PER_COMMAND", 100)

@@ -1,4 +1,4 @@
-"""Replicas that apply the same entries hold the same state: whatever the process, the store, the restarts and the crashes."""
+"""Replicas that apply the same entries reach the same state, across processes, stores, restarts and crashes."""
 
 from __future__ import annotations
 

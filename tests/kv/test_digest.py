@@ -1,4 +1,4 @@
-"""The running digest, and the verdict on replicas that differ."""
+"""The running digest, and how diverged replicas are identified."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Expiry by the log's clock: at once for every command, in bounded steps for the rows, and never by anything local."""
+"""Expiry follows only the log clock: keys become invisible immediately, and their rows are deleted in bounded steps."""
 
 from __future__ import annotations
 
@@ -147,7 +147,7 @@ def history() -> list[LogEntry]:
     return driver.log
 
 
-def test_the_time_left_counts_from_the_clock_that_the_reader_is_told() -> None:
+def test_the_remaining_ttl_counts_from_the_time_given_to_the_read() -> None:
     """Between entries a leader may say what time it is; TTL and PTTL then count from there, and no key goes away by it."""
     driver = Driver()
     driver.write("set a 1 px 10000")

@@ -1,6 +1,6 @@
-"""What a client sends takes time for each of its bytes, and not for each pair of them.
+"""Parsing takes linear time in the length of an argument.
 
-There are no clocks here: each text is so long that a way through it that takes the square of its length would not end within minutes.
+Nothing is timed: each input is so long that a quadratic algorithm would run for many minutes.
 """
 
 from __future__ import annotations

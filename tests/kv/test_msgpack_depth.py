@@ -1,4 +1,4 @@
-"""How deeply encoded writes may be nested: found without recursion, and so shallow that every replica can read them."""
+"""The nesting depth of encoded writes is checked without recursion, and limited so that every replica can decode them."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def test_bytes_that_are_no_msgpack_are_no_error(data: bytes) -> None:
     assert not nested_deeper(data, len(data))
 
 
-def test_a_million_levels_are_told_at_once() -> None:
+def test_a_million_levels_are_detected_early() -> None:
     """Depth exhausts neither the stack nor memory: it is looked no further than it is asked about."""
     assert nested_deeper(b"\x91" * 1_000_000 + b"\xc0", MAX_NESTING)
 

@@ -1,7 +1,7 @@
-"""Each rule broken on purpose, and the suite's check that notices: a test that cannot fail proves nothing.
+"""Mutants of the state machine: each breaks one safety rule, and a check must catch it.
 
-The numbers are those of the hazards. A check is a function that passes with the real part and fails with the faulty double; the doubles
-break exactly one rule each and exist only here.
+A check is a function that passes with the real component and fails with the mutant. The mutants exist only in this
+file.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-"""The machine against the plainest model of it: a dictionary, a clock, and the rules of each command written out once more."""
+"""Property tests of the state machine against a simple model: a dictionary, a clock and a second implementation of each
+command."""
 
 from __future__ import annotations
 

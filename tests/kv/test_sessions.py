@@ -1,4 +1,4 @@
-"""Sessions: what is sent again is applied once and answered the same; nothing is applied after a gap; the table stays small."""
+"""Sessions: a retry is applied once and gets the same reply, nothing is applied after a gap, and the table is bounded."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Applying entries and answering reads: what commands do, what one entry is, and what happens when something goes wrong."""
+"""Applying entries and serving reads: command results, the atomicity of an entry, and failure handling."""
 
 from __future__ import annotations
 
@@ -253,7 +253,7 @@ class PreparingStore(CountingStore):
         return super().prepare(writes, clear)
 
 
-def test_the_write_of_many_rows_is_made_ready_in_a_turn_of_its_own() -> None:
+def test_a_write_of_many_rows_is_prepared_in_its_own_slice() -> None:
     """It may be another thread's, because it takes long. Until the last turn nobody sees any of it, and then all. Few rows need none."""
     keys = [f"k{number}" for number in range(1_000)]
     for count, turns in ((1, [ApplyPhase.WRITE]), (1_000, [ApplyPhase.COMPUTE, ApplyPhase.COMPUTE, ApplyPhase.WRITE])):
@@ -430,7 +430,7 @@ def test_an_entry_of_a_newer_program_is_refused() -> None:
         driver.machine.apply(1, 1, batch([], 0, version=3))
     with pytest.raises(UnknownFormat, match="upgrade"):
         driver.machine.apply(1, 1, encode_batch(Batch(2, 1, 0, [])))
-    with pytest.raises(InvariantBroken, match="not a batch"):
+    with pytest.raises(InvariantBroken, match="not a valid batch"):
         driver.machine.apply(1, 1, b"\xc1")
     assert driver.machine.applied_index == 0
     assert rows_of(driver.store) == []
@@ -545,7 +545,7 @@ def test_a_row_that_is_cut_off_is_never_an_answer(row: bytes, request_: str) -> 
         driver.run(request_)
 
 
-def test_reads_in_the_log_are_told_what_is_there_at_their_place() -> None:
+def test_logged_reads_see_the_state_at_their_position() -> None:
     """They change nothing, and the error of one leaves those after it in force."""
     driver = Driver()
     assert driver.write("get a", "set a 1", "get a", "hget a f", "incr a", "get a") == [
@@ -564,7 +564,7 @@ def test_long_replies_of_reads_in_the_log_are_counted(monkeypatch: pytest.Monkey
     assert replies[4] == OK
 
 
-def test_an_entry_may_take_several_turns() -> None:
+def test_an_entry_may_take_several_slices() -> None:
     """Applied in turns, an entry comes to the same as at once. Until its end everything is as before, and what is given up on the way has
     not happened."""
     requests = ["SETNX a 1", "RPUSH l x y", "INCR a", "SET b 2 PX 5", "LPOP l", "DEL a"]
@@ -603,7 +603,7 @@ def test_what_was_computed_from_another_state_is_not_written() -> None:
     assert rows_of(driver.store) == before
 
 
-def test_an_entry_of_sets_may_take_several_turns() -> None:
+def test_an_entry_of_sets_may_take_several_slices() -> None:
     """Where there are collections, which they may displace. They are quick, so that it is not asked after each whether a turn is over."""
     driver = Driver()
     driver.write("RPUSH l x")
@@ -614,7 +614,7 @@ def test_an_entry_of_sets_may_take_several_turns() -> None:
     assert len(list(going_on)) == 40 // 16 + 2
 
 
-def test_a_command_that_turns_out_to_take_long_is_begun_anew() -> None:
+def test_a_command_that_proves_slow_is_restarted() -> None:
     """The first turn is for the event loop, so it ends in the middle of a command. That leaves no trace, also where the command is part of
     another one, and elements of its own entry are those that take long."""
     pushes = [b"rpush", b"l", *(b"%d" % number for number in range(STEPS_PER_SLICE + 1))]

@@ -1,8 +1,8 @@
-"""One call of a scan over rows in the order of hashes: SCAN over keys, HSCAN, SSCAN and ZSCAN over elements.
+"""Cursor paging over rows in hash order: keys for SCAN, and elements for HSCAN, SSCAN and ZSCAN.
 
-A cursor is the upper 52 bits of the hash of the next name, so that it needs nothing kept on the node, means the same on every node, and
-fits where a program keeps numbers as floats. Names with the same 52 bits are always returned by the same call. A name that is there
-throughout is returned, and returned once.
+A cursor is the upper 52 bits of the next name's hash. It needs no state on the node, is valid on every node, and
+survives clients that store numbers as doubles. Names that share these 52 bits are always returned by the same call. A
+name that exists throughout a scan is returned exactly once.
 """
 
 from __future__ import annotations
@@ -22,22 +22,23 @@ from raftkv.kv.types.collection import Collection
 
 DEFAULT_COUNT: Final = 10
 MAX_COUNT: Final = 1000
-"""COUNT is a hint; more rows than this are not visited by one call."""
+"""COUNT is only a hint, and is capped at this many rows."""
 
 SMALL: Final = 128
-"""A collection of up to so many elements is gone through in one call, as in Redis."""
+"""A collection of up to this many elements is returned in one call, as in Redis."""
 
 MAX_STEPS: Final = 4 << 20
-"""One call stops when the bytes it has read and the steps of its pattern exceed this together, but visits one row at least."""
+"""A call stops once its bytes read plus its pattern-matching steps exceed this, but always visits at least one row."""
 
 MAX_PATTERN_BYTES: Final = 4096
 
 _MATCHED_SHIFT: Final = 9
-"""So many steps of a pattern, as a power of two, take as long as visiting an element."""
+"""2**9 pattern-matching steps cost as much as visiting one element."""
 
 _SHORT_PATTERN_BYTES: Final = 64
 _COMPILE_STEPS: Final = 15
-"""The work of compiling one byte of a longer pattern. Short ones are mostly found in the cache of regular expressions."""
+"""The work of compiling one byte of a longer pattern. Short ones are mostly found in the cache of
+regular expressions."""
 
 _BUCKET_BITS: Final = 52
 _BUCKET_SHIFT: Final = 64 - _BUCKET_BITS
@@ -46,7 +47,7 @@ _u64 = struct.Struct(">Q")
 
 
 class Options(Struct, frozen=True):
-    """What a scan was asked for besides its cursor; None for any."""
+    """The options of a scan. `pattern` and `of_type` are None if there is no such filter."""
 
     count: int = DEFAULT_COUNT
     pattern: bytes | None = None
@@ -54,11 +55,7 @@ class Options(Struct, frozen=True):
 
 
 def read_options(options: Sequence[bytes], *, typed: bool = False) -> Options:
-    """Read COUNT and MATCH; and TYPE, if the scan is `typed`.
-
-    Raises:
-        CommandError: they are something else.
-    """
+    """Parse COUNT and MATCH, and TYPE if `typed`. Raises `CommandError` for anything else."""
     count = DEFAULT_COUNT
     pattern: bytes | None = None
     kind: str | None = None
@@ -82,30 +79,26 @@ def read_options(options: Sequence[bytes], *, typed: bool = False) -> Options:
 
 
 def check_pattern(data: bytes) -> None:
-    """Check that a pattern is not too long.
-
-    Raises:
-        CommandError: it is.
-    """
+    """Raise `CommandError` if a pattern is too long."""
     if len(data) > MAX_PATTERN_BYTES:
         fail(f"pattern is longer than {MAX_PATTERN_BYTES} bytes")
 
 
 def first_hash(cursor: int) -> int | None:
-    """The hash from which a scan goes on; None when nothing is left."""
+    """Return the hash at which a scan resumes, or None if the cursor is past the end."""
     return None if cursor >> _BUCKET_BITS else cursor << _BUCKET_SHIFT
 
 
 def page(
     keys: Keyspace, rows: Iterable[tuple[bytes, bytes]], prefix_bytes: int, count: int, match: bytes | None
 ) -> tuple[bytes, list[tuple[bytes, bytes]]]:
-    """Go through `rows`, which are in the order of the hashes behind `prefix_bytes` of their names.
+    """Read one page of `rows`. Each row key is a prefix of `prefix_bytes`, a hash and a name.
 
     Returns:
-        The next cursor, and what was found: the names behind the hashes, and the values of the rows.
+        The next cursor, and the (name, value) pairs that match.
 
     Raises:
-        CommandError: a transaction would compare long names with a long pattern.
+        CommandError: inside a transaction, pattern matching exhausts the budget.
     """
     if match is not None:
         keys.work(len(match) if len(match) <= _SHORT_PATTERN_BYTES else _COMPILE_STEPS * len(match))
@@ -133,13 +126,14 @@ def page(
 def scan_elements(
     keys: Keyspace, collection: Collection, cursor: int, options: Sequence[bytes]
 ) -> tuple[bytes, list[tuple[bytes, bytes]]]:
-    """One call of HSCAN, SSCAN or ZSCAN. `options` are read only now: Redis looks at them when there is something to scan.
+    """Run one call of HSCAN, SSCAN or ZSCAN. `options` are parsed only here, because Redis ignores them for a missing
+    key.
 
     Returns:
-        The next cursor, and the names and values of elements.
+        The next cursor, and the (name, value) pairs of the elements.
 
     Raises:
-        CommandError: the options are not right.
+        CommandError: the options are invalid.
     """
     read = read_options(options)
     start = first_hash(cursor)

@@ -1,9 +1,11 @@
-"""Sums of decimal numbers, for INCRBYFLOAT and HINCRBYFLOAT: every replica comes to the same digits.
+"""Decimal arithmetic for INCRBYFLOAT and HINCRBYFLOAT, which gives the same digits on every replica.
 
-Numbers are taken as what they spell, their sum is exact, and is rounded to 17 digits behind the point, a half to the even digit. It is
-shown without an exponent and without zeros at its end. Redis does the same in the 80-bit floating point of its processor, which agrees
-for numbers of up to 17 digits or so, and shows the error of its binary rounding beyond that. Numbers are as large as Redis's: larger
-ones are no numbers, and neither are smaller ones than it can tell from 0. A number in hexadecimal, which Redis takes, is none here.
+The sum is exact, and is then rounded half-even to 17 decimal places and formatted without an exponent or trailing
+zeros. Redis uses the processor's 80-bit floating point instead. The results agree up to about 17 significant digits;
+beyond that Redis shows binary rounding errors.
+
+The accepted range is Redis's: numbers that would overflow or underflow its long double are invalid. Hexadecimal
+numbers, which Redis accepts, are invalid here.
 """
 
 from __future__ import annotations
@@ -15,24 +17,24 @@ from typing import Final
 from raftkv.kv.replies import fail
 
 MAX_DECIMAL_BYTES: Final = 5 * 1024 - 1
-"""Redis reads no longer number."""
+"""The longest number that Redis parses."""
 
 DIGITS_SHIFT: Final = 4
 """Computing and storing 2**4 digits is one step of work: a short argument such as 1e4000 makes thousands."""
 
 NOT_A_FLOAT: Final = "value is not a valid float"
 
-UNLIKE_REDIS: Final = "sums are exact, and shown without the error of binary rounding; a number in hexadecimal is none"
-"""What the table of commands says of those that add decimals."""
+UNLIKE_REDIS: Final = "sums are exact, without binary rounding errors; hexadecimal numbers are refused"
+"""The note in the command reference for commands that add decimals."""
 
 EXACT: Final = Context(prec=20_000, rounding=ROUND_HALF_EVEN, Emin=MIN_EMIN, Emax=MAX_EMAX, traps=[])
-"""Enough digits for the sum of any two numbers that are taken. Nothing here may use the context of the thread (as `abs` and `+` do), which
-is anybody's to change."""
+"""A context with enough precision for the sum of any two accepted numbers. Never use the thread's context here, as
+`abs` and `+` do: application code may change it."""
 
 _PLACES: Final = EXACT.create_decimal("1e-17")
 LARGEST: Final = EXACT.create_decimal((2**64 - 1) << (16383 - 63))
 _SMALLEST: Final = EXACT.divide(EXACT.create_decimal(1), EXACT.create_decimal(2**16446))
-"""Half of the smallest number of Redis's: what is not larger is nothing to it."""
+"""Half of the smallest long double. Redis rounds anything up to this to 0."""
 
 _DECIMAL: Final = re.compile(rb"[+-]?(?:[0-9]++(?:\.[0-9]*+)?|\.[0-9]++)(?:e[+-]?([0-9]++))?", re.IGNORECASE)
 _INFINITY: Final = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
@@ -40,7 +42,7 @@ _EXPONENT_DIGITS: Final = 6
 
 
 def parse_decimal(data: bytes) -> Decimal | None:
-    """The number that `data` spells, which may be infinite, or None."""
+    """Parse a number, which may be infinite. Return None if `data` is invalid."""
     if len(data) > MAX_DECIMAL_BYTES:
         return None
     if _INFINITY.fullmatch(data) is not None:
@@ -58,10 +60,10 @@ def parse_decimal(data: bytes) -> Decimal | None:
 
 
 def add_decimals(number: Decimal, amount: Decimal) -> bytes:
-    """The sum of two numbers, as a client is shown it.
+    """Add two numbers and format the sum.
 
     Raises:
-        CommandError: it is infinite.
+        CommandError: the sum is infinite or out of range.
     """
     total = EXACT.add(number, amount)
     if not total.is_finite() or total.copy_abs() > LARGEST:
@@ -70,6 +72,6 @@ def add_decimals(number: Decimal, amount: Decimal) -> bytes:
 
 
 def format_decimal(number: Decimal) -> bytes:
-    """`number` as a client is shown it."""
+    """Format `number` for a reply."""
     text = f"{EXACT.quantize(number, _PLACES):f}".rstrip("0").rstrip(".")
     return b"0" if text == "-0" else text.encode("ascii")

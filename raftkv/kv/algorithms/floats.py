@@ -1,10 +1,10 @@
-"""Scores of sorted sets: 64-bit floating point numbers as Redis reads, shows and orders them.
+"""Sorted set scores: doubles, parsed, formatted and ordered as in Redis.
 
-Two ways to read one, as there are in Redis: a score, an increment or a weight is nothing but a number, one that a double can hold. The
-bound of a range is what C's strtod makes of the text up to a NUL, so that spaces before it, no text at all and numbers that are too large
-or too small are accepted. Both take infinities and hexadecimal; a NaN is no score and no bound.
+Redis has two parsers. A score, increment or weight must be exactly a number that a double can hold. A range bound is
+whatever C's strtod makes of the text up to a NUL, so leading spaces, empty text, overflow and underflow are accepted.
+Both accept infinities and hexadecimal, and reject NaN.
 
-What always holds: the bytes of scores sort as the scores do, and those of 0 and -0 are the same.
+The sortable encoding orders bytewise as the scores do, and encodes 0 and -0 alike.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ _NUMBER: Final = re.compile(
     rb"|inf(?:inity)?)",
     re.IGNORECASE,
 )
-"""A number, and the digits of one that is in hexadecimal or in decimal. Digits can be matched in one way only: else a long text that is no
-number would take the square of its length."""
+"""Matches a number, capturing its hexadecimal or decimal digits. The quantifiers are possessive, because backtracking
+would take quadratic time on a long non-number."""
 
 _SPACES: Final = b" \t\n\v\f\r"
 
@@ -42,7 +42,7 @@ _bits = struct.Struct(">Q")
 
 
 def parse_score(data: bytes) -> float | None:
-    """The number that `data` spells, or None. It is none if it is too large for a double, or too small and not 0."""
+    """Parse a score. Return None if `data` is not a number, or overflows or underflows a double."""
     found = _NUMBER.fullmatch(data)
     if found is None:
         return None
@@ -54,21 +54,13 @@ def parse_score(data: bytes) -> float | None:
 
 
 def score(data: bytes, otherwise: str = NOT_A_FLOAT) -> float:
-    """The number that `data` spells.
-
-    Raises:
-        CommandError: it spells none; `otherwise` says so.
-    """
+    """Parse a score, or fail with the text `otherwise`."""
     number = parse_score(data)
     return fail(otherwise) if number is None else number
 
 
 def bound(data: bytes) -> tuple[float, bool]:
-    """The bound of a range of scores, and whether it is itself outside.
-
-    Raises:
-        CommandError: `data` is no bound.
-    """
+    """Parse a range bound, and return it with whether it is exclusive. Raises `CommandError` if it is invalid."""
     text = data.partition(b"\0")[0]
     is_open = text.startswith(b"(")
     if is_open:
@@ -80,7 +72,7 @@ def bound(data: bytes) -> tuple[float, bool]:
 
 
 def _number(found: re.Match[bytes]) -> float:
-    """The double nearest to what was found; infinite if that is too large."""
+    """Return the double nearest to the match, or an infinity on overflow."""
     text = found[0].decode("ascii")
     if found[1] is None:
         return float(text)
@@ -91,43 +83,43 @@ def _number(found: re.Match[bytes]) -> float:
 
 
 def to_sortable(number: float) -> bytes:
-    """The 8 bytes of a score that sort as it does."""
+    """Encode a score as 8 bytes that sort in numeric order."""
     return _bits.pack(_sortable_bits(number))
 
 
 def sortable_after(number: float) -> bytes:
-    """The 8 bytes behind those of a score and before those of any larger one."""
+    """Return the sortable encoding that immediately follows that of `number`."""
     return _bits.pack(_sortable_bits(number) + 1)
 
 
 def _sortable_bits(number: float) -> int:
-    bits: int = _bits.unpack(_double.pack(number + 0.0))[0]  # this makes -0 0
+    bits: int = _bits.unpack(_double.pack(number + 0.0))[0]  # adding 0.0 turns -0 into 0
     return bits ^ _MASK if bits & _SIGN else bits | _SIGN
 
 
 def from_sortable(data: bytes) -> float:
-    """The score whose `ordered` bytes are `data`."""
+    """Decode the result of `to_sortable`."""
     bits: int = _bits.unpack(data)[0]
     number: float = _double.unpack(_bits.pack(bits ^ _SIGN if bits & _SIGN else bits ^ _MASK))[0]
     return number
 
 
 def encode(number: float) -> bytes:
-    """The 8 bytes of a score as it is stored with its member. -0 becomes 0."""
+    """Encode a score for its member row. -0 becomes 0."""
     return _double.pack(number + 0.0)
 
 
 def decode(data: bytes) -> float:
-    """The score that `encode` made `data` of."""
+    """Decode the result of `encode`."""
     number: float = _double.unpack(data)[0]
     return number
 
 
 def format_score_exactly(number: float) -> bytes:
-    """`number` as ZSCAN shows it: as `spell`, but with all digits of a large integer."""
+    """Format a score for ZSCAN: like `format_score`, but with all digits of a large integer."""
     return b"%d" % number if abs(number) <= _EXACT and number == int(number) else format_score(number)
 
 
 def format_score(number: float) -> bytes:
-    """`number` as Redis shows it: with 17 digits, and without zeros at its end."""
+    """Format a score as Redis does, with 17 significant digits and no trailing zeros."""
     return b"%.17g" % number

@@ -1,8 +1,9 @@
-"""Redis's patterns: `*` any bytes, `?` one byte, `[a-z]` and `[^a-z]` one byte of a set, `\\` takes the next byte as it is.
+"""Redis's glob patterns: `*` any bytes, `?` one byte, `[a-z]` and `[^a-z]` one byte of a set, and a backslash to
+escape.
 
-A pattern is cut at its stars into pieces of fixed length, and each piece is looked for from where the one before it ended: the
-leftmost place is always good enough, so nothing is ever tried twice. The work is at most (length of the pattern) x (length of the
-key), never exponential; `Pattern.cost` bounds it, so that a caller can stop in time.
+A pattern is split at its stars into fixed-length pieces, and each piece is searched from where the previous one ended.
+The leftmost match is always good enough, so there is no backtracking. Matching takes at most len(pattern) * len(key)
+steps, never exponential time; `Pattern.cost` returns that bound so that callers can limit their work.
 """
 
 from __future__ import annotations
@@ -24,15 +25,15 @@ class Pattern:
 
     @property
     def everything(self) -> bool:
-        """Whether it matches every key, as `*` does."""
+        """Whether the pattern is `*`, which matches every key."""
         return not self._whole and self._size == 1
 
     def cost(self, key: bytes) -> int:
-        """An upper bound of the steps that matching `key` takes."""
+        """Return an upper bound on the steps of matching `key`."""
         return self._size * (len(key) + 1)
 
     def matches(self, key: bytes) -> bool:
-        """Whether all of `key` is what the pattern says."""
+        """Return whether the whole `key` matches."""
         if self._whole:
             return self._head.fullmatch(key) is not None
         head = self._head.match(key)
@@ -49,7 +50,7 @@ class Pattern:
 
 
 def _pieces(pattern: bytes) -> list[tuple[bytes, int]]:
-    """The pieces between the stars: (regular expression, how many bytes it matches)."""
+    """Split at the stars into (regular expression, number of bytes that it matches)."""
     pieces: list[tuple[bytes, int]] = []
     source, size = b"", 0
     position = 0
@@ -74,10 +75,10 @@ def _pieces(pattern: bytes) -> list[tuple[bytes, int]]:
 
 
 def _set(pattern: bytes, position: int) -> tuple[bytes, int]:
-    """The set that begins at `position`, behind its bracket, as a regular expression, and where it ends.
+    """Translate the character class whose contents start at `position`. Return its regular expression and its end.
 
-    Redis's rules: a set that is not closed ends with the pattern; a range may be given backwards; a set without members matches
-    nothing, and its negation everything.
+    As in Redis, an unclosed class ends with the pattern, a range may be reversed, an empty class matches nothing, and
+    its negation matches any byte.
     """
     negated = pattern[position : position + 1] == b"^"
     if negated:
@@ -105,7 +106,8 @@ def _set(pattern: bytes, position: int) -> tuple[bytes, int]:
 
 
 def _one_of(members: set[int]) -> bytes:
-    """The inside of a set of a regular expression: as few ranges as there can be, since each costs time when it is compiled."""
+    """Return the inside of a regular expression's character class, with as few ranges as possible, since each is slow
+    to compile."""
     source = b""
     ordered = sorted(members)
     while ordered:

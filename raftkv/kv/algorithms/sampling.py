@@ -1,12 +1,12 @@
-"""Random choices among the elements of a hash or a set, from one random number.
+"""Deterministic random sampling of the elements of a hash, set or sorted set.
 
-The number was drawn by the node that took the request and travels in the command, so every replica makes the same choices. What follows
-from it is a hash of it and of a counter, not the random numbers of a library, which another version of it may make in another way.
+The node that receives a request draws one seed and puts it in the command, so every replica makes the same choices.
+Further numbers are hashes of the seed and a counter. A library generator could change between versions.
 
-An element is chosen by going to a random place in the order of hashes and taking one of the `WINDOW` elements that follow there, around
-the end. In a collection of up to so many elements each is equally likely; in a larger one about so, as far as the gaps between hashes
-even out over a window. Names that somebody chose for their hashes are chosen as unevenly as that. Where many of the elements are wanted,
-all are gone through, and each selection is equally likely (Knuth, The Art of Computer Programming, volume 2, 3.4.2, algorithm S).
+To choose one element, seek to a random hash and take one of the next `WINDOW` elements, wrapping around. That is
+uniform for up to `WINDOW` elements, and approximately uniform beyond, as the gaps between hashes average out over a
+window. Names crafted for their hashes can bias it. To choose many elements, scan them all with selection sampling,
+which is uniform (Knuth, The Art of Computer Programming, volume 2, 3.4.2, algorithm S).
 """
 
 from __future__ import annotations
@@ -24,34 +24,35 @@ from raftkv.kv.replies import fail
 from raftkv.kv.types.collection import Collection
 
 WINDOW: Final = 128
-"""So many elements from a random place on, one is taken."""
+"""One element is chosen among this many that follow a random hash."""
 
 _SPARSE: Final = WINDOW // 2
-"""When one of more elements than so many is wanted, each is looked for on its own: a choice visits half a window."""
+"""Elements are drawn one by one if fewer than 1 in this many is wanted, since a draw visits half a window on average.
+"""
 
 _HASHES: Final = 1 << 64
 _pair = struct.Struct(">QQ")
 _u64 = struct.Struct(">Q")
 
 Element = tuple[bytes, bytes]
-"""A row of an element, and its value."""
+"""An element's row key and value."""
 
 
 class Draws:
-    """The numbers that follow from `number`."""
+    """A deterministic sequence of random numbers from the seed `number`."""
 
     def __init__(self, number: int) -> None:
         self._number = number
         self._drawn = 0
 
     def below(self, bound: int) -> int:
-        """The next number, 0 <= number < bound <= 2**64."""
+        """Return the next number in range(bound), where bound <= 2**64."""
         self._drawn += 1
         return xxh3_64_intdigest(_pair.pack(self._number, self._drawn)) % bound
 
 
 def draw_one(keys: Keyspace, collection: Collection, draws: Draws) -> Element:
-    """A random element of `collection`, which has some."""
+    """Return a random element of the non-empty `collection`."""
     start = collection.prefix + _u64.pack(draws.below(_HASHES))
     end = collection.end
     around = chain(keys.elements(start, end), keys.elements(collection.prefix, start))
@@ -60,7 +61,7 @@ def draw_one(keys: Keyspace, collection: Collection, draws: Draws) -> Element:
 
 
 def draw_some(keys: Keyspace, collection: Collection, count: int, draws: Draws) -> list[Element]:
-    """`count` different elements of `collection`, or all that there are."""
+    """Return `count` distinct random elements, or all if there are no more than that."""
     if count >= collection.count:
         keys.expect(collection.count)
         return list(keys.elements(collection.prefix, collection.end))
@@ -87,10 +88,10 @@ def _selected(keys: Keyspace, collection: Collection, count: int, draws: Draws) 
 
 
 def draw_signed(keys: Keyspace, collection: Collection | None, count: int, draws: Draws) -> list[Element]:
-    """As many random elements as Redis means by `count`: different ones when it is above 0, each chosen among all when it is below.
+    """Sample with Redis's meaning of `count`: distinct elements if it is positive, with repeats if it is negative.
 
     Raises:
-        CommandError: elements that are chosen again and again take too many bytes.
+        CommandError: the elements drawn with repeats exceed the reply size limit.
     """
     if collection is None or not count:
         return []
@@ -102,7 +103,7 @@ def draw_signed(keys: Keyspace, collection: Collection | None, count: int, draws
         elements.append((row, value))
         size += len(row) + len(value)
         if size > MAX_REPLY_BYTES:
-            fail(f"more than {MAX_REPLY_BYTES} bytes were drawn; ask for less")
+            fail(f"the random elements exceed the reply limit of {MAX_REPLY_BYTES} bytes; use a smaller count")
     return elements
 
 

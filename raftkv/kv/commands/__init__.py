@@ -1,0 +1,31 @@
+"""The commands, with one module per Redis command group.
+
+A data command is a `Read` or `Write` struct with a unique tag, a parser, and a `Spec`. Each module lists its own in
+`COMMANDS` and `SPECS`. Where Redis checks the key before an argument, the command carries that argument unparsed, or
+its error text, so that errors have the same precedence as in Redis.
+
+The table:
+    table              looks up, parses and encodes every command
+    families           the list of modules with data commands
+    unsupported        advice for Redis commands that raftkv lacks
+
+Data commands:
+    strings, bitmaps, lcs, hyperloglog
+                       commands on string values
+    hashes, lists, sets, sorted_sets, streams, consumer_groups
+                       commands on collections
+    blocking           blocking pops, and the base class of all blocking commands
+    generic            commands on keys of any type, and on the whole keyspace
+    sort, dump         SORT; DUMP and RESTORE
+    scripting          EVAL and EVALSHA of known scripts
+    lock_scripts       native versions of redis-py's lock scripts
+    known_scripts      native versions of other libraries' scripts
+
+Commands that wrap other commands:
+    transactions       EXEC, WATCH, RAFTKV.EXEC and RAFTKV.REVISIONS
+    sessions           RAFTKV.SESSION and RAFTKV.ONCE
+
+Table entries of the commands that the router executes:
+    connection_specs   commands about the connection, and pub/sub
+    server_specs       commands about the node or the cluster
+"""

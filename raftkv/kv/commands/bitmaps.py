@@ -1,6 +1,7 @@
-"""Commands on the bits of strings: GETBIT, SETBIT, BITCOUNT, BITPOS, BITOP. The first bit is the highest of the first byte.
+"""Bitmap commands: GETBIT, SETBIT, BITCOUNT, BITPOS, BITOP, BITFIELD and BITFIELD_RO.
 
-SETBIT writes the string anew and BITOP reads whole strings, so both are bounded (`MAX_STRING_BYTES`, `MAX_COMBINED_BYTES`).
+Bit 0 is the most significant bit of the first byte. SETBIT and BITFIELD rewrite the whole string once, and BITOP reads
+whole strings, so their sizes are limited (`MAX_STRING_BYTES`, `MAX_COMBINED_BYTES`).
 """
 
 from __future__ import annotations
@@ -23,16 +24,17 @@ from raftkv.kv.replies import Reply, fail
 # Bits
 
 MAX_COMBINED_BYTES: Final = 64 << 20
-"""So much may BITOP combine, zeros behind the shorter strings included: one command can name a long string a million times."""
+"""The most bytes that BITOP may combine, including padding. One command could otherwise name a long string a million
+times."""
 
 _STEP_SHIFT: Final = 9
-"""So many bytes, as a power of two, BITOP combines in one step."""
+"""Processing 2**9 bytes is one step."""
 
 _BITS: Final = 8 * (512 << 20)
-"""Redis knows no bit from here on."""
+"""Redis's exclusive upper limit for bit offsets."""
 
 _WORD_BYTES: Final = 21
-"""No argument that means something is longer than this."""
+"""No valid argument is longer than this."""
 
 _Operation = Literal["and", "or", "xor", "not"]
 _NAMES: Final[dict[bytes, _Operation]] = {b"and": "and", b"or": "or", b"xor": "xor", b"not": "not"}
@@ -54,7 +56,7 @@ class GetBit(Read, frozen=True, array_like=True, gc=False, tag=43):
 
 
 class SetBit(Write, frozen=True, array_like=True, gc=False, tag=44):
-    """SETBIT: the bit until now."""
+    """SETBIT. Replies with the previous bit."""
 
     key: bytes
     offset: Annotated[int, Meta(ge=0, lt=_BITS)]
@@ -67,7 +69,7 @@ class SetBit(Write, frozen=True, array_like=True, gc=False, tag=44):
         check_length(place + 1, old)
         found = _bit(old, self.offset)
         if found == self.bit and place < len(old):
-            return found  # nothing changes, for those who watch the key neither
+            return found  # no change, so WATCH is not triggered
         data = bytearray(old.ljust(place + 1, b"\0"))
         data[place] = data[place] | mask if self.bit else data[place] & ~mask
         changes.rewrite(self.key, STRING, bytes(data), 0 if before is None else before.expiry_ms, before)
@@ -75,7 +77,7 @@ class SetBit(Write, frozen=True, array_like=True, gc=False, tag=44):
 
 
 class CountBits(Read, frozen=True, array_like=True, gc=False, tag=45):
-    """BITCOUNT. Redis reads what comes after the key only when it has found a string, so this does too."""
+    """BITCOUNT. As in Redis, the range in `words` is parsed only if the key holds a string."""
 
     key: bytes
     words: tuple[bytes, ...] = ()
@@ -99,7 +101,7 @@ class CountBits(Read, frozen=True, array_like=True, gc=False, tag=45):
 
 
 class FindBit(Read, frozen=True, array_like=True, gc=False, tag=46):
-    """BITPOS. Redis reads what comes after the bit only when it has found a string, so this does too."""
+    """BITPOS. As in Redis, the range in `words` is parsed only if the key holds a string."""
 
     key: bytes
     bit: bool
@@ -127,7 +129,7 @@ class FindBit(Read, frozen=True, array_like=True, gc=False, tag=46):
 
 
 class CombineBits(Write, frozen=True, array_like=True, gc=False, tag=47):
-    """BITOP: the length of what `to` is now. What is shorter than the longest is taken to go on with zeros."""
+    """BITOP. Pads shorter strings with zeros, stores the result at `to`, and replies with its length."""
 
     operation: _Operation
     to: bytes
@@ -154,7 +156,7 @@ class CombineBits(Write, frozen=True, array_like=True, gc=False, tag=47):
 
 
 def _scanned_string(keys: Keyspace, key: bytes) -> bytes | None:
-    """The string at `key`, which is gone through."""
+    """Return the string at `key`, and charge for scanning it."""
     data = keys.string(key)
     keys.visit_value(len(data or b""))
     keys.work(len(data or b"") >> _STEP_SHIFT)
@@ -167,14 +169,14 @@ def _bit(data: bytes, offset: int) -> int:
 
 
 def _range(first: int, last: int, size: int) -> tuple[int, int]:
-    """The range as Redis takes it: negative ends count from the end, and what is outside is cut off."""
+    """Normalize an inclusive range as Redis does: negative indices count from the end, and the range is clamped."""
     first = max(first + size, 0) if first < 0 else first
     last = max(last + size, 0) if last < 0 else last
     return first, min(last, size - 1)
 
 
 def _masked_range(data: bytes, first: int, last: int, filler: int) -> bytes:
-    """The bytes with the bits from `first` to `last`, and those of `filler` in place of the bits around them."""
+    """Return the bytes that hold bits `first` to `last`, with the bits outside that range taken from `filler`."""
     cut = bytearray(data[first // 8 : last // 8 + 1])
     before, after = 0xFF >> first % 8, 0xFF << 7 - last % 8 & 0xFF
     cut[0] = cut[0] & before | filler & ~before & 0xFF
@@ -183,7 +185,7 @@ def _masked_range(data: bytes, first: int, last: int, filler: int) -> bytes:
 
 
 def _first_bit(data: bytes, bit: bool) -> int:
-    """Where the first `bit` is; behind the end if nowhere."""
+    """Return the position of the first `bit`, or the length in bits if there is none."""
     rest = data.lstrip(b"\0" if bit else b"\xff")
     if not rest:
         return 8 * len(data)
@@ -191,7 +193,7 @@ def _first_bit(data: bytes, bit: bool) -> int:
 
 
 def _in_bits(words: Sequence[bytes]) -> bool:
-    """Whether a range is one of bits."""
+    """Parse the optional BIT or BYTE argument, and return whether it is BIT."""
     if words and words[0].upper() not in (b"BIT", b"BYTE"):
         fail(SYNTAX_ERROR)
     return bool(words) and words[0].upper() == b"BIT"
@@ -205,7 +207,7 @@ def _offset(data: bytes) -> int:
 
 
 def _truncated_args(args: Sequence[bytes]) -> tuple[bytes, ...]:
-    """The arguments, cut off where they mean nothing any more."""
+    """Truncate the arguments, so that an invalid request stays invalid but small in the log."""
     return tuple(arg[:_WORD_BYTES] for arg in args[:4])
 
 
@@ -235,11 +237,11 @@ def _parse_bitop(args: Sequence[bytes]) -> Command:
 # Bit fields
 
 _OPERATIONS_SHIFT: Final = 3
-"""So many steps of a request, as a power of two, cost one of the budget."""
+"""2**3 operations cost one step."""
 
 
 class Field(Struct, frozen=True, array_like=True, gc=False):
-    """An integer of `bits` bits, the first of which is `offset`."""
+    """An integer of `bits` bits that starts at bit `offset`."""
 
     offset: Annotated[int, Meta(ge=0, lt=_BITS)]
     bits: Annotated[int, Meta(ge=1, le=64)]
@@ -247,30 +249,30 @@ class Field(Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def end(self) -> int:
-        """How many bytes a string has that holds it."""
+        """The length in bytes that a string needs to hold the field."""
         return (self.offset + self.bits + 7) // 8
 
     def read(self, data: bytes | bytearray) -> int:
-        """The integer in `data`, which is taken to go on with zeros."""
+        """Read the field from `data`, which is treated as padded with zeros."""
         first = self.offset // 8
         around = int.from_bytes(data[first : self.end].ljust(self.end - first, b"\0"))
         return self.cut(around >> 8 * self.end - self.offset - self.bits)
 
     def write(self, data: bytearray, number: int) -> None:
-        """Put `number` into `data`, which is long enough."""
+        """Write `number` into `data`, which must be long enough."""
         first, shift = self.offset // 8, 8 * self.end - self.offset - self.bits
         mask = (1 << self.bits) - 1
         around = int.from_bytes(data[first : self.end]) & ~(mask << shift) | (number & mask) << shift
         data[first : self.end] = around.to_bytes(self.end - first)
 
     def cut(self, number: int) -> int:
-        """What is left of `number` in so many bits."""
+        """Wrap `number` around to the field's width."""
         number &= (1 << self.bits) - 1
         return number - (1 << self.bits) if self.signed and number >> self.bits - 1 else number
 
 
 class FieldOperation(Struct, frozen=True, array_like=True, gc=False):
-    """GET, SET to `amount` or INCRBY `amount` of a field; `overflow` says what becomes of a number that does not fit."""
+    """One GET, SET or INCRBY of BITFIELD. `overflow` is the policy for a result that does not fit."""
 
     field: Field
     operation: Literal["get", "set", "incrby"] = "get"
@@ -278,14 +280,15 @@ class FieldOperation(Struct, frozen=True, array_like=True, gc=False):
     overflow: Literal["wrap", "sat", "fail"] = "wrap"
 
     def apply(self, data: bytearray) -> int | None:
-        """Change `data`; what was there for SET, what is there now for the others, None where the number did not fit."""
+        """Apply to `data`. Return the old value for SET, otherwise the current one; None on overflow with the FAIL
+        policy."""
         field = self.field
         before = field.read(data)
         if self.operation == "get":
             return before
         number = self.amount + (before if self.operation == "incrby" else 0)
         if self.operation == "set" and not field.signed:
-            number %= 2**64  # below 0 is taken for a large number, as in Redis
+            number %= 2**64  # as in Redis, a negative number is read as a large unsigned one
         fitting = field.cut(number)
         if fitting != number:
             if self.overflow == "fail":
@@ -298,7 +301,7 @@ class FieldOperation(Struct, frozen=True, array_like=True, gc=False):
 
 
 class ReadFields(Read, frozen=True, array_like=True, gc=False, tag=49):
-    """BITFIELD_RO: the integers."""
+    """BITFIELD_RO."""
 
     key: bytes
     fields: tuple[Field, ...]
@@ -309,7 +312,7 @@ class ReadFields(Read, frozen=True, array_like=True, gc=False, tag=49):
 
 
 class ChangeFields(Write, frozen=True, array_like=True, gc=False, tag=50):
-    """BITFIELD: what each step answers."""
+    """BITFIELD. Applies the operations in order, and replies with their results."""
 
     key: bytes
     steps: tuple[FieldOperation, ...]
@@ -410,20 +413,21 @@ SPECS: Final = (
         "bitcount",
         -2,
         lambda args: CountBits(args[1], _truncated_args(args[2:])),
-        "Count the bits that are set",
+        "Count the set bits in a string",
         "bitmap",
         "readonly",
     ),
-    machine_spec("bitpos", -3, _parse_bitpos, "Find the first bit that is set, or is not", "bitmap", "readonly"),
+    machine_spec("bitpos", -3, _parse_bitpos, "Find the first set or clear bit in a string", "bitmap", "readonly"),
     machine_spec(
         "bitop",
         -4,
         _parse_bitop,
-        "Combine values bit by bit",
+        "Combine strings with a bitwise operation and store the result",
         "bitmap",
         "write denyoom",
         keys=(2, -1, 1),
-        differs=f"combines at most {MAX_COMBINED_BYTES >> 20} MiB, counting each value as long as the longest",
+        differs=f"combines at most {MAX_COMBINED_BYTES >> 20} MiB, with every input counted at the length of the "
+        "longest",
     ),
     machine_spec(
         "bitfield",
@@ -432,7 +436,8 @@ SPECS: Final = (
         "Get, set and increment integers of any width in the value of a key",
         "bitmap",
         "write denyoom",
-        differs=f"{STRING_LIMIT_NOTE}; with `OVERFLOW SAT`, `SET` to a number near -2^63 leaves the least one, in Redis the greatest",
+        differs=f"{STRING_LIMIT_NOTE}; with `OVERFLOW SAT`, `SET` to a number near -2^63 saturates to the minimum, "
+        "where Redis stores the maximum",
     ),
     machine_spec(
         "bitfield_ro", -2, _parse_read, "Get integers of any width in the value of a key", "bitmap", "readonly fast"

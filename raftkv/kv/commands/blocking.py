@@ -1,7 +1,8 @@
-"""Pops, and reads of streams, that wait for an element: what is in the log of them, which is one attempt. It never waits.
+"""Blocking pops of lists and sorted sets, and the base class of all blocking commands.
 
-An attempt takes an element of the first source that has any, or answers that there is none: what a client is told whose time is over, or
-who asks inside of a transaction. That a client goes on waiting and tries again is the router's (`router.blocked_clients`).
+The state machine never waits. A logged blocking command is a single *attempt*: it pops from the first non-empty source,
+or gives the empty reply that a client gets on timeout or inside a transaction. The router keeps the client waiting and
+submits further attempts (`router.blocked_clients`).
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from raftkv.kv.types.list import MAX_LIST_STEPS
 NOT_A_TIMEOUT: Final = "timeout is not a float or out of range"
 
 _MAX_BYTES: Final = 5 * 1024 - 1
-"""Redis reads no longer number."""
+"""The longest number that Redis parses."""
 _DECIMAL: Final = re.compile(rb"[+-]?(?:[0-9]++(?:\.[0-9]*+)?|\.[0-9]++)(?:e[+-]?[0-9]++)?", re.IGNORECASE)
 _HEXADECIMAL: Final = re.compile(
     rb"[+-]?0x(?:[0-9a-f]++(?:\.[0-9a-f]*+)?|\.[0-9a-f]++)(?:p[+-]?[0-9]++)?", re.IGNORECASE
@@ -38,43 +39,45 @@ _INFINITY: Final = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
 
 
 class Blocking(Write, frozen=True, array_like=True, gc=False):
-    """A pop that its client may wait for, as long as `timeout_ms`; 0 is for ever. `waiting` says that he does: then what is of another
-    type than he waits for is not there for him, as long as he has not been answered."""
+    """One attempt of a command whose client may block for `timeout_ms` (0 for no limit).
+
+    `waiting` is set once the client is blocked. A key of the wrong type is then ignored instead of causing an error.
+    """
 
     of: ClassVar[int]
-    """The type of what he waits for."""
+    """The type of value that the command waits for."""
     nothing: ClassVar[Reply] = NO_ARRAY
-    """The answer of an attempt that finds nothing."""
+    """The reply of an attempt that finds nothing."""
     shares: ClassVar[bool] = False
-    """Whether what he takes stays for others."""
+    """Whether the command leaves what it reads for other clients."""
 
     timeout_ms: Annotated[int, Meta(ge=0, le=INT64_MAX)]
     waiting: bool
 
     @property
     def sources(self) -> tuple[bytes, ...]:
-        """The keys of which the first that has an element gives it."""
-        raise InvariantBroken(f"{type(self).__name__} waits for nothing")
+        """The keys to try, in order."""
+        raise InvariantBroken(f"{type(self).__name__} does not implement sources")
 
     @property
     def group(self) -> bytes | None:
-        """The consumer group for which elements are taken: who waits for others does not miss them. None: they are gone for everybody."""
+        """The consumer group that receives the entries, which does not affect other groups; None for other commands."""
         return None
 
     def take(self, changes: Changes, key: bytes) -> Reply:
-        """Take an element of `key`, which has one or is of a wrong type."""
-        raise InvariantBroken(f"{type(self).__name__} takes nothing")
+        """Pop from `key`, which is non-empty or has the wrong type."""
+        raise InvariantBroken(f"{type(self).__name__} does not implement take()")
 
     def begin(self) -> Self:
-        """The first attempt of a client who may wait."""
+        """Return the first attempt for a client that is allowed to block."""
         return self
 
     def again(self, reply: Reply) -> Self | None:
-        """The next attempt of a client who waits, if `reply` to this one says that there was nothing."""
+        """Return the next attempt if `reply` says that this one found nothing, otherwise None."""
         return msgspec.structs.replace(self, waiting=True) if reply == self.nothing else None
 
     def as_read(self) -> Read | None:
-        """The same attempt as a read, if it takes nothing away."""
+        """Return an equivalent read if the attempt changes nothing, otherwise None."""
         return None
 
     def apply(self, changes: Changes) -> Reply:
@@ -86,7 +89,7 @@ class Blocking(Write, frozen=True, array_like=True, gc=False):
 
 
 class BlockingPop(Blocking, frozen=True, array_like=True, gc=False, tag=100):
-    """BLPOP, BRPOP. Answers the key and the element."""
+    """BLPOP, BRPOP. Replies with the key and the element."""
 
     of: ClassVar[int] = LIST
 
@@ -102,7 +105,7 @@ class BlockingPop(Blocking, frozen=True, array_like=True, gc=False, tag=100):
 
 
 class BlockingMove(Blocking, frozen=True, array_like=True, gc=False, tag=101):
-    """BLMOVE, BRPOPLPUSH. Answers the element."""
+    """BLMOVE, BRPOPLPUSH. Replies with the element."""
 
     of: ClassVar[int] = LIST
     nothing: ClassVar[Reply] = None
@@ -121,7 +124,7 @@ class BlockingMove(Blocking, frozen=True, array_like=True, gc=False, tag=101):
 
 
 class BlockingPopFirst(Blocking, frozen=True, array_like=True, gc=False, tag=102):
-    """BLMPOP: up to `count` elements. Answers the key and the list of them."""
+    """BLMPOP. Replies with the key and a list of up to `count` elements."""
 
     of: ClassVar[int] = LIST
 
@@ -138,10 +141,11 @@ class BlockingPopFirst(Blocking, frozen=True, array_like=True, gc=False, tag=102
 
 
 def timeout(data: bytes) -> int:
-    """The milliseconds that `data` spells in seconds, rounded up. What is too large for Redis becomes negative there, and here.
+    """Parse a timeout in seconds into milliseconds, rounded up. As in Redis, one that overflows is reported as
+    negative.
 
     Raises:
-        CommandError: it is no number, or a negative one.
+        CommandError: `data` is not a number, or is negative.
     """
     text = data.lower()
     if len(data) > _MAX_BYTES:
@@ -178,7 +182,7 @@ def _parse_pop_first(args: Sequence[bytes]) -> Command:
 
 
 class BlockingPopMember(Blocking, frozen=True, array_like=True, gc=False, tag=160):
-    """BZPOPMIN, and with `backwards` BZPOPMAX. Answers the key, the member and its score."""
+    """BZPOPMIN, and with `backwards` BZPOPMAX. Replies with the key, the member and its score."""
 
     of: ClassVar[int] = SORTED_SET
 
@@ -195,7 +199,7 @@ class BlockingPopMember(Blocking, frozen=True, array_like=True, gc=False, tag=16
 
 
 class BlockingPopFromFirst(Blocking, frozen=True, array_like=True, gc=False, tag=161):
-    """BZMPOP: up to `count` members. Answers the key and the members with their scores."""
+    """BZMPOP. Replies with the key and up to `count` members with their scores."""
 
     of: ClassVar[int] = SORTED_SET
 
@@ -225,8 +229,9 @@ def _parse_pop_from_first(args: Sequence[bytes]) -> Command:
 _ALL_BUT_LAST: Final = (1, -2, 1)
 _TWO_KEYS: Final = (1, 2, 1)
 _BLOCKING_NOTE: Final = (
-    "a timeout may end a tenth of a second late; clients of one node are served in their order, those of several in none; when a "
-    "transaction fills several of the keys, the one named first gives its element, in Redis the one that was filled first"
+    "a timeout may fire 0.1 s late; clients of one node are served in order, clients of different nodes "
+    "in no defined order; if a transaction fills several of the keys, the key named first is popped, "
+    "where Redis pops the one filled first"
 )
 _SORTED_SET_GROUP: Final = "sorted-set"
 _POP_MEMBER_FLAGS: Final = "write noscript blocking fast"
@@ -282,7 +287,7 @@ SPECS: Final = (
         "write blocking movablekeys",
         keys=NO_KEYS,
         counted_keys=2,
-        differs=f"as `BLPOP`; at most {MAX_LIST_STEPS} elements are taken at once, fewer if they are long",
+        differs=f"as `BLPOP`; pops at most {MAX_LIST_STEPS:,} elements at once, fewer if they are long",
     ),
     machine_spec(
         "bzpopmin",

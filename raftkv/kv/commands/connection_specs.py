@@ -49,19 +49,17 @@ NONDETERMINISTIC: Final = ("nondeterministic_output",)
 
 _PUBSUB: Final = "pubsub noscript loading stale"
 _PUBLISH: Final = "pubsub loading stale fast"
-_PATTERN: Final = "a pattern has at most 4096 bytes"
-_PUBLISH_NOTE: Final = (
-    "every node delivers it, and the answer counts those who got it at this node, as in a cluster of Redis"
-)
+_PATTERN: Final = "patterns are limited to 4096 bytes"
+_PUBLISH_NOTE: Final = "delivered on every node; the reply counts only this node's subscribers, as in Redis Cluster"
 
 _FLAGS: Final = "noscript loading stale"
 _ADMIN: Final = "admin noscript loading stale"
 
 _CLIENT: Final = (
-    subcommand("CACHING <YES|NO>", 3, "Track the keys of the next command, or do not", _FLAGS),
+    subcommand("CACHING <YES|NO>", 3, "Turn key tracking on or off for the next command", _FLAGS),
     subcommand("GETNAME", 2, "Return the name of this connection", _FLAGS),
-    subcommand("GETREDIR", 2, "Return the connection that messages of tracking go to: none", _FLAGS),
-    subcommand("ID", 2, "Return the number of this connection", _FLAGS),
+    subcommand("GETREDIR", 2, "Return the client that receives tracking messages (always none)", _FLAGS),
+    subcommand("ID", 2, "Return the ID of this connection", _FLAGS),
     subcommand("INFO", 2, "Describe this connection", _FLAGS, tips=NONDETERMINISTIC),
     subcommand(
         "KILL <ip:port> | [ID <id>] [TYPE <type>] [ADDR <ip:port>] ...", -3, "Disconnect clients of this node", _ADMIN
@@ -69,14 +67,14 @@ _CLIENT: Final = (
     subcommand(
         "LIST [TYPE <type> | ID <id> ...]", -2, "Describe the connections of this node", _ADMIN, tips=NONDETERMINISTIC
     ),
-    subcommand("NO-EVICT <ON|OFF>", 3, "Keep this connection when memory is short, as all are kept", _ADMIN),
-    subcommand("NO-TOUCH <ON|OFF>", 3, "Leave no trace of use on keys, as none is left", _FLAGS),
-    subcommand("REPLY <ON|OFF|SKIP>", 3, "Say whether replies are wanted", _FLAGS),
-    subcommand("SETINFO <LIB-NAME|LIB-VER> <value>", 4, "Name the library that uses this connection", _FLAGS),
-    subcommand("SETNAME <name>", 3, "Name this connection", _FLAGS),
-    subcommand("TRACKING <ON|OFF> ...", -3, "Be told of changed keys, which is not possible", _FLAGS),
-    subcommand("TRACKINGINFO", 2, "Tell what is tracked: nothing", _FLAGS),
-    subcommand("UNBLOCK <client-id> [TIMEOUT|ERROR]", -3, "End the waiting of another client of this node", _ADMIN),
+    subcommand("NO-EVICT <ON|OFF>", 3, "Protect this connection from eviction (clients are never evicted)", _ADMIN),
+    subcommand("NO-TOUCH <ON|OFF>", 3, "Do not update access times of keys (they are never tracked)", _FLAGS),
+    subcommand("REPLY <ON|OFF|SKIP>", 3, "Turn replies on or off", _FLAGS),
+    subcommand("SETINFO <LIB-NAME|LIB-VER> <value>", 4, "Set the client library's name or version", _FLAGS),
+    subcommand("SETNAME <name>", 3, "Set the name of this connection", _FLAGS),
+    subcommand("TRACKING <ON|OFF> ...", -3, "Turn client-side caching on or off (ON is not supported)", _FLAGS),
+    subcommand("TRACKINGINFO", 2, "Return the tracking state (always off)", _FLAGS),
+    subcommand("UNBLOCK <client-id> [TIMEOUT|ERROR]", -3, "Unblock another client of this node", _ADMIN),
 )
 
 _AT_ALL_NODES: Final = ("request_policy:all_nodes", "response_policy:all_succeeded")
@@ -85,38 +83,38 @@ _AT_ONE: Final = ("request_policy:all_shards", "response_policy:one_succeeded")
 _OF_ALL: Final = ("request_policy:all_shards", "response_policy:agg_logical_and")
 
 _FUNCTION: Final = (
+    subcommand("DELETE <library>", 3, "Delete a library (there are none)", "write noscript", tips=_AT_ALL_SHARDS),
     subcommand(
-        "DELETE <library>", 3, "Delete a library, of which there is none", "write noscript", tips=_AT_ALL_SHARDS
+        "FLUSH [ASYNC|SYNC]", -2, "Delete all libraries (there are none)", "write noscript", tips=_AT_ALL_SHARDS
     ),
-    subcommand("FLUSH [ASYNC|SYNC]", -2, "Delete all libraries: there is none", "write noscript", tips=_AT_ALL_SHARDS),
-    subcommand("KILL", 2, "Kill the function that is being run: there is none", "noscript allow_busy", tips=_AT_ONE),
+    subcommand("KILL", 2, "Kill the running function (there is none)", "noscript allow_busy", tips=_AT_ONE),
     subcommand(
         "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
         -2,
-        "Tell of the libraries: none",
+        "List the libraries (always empty)",
         "noscript",
         tips=("nondeterministic_output_order",),
     ),
     subcommand(
-        "LOAD [REPLACE] <code>", -3, "Load a library, which is refused", "write denyoom noscript", tips=_AT_ALL_SHARDS
+        "LOAD [REPLACE] <code>", -3, "Load a library (not supported)", "write denyoom noscript", tips=_AT_ALL_SHARDS
     ),
 )
 
 _PUBSUB_COMMANDS: Final = (
-    subcommand("CHANNELS [<pattern>]", -2, "Return the channels that somebody listens to", "pubsub loading stale"),
-    subcommand("NUMPAT", 2, "Count the patterns that somebody listens to", "pubsub loading stale"),
-    subcommand("NUMSUB [<channel> ...]", -2, "Count who listens to channels", "pubsub loading stale"),
+    subcommand("CHANNELS [<pattern>]", -2, "List the channels that have subscribers", "pubsub loading stale"),
+    subcommand("NUMPAT", 2, "Count the subscribed patterns", "pubsub loading stale"),
+    subcommand("NUMSUB [<channel> ...]", -2, "Count the subscribers of channels", "pubsub loading stale"),
     subcommand(
-        "SHARDCHANNELS [<pattern>]", -2, "Return the shard channels that somebody listens to", "pubsub loading stale"
+        "SHARDCHANNELS [<pattern>]", -2, "List the shard channels that have subscribers", "pubsub loading stale"
     ),
-    subcommand("SHARDNUMSUB [<channel> ...]", -2, "Count who listens to shard channels", "pubsub loading stale"),
+    subcommand("SHARDNUMSUB [<channel> ...]", -2, "Count the subscribers of shard channels", "pubsub loading stale"),
 )
 
 _SCRIPT: Final = (
-    subcommand("EXISTS <sha1> [<sha1> ...]", -3, "Tell which scripts can be run", "noscript", tips=_OF_ALL),
-    subcommand("FLUSH [ASYNC|SYNC]", -2, "Forget the scripts, of which none is kept", "noscript", tips=_AT_ALL_NODES),
-    subcommand("KILL", 2, "Kill the script that is being run: there is none", "noscript allow_busy", tips=_AT_ONE),
-    subcommand("LOAD <script>", 3, "Return the SHA1 of a script that can be run", "noscript stale", tips=_AT_ALL_NODES),
+    subcommand("EXISTS <sha1> [<sha1> ...]", -3, "Check which scripts are supported", "noscript", tips=_OF_ALL),
+    subcommand("FLUSH [ASYNC|SYNC]", -2, "Flush the script cache (does nothing)", "noscript", tips=_AT_ALL_NODES),
+    subcommand("KILL", 2, "Kill the running script (there is none)", "noscript allow_busy", tips=_AT_ONE),
+    subcommand("LOAD <script>", 3, "Return the SHA1 of a supported script", "noscript stale", tips=_AT_ALL_NODES),
 )
 
 SPECS: Final = (
@@ -125,25 +123,25 @@ SPECS: Final = (
         -2,
         "Authenticate the connection",
         "noscript loading stale fast no_auth allow_busy",
-        differs="There are no passwords: the user `default` has none, and there is no other.",
+        differs="There are no passwords. The only user is `default`.",
     ),
     node_spec(
         "client",
         -2,
-        "A container for commands on connections",
+        "A container for client connection commands",
         "",
-        differs="Of the connections of this node. NO-TOUCH and SETINFO are those of Redis 7.2; PAUSE and UNPAUSE are not there; "
-        "TRACKING ON is refused, and so is REPLY inside of a transaction.",
+        differs="Covers only this node's connections. NO-TOUCH and SETINFO are as in Redis 7.2. PAUSE and UNPAUSE "
+        "are not supported. TRACKING ON is refused, as is REPLY inside a transaction.",
         subcommands=_CLIENT,
     ),
     node_spec("echo", 2, "Echo the given string", "loading stale fast"),
     node_spec(
         "function",
         -2,
-        "A container for commands on functions",
+        "A container for function commands",
         "",
         "scripting",
-        differs="There are no functions: none can be loaded. DUMP, RESTORE and STATS are not there.",
+        differs="Functions cannot be loaded. DUMP, RESTORE and STATS are not supported.",
         subcommands=_FUNCTION,
     ),
     node_spec(
@@ -154,57 +152,61 @@ SPECS: Final = (
         differs="The reply has one more field, `cluster`: the cluster's id, which never changes.",
     ),
     node_spec("ping", -1, "Ping the node", "fast", tips=("request_policy:all_shards", "response_policy:all_succeeded")),
-    node_spec("psubscribe", -2, "Listen to the channels that match patterns", _PUBSUB, "pubsub", differs=_PATTERN),
-    node_spec(
-        "publish", 3, "Send a message to those who listen to a channel", _PUBLISH, "pubsub", differs=_PUBLISH_NOTE
-    ),
+    node_spec("psubscribe", -2, "Subscribe to channels that match patterns", _PUBSUB, "pubsub", differs=_PATTERN),
+    node_spec("publish", 3, "Publish a message to a channel", _PUBLISH, "pubsub", differs=_PUBLISH_NOTE),
     node_spec(
         "pubsub",
         -2,
-        "A container for commands about who listens at this node",
+        "A container for pub/sub introspection commands",
         "",
         "pubsub",
-        differs="tells of this node",
+        differs="reports only this node's subscribers",
         subcommands=_PUBSUB_COMMANDS,
     ),
-    node_spec("punsubscribe", -1, "Listen no longer to the channels that match patterns", _PUBSUB, "pubsub"),
+    node_spec("punsubscribe", -1, "Unsubscribe from patterns", _PUBSUB, "pubsub"),
     node_spec("quit", -1, "Close the connection", "noscript loading stale fast no_auth allow_busy"),
     node_spec(
-        "readonly", 1, "Let this connection read the local, possibly stale state", "loading stale fast", "cluster"
+        "readonly",
+        1,
+        "Serve this connection's reads from the local, possibly stale state",
+        "loading stale fast",
+        "cluster",
     ),
-    node_spec("readwrite", 1, "Let this connection read the newest state again", "loading stale fast", "cluster"),
-    node_spec("reset", 1, "Set the connection back to how it began", "noscript loading stale fast no_auth allow_busy"),
+    node_spec("readwrite", 1, "Return this connection to up-to-date reads", "loading stale fast", "cluster"),
+    node_spec("reset", 1, "Reset the connection", "noscript loading stale fast no_auth allow_busy"),
     node_spec(
         "script",
         -2,
-        "A container for commands on Lua scripts",
+        "A container for script commands",
         "",
         "scripting",
-        differs="The scripts of programs in [programs.md](programs.md) are always there, and no others. DEBUG is not there.",
+        differs="The scripts of the libraries in [programs.md](programs.md) are always loaded, and no others can be. "
+        "DEBUG is not supported.",
         subcommands=_SCRIPT,
     ),
     node_spec("select", 2, "Change the selected database", "loading stale fast", differs="There is one database, 0."),
     node_spec(
         "spublish",
         3,
-        "Send a message to those who listen to a shard channel",
+        "Publish a message to a shard channel",
         _PUBLISH,
         "pubsub",
         keys=(1, 1, 1),
         differs=_PUBLISH_NOTE,
     ),
-    node_spec("ssubscribe", -2, "Listen to shard channels", _PUBSUB, "pubsub", keys=(1, -1, 1)),
-    node_spec("subscribe", -2, "Listen to channels", _PUBSUB, "pubsub"),
-    node_spec("sunsubscribe", -1, "Listen no longer to shard channels", _PUBSUB, "pubsub", keys=(1, -1, 1)),
-    node_spec("unsubscribe", -1, "Listen no longer to channels", _PUBSUB, "pubsub"),
+    node_spec("ssubscribe", -2, "Subscribe to shard channels", _PUBSUB, "pubsub", keys=(1, -1, 1)),
+    node_spec("subscribe", -2, "Subscribe to channels", _PUBSUB, "pubsub"),
+    node_spec("sunsubscribe", -1, "Unsubscribe from shard channels", _PUBSUB, "pubsub", keys=(1, -1, 1)),
+    node_spec("unsubscribe", -1, "Unsubscribe from channels", _PUBSUB, "pubsub"),
     node_spec(
         "wait",
         3,
-        "Wait until other nodes hold the writes of this connection",
+        "Wait until this connection's writes have reached other nodes",
         "noscript",
         "generic",
         tips=("request_policy:all_shards", "response_policy:agg_min"),
-        differs="Counts the nodes besides this one that are known to have the last answered write of the connection on disk: never fewer "
-        "than make a majority with this one. The leader knows of others at once, and another node asks it.",
+        differs="Counts the other nodes known to have the connection's last acknowledged write on disk, which is "
+        "always enough to form a majority with this node. The leader knows this locally; any other node asks "
+        "the leader.",
     ),
 )

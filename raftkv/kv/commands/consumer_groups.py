@@ -1,9 +1,16 @@
-"""Commands on consumer groups: XGROUP, XREADGROUP, XACK. What is pending is looked at and claimed in `kv.commands.consumer_groups`.
+"""Consumer group commands: XGROUP, XREADGROUP, XACK, XPENDING, XCLAIM and XAUTOCLAIM.
 
-What a group was given, and when, is decided by the log and its clock. XREADGROUP with BLOCK is in the log as blocking pops are
-(`kv.commands.blocking`): an entry is given to one consumer of a group, and those who wait in one group stand in one line.
+`kv.types.stream_groups` defines the rows. Delivery times and idle times use the log clock, so all replicas agree on
+them.
 
-A request may be wrong in a way that is told only if the stream and the group are there: then its command has a `refusal`.
+XREADGROUP with BLOCK is logged like a blocking pop (`kv.commands.blocking`): each entry goes to one consumer, and the
+blocked clients of a group share one queue.
+
+Claiming an entry that the stream no longer has removes it from the pending entries. A claim that gets nothing neither
+creates its consumer nor updates the time at which it was last seen.
+
+Redis reports some argument errors only if the stream and the group exist. Such an error travels in the command's
+`refusal` field.
 """
 
 from __future__ import annotations
@@ -83,19 +90,19 @@ from raftkv.kv.types.stream_groups import (
 # Groups, reading and acknowledging
 
 MAX_DELIVERED: Final = 10_000
-"""So many are given by one command. Who reads again is given the next ones."""
+"""The most entries that one command delivers. The next read continues from there."""
 _STEPS_PER_ENTRY: Final = 15
-"""As many steps (`kv.cost_limits`) as it takes to give one."""
+"""Steps (`kv.cost_limits`) charged for delivering one entry."""
 
 _Read = Annotated[int, Meta(ge=UNKNOWN, le=INT64_MAX)]
 _Count = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 
 
 def group_of(keys: Keyspace, key: bytes, name: bytes) -> Group:
-    """The group `name` of the stream at `key`.
+    """Return the group `name` of the stream at `key`.
 
     Raises:
-        CommandError: WRONGTYPE, or NOGROUP.
+        CommandError: WRONGTYPE or NOGROUP.
     """
     stream = find(keys, key)
     group = None if stream is None else find_group(keys, stream, name)
@@ -103,7 +110,7 @@ def group_of(keys: Keyspace, key: bytes, name: bytes) -> Group:
 
 
 def _xgroup_target(keys: Keyspace, key: bytes, name: bytes) -> Group:
-    """The same for a command of XGROUP, which has its own words."""
+    """Like `group_of`, with the error texts of XGROUP."""
     group = find_group(keys, _existing(find(keys, key)), name)
     return group or fail(
         f"No such consumer group '{printable_text(name)}' for key name '{printable_text(key)}'", "NOGROUP"
@@ -112,13 +119,13 @@ def _xgroup_target(keys: Keyspace, key: bytes, name: bytes) -> Group:
 
 def _existing(stream: Stream | None) -> Stream:
     return stream or fail(
-        "The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty "
-        "stream automatically."
+        "The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the "
+        "MKSTREAM option to create an empty stream automatically."
     )
 
 
 class CreateGroup(Write, frozen=True, array_like=True, gc=False, tag=207):
-    """XGROUP CREATE. `after` is None for the last entry; `make` makes the stream if there is none."""
+    """XGROUP CREATE. `after` is None for `$`; `make` is MKSTREAM."""
 
     key: bytes
     group: bytes
@@ -143,7 +150,7 @@ class CreateGroup(Write, frozen=True, array_like=True, gc=False, tag=207):
 
 
 class SetGroup(Write, frozen=True, array_like=True, gc=False, tag=208):
-    """XGROUP SETID. `after` is None for the last entry."""
+    """XGROUP SETID. `after` is None for `$`."""
 
     key: bytes
     group: bytes
@@ -172,7 +179,7 @@ class DestroyGroup(Write, frozen=True, array_like=True, gc=False, tag=209):
         if group is None:
             return 0
         destroy_group(changes, group)
-        changes.pushed[self.key] = None  # those who wait in it are told
+        changes.pushed[self.key] = None  # wake the group's blocked clients, so that they get an error
         return 1
 
 
@@ -193,7 +200,7 @@ class CreateConsumer(Write, frozen=True, array_like=True, gc=False, tag=210):
 
 
 class DeleteConsumer(Write, frozen=True, array_like=True, gc=False, tag=211):
-    """XGROUP DELCONSUMER. Answers how many entries were pending for it."""
+    """XGROUP DELCONSUMER. Replies with the number of entries that were pending for the consumer."""
 
     key: bytes
     group: bytes
@@ -211,7 +218,7 @@ class DeleteConsumer(Write, frozen=True, array_like=True, gc=False, tag=211):
 
 
 class Acknowledge(Write, frozen=True, array_like=True, gc=False, tag=212):
-    """XACK; None instead of IDs that cannot be read."""
+    """XACK. `entry_ids` is None if an ID was invalid, which is an error only if the group exists."""
 
     key: bytes
     group: bytes
@@ -236,7 +243,8 @@ class Acknowledge(Write, frozen=True, array_like=True, gc=False, tag=212):
 
 
 class DeliveryLimit:
-    """What one command may still give: so many entries, of so many bytes. The last one may be longer."""
+    """How many more entries and bytes one command may deliver; false once exhausted. The last entry may exceed the
+    bytes."""
 
     __slots__ = ("_changes", "bytes", "entries")
 
@@ -249,10 +257,10 @@ class DeliveryLimit:
         return self.entries > 0 and self.bytes > 0
 
     def use(self, entry: Reply) -> None:
-        """An entry is given.
+        """Account for delivering `entry`.
 
         Raises:
-            CommandError: the commands of this entry of the log have given too many.
+            CommandError: the budget is exhausted.
         """
         self._changes.budget.step(_STEPS_PER_ENTRY)
         self.entries -= 1
@@ -260,9 +268,12 @@ class DeliveryLimit:
 
 
 class GroupReadRequest(Struct, frozen=True, array_like=True, gc=False):
-    """What a consumer asks for with XREADGROUP: up to `count` entries (0: all) of each stream. `after` is the greatest ID for what the
-    group has not been given, and else that behind which the consumer's own pending entries are told. `refusal`, if it is not empty, is
-    what is wrong with the ID of the last key; it is told unless the group is not there."""
+    """The arguments of XREADGROUP: up to `count` entries (0 for all) of each stream.
+
+    In `after`, the greatest ID stands for `>`, which requests new entries. Any other ID requests the consumer's pending
+    entries after it. `refusal`, if not empty, is the parse error for the last key's ID; a missing group takes
+    precedence over it.
+    """
 
     group: bytes
     consumer: bytes
@@ -273,7 +284,7 @@ class GroupReadRequest(Struct, frozen=True, array_like=True, gc=False):
     refusal: str
 
     def take(self, changes: Changes, *, waiting: bool) -> Reply:
-        """The entries, or that there are none."""
+        """Deliver the entries and return them, or a nil array if there are none."""
         changes.spend(STEPS_PER_STREAM * (len(self.keys) - 1))
         for key in self.keys:
             self._group(changes, key, waiting)
@@ -284,7 +295,7 @@ class GroupReadRequest(Struct, frozen=True, array_like=True, gc=False):
         for key, after in zip(self.keys, self.after, strict=True):
             group = self._group(changes, key, waiting)
             if not allowance:
-                break  # nothing is told of this stream, not even that there is nothing
+                break  # omit this stream from the reply altogether
             if after != GREATEST_ID:
                 found.append((key, self._redeliver(changes, group, after, allowance)))
             elif new := self._deliver(
@@ -310,7 +321,7 @@ class GroupReadRequest(Struct, frozen=True, array_like=True, gc=False):
         return fail(f"No such key {names} in XREADGROUP with GROUP option", "NOGROUP")
 
     def _deliver(self, changes: Changes, group: Group, count: int | None, allowance: DeliveryLimit) -> list[Reply]:
-        """What the group has not been given, which is pending for the consumer from now on."""
+        """Deliver new entries, and make them pending for the consumer unless NOACK was given."""
         start = following_id(group.last)
         replies: list[Reply] = []
         consumer: Consumer | None = None
@@ -331,7 +342,7 @@ class GroupReadRequest(Struct, frozen=True, array_like=True, gc=False):
         return replies
 
     def _redeliver(self, changes: Changes, group: Group, after: Id, allowance: DeliveryLimit) -> list[Reply]:
-        """What is pending for the consumer, which counts as delivered once more unless the stream has it no longer."""
+        """Return the consumer's pending entries, and count another delivery of each that the stream still has."""
         consumer = touch_consumer(changes, group, self.consumer)
         replies: list[Reply] = []
         start = following_id(after) or GREATEST_ID
@@ -358,7 +369,7 @@ class ReadGroup(Write, frozen=True, array_like=True, gc=False, tag=213):
 
 
 class AwaitGroup(Blocking, frozen=True, array_like=True, gc=False, tag=214):
-    """XREADGROUP with BLOCK: one attempt."""
+    """One attempt of XREADGROUP with BLOCK."""
 
     of: ClassVar[int] = STREAM
 
@@ -405,7 +416,7 @@ def _parse_create(args: Sequence[bytes]) -> Command:
 
 
 def _options(args: Sequence[bytes], *, create: bool) -> tuple[bool, int]:
-    """Whether the stream may be made, and how many entries the group is said to have read."""
+    """Parse the options MKSTREAM and ENTRIESREAD."""
     make, read = False, UNKNOWN
     at = 5
     while at < len(args):
@@ -428,7 +439,7 @@ def _unknown_subcommand_text(name: str) -> str:
 
 
 def _after_of_group(text: bytes, too_many: bool, name: str) -> tuple[Id | None, str]:
-    """The entry behind which a group begins, None for the last one; and what is wrong."""
+    """Parse a group's starting ID. Return it (None for `$`) and the error text, which is empty if it is valid."""
     if too_many:
         return None, _unknown_subcommand_text(name)
     ends = {b"$": None, b"-": LEAST_ID, b"+": GREATEST_ID} if name.upper() == "SETID" else {b"$": None}
@@ -477,7 +488,7 @@ def _parse_read(args: Sequence[bytes]) -> Command:
 def _parse_streams(
     args: Sequence[bytes], member: tuple[bytes, bytes] | None, count: int, no_ack: bool
 ) -> GroupReadRequest:
-    """Keys, and as many IDs."""
+    """Parse the keys and IDs after STREAMS."""
     if len(args) % 2:
         fail("Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.")
     if member is None:
@@ -501,8 +512,9 @@ def _after(text: bytes) -> Id:
     match text.partition(b"\0")[0]:
         case b"$":
             fail(
-                "The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a "
-                "proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set."
+                "The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer "
+                "by specifying a proper ID, or use the > ID to get new messages. "
+                "The $ ID would just return an empty result set."
             )
         case b">":
             return GREATEST_ID
@@ -512,15 +524,15 @@ def _after(text: bytes) -> Id:
 # Inspecting and claiming pending entries
 
 _MAX_CLAIM_COUNT: Final = INT64_MAX // 16
-"""XAUTOCLAIM takes no greater COUNT, as in Redis."""
+"""The largest COUNT of XAUTOCLAIM, as in Redis."""
 _ATTEMPTS_PER_CLAIM: Final = 10
-"""So many pending entries are looked at for each that may be claimed."""
+"""XAUTOCLAIM examines up to this many pending entries per unit of COUNT."""
 
 _Ms = Annotated[int, Meta(ge=INT64_MIN, le=INT64_MAX)]
 
 
 class PendingSummary(Read, frozen=True, array_like=True, gc=False, tag=216):
-    """XPENDING without a range: how much is pending, from which ID to which, and for whom."""
+    """XPENDING without a range: the number of pending entries, their ID range, and the count per consumer."""
 
     key: bytes
     group: bytes
@@ -537,7 +549,7 @@ class PendingSummary(Read, frozen=True, array_like=True, gc=False, tag=216):
 
 
 class ListPending(Read, frozen=True, array_like=True, gc=False, tag=217):
-    """XPENDING with a range: up to `count` entries that have been idle for so long, of one consumer or of all (None)."""
+    """XPENDING with a range: up to `count` entries idle for at least `idle_ms`, of one `consumer` or of all (None)."""
 
     key: bytes
     group: bytes
@@ -570,8 +582,11 @@ class ListPending(Read, frozen=True, array_like=True, gc=False, tag=217):
 
 
 class Claim(Write, frozen=True, array_like=True, gc=False, tag=218):
-    """XCLAIM. The entries are said to have been delivered so long ago (`idle_ms`) or then (`delivered_ms`), or now if both are None; and so
-    often (`deliveries`), or once more. `force` claims also what is not pending."""
+    """XCLAIM.
+
+    The delivery time becomes `idle_ms` ago (IDLE), or `delivered_ms` (TIME), or now if both are None. The delivery
+    count becomes `deliveries` (RETRYCOUNT), or is incremented. `force` also claims entries that are not pending.
+    """
 
     key: bytes
     group: bytes
@@ -610,7 +625,7 @@ class Claim(Write, frozen=True, array_like=True, gc=False, tag=218):
         return claimed
 
     def _now(self, changes: Changes, consumer: Consumer, before: Pending | None) -> Pending:
-        """What is known of an entry when it has been claimed."""
+        """Return the PEL record of an entry after it has been claimed."""
         clock_ms = changes.clock_ms
         at_ms = self.delivered_ms if self.idle_ms is None else clock_ms - self.idle_ms
         if self.idle_ms is None and at_ms is not None and at_ms >= 0:
@@ -749,7 +764,7 @@ def _parse_claim(args: Sequence[bytes]) -> Command:
 
 
 def _refused_claim(args: Sequence[bytes], refusal: str) -> Command:
-    """What is wrong is told if the group is there."""
+    """Return an XCLAIM that fails with `refusal` if the group exists."""
     return Claim(args[1], args[2], args[3], 0, (), None, None, None, False, False, LEAST_ID, refusal)
 
 
@@ -787,14 +802,14 @@ SPECS: Final = (
         arity=-2,
         kind=Kind.WRITE,
         parse=_parse_xgroup,
-        summary="A container for commands on consumer groups",
+        summary="A container for consumer group commands",
         group=_GROUP,
-        differs="DELCONSUMER is refused while more than some 50,000 entries are pending for the consumer",
+        differs="DELCONSUMER is refused if the consumer has more than about 50,000 pending entries",
         subcommands=(
             subcommand(
                 "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <entries-read>]",
                 -5,
-                "Create a consumer group, which is given the entries behind this ID; with MKSTREAM also the stream",
+                "Create a consumer group that starts after this ID; with MKSTREAM, also create the stream",
                 "write denyoom",
                 keys=_KEY,
             ),
@@ -804,7 +819,7 @@ SPECS: Final = (
             subcommand(
                 "DELCONSUMER <key> <group> <consumer>",
                 5,
-                "Remove a consumer and what is pending for it",
+                "Remove a consumer and its pending entries",
                 "write",
                 keys=_KEY,
             ),
@@ -812,7 +827,7 @@ SPECS: Final = (
             subcommand(
                 "SETID <key> <group> <id|$> [ENTRIESREAD <entries-read>]",
                 -5,
-                "Set behind which ID a group is given entries",
+                "Set the last delivered ID of a group",
                 "write",
                 keys=_KEY,
             ),
@@ -823,21 +838,19 @@ SPECS: Final = (
         "xreadgroup",
         -7,
         _parse_read,
-        "Return entries that a consumer group has not been given, or wait for some; or those that are pending for a consumer",
+        "Return new entries for a consumer group, optionally blocking, or a consumer's pending entries",
         _GROUP,
         "write blocking movablekeys",
         keys=NO_KEYS,
-        differs=f"with BLOCK as `BLPOP`; gives at most {MAX_DELIVERED:,} entries at once, fewer if they are long; COMMAND GETKEYS does not "
-        "know its keys",
+        differs=f"with BLOCK it behaves as `BLPOP`; delivers at most {MAX_DELIVERED:,} entries at once, fewer if they "
+        "are long; COMMAND GETKEYS does not report its keys",
     ),
-    machine_spec(
-        "xack", -4, _parse_acknowledge, "Acknowledge entries, which are pending no longer", _GROUP, "write fast"
-    ),
+    machine_spec("xack", -4, _parse_acknowledge, "Acknowledge pending entries", _GROUP, "write fast"),
     machine_spec(
         "xpending",
         -3,
         _parse_pending,
-        "Return what is pending in a consumer group",
+        "Return the pending entries of a consumer group",
         _GROUP,
         "readonly",
         tips=NONDETERMINISTIC,
@@ -846,7 +859,7 @@ SPECS: Final = (
         "xclaim",
         -6,
         _parse_claim,
-        "Make a consumer the owner of entries that are pending",
+        "Transfer pending entries to a consumer",
         _GROUP,
         "write fast",
         tips=NONDETERMINISTIC,
@@ -855,11 +868,11 @@ SPECS: Final = (
         "xautoclaim",
         -6,
         _parse_auto_claim,
-        "Make a consumer the owner of entries that have been pending for long",
+        "Transfer pending entries that have been idle for long enough to a consumer",
         _GROUP,
         "write fast",
         tips=NONDETERMINISTIC,
-        differs=f"looks at no more than {MAX_DELIVERED:,} pending entries at once",
+        differs=f"examines at most {MAX_DELIVERED:,} pending entries per call",
     ),
 )
 

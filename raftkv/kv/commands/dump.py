@@ -1,7 +1,7 @@
-"""DUMP and RESTORE: a value as the bytes that Redis makes of it, and the way back. With them data moves between Redis and raftkv.
+"""DUMP and RESTORE, in Redis's payload format (`kv.rdb`), so that data can move between Redis and raftkv.
 
-A RESTORE is in the log as it was sent, and each replica reads it: few bytes may make a large value, and take long, which is bounded there
-together with everything else that the commands of its entry do.
+RESTORE is logged with its payload as sent, and every replica decodes it. A small compressed payload can produce a large
+value, so decoding is charged to the budget.
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ from raftkv.kv.types.list import between
 from raftkv.kv.types.zset import ByRank, range_elements, store
 
 _LONGEST_NUMBER: Final = 21
-"""What is longer spells no number in any case."""
+"""Longer arguments are truncated to this length, at which they are still invalid integers."""
 _CHECKSUM_SHIFT: Final = 7
-"""The checksum of so many bytes, as a power of two, takes as long as visiting an element."""
+"""Checksumming 2**7 bytes costs as much as visiting one element."""
 _MAX_FIELD_TTLS: Final = MAX_STEPS // (STEPS_PER_FIELD + 2)
-"""So many fields that expire may a hash have, before it takes too many steps."""
+"""The most fields with a TTL that fit into the budget of one RESTORE."""
 
 _WRONG_TTL: Final = "Invalid TTL value, must be >= 0"
 
 
 class Dump(Read, frozen=True, array_like=True, gc=False, tag=51):
-    """DUMP: the value, or nil."""
+    """DUMP. Replies with the payload, or nil."""
 
     key: bytes
 
@@ -56,7 +56,8 @@ class Dump(Read, frozen=True, array_like=True, gc=False, tag=51):
 
 
 class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
-    """RESTORE. Redis reads `ttl` only when the key is free, so this does too; with `absolute` it is a moment, in milliseconds."""
+    """RESTORE. As in Redis, `ttl` is parsed only after the check for an existing key. With `absolute` it is a Unix time
+    in ms."""
 
     slow: ClassVar[bool] = True
 
@@ -100,7 +101,7 @@ class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
 
 
 def _content(keys: Keyspace, key: bytes, value: Value) -> Content:
-    """What is at `key`."""
+    """Read the whole `value` of `key`."""
     if value.type == STRING:
         return Content(STRING, [value.data])
     collection = decode_collection(key, value)
@@ -143,7 +144,7 @@ _ELEMENTS: Final[dict[int, Callable[[Keyspace, Collection], Iterator[bytes]]]] =
 
 
 def _write(changes: Changes, key: bytes, content: Content) -> None:
-    """Make `content` the value of `key`, which has none."""
+    """Create `content` at `key`, which must not exist."""
     elements = content.elements
     if content.kind == STRING:
         changes.put_string(key, elements[0])
@@ -161,7 +162,7 @@ def _write(changes: Changes, key: bytes, content: Content) -> None:
 
 
 def _write_hash(changes: Changes, key: bytes, content: Content) -> None:
-    """The same of a hash. Fields that are due already are not made."""
+    """Like `_write` for a hash. Fields that have already expired are skipped."""
     elements = content.elements
     if not content.due_ms:
         SetFields(key, tuple(elements), counted=False).apply(changes)
@@ -209,22 +210,23 @@ SPECS: Final = (
         "dump",
         2,
         lambda args: Dump(args[1]),
-        "Get a value in the form that RESTORE takes",
+        "Serialize a value for RESTORE",
         "generic",
         "readonly",
         tips=("nondeterministic_output",),
-        differs=f"what Redis 7 restores, and later ones, so without the times of single fields; at most {MAX_REPLY_BYTES >> 20} MiB",
+        differs="writes the format of Redis 7.0, which omits the TTLs of hash fields; at most "
+        f"{MAX_REPLY_BYTES >> 20} MiB",
     ),
     machine_spec(
         "restore",
         -4,
         _parse_restore,
-        "Make a value of what DUMP has answered, here or in a Redis",
+        "Create a key from a DUMP payload of raftkv or Redis",
         "generic",
         "write denyoom",
-        differs=f"at most {MAX_STRING_BYTES >> 20} MiB and {ELEMENTS_PER_COMMAND:,} elements, and of compressed text some 3 MiB, "
-        "or 15,000 entries of a stream, or "
-        f"{_MAX_FIELD_TTLS // 1000},000 fields that expire; a time to live that is too long is an error; IDLETIME and FREQ change nothing",
+        differs=f"at most {MAX_STRING_BYTES >> 20} MiB and {ELEMENTS_PER_COMMAND:,} elements, about 3 MiB of "
+        f"compressed text, 15,000 stream entries, or {_MAX_FIELD_TTLS // 1000},000 fields with a TTL; a TTL "
+        "that overflows is an error; IDLETIME and FREQ are ignored",
     ),
 )
 

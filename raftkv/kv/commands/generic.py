@@ -1,5 +1,11 @@
-"""Commands on keys of any type: DEL, UNLINK, EXISTS, TOUCH, TYPE, RENAME, RENAMENX, COPY; and MOVE, which has no other database to
-move a key to."""
+"""Commands on keys of any type (Redis's "generic" group), and on the keyspace as a whole.
+
+There is only database 0, so MOVE always fails and SWAPDB does nothing. SORT, DUMP and RESTORE have their own modules,
+and `kv.algorithms.cursor` defines SCAN's cursors.
+
+OBJECT ENCODING describes Redis's memory layout, which does not exist here. For a string it reports the encoding that
+Redis would use after a single SET, and for a collection the encoding that Redis uses for large ones.
+"""
 
 from __future__ import annotations
 
@@ -66,7 +72,7 @@ _SAME: Final = "source and destination objects are the same"
 
 
 class Delete(Write, frozen=True, array_like=True, gc=False, tag=5):
-    """DEL, UNLINK: what a key holds goes away at once and at the same cost for every size, so there is nothing to unlink."""
+    """DEL, UNLINK. Deleting has a bounded cost for a value of any size, so the two are identical."""
 
     keys: tuple[bytes, ...]
 
@@ -81,7 +87,7 @@ class Delete(Write, frozen=True, array_like=True, gc=False, tag=5):
 
 
 class Exists(Read, frozen=True, array_like=True, gc=False, tag=6):
-    """EXISTS, TOUCH (when a key was used last is not kept). A key named twice counts twice."""
+    """EXISTS, and TOUCH, since access times are not tracked. A key named twice counts twice."""
 
     keys: tuple[bytes, ...]
 
@@ -105,7 +111,7 @@ class TypeOf(Read, frozen=True, array_like=True, gc=False, tag=37):
 
 
 class Rename(Write, frozen=True, array_like=True, gc=False, tag=38):
-    """RENAME, RENAMENX: the value goes to `to` with its expiry, whatever its type, at the same cost for every number of elements."""
+    """RENAME, RENAMENX. Moves a value of any type, with its TTL, without visiting its elements."""
 
     key: bytes
     to: bytes
@@ -124,7 +130,7 @@ class Rename(Write, frozen=True, array_like=True, gc=False, tag=38):
 
 
 class Copy(Write, frozen=True, array_like=True, gc=False, tag=39):
-    """COPY: 1 if there is now a copy of the value, with its expiry, at `to`."""
+    """COPY. Replies 1 if the value was copied, with its TTL, to `to`."""
 
     slow: ClassVar[bool] = True
 
@@ -188,11 +194,11 @@ _IF_ANY: Final = 2
 _IF_LATER: Final = 4
 _IF_SOONER: Final = 8
 CONDITIONS: Final = {b"NX": _IF_NONE, b"XX": _IF_ANY, b"GT": _IF_LATER, b"LT": _IF_SOONER}
-"""What allows an expiry to be set, each a bit."""
+"""Maps each condition option to its bit."""
 
 
 class Expire(Write, frozen=True, array_like=True, gc=False, tag=7):
-    """EXPIRE, PEXPIRE: let `key` live for `ttl_ms` from now, if the bits of `condition` allow it. No time left deletes it."""
+    """EXPIRE, PEXPIRE: set a relative TTL if the `condition` bits allow it. A TTL of 0 or less deletes the key."""
 
     key: bytes
     ttl_ms: int
@@ -207,7 +213,7 @@ class Expire(Write, frozen=True, array_like=True, gc=False, tag=7):
 
 
 class TimeToLive(Read, frozen=True, array_like=True, gc=False, tag=8):
-    """TTL, PTTL: -2 without the key, -1 without an expiry. Seconds are rounded to the nearest."""
+    """TTL, PTTL. Replies -2 for a missing key and -1 for one without a TTL. Seconds are rounded to the nearest."""
 
     key: bytes
     milliseconds: bool
@@ -217,7 +223,7 @@ class TimeToLive(Read, frozen=True, array_like=True, gc=False, tag=8):
 
 
 class ExpireAt(Write, frozen=True, array_like=True, gc=False, tag=34):
-    """EXPIREAT, PEXPIREAT: let `key` live until `due_ms` since the epoch, if the bits of `condition` allow it."""
+    """EXPIREAT, PEXPIREAT: set an absolute expiry time if the `condition` bits allow it."""
 
     key: bytes
     due_ms: Annotated[int, Meta(le=INT64_MAX)]
@@ -228,7 +234,7 @@ class ExpireAt(Write, frozen=True, array_like=True, gc=False, tag=34):
 
 
 class ExpiryTime(Read, frozen=True, array_like=True, gc=False, tag=35):
-    """EXPIRETIME, PEXPIRETIME: since the epoch; -2 without the key, -1 without an expiry. Seconds are rounded to the nearest."""
+    """EXPIRETIME, PEXPIRETIME. Like `TimeToLive`, but replies with a Unix time."""
 
     key: bytes
     milliseconds: bool
@@ -238,7 +244,7 @@ class ExpiryTime(Read, frozen=True, array_like=True, gc=False, tag=35):
 
 
 def _expiry_reply(keys: Keyspace, key: bytes, milliseconds: bool, *, from_now: bool) -> Reply:
-    """When `key` expires, counted from now or from the epoch."""
+    """Return the remaining TTL of `key` if `from_now`, otherwise its absolute expiry time."""
     value = keys.value(key)
     if value is None:
         return -2
@@ -249,7 +255,7 @@ def _expiry_reply(keys: Keyspace, key: bytes, milliseconds: bool, *, from_now: b
 
 
 class Persist(Write, frozen=True, array_like=True, gc=False, tag=36):
-    """PERSIST: 1 if the key had an expiry, which it has no more."""
+    """PERSIST. Replies 1 if a TTL was removed."""
 
     key: bytes
 
@@ -262,8 +268,8 @@ class Persist(Write, frozen=True, array_like=True, gc=False, tag=36):
 
 
 def _set_expiry(changes: Changes, key: bytes, due_ms: int, condition: int) -> int:
-    """Let `key` live until `due_ms`, which deletes it when that is not in the future; 1 if there is such a key and `condition` allows
-    it."""
+    """Expire `key` at `due_ms`, or delete it if that is not in the future. Return 1 if it exists and
+    `condition` holds."""
     before = changes.value(key)
     if before is None or not is_allowed(condition, before.expiry_ms, due_ms):
         return 0
@@ -275,7 +281,8 @@ def _set_expiry(changes: Changes, key: bytes, due_ms: int, condition: int) -> in
 
 
 def is_allowed(condition: int, due_before_ms: int, due_ms: int) -> bool:
-    """Whether the bits of `condition` allow that what was due at `due_before_ms`, 0 for never, is due at `due_ms`."""
+    """Return whether the `condition` bits allow changing an expiry time from `due_before_ms` (0 for
+    none) to `due_ms`."""
     if condition & _IF_NONE and due_before_ms:
         return False
     if condition & _IF_ANY and not due_before_ms:
@@ -324,15 +331,15 @@ def _expiry_spec(
 # OBJECT and MEMORY
 
 DEFAULT_SAMPLES: Final = 5
-"""So many elements of a collection are looked at to say how much all of them take."""
+"""How many elements MEMORY USAGE samples by default."""
 
 _EMBEDDED_BYTES: Final = 44
-"""The longest string that Redis keeps together with its object."""
+"""The longest string for which Redis uses the embstr encoding."""
 _SHARED: Final = range(10_000)
-"""Integers of which Redis has one object each, which nobody owns."""
+"""The integers for which Redis uses shared objects."""
 _NO_FREQUENCY: Final = (
-    "An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime "
-    "LRU and LFU data will take some time to adjust."
+    "An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between "
+    "policies at runtime LRU and LFU data will take some time to adjust."
 )
 _SHARED_REFCOUNT: Final = 2**31 - 1
 
@@ -346,7 +353,7 @@ _ENCODINGS: Final = {
 
 
 class ObjectSubcommand(enum.IntEnum):
-    """What OBJECT asks."""
+    """The subcommands of OBJECT."""
 
     ENCODING = 1
     REFCOUNT = 2
@@ -370,14 +377,14 @@ class Inspect(Read, frozen=True, array_like=True, gc=False, tag=192):
             case ObjectSubcommand.REFCOUNT:
                 return _SHARED_REFCOUNT if value.type == STRING and parse_integer(value.data) in _SHARED else 1
             case ObjectSubcommand.IDLETIME:
-                return fail("idle times are not kept")
+                return fail("idle times are not tracked")
             case _:
                 return fail(_NO_FREQUENCY)
 
 
 class MemoryUsage(Read, frozen=True, array_like=True, gc=False, tag=193):
-    """MEMORY USAGE: the bytes of the rows of a key before the store compresses them. Those of a collection are guessed from `samples`
-    of its elements, or counted when it is 0."""
+    """MEMORY USAGE: the uncompressed size of a key's rows. A collection is estimated from `samples` elements; 0 means
+    all."""
 
     key: bytes
     samples: Annotated[int, Meta(ge=0, le=INT64_MAX)] = DEFAULT_SAMPLES
@@ -397,7 +404,7 @@ class MemoryUsage(Read, frozen=True, array_like=True, gc=False, tag=193):
 
 
 def encoding(value: Value) -> bytes:
-    """What Redis calls the way in which it would keep `value`."""
+    """Return the name of the encoding that Redis would use for `value`."""
     if value.type != STRING:
         return _ENCODINGS[value.type]
     if parse_integer(value.data) is not None:
@@ -434,7 +441,7 @@ def _parse_memory(args: Sequence[bytes]) -> Command:
 # The whole keyspace
 
 MAX_KEYS_STEPS: Final = 1 << 30
-"""How many steps KEYS may take with its pattern: seconds, in a thread of its own."""
+"""The limit on pattern-matching steps for KEYS: some seconds, in a background thread."""
 
 
 class CountKeys(Read, frozen=True, array_like=True, gc=False, tag=9):
@@ -447,8 +454,10 @@ class CountKeys(Read, frozen=True, array_like=True, gc=False, tag=9):
 
 
 class DescribeKeys(Read, frozen=True, array_like=True, gc=False):
-    """For INFO: how many keys there are, how many of them have a time to live, and how long that is on average, in milliseconds. A node
-    asks only itself, so this has no place in the table of commands, and no tag."""
+    """For INFO: the number of keys, the number with a TTL, and their average TTL in milliseconds.
+
+    A node only runs this locally, so it has no tag and no entry in the command table.
+    """
 
     slow: ClassVar[bool] = True
 
@@ -458,7 +467,7 @@ class DescribeKeys(Read, frozen=True, array_like=True, gc=False):
 
 
 class Scan(Read, frozen=True, array_like=True, gc=False, tag=10):
-    """SCAN. None for what is not asked for."""
+    """SCAN. `pattern` and `of_type` are None if not given."""
 
     cursor: int
     count: int = DEFAULT_COUNT
@@ -507,8 +516,10 @@ class FindKeys(Read, frozen=True, array_like=True, gc=False, tag=40):
 
 
 class RandomKey(Read, frozen=True, array_like=True, gc=False, tag=41):
-    """RANDOMKEY: the first key from twice `number` on in the order of hashes, around the end. Slow, for it may have to pass over many
-    keys that have expired."""
+    """RANDOMKEY: the first live key whose hash is at least twice the seed `number`, wrapping around.
+
+    Keys are only approximately equally likely. The command is slow because it may skip many expired keys.
+    """
 
     slow: ClassVar[bool] = True
 
@@ -534,7 +545,7 @@ class Clear(Write, frozen=True, array_like=True, gc=False, tag=11):
 
 
 class SwapDatabase(Write, frozen=True, array_like=True, gc=False, tag=42):
-    """SWAPDB 0 0: nothing changes."""
+    """SWAPDB 0 0, which changes nothing."""
 
     def apply(self, changes: Changes) -> Reply:
         return OK
@@ -575,12 +586,14 @@ _NONDETERMINISTIC: Final = "nondeterministic_output"
 _KEY: Final = (2, 2, 1)
 _ALL_SHARDS: Final = "request_policy:all_shards"
 _FLUSH_TIPS: Final = (_ALL_SHARDS, "response_policy:all_succeeded")
-_NOT_IN_TRANSACTION: Final = "refused in a transaction, where no command visits the keys"
-_ABORTS_WATCHES: Final = "counts as a change of every key that is watched, also of one that is not there"
+_NOT_IN_TRANSACTION: Final = "refused inside a transaction"
+_ABORTS_WATCHES: Final = "aborts every transaction that watches a key, even a missing key"
 
 SPECS: Final = (
     machine_spec("del", -2, _delete, "Delete a key", "generic", "write", keys=_ALL_KEYS, tips=_SUM),
-    machine_spec("unlink", -2, _delete, "Delete a key, as DEL", "generic", "write fast", keys=_ALL_KEYS, tips=_SUM),
+    machine_spec(
+        "unlink", -2, _delete, "Delete a key (same as DEL)", "generic", "write fast", keys=_ALL_KEYS, tips=_SUM
+    ),
     machine_spec(
         "exists", -2, _exists, "Determine if a key exists", "generic", "readonly fast", keys=_ALL_KEYS, tips=_SUM
     ),
@@ -608,11 +621,16 @@ SPECS: Final = (
         "generic",
         "write denyoom",
         keys=_TWO_KEYS,
-        differs=f"visits at most {ELEMENTS_PER_COMMAND:,} elements, of which each member of a sorted set is two, and a field that expires "
-        "three",
+        differs=f"copies at most {ELEMENTS_PER_COMMAND:,} elements; a sorted set member counts as 2, and a hash field "
+        "with a TTL as 3",
     ),
     machine_spec(
-        "move", 3, _parse_move, "Move a key to another database, of which there is none", "generic", "write fast"
+        "move",
+        3,
+        _parse_move,
+        "Move a key to another database (always fails: there is only database 0)",
+        "generic",
+        "write fast",
     ),
     _expiry_spec("expire", -3, _parse_expire("expire", 1000), "Set a key's time to live in seconds", _WRITE),
     _expiry_spec("pexpire", -3, _parse_expire("pexpire", 1), "Set a key's time to live in milliseconds", _WRITE),
@@ -656,20 +674,20 @@ SPECS: Final = (
         "Get when a key expires, in milliseconds since the epoch",
         _READ,
     ),
-    _expiry_spec("persist", 2, lambda args: Persist(args[1]), "Let a key live for ever", _WRITE),
+    _expiry_spec("persist", 2, lambda args: Persist(args[1]), "Remove a key's time to live", _WRITE),
     Spec(
         name="memory",
         arity=-2,
         kind=Kind.READ,
         parse=_parse_memory,
-        summary="A container for commands on memory",
+        summary="A container for memory commands",
         group="server",
-        differs="There is USAGE alone, and it tells the bytes of the rows of a key in the store, before compression.",
+        differs="Only USAGE is supported. It reports the uncompressed size of the key's rows in the store.",
         subcommands=(
             subcommand(
                 "USAGE <key> [SAMPLES <count>]",
                 -3,
-                "Tell about how many bytes a key and its value take",
+                "Estimate the size of a key and its value in bytes",
                 "readonly",
                 keys=_KEY,
             ),
@@ -681,21 +699,21 @@ SPECS: Final = (
         arity=-2,
         kind=Kind.READ,
         parse=_parse_object,
-        summary="A container for commands on how values are kept",
+        summary="A container for object introspection commands",
         group="generic",
-        differs="ENCODING tells what Redis would use for a value written in one piece, and for a collection of any size what it uses for "
-        "large ones. IDLETIME is refused: idle times are not kept.",
+        differs="ENCODING reports what Redis would use for a string after a single SET, and for every collection "
+        "what Redis uses for large ones. IDLETIME is refused because idle times are not tracked.",
         subcommands=(
             subcommand(
-                "ENCODING <key>", 3, "Return how the value is kept", "readonly", keys=_KEY, tips=NONDETERMINISTIC
+                "ENCODING <key>", 3, "Return the encoding of the value", "readonly", keys=_KEY, tips=NONDETERMINISTIC
             ),
             subcommand(
-                "FREQ <key>", 3, "Return how often the key is used", "readonly", keys=_KEY, tips=NONDETERMINISTIC
+                "FREQ <key>", 3, "Return the access frequency of the key", "readonly", keys=_KEY, tips=NONDETERMINISTIC
             ),
             subcommand(
                 "IDLETIME <key>",
                 3,
-                "Return how long the key was not used",
+                "Return the idle time of the key",
                 "readonly",
                 keys=_KEY,
                 tips=NONDETERMINISTIC,
@@ -703,7 +721,7 @@ SPECS: Final = (
             subcommand(
                 "REFCOUNT <key>",
                 3,
-                "Return how many references the value has",
+                "Return the reference count of the value",
                 "readonly",
                 keys=_KEY,
                 tips=NONDETERMINISTIC,
@@ -726,7 +744,7 @@ SPECS: Final = (
         "scan",
         -2,
         _parse_scan,
-        "Incrementally iterate the keys space",
+        "Iterate over the keys incrementally",
         "generic",
         "readonly",
         keys=NO_KEYS,
@@ -771,7 +789,7 @@ SPECS: Final = (
         "flushdb",
         -1,
         _parse_flush,
-        "Remove all keys, as FLUSHALL",
+        "Remove all keys (same as FLUSHALL)",
         "server",
         "write",
         keys=NO_KEYS,
@@ -779,7 +797,7 @@ SPECS: Final = (
         differs=_ABORTS_WATCHES,
     ),
     machine_spec(
-        "swapdb", 3, _parse_swapdb, "Swap two databases, of which there is one", "server", "write fast", keys=NO_KEYS
+        "swapdb", 3, _parse_swapdb, "Swap two databases (only database 0 exists)", "server", "write fast", keys=NO_KEYS
     ),
 )
 

@@ -1,8 +1,9 @@
-"""Commands on hashes: HSET, HSETNX, HMSET, HGET, HMGET, HGETALL, HKEYS, HVALS, HLEN, HDEL, HEXISTS, HSTRLEN, HINCRBY, HINCRBYFLOAT,
-HRANDFIELD, HSCAN.
+"""Hash commands, including the field TTL commands of Redis 7.4.
 
-A field is a row named by the hash of its name and the name, and its value is that of the row. So a command costs what it touches, however
-many fields there are, and fields are told in the order of the hashes of their names. HINCRBYFLOAT counts in decimal, as `kv.algorithms.decimals` says.
+Each field is one row, keyed by the hash of its name and the name (`kv.types.hash_set`). So a command's cost depends on
+the fields that it touches and not on the size of the hash, and fields are returned in hash order. Field TTLs are stored
+by `kv.types.hash_ttl`; their commands reply with one number per field. HINCRBYFLOAT computes in decimal
+(`kv.algorithms.decimals`).
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ _VALUES: Final = 2
 
 
 class SetFields(Write, frozen=True, array_like=True, gc=False, tag=60):
-    """HSET, HMSET: `fields` are names and values in turn. Of a name that comes twice the last value counts."""
+    """HSET, HMSET. `fields` alternates names and values; the last value of a repeated name wins."""
 
     key: bytes
     fields: tuple[bytes, ...]
@@ -110,7 +111,7 @@ class GetFields(Read, frozen=True, array_like=True, gc=False, tag=63):
 
 
 class GetAllFields(Read, frozen=True, array_like=True, gc=False, tag=64):
-    """HGETALL, HKEYS, HVALS: `parts` are the bits of names and values."""
+    """HGETALL, HKEYS, HVALS. `parts` is a bit mask of `_NAMES` and `_VALUES`."""
 
     key: bytes
     parts: int
@@ -216,7 +217,8 @@ class IncrementFieldByDecimal(Write, frozen=True, array_like=True, gc=False, tag
 
 
 class RandomFields(Read, frozen=True, array_like=True, gc=False, tag=71):
-    """HRANDFIELD: one name without a `count`; up to `count` different fields; or so many as `count` is below 0, each chosen among all."""
+    """HRANDFIELD: one field without `count`, up to `count` distinct fields, or -`count` fields with repeats if it is
+    negative."""
 
     key: bytes
     count: int | None
@@ -260,7 +262,7 @@ def _value(keys: Keyspace, key: bytes, field: bytes) -> bytes | None:
 
 
 def _open_for_writing(changes: Changes, key: bytes, fields: Iterable[bytes]) -> Collection:
-    """The hash at `key`, of which `fields` are going to be written."""
+    """Open the hash at `key` for writing `fields`, first removing those of them that have expired."""
     collection = changes.open(key, HASH)
     return changes.open(key, HASH) if remove_expired(changes, collection, fields) else collection
 
@@ -321,16 +323,19 @@ _NOT_ALLOWED: Final = 0
 _DONE: Final = 1
 _DELETED: Final = 2
 STEPS_PER_FIELD: Final = 15
-"""As many steps (`kv.cost_limits`) as it takes to change when a field is due."""
+"""Steps (`kv.cost_limits`) charged for changing one field's TTL."""
 MAX_EXPIRY_FIELDS: Final = 10_000
-"""So many fields one command may name that changes when they are due."""
+"""The most fields whose TTL one command may change."""
 LATEST_MS: Final = 2**46 - 1
-"""No field is due later, in ms since the epoch, as in Redis."""
+"""The latest expiry time of a field, in ms since the epoch, as in Redis."""
 
 
 class ExpireFields(Write, frozen=True, array_like=True, gc=False, tag=223):
-    """HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT: let `fields` live for `ms` from now, or until `ms` since the epoch, if the bits of
-    `condition` allow it. No time left deletes them. `in_seconds` says which command it was."""
+    """HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT: set the TTL of `fields` if the `condition` bits allow it.
+
+    `ms` is relative if `from_now`, otherwise absolute. A time that has passed deletes the fields. `in_seconds` only
+    selects the command name in errors.
+    """
 
     key: bytes
     fields: tuple[bytes, ...]
@@ -368,7 +373,7 @@ class ExpireFields(Write, frozen=True, array_like=True, gc=False, tag=223):
 
 
 class FieldTimes(Read, frozen=True, array_like=True, gc=False, tag=224):
-    """HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME: how long `fields` have left, or, unless `from_now`, when they are due. Seconds are rounded
+    """HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME: remaining TTLs if `from_now`, otherwise expiry times. Seconds are rounded
     up."""
 
     key: bytes
@@ -393,7 +398,7 @@ class FieldTimes(Read, frozen=True, array_like=True, gc=False, tag=224):
 
 
 class PersistFields(Write, frozen=True, array_like=True, gc=False, tag=225):
-    """HPERSIST: let `fields` live for ever."""
+    """HPERSIST."""
 
     key: bytes
     fields: tuple[bytes, ...]
@@ -417,7 +422,7 @@ class PersistFields(Write, frozen=True, array_like=True, gc=False, tag=225):
 
 
 def _present(keys: Keyspace, collection: Collection, fields: Sequence[bytes]) -> set[bytes]:
-    """Those of `fields` that are there, and not due. Each is looked at once; reading its value, which may be long, counts as for others."""
+    """Return those of `fields` that exist and have not expired. Each is read, and charged, once."""
     there = set()
     for field in dict.fromkeys(fields):
         value = keys.long_row(collection.hashed(field))
@@ -430,8 +435,8 @@ def _present(keys: Keyspace, collection: Collection, fields: Sequence[bytes]) ->
 def _fields(
     args: Sequence[bytes], at: int, not_counted: str = "Number of fields must be a positive integer"
 ) -> tuple[bytes, ...]:
-    """The fields that ``FIELDS count field …`` names, which begins at `at` and ends with the request. `not_counted` is what is said of a
-    count that is none."""
+    """Parse the trailing ``FIELDS count field …`` that starts at `at`. `not_counted` is the error for an
+    invalid count."""
     if len(args) < at + 3 or args[at].upper() != b"FIELDS":
         fail("Mandatory argument FIELDS is missing or not at the right position")
     count = parse_integer(args[at + 1])
@@ -443,11 +448,12 @@ def _fields(
 
 
 def _check_field_count(fields: tuple[bytes, ...]) -> tuple[bytes, ...]:
-    """`fields`, which a write changes: it would be refused when it had done most of its work if there were too many."""
+    """Reject too many `fields` up front. The budget would otherwise refuse the write after most of its
+    work was done."""
     return (
         fields
         if len(fields) <= MAX_EXPIRY_FIELDS
-        else fail(f"one command changes when at most {MAX_EXPIRY_FIELDS} fields expire; send several")
+        else fail(f"one command can change the TTL of at most {MAX_EXPIRY_FIELDS} fields; split it into several")
     )
 
 
@@ -498,16 +504,22 @@ _ANY_ORDER: Final = ("nondeterministic_output_order",)
 _NONDETERMINISTIC: Final = ("nondeterministic_output",)
 _REPLY_LIMIT: Final = f"at most {MAX_REPLY_BYTES >> 20} MiB of values"
 _FIELD_LIMIT: Final = f"a field has at most {MAX_NAME_BYTES} bytes"
-_ERROR_ORDER: Final = "what is wrong with its arguments is told before that the key is no hash"
+_ERROR_ORDER: Final = "argument errors take precedence over `WRONGTYPE`"
 _EXPIRY_LIMIT: Final = f"at most {MAX_EXPIRY_FIELDS:,} fields at once; {_ERROR_ORDER}"
 
 SPECS: Final = (
     machine_spec("hset", -4, _parse_hset(True), "Set the values of fields", "hash", _WRITE, differs=_FIELD_LIMIT),
     machine_spec(
-        "hmset", -4, _parse_hset(False), "Set the values of fields, as HSET", "hash", _WRITE, differs=_FIELD_LIMIT
+        "hmset", -4, _parse_hset(False), "Set the values of fields (like HSET)", "hash", _WRITE, differs=_FIELD_LIMIT
     ),
     machine_spec(
-        "hsetnx", 4, _parse_hsetnx, "Set the value of a field that is not there", "hash", _WRITE, differs=_FIELD_LIMIT
+        "hsetnx",
+        4,
+        _parse_hsetnx,
+        "Set the value of a field, only if it does not exist",
+        "hash",
+        _WRITE,
+        differs=_FIELD_LIMIT,
     ),
     machine_spec("hget", 3, lambda args: GetField(args[1], args[2]), "Get the value of a field", "hash", _READ),
     machine_spec(
@@ -558,7 +570,7 @@ SPECS: Final = (
         "readonly",
         tips=_NONDETERMINISTIC,
         random=True,
-        differs=f"at most {MAX_REPLY_BYTES >> 20} MiB of fields and values, where fields may come again",
+        differs=f"with a negative count, returns at most {MAX_REPLY_BYTES >> 20} MiB of fields and values",
     ),
     machine_spec(
         "hscan",
@@ -568,7 +580,7 @@ SPECS: Final = (
         "hash",
         "readonly",
         tips=_NONDETERMINISTIC,
-        differs="a hash of up to 128 fields is returned whole, and no other",
+        differs="returns a hash in one call only if it has at most 128 fields",
     ),
     _expire_spec("hexpire", 1000, "Set the time to live of fields in seconds", from_now=True),
     _expire_spec("hpexpire", 1, "Set the time to live of fields in milliseconds", from_now=True),
@@ -584,7 +596,7 @@ SPECS: Final = (
         "hpersist",
         -5,
         lambda args: PersistFields(args[1], _check_field_count(_fields(args, 2))),
-        "Let fields live for ever",
+        "Remove the time to live of fields",
         "hash",
         "write fast",
         differs=_EXPIRY_LIMIT,

@@ -1,16 +1,18 @@
-"""PFADD, PFCOUNT, PFMERGE: about how many different elements there were, in 12 KiB at most.
+"""PFADD, PFCOUNT and PFMERGE: approximate counts of distinct elements, in at most 12 KiB.
 
-An element is hashed; some bits of its hash name one of 16,384 registers, which keeps the longest run of zeros in the rest of any hash
-(Flajolet et al., 2007). From how many registers have which value follows the count, within 0.8 % or so (Ertl, 2017).
+14 bits of an element's hash select one of 16,384 registers, which keeps the longest run of zeros seen in the remaining
+bits (Flajolet et al., 2007). The count is estimated from the histogram of the registers, with an error of about 0.8%
+(Ertl, 2017).
 
-The value is a string in Redis's own format, so that it may be copied, dumped and restored as any::
+The value is a string in Redis's own format, so it can be copied, dumped and restored like any other::
 
-    HYLL, form u8, 3 zeros, count u64     the count is what it was when somebody asked, or marked as not known, as it always is here
-    dense   (form 0)  registers of 6 bits, the first in the lowest bits of the first byte
-    sparse  (form 1)  runs of registers: 00llllll zeros, 01llllll llllllll more zeros, 1vvvvvll of another value; lengths and values less 1
+    header   HYLL, encoding u8, 3 zeros, cached count u64 (always marked as invalid here)
+    dense    encoding 0: 6-bit registers, the first in the lowest bits of the first byte
+    sparse   encoding 1: runs of registers, with lengths and values stored minus 1:
+             00llllll zeros, 01llllll llllllll more zeros, 1vvvvvll a repeated value
 
-In memory it is a byte for each register, which both forms are made of and read into without a step for each. Still a short command may
-go through many registers, so what that takes is counted for each value.
+In memory each register is one byte, and both encodings are converted with bulk operations. A short command can still
+process many registers, so each value is charged to the budget.
 """
 
 from __future__ import annotations
@@ -31,28 +33,29 @@ from raftkv.kv.types.hash_set import MAX_NAME_BYTES, check_names
 
 REGISTERS: Final = 1 << 14
 _RUN_BITS: Final = 50
-"""The bits of a hash that name no register."""
+"""The bits of a hash that remain after the register index."""
 _SPARSE_BYTES: Final = 3000
-"""A longer value is dense."""
+"""A value that would be longer than this in the sparse encoding is stored dense."""
 _DENSE_BYTES: Final = 16 + REGISTERS * 6 // 8
 _DENSE: Final = b"HYLL\0\0\0\0" + bytes(7) + b"\x80"
 _SPARSE: Final = b"HYLL\1\0\0\0" + bytes(7) + b"\x80"
 
 _DIGITS: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
-"""Those of base 64, each of which has the 6 bits of a register."""
+"""The base64 alphabet. One digit holds the 6 bits of one register, so the base64 codec can pack and unpack registers.
+"""
 _FROM_DIGITS: Final = bytes.maketrans(_DIGITS, bytes(range(64)))
 _TO_DIGITS: Final = bytes.maketrans(bytes(range(64)), _DIGITS)
 _RUN: Final = re.compile(rb"\0\0+|([^\0])\1+", re.DOTALL)
 _ZEROS: Final = re.compile(rb"(\0\0*)")
 _ONES: Final = bytes([0, *(0x80 | value << 2 for value in range(32))]).ljust(256, b"\0")
-"""What a register of each value is in the sparse form, if those beside it have others."""
+"""Maps a register's value to its sparse opcode for a run of length 1."""
 _SPARSE_VALUES: Final = bytes(range(33))
 _RUNS: Final = (
     *(bytes(length) for length in range(1, 65)),
     *(bytes(length << 8) for length in range(64)),
     *(bytes([value]) * length for value in range(1, 33) for length in range(1, 5)),
 )
-"""The registers that each mark of the sparse form stands for; of one with a second byte, those without that one's."""
+"""The registers that each sparse opcode byte expands to. A two-byte opcode adds the zeros of its second byte."""
 _HIGH_BITS: Final = int.from_bytes(b"\x80" * REGISTERS)
 
 _SCALE: Final = 0.721347520444481703680 * REGISTERS * REGISTERS
@@ -63,17 +66,17 @@ _MASK: Final = (1 << 64) - 1
 _FACTOR: Final = 0xC6A4A7935BD1E995
 _SEED: Final = 0xADC83B19
 _HASHED_SHIFT: Final = 5
-"""So many bytes of an element, as a power of two, are hashed in a step."""
+"""Hashing 2**5 bytes of an element is one step."""
 _READ_STEPS: Final = 100
-"""As many steps (`kv.cost_limits`) as it takes to read a value and put it to others, or to write it."""
+"""Steps (`kv.cost_limits`) charged for decoding and merging a value, or for writing one."""
 _RUNS_SHIFT: Final = 5
-"""So many bytes of a sparse value, as a power of two, are read in a step more."""
+"""A sparse value costs one more step per 2**5 bytes."""
 _COUNT_STEPS: Final = 400
-"""As many steps as it takes to make a count of the registers."""
+"""Steps charged for computing an estimate."""
 
 
 class AddToCount(Write, frozen=True, array_like=True, gc=False, tag=53):
-    """PFADD: whether the key is new, or a register has changed."""
+    """PFADD. Replies 1 if the key was created or a register changed."""
 
     key: bytes
     elements: tuple[bytes, ...]
@@ -95,7 +98,7 @@ class AddToCount(Write, frozen=True, array_like=True, gc=False, tag=53):
 
 
 class CountDifferent(Read, frozen=True, array_like=True, gc=False, tag=54):
-    """PFCOUNT: about how many different elements all keys had together."""
+    """PFCOUNT: the estimated size of the union of `keys`."""
 
     keys: tuple[bytes, ...]
 
@@ -106,7 +109,7 @@ class CountDifferent(Read, frozen=True, array_like=True, gc=False, tag=54):
 
 
 class MergeCounts(Write, frozen=True, array_like=True, gc=False, tag=55):
-    """PFMERGE: the first key becomes what all of them are together."""
+    """PFMERGE: store the union of all `keys` at the first."""
 
     keys: tuple[bytes, ...]
 
@@ -116,7 +119,7 @@ class MergeCounts(Write, frozen=True, array_like=True, gc=False, tag=55):
 
 
 def _merged(keys: Keyspace, names: Sequence[bytes]) -> tuple[bytes, bool]:
-    """The greatest of each register, and whether any value is dense."""
+    """Return the maximum of each register over `names`, and whether any of the values is dense."""
     merged = bytes(REGISTERS)
     dense = False
     for name in dict.fromkeys(names):
@@ -129,12 +132,13 @@ def _merged(keys: Keyspace, names: Sequence[bytes]) -> tuple[bytes, bool]:
 
 
 def _steps(data: bytes | None) -> int:
-    """How many steps it takes to read a value, and to put it to others."""
+    """Return the steps that decoding and merging a value costs."""
     return 1 if data is None else _READ_STEPS + (0 if _is_dense(data) else min(len(data), REGISTERS) >> _RUNS_SHIFT)
 
 
 def _greatest(some: bytes, others: bytes) -> bytes:
-    """The greater one of each two registers, of all at once: no register has the highest bit of its byte, so that it can tell."""
+    """Return the bytewise maximum, computed on big integers. The top bit of each byte is unused, so it can hold the
+    comparison."""
     one, other = int.from_bytes(some), int.from_bytes(others)
     high = (one | _HIGH_BITS) - other & _HIGH_BITS
     return (other ^ (one ^ other) & high - (high >> 7)).to_bytes(REGISTERS)
@@ -154,7 +158,7 @@ def _is_dense(data: bytes) -> bool:
 
 
 def _sparse(registers: bytes) -> bytes | None:
-    """The sparse form, if there is one that is short enough."""
+    """Return the sparse encoding, or None if it is impossible or too long."""
     if registers.translate(None, _SPARSE_VALUES):
         return None
     runs = _SPARSE + b"".join(map(_stretch, _ZEROS.split(registers)))
@@ -163,13 +167,15 @@ def _sparse(registers: bytes) -> bytes | None:
 
 @lru_cache(maxsize=1024)
 def _stretch(registers: bytes) -> bytes:
-    """The sparse form of registers that are all zero, or all set. Cached, because every write encodes the whole value, and a value has
-    thousands of stretches of a few hundred kinds."""
+    """Encode a stretch of registers that are all zero or all nonzero.
+
+    Cached, because every write encodes the whole value, and a value has thousands of stretches of a few hundred kinds.
+    """
     return _RUN.sub(_run, registers.translate(_ONES))
 
 
 def _run(found: re.Match[bytes]) -> bytes:
-    """Several registers of one value, each as in `_ONES`."""
+    """Encode a run of equal registers that have been translated by `_ONES`."""
     mark, length = found[0][0], len(found[0])
     if mark == 0:
         return bytes([length - 1]) if length <= 64 else (1 << 14 | length - 1).to_bytes(2)
@@ -178,10 +184,10 @@ def _run(found: re.Match[bytes]) -> bytes:
 
 
 def _registers(data: bytes) -> bytes:
-    """The registers in a value.
+    """Decode a value into its registers.
 
     Raises:
-        CommandError: it is another string.
+        CommandError: the string is not a valid HyperLogLog.
     """
     if data[:4] != b"HYLL" or len(data) < len(_SPARSE) or data[4] > 1 or (data[4] == 0 and len(data) != _DENSE_BYTES):
         fail("Key is not a valid HyperLogLog string value.", "WRONGTYPE")
@@ -199,7 +205,7 @@ def _registers(data: bytes) -> bytes:
 
 
 def _register_and_run(element: bytes) -> tuple[int, int]:
-    """The register of an element, and how long its run is."""
+    """Return an element's register index and run length."""
     hashed = _hash(element)
     rest = hashed >> 14 | 1 << _RUN_BITS
     return hashed % REGISTERS, (rest & -rest).bit_length()
@@ -220,10 +226,10 @@ def _hash(data: bytes) -> int:
 
 
 def _estimate(registers: bytes) -> int:
-    """About how many different elements there were (Ertl, arXiv:1702.01284, algorithm 6).
+    """Estimate the cardinality (Ertl, arXiv:1702.01284, algorithm 6).
 
     Raises:
-        CommandError: more than can be told, which no elements lead to.
+        CommandError: the estimate overflows, which only a corrupt value can cause.
     """
     values = [registers.count(value) for value in range(_RUN_BITS + 2)]
     total = REGISTERS * _tau(1 - values[-1] / REGISTERS)
@@ -281,7 +287,7 @@ SPECS: Final = (
         "pfcount",
         -2,
         lambda args: CountDifferent(tuple(args[1:])),
-        "Tell about how many different elements were added",
+        "Estimate the number of distinct elements added",
         _GROUP,
         "readonly",
         keys=_ALL,
@@ -294,7 +300,7 @@ SPECS: Final = (
         _GROUP,
         "write denyoom",
         keys=_ALL,
-        differs=f"merges some {ELEMENTS_PER_COMMAND // (2 * _READ_STEPS)} values at once",
+        differs=f"merges at most about {ELEMENTS_PER_COMMAND // (2 * _READ_STEPS)} values at once",
     ),
 )
 

@@ -1,11 +1,11 @@
-"""Scripts of programs that many use, as commands.
+"""Native implementations of the Lua scripts that popular libraries send.
 
-There is no interpreter here. What such a script does is written down here a second time, in its own steps and with the commands that it
-calls, and is applied as one command of the log. So it is atomic, as in Redis. Unlike there, a script that ends in an error has changed
-nothing at all, and a counter beyond 2^53 is answered as it is, where the scripts' numbers would round it.
+There is no Lua interpreter. Each function here repeats one script step by step, calling the same commands. It runs as
+one logged command, so it is atomic, as in Redis. There are two differences: a script that fails has no effect at all,
+and counters above 2^53 are returned exactly, where Lua would round them.
 
-A script is called with as many keys and arguments as its program gives it, and with the kinds of numbers that its program gives; others are
-refused. What the scripts call may visit a great deal, so each call counts towards the limits of one command (`kv.cost_limits`).
+A script accepts only the numbers of keys and arguments, and the number formats, that its library uses. Every command
+that it calls is charged to the budget of the one logged command (`kv.cost_limits`).
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import CommandError, Pairs, Reply, fail, reply_bytes
 
 STEPS_PER_CALL: Final = 10
-"""A command that a script calls takes about so many times as long as a step."""
+"""Steps charged for each command that a script calls."""
 _ARGUMENT_SHIFT: Final = 7
 """Passing 2**7 bytes to a command is one step of work: a loop may write one long argument many times."""
 
 STEPS_PER_ELEMENT: Final = 8
-"""So does an element that a script writes, beyond those that it was given."""
+"""Steps charged for each element that a script writes beyond its arguments."""
 
 _COMMANDS: Final[dict[str, Spec]] = {
     spec.name: spec
@@ -55,7 +55,7 @@ _NUMBER: Final = re.compile(rb"-?[0-9]{1,300}(?:\.[0-9]{1,300})?")
 
 
 class RunScript(Write, frozen=True, array_like=True, gc=False, tag=183):
-    """A script, by its SHA1, with its keys and arguments."""
+    """Runs the known script with the SHA1 `script`."""
 
     script: str
     keys: tuple[bytes, ...]
@@ -82,11 +82,11 @@ class RunScript(Write, frozen=True, array_like=True, gc=False, tag=183):
 
 
 class _Calls:
-    """What a script calls.
+    """The equivalent of `redis.call` for one run of a script.
 
     Args:
-        changes: the keys.
-        script: its SHA1, for errors.
+        changes: the keyspace.
+        script: the script's SHA1, for error messages.
     """
 
     def __init__(self, changes: Changes, script: str) -> None:
@@ -95,22 +95,22 @@ class _Calls:
 
     @property
     def clock_ms(self) -> int:
-        """What TIME tells a script: the wall clock according to the log, which is the same on every replica."""
+        """The time that TIME would return: the wall clock according to the log, which is the same on every replica."""
         return self._changes.to_wall_time(self._changes.clock_ms)
 
     def make(self, elements: int) -> None:
-        """The script is about to write so many elements that it was not given.
+        """Charge for writing `elements` elements that were not arguments.
 
         Raises:
-            CommandError: these are too many.
+            CommandError: the budget is exhausted.
         """
         self._changes.spend(STEPS_PER_ELEMENT * elements)
 
     def call(self, line: int, name: str, *args: bytes) -> Reply:
-        """The reply to a command that stands in a line of the script.
+        """Call a command as the script does at `line`, and return its reply.
 
         Raises:
-            CommandError: it is an error; so is the reply to the script then.
+            CommandError: the command failed, and so does the script.
         """
         self._changes.budget.step(STEPS_PER_CALL)
         self._changes.work(sum(map(len, args)) >> _ARGUMENT_SHIFT)
@@ -119,72 +119,73 @@ class _Calls:
         try:
             command = _COMMANDS[name].parse((name.encode(), *args))
             if not isinstance(command, (Read, Write)):
-                raise InvariantBroken(f"a script calls {name}, which is not for the state machine")
+                raise InvariantBroken(f"a script called {name}, which is not a state machine command")
             return command.apply(self._changes)
         except CommandError as error:
             self.refuse(line, error)
 
     def count(self, line: int, name: str, *args: bytes) -> int:
-        """The same, where the reply is an integer."""
+        """Like `call`, for an integer reply."""
         reply = self.call(line, name, *args)
         return reply if isinstance(reply, int) else self._unexpected(name, reply)
 
     def text(self, line: int, name: str, *args: bytes) -> bytes | None:
-        """The same, where the reply is a string or nil."""
+        """Like `call`, for a string or nil reply."""
         reply = self.call(line, name, *args)
         return reply if reply is None or isinstance(reply, bytes) else self._unexpected(name, reply)
 
     def refuse(self, line: int, error: CommandError) -> NoReturn:
-        """Answer an error of a line of the script as Redis does."""
+        """Raise `error` with the script and line appended, as Redis does."""
         code, message = error.failure.code, error.failure.message
         fail(f"{message} script: {self._script}, on @user_script:{line}.", code)
 
     def _unexpected(self, name: str, reply: Reply) -> NoReturn:
-        raise InvariantBroken(f"{name} answered {reply!r} to a script")
+        raise InvariantBroken(f"unexpected reply to {name} in a script: {reply!r}")
 
 
 Run: TypeAlias = Callable[[_Calls, tuple[bytes, ...], tuple[bytes, ...]], Reply]
 
 
 class Program(Struct, frozen=True):
-    """A script: what does the same, and what it is called with. `numbers` says which arguments, counted from 0, have to be numbers."""
+    """A known script: its implementation, its numbers of keys and arguments, and the indices of its
+    numeric arguments."""
 
     run: Run
     keys: int
     arguments: int
     more: bool = False
-    """Whether fields and values may follow the arguments."""
+    """Whether field-value pairs may follow the arguments."""
     numbers: tuple[int, ...] = ()
 
     def command(self, script: str, keys: Sequence[bytes], arguments: Sequence[bytes]) -> Command:
-        """The command that does what the script does with these keys and arguments.
+        """Build the command for one call of the script.
 
         Raises:
-            CommandError: it is not called so.
+            CommandError: the keys or arguments are not of the supported form.
         """
         more = len(arguments) - self.arguments
         if len(keys) != self.keys or more < 0 or (more and not self.more) or more % 2:
-            count = f"{self.arguments} arguments{', and fields with values behind them,' if self.more else ''}"
-            fail(f"this script is known with {self.keys} keys and {count} only")
+            count = f"{self.arguments} arguments{', optionally followed by field-value pairs' if self.more else ''}"
+            fail(f"this script requires {self.keys} keys and {count}")
         if any(_NUMBER.fullmatch(arguments[at]) is None for at in self.numbers):
-            fail("this script is known with decimal numbers only")
+            fail("this script accepts only decimal numbers")
         return RunScript(script, tuple(keys), tuple(arguments))
 
 
-# Numbers, which the language of the scripts has of one kind only.
+# Numbers, which in Lua are all doubles.
 
 
 def _number(data: bytes) -> float:
-    """A number that an argument spells."""
+    """Convert an argument like Lua's `tonumber`."""
     return float(data)
 
 
 def _format_number(number: float) -> bytes:
-    """A number as a command is given it."""
+    """Format a number as Redis does when a script passes it to a command."""
     return b"%.17g" % number
 
 
-# django-redis: a counter, which is increased only if it is there.
+# django-redis: increment a counter, optionally only if it exists.
 
 
 def _increase_existing(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
@@ -197,7 +198,7 @@ def _increase(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ..
     return calls.call(2, "incrby", keys[0], arguments[0])
 
 
-# RQ: jobs with a name of their own are made once.
+# RQ: create a job with a unique ID at most once.
 
 
 def _enqueue_once(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
@@ -223,7 +224,8 @@ def _schedule_once(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[byte
 
 
 def _make_job(calls: _Calls, job: bytes, fields: Sequence[bytes], ttl: float, lines: tuple[int, int, int]) -> bool:
-    """Whether there was no such job. `lines` are those that ask for it, fill it and let it expire."""
+    """Create the job unless it exists, and return whether it was created. `lines` are those of EXISTS,
+    HSET and EXPIRE."""
     asks, fills, expires = lines
     if calls.call(asks, "exists", job) == 1:
         return False
@@ -234,7 +236,7 @@ def _make_job(calls: _Calls, job: bytes, fields: Sequence[bytes], ttl: float, li
     return True
 
 
-# RQ: the locks of schedulers.
+# RQ: scheduler locks.
 
 
 def _acquire_lock(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
@@ -254,7 +256,7 @@ def _release_lock(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes
     return 0
 
 
-# RQ: a queue is emptied.
+# RQ: empty a queue.
 
 
 def _empty_queue(calls: _Calls, keys: tuple[bytes, ...], _: tuple[bytes, ...]) -> Reply:
@@ -266,7 +268,7 @@ def _empty_queue_before_results(calls: _Calls, keys: tuple[bytes, ...], _: tuple
 
 
 def _empty(calls: _Calls, queue: bytes, prefixes: tuple[bytes, ...], line: int) -> int:
-    """How many jobs were in the queue, which are deleted. `line` is the one that takes a job from it."""
+    """Delete all jobs in the queue and return their number. `line` is the line of the script's LPOP."""
     count = 0
     while (job := calls.text(line, "lpop", queue)) is not None:
         calls.call(line + 6, "del", *(prefix + job for prefix in prefixes))
@@ -275,11 +277,12 @@ def _empty(calls: _Calls, queue: bytes, prefixes: tuple[bytes, ...], line: int) 
     return count
 
 
-# RQ: limits of how many jobs are under way.
+# RQ: concurrency limits.
 
 
 def _promote(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...], above: int = 0) -> Reply:
-    """`above` is how many lines other scripts have before these."""
+    """Move waiting jobs to their queues while the limit allows. `above` offsets the line numbers, for scripts that
+    embed this one."""
     allowed, waiting = keys[:2]
     concurrency, now, since, queue_prefix, job_prefix = arguments[:5]
     promoted: list[Reply] = []
@@ -289,10 +292,10 @@ def _promote(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...
             break
         job = popped[0] if isinstance(popped, list) else popped.pairs[0][0] if isinstance(popped, Pairs) else None
         if not isinstance(job, bytes):
-            raise InvariantBroken(f"zpopmin answered {popped!r} to a script")
+            raise InvariantBroken(f"unexpected reply to zpopmin in a script: {popped!r}")
         fields = calls.call(above + 16, "hmget", job_prefix + job, b"origin", b"status", b"enqueue_at_front")
         if not isinstance(fields, list):
-            raise InvariantBroken(f"hmget answered {fields!r} to a script")
+            raise InvariantBroken(f"unexpected reply to hmget in a script: {fields!r}")
         origin, status, at_front = fields
         if not isinstance(origin, bytes) or status != b"rate_limited":
             continue
@@ -331,7 +334,7 @@ def _delete_limit(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes
     return 0
 
 
-# Celery: which queues an exchange has, and until when.
+# Celery: the queues bound to an exchange, and their expiry.
 
 
 def _refresh_binding(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
@@ -354,7 +357,7 @@ def _sweep_bindings(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[byt
     return len(exchanges)
 
 
-# Celery: the results of a chord, and who calls what follows when all are there.
+# Celery: collect the results of a chord, and choose the worker that runs its callback.
 
 
 def _return_part(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
@@ -382,8 +385,8 @@ def _return_part(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes,
 
 
 def _stored_number(data: bytes) -> float:
-    """A number that Celery has stored."""
-    return _number(data) if _NUMBER.fullmatch(data) else fail("the size of a chord is no number")
+    """Parse a number that Celery has stored."""
+    return _number(data) if _NUMBER.fullmatch(data) else fail("the size of the chord is not a number")
 
 
 def _delete_chord(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
@@ -408,7 +411,7 @@ def _extend_claim(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes
     return 0
 
 
-# Huey: tasks whose time has come.
+# Huey: pop the tasks that are due.
 
 
 def _take_due(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
@@ -418,7 +421,7 @@ def _take_due(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ..
     return due
 
 
-# The library `limits`, which Flask-Limiter and SlowAPI count with: what may happen so many times within some seconds.
+# The `limits` library, used by Flask-Limiter and SlowAPI: fixed, moving and sliding rate-limit windows.
 
 
 def _count_until(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
@@ -448,7 +451,7 @@ def _enter_moving_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tupl
     if entry is not None and entry >= now - ttl:
         return None
     if amount > _MAX_ENTRIES:
-        fail(f"this script is known with {_MAX_ENTRIES} entries at a time only")
+        fail(f"this script supports at most {_MAX_ENTRIES} entries per call")
     if amount >= 1:
         calls.make(int(amount))
         calls.call(21, "lpush", keys[0], *[_format_number(now)] * int(amount))
@@ -462,7 +465,7 @@ def _optional_number(entry: bytes | None) -> float | None:
 
 
 _MAX_ENTRIES: Final = 5000
-"""What the script itself writes at once."""
+"""The most entries that the original script pushes in one call."""
 
 
 def _read_sliding_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tuple[bytes, ...]) -> Reply:
@@ -488,16 +491,14 @@ def _enter_sliding_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tup
     before, now = keys
     most, width_ms, amount = _number(arguments[0]), _number(arguments[1]) * 1000, _number(arguments[2])
     if width_ms <= 0:
-        fail("this script is known with windows of some seconds only")
+        fail("this script requires a window longer than 0 seconds")
     if amount > most:
         return None
     _shift_window(calls, keys, width_ms, calls.count(11, "pttl", now), 15)
     count_before = _optional_number(calls.text(19, "get", before)) or 0.0
     left_ms = max(calls.count(20, "pttl", before), 0)
     count = _optional_number(calls.text(21, "get", now)) or 0.0
-    weighted = (
-        count_before * left_ms / width_ms
-    )  # which is beyond any number for what another program has written there
+    weighted = count_before * left_ms / width_ms  # may be infinite if another program wrote the key
     if (math.floor(weighted) if math.isfinite(weighted) else weighted) + count + amount > most:
         return None
     if calls.call(38, "exists", now) == 1:
@@ -508,7 +509,7 @@ def _enter_sliding_window(calls: _Calls, keys: tuple[bytes, ...], arguments: tup
 
 
 def _shift_window(calls: _Calls, keys: tuple[bytes, ...], width_ms: float, left_ms: int, line: int) -> bool:
-    """Begin another window if the present one is over; whether it is."""
+    """Start a new window if the current one has ended, and return whether it had."""
     if not 0 < left_ms < width_ms:
         return False
     calls.call(line, "rename", keys[1], keys[0])
@@ -525,7 +526,7 @@ PROGRAMS: Final[dict[str, Program]] = {
     "10808fbebdc9b5ffafa2b7f5f2ce29a5bc6a1e07": Program(_schedule_once, 3, 4, more=True, numbers=(1, 2)),
     "4227fa753143e6f652e2e185d254964b3a7413a5": Program(_acquire_lock, 1, 2),
     "d44df6e1a0e76df1009084a91af26cc23ac035a9": Program(_release_lock, 1, 1),
-    # RQ 2.0 to 2.12, and 3.0; with the prefix of keys that it has unless it is told another one
+    # RQ 2.0 to 2.12, and 3.0, with the default key prefix
     "0f72f97be1eabbfce0148fd466da8c4ad73236fe": Program(_empty_queue_before_results, 1, 0),
     "b3ee5dcfdd9c987f22a7271c7eea4d326e2f58d6": Program(_empty_queue, 1, 0),
     # RQ 3.0
@@ -548,6 +549,6 @@ PROGRAMS: Final[dict[str, Program]] = {
     "59d7aab41242d82196947ba8926cab712416da4f": Program(_delete_chord, 5, 2, numbers=(1,)),
     "dc87180d6bcb7f73c7275eb0fe7a70baf0a8b7c7": Program(_extend_claim, 2, 2, numbers=(1,)),
 }
-"""Each script by its SHA1."""
+"""The known scripts, by SHA1."""
 
 COMMANDS: Final = (RunScript,)

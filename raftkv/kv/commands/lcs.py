@@ -1,5 +1,8 @@
-"""LCS: the longest common subsequence of two strings, found as every textbook does, in time and memory of the product of their lengths,
-which is bounded."""
+"""LCS: the longest common subsequence of two strings.
+
+The textbook dynamic program takes time and memory proportional to the product of the lengths, so that product is
+limited.
+"""
 
 from __future__ import annotations
 
@@ -13,23 +16,24 @@ from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Reply, fail
 
 MAX_STEPS: Final = 4 << 20
-"""What the product of the lengths may be: about a second, in a thread of its own."""
+"""The limit on the product of the lengths: about 1 second, in a background thread."""
 
 _LEAST_ROW: Final = 16
-"""A byte of the first string takes as long, and as much memory, as comparing it with so many of the other, however short that is."""
+"""A row of the table costs at least as much time and memory as this many cells."""
 
 _BYTES_PER_STEP: Final = 12
-"""A step counts as so many bytes of elements that are visited, so that a transaction has time for one LCS of the longest."""
+"""Each cell is charged like this many bytes of visited elements, so a transaction can afford one LCS of the maximum
+size."""
 
 _WORD_BYTES: Final = 21
-"""No argument that means something is longer than this."""
+"""No valid argument is longer than this."""
 
 Match = tuple[int, int, int]
-"""A common piece: where it begins in either string, and how long it is."""
+"""A common run: its start in each string, and its length."""
 
 
 class CommonSubsequence(Read, frozen=True, array_like=True, gc=False, tag=48):
-    """LCS. Redis reads `words` only when it has found that both values are strings, so this does too."""
+    """LCS. As in Redis, the options in `words` are parsed only after both keys' types have been checked."""
 
     slow: ClassVar[bool] = True
 
@@ -68,7 +72,7 @@ class CommonSubsequence(Read, frozen=True, array_like=True, gc=False, tag=48):
 
 
 def _options(words: Sequence[bytes]) -> tuple[set[str], int]:
-    """The options, and the length of the shortest match to show."""
+    """Parse the options into a set of flags and MINMATCHLEN."""
     asked: set[str] = set()
     least = 0
     position = 0
@@ -86,7 +90,7 @@ def _options(words: Sequence[bytes]) -> tuple[set[str], int]:
 
 
 def _lengths(one: bytes, other: bytes) -> list[list[int]]:
-    """[i][j]: the length for the first i bytes of `one` and the first j of `other`."""
+    """Return the table whose cell [i][j] is the LCS length of `one[:i]` and `other[:j]`."""
     above = [0] * (len(other) + 1)
     lengths = [above]
     for byte in one:
@@ -101,7 +105,7 @@ def _lengths(one: bytes, other: bytes) -> list[list[int]]:
 
 
 def _matches(one: bytes, other: bytes, lengths: list[list[int]]) -> list[Match]:
-    """The pieces of the subsequence that Redis finds, from the last to the first."""
+    """Return the runs of the subsequence that Redis would choose, last first."""
     found: list[Match] = []
     i, j = len(one), len(other)
     while i and j:

@@ -1,7 +1,8 @@
-"""Commands on lists that work at their ends or at an index: pushes, pops, moves, and what is read and cut by index.
+"""List commands, except the blocking ones. `kv.types.list` defines how elements are stored.
 
-Each costs what it answers or writes, whatever the length of the list. How elements are kept is the concern of `kv.types.list`;
-commands that search are in `kv.commands.lists`.
+A command that works at an end or at an index costs only what it returns or writes, whatever the length of the list.
+LREM, LINSERT and LPOS scan for a match. The first two also move the elements on the shorter side of it, and are refused
+beyond `MAX_LIST_STEPS`.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from raftkv.kv.types.list import (
 
 _Count = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 
-_POP_LIMIT: Final = f"at most {MAX_LIST_STEPS} elements are taken at once; fewer if they are long"
+_POP_LIMIT: Final = f"pops at most {MAX_LIST_STEPS:,} elements at once, fewer if they are long"
 
 
 class ListPush(Write, frozen=True, array_like=True, gc=False, tag=80):
@@ -56,7 +57,7 @@ class ListPush(Write, frozen=True, array_like=True, gc=False, tag=80):
 
 
 class ListPop(Write, frozen=True, array_like=True, gc=False, tag=81):
-    """LPOP, RPOP. Without a `count` the answer is an element, else a list."""
+    """LPOP, RPOP. Replies with one element without `count`, and with a list otherwise."""
 
     key: bytes
     left: bool
@@ -74,7 +75,7 @@ class ListPop(Write, frozen=True, array_like=True, gc=False, tag=81):
 
 
 class ListPopFirst(Write, frozen=True, array_like=True, gc=False, tag=82):
-    """LMPOP: up to `count` elements of the first of `keys` that has any. The answer is that key and the elements."""
+    """LMPOP: pop up to `count` elements from the first non-empty list. Replies with its key and the elements."""
 
     keys: tuple[bytes, ...]
     left: bool
@@ -117,7 +118,7 @@ class ListRange(Read, frozen=True, array_like=True, gc=False, tag=84):
 
 
 class ListIndex(Read, frozen=True, array_like=True, gc=False, tag=85):
-    """LINDEX. `index` is None for what is no integer, which Redis minds only when there is a list."""
+    """LINDEX. `index` is None if the argument was not an integer, which Redis reports only if the list exists."""
 
     key: bytes
     index: int | None
@@ -188,15 +189,14 @@ class ListMove(Write, frozen=True, array_like=True, gc=False, tag=88):
 
 
 def _span(start: int, stop: int, count: int) -> tuple[int, int]:
-    """The elements from `start` to `stop`, of which either may be counted from the end, as start <= index < stop; an empty span is
-    (count, count)."""
+    """Convert inclusive indices, which may be negative, to a half-open range. An empty range is (count, count)."""
     first = max(start + count if start < 0 else start, 0)
     last = min(stop + count if stop < 0 else stop, count - 1)
     return (first, last + 1) if first <= last else (count, count)
 
 
 def _resolve_index(index: int | None, count: int) -> int | None:
-    """The index of an element, counted from the first one; None when there is none."""
+    """Convert a possibly negative index to one counted from the head; None if it is out of range."""
     if index is None:
         fail(NOT_AN_INTEGER)
     place = index + count if index < 0 else index
@@ -204,11 +204,7 @@ def _resolve_index(index: int | None, count: int) -> int | None:
 
 
 def parse_side(data: bytes) -> bool:
-    """Which end of a list `data` names: whether the left one.
-
-    Raises:
-        CommandError: neither.
-    """
+    """Parse LEFT or RIGHT, and return whether it is LEFT. Raises `CommandError` otherwise."""
     name = data.upper()
     if name not in (b"LEFT", b"RIGHT"):
         fail(SYNTAX_ERROR)
@@ -216,7 +212,7 @@ def parse_side(data: bytes) -> bool:
 
 
 def count_of(data: bytes, least: int, message: str) -> int:
-    """The integer that `data` spells, which is at least `least`; `message` says that it is not."""
+    """Parse an integer of at least `least`, or fail with `message`."""
     number = parse_integer(data)
     return fail(message) if number is None or number < least else number
 
@@ -237,7 +233,7 @@ def _parse_pop(left: bool) -> Callable[[Sequence[bytes]], Command]:
 
 
 def parse_pop_first(args: Sequence[bytes]) -> ListPopFirst:
-    """What `args` asks for, from the number of keys on, as in LMPOP."""
+    """Parse the arguments of LMPOP, starting at `numkeys`."""
     number = count_of(args[0], 1, "numkeys should be greater than 0")
     if number + 1 >= len(args):
         fail(SYNTAX_ERROR)
@@ -286,7 +282,7 @@ class ListRemove(Write, frozen=True, array_like=True, gc=False, tag=89):
 
 
 class ListInsert(Write, frozen=True, array_like=True, gc=False, tag=90):
-    """LINSERT: put `element` before or behind the first element equal to `pivot`."""
+    """LINSERT: insert `element` before or after the first element equal to `pivot`."""
 
     key: bytes
     after: bool
@@ -306,8 +302,11 @@ class ListInsert(Write, frozen=True, array_like=True, gc=False, tag=90):
 
 
 class ListFind(Read, frozen=True, array_like=True, gc=False, tag=91):
-    """LPOS: where the elements equal to `element` are, from the `rank`th on; from the end when it is negative. `count` is how many, 0 for
-    all; None for one that is not in an array. `most` is how many elements are compared, 0 for all."""
+    """LPOS: the indices of `element`, starting at match number `rank`, from the tail if that is negative.
+
+    `count` is the number of matches: 0 for all, None for a single one that is not wrapped in an array. `most` is
+    MAXLEN, the number of elements to compare, or 0 for all.
+    """
 
     key: bytes
     element: bytes
@@ -372,7 +371,8 @@ def _parse_find(args: Sequence[bytes]) -> Command:
 
 _TWO_KEYS: Final = (1, 2, 1)
 _SEARCH_LIMIT: Final = (
-    f"at most {MAX_LIST_STEPS} elements are searched, and {MAX_LIST_STEPS // MOVE_STEPS} moved; fewer if they are long"
+    f"searches at most {MAX_LIST_STEPS:,} elements and moves at most {MAX_LIST_STEPS // MOVE_STEPS:,}, "
+    "fewer if they are long"
 )
 
 SPECS: Final = (

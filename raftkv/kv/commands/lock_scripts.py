@@ -1,16 +1,18 @@
-"""The three scripts of redis-py's `Lock`, as commands, which EVAL and EVALSHA (`kv.commands.scripting`) come to.
+"""Native implementations of the three Lua scripts of redis-py's `Lock`, which `kv.commands.scripting` dispatches to.
 
-A lock is a string key whose value is the token of its owner. Each script first compares the token, and
-answers 0 if it is not the owner's; else it changes the key and answers 1:
+A lock is a string key that holds its owner's token. Each script replies 0 if the given token does not match. Otherwise
+it acts and replies 1:
 
 - release deletes the key;
-- extend adds milliseconds to the time that the key has left, or, unless its third argument is 0, makes them the time that it has left. It
-  answers 0 of a key that stays for ever;
-- reacquire makes its second argument the time that the key has left.
+- extend adds milliseconds to the remaining TTL, or replaces the TTL unless its third argument is 0. It replies 0 for a
+  key without a TTL;
+- reacquire sets the TTL to its second argument.
 
-When no time would be left, the last two delete the lock, and those of redis-py 8.2 and later leave it as it is.
+If the new TTL is 0 or less, extend and reacquire delete the lock before redis-py 8.2, and leave it unchanged from 8.2
+on.
 
-Errors are those of Redis, which names the script and its line. What is added has to be an integer; Redis also takes what C calls a number.
+Errors match Redis's, including the script's SHA1 and line number. The amount added must be an integer, whereas Redis
+accepts any number that C can parse.
 """
 
 from __future__ import annotations
@@ -30,21 +32,21 @@ EXTEND: Final = "f335028e570b0f7f958d558097d9857b8dd9b09b"
 REACQUIRE: Final = "86adac77e1e4eac7090cbbe12386ad98a2b4124c"
 DELETING_EXTEND: Final = "a4e8783852e6b949f9ef3a97212805108459a890"
 DELETING_REACQUIRE: Final = "1cac51482acf5858da00f6d685d68f886cd6b6b2"
-"""Those of redis-py before 8.2."""
+"""The DELETING variants are the scripts of redis-py before 8.2."""
 
 _NO_ARGUMENT: Final = "Lua redis lib command arguments must be strings or integers"
 _EXACT: Final = 10.0**17
-"""From here on a number of the scripts is no integer when it is written down."""
+"""Lua formats numbers from this size on with an exponent, so they are no longer valid integers."""
 
 
 class _OwnerOnly(Write, frozen=True, array_like=True, gc=False):
-    """A change of the lock at `key` that only the owner of `token` may make. None is what was not given."""
+    """A change to the lock at `key` that requires the owner's `token`. A missing argument is None."""
 
     key: bytes
     token: bytes | None
 
     def _held(self, changes: Changes, script: str) -> Value | None:
-        """The lock, if it is the owner's."""
+        """Return the lock's value if the token matches, otherwise None."""
         value = changes.value(self.key)
         try:
             owner = None if value is None else string_of(value)
@@ -53,7 +55,7 @@ class _OwnerOnly(Write, frozen=True, array_like=True, gc=False):
         return None if owner is None or owner != self.token else value
 
     def _keep(self, changes: Changes, value: Value, ttl_ms: int) -> Reply:
-        """Let the lock live for `ttl_ms` from now."""
+        """Set the lock's TTL to `ttl_ms`, deleting the lock if that is 0 or less."""
         due_ms = changes.clock_ms + ttl_ms
         if due_ms <= changes.clock_ms:
             changes.delete(self.key, value)
@@ -63,7 +65,7 @@ class _OwnerOnly(Write, frozen=True, array_like=True, gc=False):
 
 
 class ReleaseLock(_OwnerOnly, frozen=True, array_like=True, gc=False, tag=180):
-    """Release."""
+    """The release script."""
 
     def apply(self, changes: Changes) -> Reply:
         value = self._held(changes, RELEASE)
@@ -74,7 +76,7 @@ class ReleaseLock(_OwnerOnly, frozen=True, array_like=True, gc=False, tag=180):
 
 
 class ExtendLock(_OwnerOnly, frozen=True, array_like=True, gc=False, tag=181):
-    """Extend."""
+    """The extend script."""
 
     ttl: bytes | None
     replace: bool
@@ -91,7 +93,7 @@ class ExtendLock(_OwnerOnly, frozen=True, array_like=True, gc=False, tag=181):
         return self._keep(changes, value, _milliseconds(ttl, changes, script, line))
 
     def _sum(self, left_ms: int, script: str, line: int) -> bytes:
-        """The time that is left and what is added, as the script writes it down."""
+        """Add `self.ttl` to the remaining TTL, and format the sum as Lua would."""
         amount = None if self.ttl is None else parse_integer(self.ttl)
         if amount is None:
             kind = "nil" if self.ttl is None else "string"
@@ -103,7 +105,7 @@ class ExtendLock(_OwnerOnly, frozen=True, array_like=True, gc=False, tag=181):
 
 
 class ReacquireLock(_OwnerOnly, frozen=True, array_like=True, gc=False, tag=182):
-    """Reacquire."""
+    """The reacquire script."""
 
     ttl: bytes | None
     deletes: bool = True
@@ -119,7 +121,8 @@ class ReacquireLock(_OwnerOnly, frozen=True, array_like=True, gc=False, tag=182)
 
 
 def _number(ttl: bytes | None, script: str, line: int, kinds: str) -> float:
-    """What a script compares with 0 at `line`. What is no number for it is nil there, and `kinds` says what cannot be compared then."""
+    """Convert `ttl` for the script's comparison with 0 at `line`. A non-number is nil in Lua; `kinds` completes that
+    error text."""
     try:
         return float(ttl or b"")
     except ValueError:
@@ -127,7 +130,7 @@ def _number(ttl: bytes | None, script: str, line: int, kinds: str) -> float:
 
 
 def _milliseconds(ttl: bytes | None, changes: Changes, script: str, line: int) -> int:
-    """What PEXPIRE, at `line` of `script`, makes of its argument."""
+    """Parse `ttl` as the PEXPIRE call at `line` of `script` would."""
     if ttl is None:
         _refuse(_NO_ARGUMENT, script, line)
     try:
@@ -144,7 +147,7 @@ def _refuse(message: str, script: str, line: int, code: str = "ERR") -> NoReturn
 
 
 def _lock(script: str, keys: Sequence[bytes]) -> bytes:
-    """The key of the lock."""
+    """Return the lock's key."""
     return keys[0] if keys else _refuse(_NO_ARGUMENT, script, 2)
 
 
@@ -170,6 +173,6 @@ SCRIPTS: Final[dict[str, Callable[[str, Sequence[bytes], Sequence[bytes]], Comma
     **dict.fromkeys((EXTEND, DELETING_EXTEND), _extend),
     **dict.fromkeys((REACQUIRE, DELETING_REACQUIRE), _reacquire),
 }
-"""Each script by its SHA1: what makes a command of that, its keys and its arguments."""
+"""Maps each script's SHA1 to a function that builds its command from the SHA1, the keys and the arguments."""
 
 COMMANDS: Final = (ReleaseLock, ExtendLock, ReacquireLock)

@@ -1,7 +1,7 @@
-"""EVAL and EVALSHA of the few scripts that are known here, and of nothing else.
+"""EVAL and EVALSHA, for a fixed set of known scripts only.
 
-There is no interpreter. A script is recognised by the SHA1 of its text, and what it does is done by a command of ours, like any other in
-the log: those of redis-py's locks (`kv.commands.lock_scripts`), and of programs that many use (`kv.commands.known_scripts`).
+There is no Lua interpreter. A script is recognized by its SHA1 and replaced with a native command: see
+`kv.commands.lock_scripts` for redis-py's locks and `kv.commands.known_scripts` for popular libraries.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec
 from raftkv.kv.commands import known_scripts, lock_scripts
 from raftkv.kv.replies import fail
 
-SUPPORTED_SCRIPTS_HINT: Final = "only the scripts of some programs can be run here, which docs/programs.md names; MULTI with WATCH does what others do"
-"""What to tell who asks for more."""
+SUPPORTED_SCRIPTS_HINT: Final = "raftkv runs only the known scripts of some libraries; use WATCH and MULTI instead"
+"""The advice in errors about unsupported scripts."""
 
 _SHA1_DIGITS: Final = 40
 
 
 def sha1_of(text: bytes) -> str:
-    """What a script with this text is called."""
+    """Return the SHA1 that identifies the script `text`."""
     return hashlib.sha1(text, usedforsecurity=False).hexdigest()
 
 
 def is_known(script: str) -> bool:
-    """Whether the script with this SHA1 can be run."""
+    """Return whether the script with this SHA1 is supported."""
     return script in lock_scripts.SCRIPTS or script in known_scripts.PROGRAMS
 
 
@@ -80,11 +80,12 @@ def _spec(name: str, parse: Callable[[Sequence[bytes]], Command], summary: str) 
         group="scripting",
         flags=("noscript", "stale", "skip_monitor", "no_mandatory_keys", "movablekeys"),
         counted_keys=2,
-        differs="There is no interpreter: the scripts of programs in [programs.md](programs.md) are recognised, and no others.",
+        differs="There is no Lua interpreter. Only the scripts of the libraries in [programs.md](programs.md) are "
+        "recognized.",
     )
 
 
 SPECS: Final = (
-    _spec("eval", _parse_eval, "Execute one of the scripts that are known here"),
-    _spec("evalsha", _parse_evalsha, "Execute one of the scripts that are known here, by its SHA1"),
+    _spec("eval", _parse_eval, "Execute a known script"),
+    _spec("evalsha", _parse_evalsha, "Execute a known script by its SHA1"),
 )

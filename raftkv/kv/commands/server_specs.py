@@ -15,31 +15,31 @@ _AT_ALL_NODES: Final = ("request_policy:all_nodes", "response_policy:all_succeed
 _OF_ALL_NODES: Final = (*NONDETERMINISTIC, "request_policy:all_nodes", "response_policy:special")
 
 _ACL: Final = (
-    subcommand("LIST", 2, "List the users and what they may do", _ADMIN),
+    subcommand("LIST", 2, "List the users and their permissions", _ADMIN),
     subcommand("USERS", 2, "List the names of the users", _ADMIN),
     subcommand("WHOAMI", 2, "Return the user of this connection", "noscript loading stale"),
 )
 
 _CLUSTER: Final = (
-    subcommand("COUNTKEYSINSLOT <slot>", 3, "Count the keys of a slot, which is not possible", "stale"),
+    subcommand("COUNTKEYSINSLOT <slot>", 3, "Count the keys in a slot (not supported)", "stale"),
     subcommand(
         "GETKEYSINSLOT <slot> <count>",
         4,
-        "Return keys of a slot, which is not possible",
+        "Return keys in a slot (not supported)",
         "stale",
         tips=NONDETERMINISTIC,
     ),
     subcommand("INFO", 2, "Describe the cluster", "stale", tips=NONDETERMINISTIC),
     subcommand("KEYSLOT <key>", 3, "Return the slot of a key", "stale"),
     subcommand("MYID", 2, "Return the id of this node", "stale"),
-    subcommand("NODES", 2, "Describe the nodes, one a line", "stale", tips=NONDETERMINISTIC),
+    subcommand("NODES", 2, "Describe the nodes, one per line", "stale", tips=NONDETERMINISTIC),
     subcommand("REPLICAS <node-id>", 3, "Describe the replicas of a node", "admin stale", tips=NONDETERMINISTIC),
-    subcommand("SHARDS", 2, "Return the slots and the nodes that have them", "stale", tips=NONDETERMINISTIC),
+    subcommand("SHARDS", 2, "Return the mapping of slots to nodes", "stale", tips=NONDETERMINISTIC),
     subcommand("SLAVES <node-id>", 3, "Describe the replicas of a node", "admin stale", tips=NONDETERMINISTIC),
     subcommand(
         "SLOTS",
         2,
-        "Return the slots and the nodes that have them, as older clients expect it",
+        "Return the mapping of slots to nodes, in the older format",
         "stale",
         tips=NONDETERMINISTIC,
     ),
@@ -47,7 +47,9 @@ _CLUSTER: Final = (
 
 _COMMAND: Final = (
     subcommand("COUNT", 2, "Count the commands", _FLAGS),
-    subcommand("DOCS [<name> ...]", -2, "Tell what commands do", _FLAGS, tips=("nondeterministic_output_order",)),
+    subcommand(
+        "DOCS [<name> ...]", -2, "Return the documentation of commands", _FLAGS, tips=("nondeterministic_output_order",)
+    ),
     subcommand("GETKEYS <command> [<argument> ...]", -4, "Return the keys in a command", _FLAGS),
     subcommand("INFO [<name> ...]", -2, "Describe commands", _FLAGS, tips=("nondeterministic_output_order",)),
     subcommand(
@@ -61,47 +63,49 @@ _COMMAND: Final = (
 
 _CONFIG: Final = (
     subcommand("GET <pattern> [<pattern> ...]", -3, "Return parameters and their values", _ADMIN),
-    subcommand("RESETSTAT", 2, "Begin to count anew what INFO tells", _ADMIN),
-    subcommand("REWRITE", 2, "Write the parameters to a file, of which there is none", _ADMIN),
+    subcommand("RESETSTAT", 2, "Reset the statistics that INFO reports", _ADMIN),
+    subcommand("REWRITE", 2, "Rewrite the configuration file (not supported)", _ADMIN),
     subcommand(
         "SET <parameter> <value> [<parameter> <value> ...]",
         -4,
-        "Set parameters to the values that they have, or those on small collections to any",
+        "Set parameters (only to their current values, except the ignored encoding thresholds)",
         _ADMIN,
         tips=_AT_ALL_NODES,
     ),
 )
 
 _LATENCY: Final = (
-    subcommand("HISTORY <event>", 3, "Return how long an event took: nothing is recorded", _ADMIN, tips=_OF_ALL_NODES),
-    subcommand("LATEST", 2, "Return the latest events: nothing is recorded", _ADMIN, tips=_OF_ALL_NODES),
-    subcommand("RESET [<event> ...]", -2, "Forget the events", _ADMIN, tips=_AT_ALL_NODES),
+    subcommand(
+        "HISTORY <event>", 3, "Return the latency history of an event (always empty)", _ADMIN, tips=_OF_ALL_NODES
+    ),
+    subcommand("LATEST", 2, "Return the latest latency events (always empty)", _ADMIN, tips=_OF_ALL_NODES),
+    subcommand("RESET [<event> ...]", -2, "Reset the latency events", _ADMIN, tips=_AT_ALL_NODES),
 )
 
 _MODULE: Final = (
-    subcommand("LIST", 2, "Tell of the modules: none", "admin noscript", tips=("nondeterministic_output_order",)),
+    subcommand("LIST", 2, "List the modules (always empty)", "admin noscript", tips=("nondeterministic_output_order",)),
 )
 
 _SLOWLOG: Final = (
     subcommand(
         "GET [<count>]",
         -2,
-        "Return slow commands: none are recorded",
+        "Return the slow log (always empty)",
         "admin loading stale",
         tips=("request_policy:all_nodes", *NONDETERMINISTIC),
     ),
     subcommand(
         "LEN",
         2,
-        "Count the slow commands that are recorded: none",
+        "Return the length of the slow log (always 0)",
         "admin loading stale",
         tips=("request_policy:all_nodes", "response_policy:agg_sum", *NONDETERMINISTIC),
     ),
-    subcommand("RESET", 2, "Forget the slow commands", "admin loading stale", tips=_AT_ALL_NODES),
+    subcommand("RESET", 2, "Clear the slow log", "admin loading stale", tips=_AT_ALL_NODES),
 )
 
-_REPLICA: Final = "Refused, as by a node of a Redis cluster."
-_SAVES: Final = "Answers an error: every acknowledged write is on disk already, and nothing would be started."
+_REPLICA: Final = "Refused, as in Redis Cluster."
+_SAVES: Final = "Returns an error: every acknowledged write is already on disk, so there is nothing to save."
 
 
 def _container(
@@ -112,7 +116,10 @@ def _container(
 
 SPECS: Final = (
     _container(
-        "acl", "A container for commands on users", _ACL, differs="There is one user, `default`, who may do everything."
+        "acl",
+        "A container for access control commands",
+        _ACL,
+        differs="The only user is `default`, with all permissions.",
     ),
     node_spec(
         "bgrewriteaof", 1, "Rewrite the append-only file", "admin noscript no_async_loading", "server", differs=_SAVES
@@ -122,11 +129,12 @@ SPECS: Final = (
     ),
     _container(
         "cluster",
-        "A container for commands on the cluster",
+        "A container for cluster commands",
         _CLUSTER,
         "cluster",
-        differs="All slots are the leader's, and the other nodes its replicas, but any node takes any command. Keys are not kept by slot, "
-        "so those of a slot cannot be counted. Nothing is changed this way.",
+        differs="The leader is shown as owning all slots and the other nodes as its replicas, but any node accepts "
+        "any command. Keys are not stored by slot, so a slot's keys cannot be counted. Subcommands that "
+        "change the cluster are not supported.",
     ),
     node_spec(
         "command",
@@ -135,25 +143,26 @@ SPECS: Final = (
         "loading stale",
         "server",
         tips=("nondeterministic_output_order",),
-        differs="DOCS tells summary and group, not arguments; INFO tells no key specifications, has arrays also where RESP3 "
-        "has sets, and only those categories that follow from groups and flags; GETKEYSANDFLAGS is not there.",
+        differs="DOCS returns the summary and group, but not the arguments. INFO returns no key specifications, uses "
+        "arrays where Redis uses RESP3 sets, and lists only the ACL categories implied by groups and flags. "
+        "GETKEYSANDFLAGS is not supported.",
         subcommands=_COMMAND,
     ),
     _container(
         "config",
-        "A container for commands on the configuration",
+        "A container for configuration commands",
         _CONFIG,
-        differs="GET knows the parameters that mean something here. SET refuses to change any, as a node is configured when it starts, but "
-        "for those on how small collections are kept, which change nothing.",
+        differs="GET returns only the parameters that apply to raftkv. SET refuses changes, because a node is "
+        "configured at startup; the encoding thresholds for small collections are accepted and ignored.",
     ),
     node_spec(
         "debug",
         -2,
-        "A container for commands of tests",
+        "A container for debugging commands",
         "admin noscript loading stale",
         "server",
-        differs="SLEEP delays this connection alone; RELOAD, LOADAOF, SET-ACTIVE-EXPIRE and QUICKLIST-PACKED-THRESHOLD change nothing that "
-        "can be seen; nothing else is there.",
+        differs="SLEEP delays only this connection. RELOAD, LOADAOF, SET-ACTIVE-EXPIRE and "
+        "QUICKLIST-PACKED-THRESHOLD have no visible effect. No other subcommand is supported.",
     ),
     node_spec(
         "info",
@@ -162,21 +171,22 @@ SPECS: Final = (
         "loading stale",
         "server",
         tips=(*NONDETERMINISTIC, "request_policy:all_shards", "response_policy:special"),
-        differs="Tells what this node knows and counts. In `commandstats`, `usec` is how long clients waited for the reply, in whole "
-        "milliseconds, also for other nodes and for what was before it on the connection; a command of a transaction counts when it is "
-        "queued. The keys in `keyspace` are counted when somebody asks and the last count is old, which is at most 20 times as long as "
-        "counting takes, and some milliseconds; a count that takes more than 0.1 s is told the next time.",
+        differs="Reports this node's view. In `commandstats`, `usec` is the time that clients waited for the reply, "
+        "at millisecond resolution, including time spent on other nodes and on earlier commands of the "
+        "connection; a command in a transaction is counted when it is queued. The key count in `keyspace` is "
+        "cached for at most 20 times as long as counting takes, plus a few milliseconds; a count that takes "
+        "more than 0.1 s appears in the next reply.",
     ),
     node_spec(
         "lastsave",
         1,
-        "Tell when the state was saved last",
+        "Return the time of the last save",
         "loading stale fast",
         "server",
         tips=NONDETERMINISTIC,
         differs=_SAVES,
     ),
-    _container("latency", "A container for commands on latency", _LATENCY, differs="Latency is not recorded."),
+    _container("latency", "A container for latency commands", _LATENCY, differs="Latency is not recorded."),
     node_spec(
         "raftkv.status",
         1,
@@ -185,17 +195,17 @@ SPECS: Final = (
         "server",
         tips=NONDETERMINISTIC,
     ),
-    node_spec("raftkv.ack", -1, "Say how many nodes must have a write before it is acknowledged", _FAST, "connection"),
+    node_spec("raftkv.ack", -1, "Set how many nodes must have a write before it is acknowledged", _FAST, "connection"),
     node_spec(
         "raftkv.index",
         1,
-        "Tell up to which entry the log holds what this connection has written and read",
+        "Return the log index that covers this connection's writes and reads",
         _FAST,
         "connection",
     ),
-    node_spec("raftkv.read", -1, "Say how new the state must be that this connection reads", _FAST, "connection"),
+    node_spec("raftkv.read", -1, "Set the consistency level of this connection's reads", _FAST, "connection"),
     node_spec("raftkv.change", -4, "Change the members of the cluster", "admin noscript", "server"),
-    node_spec("raftkv.transfer", -1, "Hand the leadership to another node", "admin noscript", "server"),
+    node_spec("raftkv.transfer", -1, "Transfer leadership to another node", "admin noscript", "server"),
     node_spec(
         "replicaof",
         3,
@@ -212,7 +222,7 @@ SPECS: Final = (
         "Stop the node",
         "admin noscript loading stale no_multi allow_busy",
         "server",
-        differs="Refused: a node is stopped by a signal to its process.",
+        differs="Refused: stop a node by sending a signal to its process.",
     ),
     node_spec(
         "slaveof",
@@ -222,19 +232,20 @@ SPECS: Final = (
         "server",
         differs=_REPLICA,
     ),
+    _container("slowlog", "A container for slow log commands", _SLOWLOG, differs="Slow commands are not recorded."),
     _container(
-        "slowlog", "A container for commands on slow commands", _SLOWLOG, differs="Slow commands are not recorded."
-    ),
-    _container(
-        "module", "A container for commands on modules", _MODULE, differs="There are no modules: LIST tells of none."
+        "module",
+        "A container for module commands",
+        _MODULE,
+        differs="Modules are not supported. LIST returns an empty list.",
     ),
     node_spec(
         "monitor",
         1,
-        "Be shown what the clients of this node ask for",
+        "Stream the requests that this node receives",
         _ADMIN,
         "server",
-        differs="Requests are shown as they arrive, with at most 64 arguments, and of each 1 KiB.",
+        differs="Requests are shown on arrival, truncated to 64 arguments of 1 KiB each.",
     ),
     node_spec("time", 1, "Return the cluster's wall clock", "loading stale fast", "server", tips=NONDETERMINISTIC),
 )

@@ -36,10 +36,10 @@ from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, fail
 from raftkv.kv.sessions import FORGOTTEN, SESSION_BYTES, SessionChanges
 
-NO_SESSION: Final = Failure("NOSESSION", "this session is not known, or no more; the command had no effect")
-GAP: Final = Failure("GAP", "the command before this one has not been applied in its session; this one had no effect")
+NO_SESSION: Final = Failure("NOSESSION", "the session is unknown or has expired; the command had no effect")
+GAP: Final = Failure("GAP", "the session's previous command has not been applied; this one had no effect")
 REPLY_LOST: Final = Failure("FORGOTTEN", FORGOTTEN.message)
-ENDED: Final = Failure("ENDED", "the client was told before that there was nothing")
+ENDED: Final = Failure("ENDED", "this blocking command has already timed out")
 """The reply to a late attempt of a blocking pop that has already timed out. It stops the node that made the attempt
 from waiting on."""
 
@@ -52,11 +52,11 @@ class SessionCommand(Write, frozen=True, array_like=True, gc=False):
 
     def apply(self, changes: Changes) -> Reply:
         """Refuse to run inside a transaction or another session command."""
-        fail("commands of sessions cannot be part of another command")
+        fail("session commands cannot be nested in another command")
 
     def apply_in(self, sessions: SessionChanges, execute: Callable[[bytes], Reply]) -> Reply:
         """Update `sessions` and return the reply. `execute` applies an encoded write, rolling it back if it fails."""
-        raise InvariantBroken(f"{type(self).__name__} has no way to be applied")
+        raise InvariantBroken(f"{type(self).__name__} does not implement applying")
 
 
 class OpenSession(SessionCommand, frozen=True, array_like=True, gc=False, tag=190):
@@ -112,7 +112,7 @@ class Once(SessionCommand, frozen=True, array_like=True, gc=False, tag=191):
 
 def _session(arg: bytes) -> bytes:
     if _NAME.fullmatch(arg) is None:
-        fail(f"a session is named by {2 * SESSION_BYTES} hexadecimal digits")
+        fail(f"the session ID must be {2 * SESSION_BYTES} hexadecimal digits")
     return bytes.fromhex(arg.decode("ascii"))
 
 
@@ -125,7 +125,7 @@ def _as_text(failure: Failure) -> Failure:
 
 def _number(arg: bytes, least: int) -> int:
     if _NUMBER.fullmatch(arg) is None or int(arg) < least:
-        fail(f"the number of a command is {least} or more, below 10^18")
+        fail(f"the sequence number must be an integer of at least {least} and below 10^18")
     return int(arg)
 
 
@@ -143,14 +143,14 @@ def specs(
         session, sequence, floor = _session(args[1]), _number(args[2], 1), _number(args[3], 0)
         try:
             if args[4].lower() == b"raftkv.once":  # check before parsing, which would recurse without bound
-                fail("RAFTKV.ONCE is for commands that write")
+                fail("RAFTKV.ONCE accepts only write commands")
             command = parse(args[4:], draw)
             if (
                 command.kind is not Kind.WRITE
                 or isinstance(command, SessionCommand)
                 or (isinstance(command, Blocking) and command.shares)
             ):
-                fail("RAFTKV.ONCE is for commands that write")
+                fail("RAFTKV.ONCE accepts only write commands")
         except CommandError as error:
             return Once(session, sequence, floor, b"", _as_text(error.failure))
         return Once(session, sequence, floor, encode([command]), waits=isinstance(command, Blocking))
@@ -163,7 +163,7 @@ def specs(
             parse=parse_once,
             random=True,
             compose=parse_once,
-            summary="Execute a write once in a session, however often it is asked for",
+            summary="Execute a write exactly once within a session, however often it is retried",
             group="transactions",
             flags=("write", "denyoom", "noscript", "no_multi"),
         ),
@@ -172,7 +172,7 @@ def specs(
             arity=2,
             kind=Kind.WRITE,
             parse=lambda args: OpenSession(_session(args[1])),
-            summary="Open a session, in which commands are numbered",
+            summary="Open a client session for RAFTKV.ONCE",
             group="transactions",
             flags=("write", "noscript", "no_multi", "fast"),
         ),

@@ -1,7 +1,13 @@
-"""Commands on the members of one set, or of two: SADD, SREM, SISMEMBER, SMISMEMBER, SCARD, SPOP, SRANDMEMBER, SMOVE, SSCAN.
+"""Set commands.
 
-A member is a row named by its hash and itself, without a value. So a command costs what it touches, however many members there are, and
-members are told in the order of their hashes.
+Each member is one row without a value, keyed by its hash and itself (`kv.types.hash_set`). So a command's cost depends
+on the members that it touches and not on the size of the set, and members are returned in hash order.
+
+All sets share that order, so a union is a streaming merge. An intersection scans the smallest set and looks each member
+up in the others. A difference does that with its first set, or merges all sets, whichever visits fewer rows.
+
+The STORE commands are limited by the budget, because a short command can name sets of any size and all other writes
+wait for it.
 """
 
 from __future__ import annotations
@@ -116,7 +122,8 @@ class PopMembers(Write, frozen=True, array_like=True, gc=False, tag=115):
 
 
 class RandomMembers(Read, frozen=True, array_like=True, gc=False, tag=116):
-    """SRANDMEMBER: one member without a `count`; up to `count` different ones; or so many as `count` is below 0, each chosen among all."""
+    """SRANDMEMBER: one member without `count`, up to `count` distinct ones, or -`count` with repeats if
+    it is negative."""
 
     key: bytes
     count: int | None
@@ -144,7 +151,7 @@ class MoveMember(Write, frozen=True, array_like=True, gc=False, tag=117):
         if changes.value(self.key) is None:
             return 0
         collection = changes.collection(self.key, SET)
-        changes.collection(self.to, SET)  # also when there is nothing to move, it has to be a set
+        changes.collection(self.to, SET)  # check the destination's type even if there is nothing to move
         if collection is None or not _has(changes, collection, self.member):
             return 0
         if self.key != self.to:
@@ -203,9 +210,9 @@ _UNION: Final = 2
 _DIFFERENCE: Final = 3
 
 VISITS_PER_SET: Final = 25
-"""To go through sets side by side takes as long for each as visiting so many members, and memory besides."""
+"""Each set in a merge costs as much time as this many visits, and holds an iterator in memory."""
 _FEW_SETS: Final = 8
-"""So many are not counted."""
+"""The first this many sets of a merge are free."""
 
 Operation = Annotated[int, Meta(ge=_INTERSECTION, le=_DIFFERENCE)]
 
@@ -221,7 +228,7 @@ class CombineSets(Read, frozen=True, array_like=True, gc=False, tag=119):
 
 
 class CountIntersection(Read, frozen=True, array_like=True, gc=False, tag=120):
-    """SINTERCARD: how many members all sets have, up to `limit`; 0 for no limit."""
+    """SINTERCARD: the size of the intersection, up to `limit`; 0 for no limit."""
 
     keys: Annotated[tuple[bytes, ...], Meta(min_length=1)]
     limit: Annotated[int, Meta(ge=0, le=INT64_MAX)]
@@ -232,7 +239,7 @@ class CountIntersection(Read, frozen=True, array_like=True, gc=False, tag=120):
 
 
 class StoreCombined(Write, frozen=True, array_like=True, gc=False, tag=121):
-    """SINTERSTORE, SUNIONSTORE, SDIFFSTORE: a set of what `keys` come to takes the place of whatever is at `to`."""
+    """SINTERSTORE, SUNIONSTORE, SDIFFSTORE: replace the value of `to` with the result."""
 
     slow: ClassVar[bool] = True
 
@@ -260,7 +267,8 @@ def _sets(keys: Keyspace, names: Sequence[bytes]) -> list[Collection | None]:
 
 
 def _all_combined(keys: Keyspace, operation: int, names: Sequence[bytes]) -> Iterator[bytes]:
-    """What `_combined` finds of the sets at `names`, for who wants all of it."""
+    """Like `_combined` for the sets at `names`, for callers that consume the whole result. Fails early if it is too
+    large."""
     sets = _sets(keys, names)
     counts = [0 if each is None else each.count for each in sets]
     keys.expect(
@@ -270,7 +278,7 @@ def _all_combined(keys: Keyspace, operation: int, names: Sequence[bytes]) -> Ite
 
 
 def _combined(keys: Keyspace, operation: int, sets: list[Collection | None]) -> Iterator[bytes]:
-    """The hashes and members that `sets` come to, in order."""
+    """Iterate over the result in order, as row key suffixes (hash and member)."""
     first, there = sets[0], [each for each in sets if each is not None]
     if operation == _UNION:
         return _union(keys, there)
@@ -286,7 +294,7 @@ def _members(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
 
 
 def _found_in(keys: Keyspace, sets: list[Collection], suffix: bytes) -> Iterator[bool]:
-    """Whether each of `sets` has the member. A set that is named repeatedly is searched once, since members may be long."""
+    """Yield whether each of `sets` has the member. A repeated set is searched only once, since members may be long."""
     found: dict[bytes, bool] = {}
     for each in sets:
         keys.visit()
@@ -303,7 +311,7 @@ def _intersection(keys: Keyspace, sets: list[Collection]) -> Iterator[bytes]:
 
 
 def _charge(sets: Sequence[object]) -> int:
-    """What it costs to have so many sets open at a time."""
+    """Return the cost of merging this many sets."""
     return VISITS_PER_SET * max(len(sets) - _FEW_SETS, 0)
 
 
@@ -363,7 +371,10 @@ _READ: Final = "readonly fast"
 _NONDETERMINISTIC: Final = ("nondeterministic_output",)
 _ALL_KEYS: Final = (1, -1, 1)
 _ANY_ORDER: Final = ("nondeterministic_output_order",)
-_STORE_LIMIT: Final = f"visits and stores at most {ELEMENTS_PER_COMMAND:,} members; each of many sets of a union counts as {VISITS_PER_SET}"
+_STORE_LIMIT: Final = (
+    f"visits and stores at most {ELEMENTS_PER_COMMAND:,} members; in a union of many sets, each set also "
+    f"counts as {VISITS_PER_SET}"
+)
 
 SPECS: Final = (
     machine_spec(
@@ -404,7 +415,8 @@ SPECS: Final = (
         "write fast",
         tips=_NONDETERMINISTIC,
         random=True,
-        differs=f"visits at most {ELEMENTS_PER_COMMAND:,} members, which is some {_POPPED:,} at once of a larger set",
+        differs=f"visits at most {ELEMENTS_PER_COMMAND:,} members, which allows popping about {_POPPED:,} at once "
+        "from a larger set",
     ),
     machine_spec(
         "srandmember",
@@ -415,7 +427,7 @@ SPECS: Final = (
         "readonly",
         tips=_NONDETERMINISTIC,
         random=True,
-        differs=f"at most {MAX_REPLY_BYTES >> 20} MiB of members, where members may come again",
+        differs=f"with a negative count, returns at most {MAX_REPLY_BYTES >> 20} MiB of members",
     ),
     machine_spec(
         "smove",
@@ -434,7 +446,7 @@ SPECS: Final = (
         "set",
         "readonly",
         tips=_NONDETERMINISTIC,
-        differs="a set of up to 128 members is returned whole, and no other",
+        differs="returns a set in one call only if it has at most 128 members",
     ),
     machine_spec(
         "smembers", 2, _parse_combine(_INTERSECTION), "Get all members of a set", "set", "readonly", tips=_ANY_ORDER
@@ -443,17 +455,31 @@ SPECS: Final = (
         "sinter",
         -2,
         _parse_combine(_INTERSECTION),
-        "Intersect sets",
+        "Return the intersection of sets",
         "set",
         "readonly",
         keys=_ALL_KEYS,
         tips=_ANY_ORDER,
     ),
     machine_spec(
-        "sunion", -2, _parse_combine(_UNION), "Unite sets", "set", "readonly", keys=_ALL_KEYS, tips=_ANY_ORDER
+        "sunion",
+        -2,
+        _parse_combine(_UNION),
+        "Return the union of sets",
+        "set",
+        "readonly",
+        keys=_ALL_KEYS,
+        tips=_ANY_ORDER,
     ),
     machine_spec(
-        "sdiff", -2, _parse_combine(_DIFFERENCE), "Subtract sets", "set", "readonly", keys=_ALL_KEYS, tips=_ANY_ORDER
+        "sdiff",
+        -2,
+        _parse_combine(_DIFFERENCE),
+        "Return the difference of sets",
+        "set",
+        "readonly",
+        keys=_ALL_KEYS,
+        tips=_ANY_ORDER,
     ),
     machine_spec(
         "sintercard",

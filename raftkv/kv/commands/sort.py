@@ -1,11 +1,11 @@
-"""SORT and SORT_RO: the elements of a list, set or sorted set in an order, or what other keys say of them.
+"""SORT and SORT_RO, for lists, sets and sorted sets.
 
-Elements are compared as numbers, or with ALPHA by their bytes, whatever the language of the node. With BY they are compared by what is at
-the key that the pattern makes of each; what is at the keys of GET takes the place of the element in the reply. A pattern without an
-asterisk names no key: BY then leaves the elements in the order in which they are.
+Elements are compared as numbers, or with ALPHA bytewise, regardless of the node's locale. BY sorts by the values of
+other keys, and GET returns the values of other keys in place of the elements. A pattern without `*` names no key, so
+with BY it disables sorting.
 
-SORT goes through the log also where it stores nothing, because it is a write by its name; so what it may visit is bounded as for
-any write. SORT_RO is a read.
+SORT is classified as a write, so it goes through the log and has a write's limits even without STORE. SORT_RO is a
+read.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _Integer = Annotated[int, Meta(ge=INT64_MIN, le=INT64_MAX)]
 
 
 class Order(Struct, frozen=True, array_like=True, gc=False):
-    """What SORT was asked for: `by` is a pattern or None, `gets` are patterns; a `count` below 0 is for all."""
+    """The options of SORT. `by` is a pattern or None, `gets` are patterns, and a negative `count` means all."""
 
     by: bytes | None = None
     offset: _Integer = 0
@@ -48,11 +48,11 @@ class Order(Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def sorts(self) -> bool:
-        """Whether the elements are to be compared at all."""
+        """Whether the elements are sorted at all."""
         return self.by is None or b"*" in self.by
 
     def within(self, total: int) -> tuple[int, int]:
-        """Which of `total` elements are wanted: the first one, and the one behind the last."""
+        """Return the half-open range that LIMIT selects from `total` elements."""
         start = min(max(self.offset, 0), total)
         return start, total if self.count < 0 else min(start + self.count, total)
 
@@ -68,7 +68,7 @@ class SortedElements(Read, frozen=True, array_like=True, gc=False, tag=194):
 
 
 class Sort(Write, frozen=True, array_like=True, gc=False, tag=195):
-    """SORT: a list of what it comes to takes the place of whatever is at `to`; None answers it."""
+    """SORT. Stores the result as a list at `to`, or replies with it if `to` is None."""
 
     slow: ClassVar[bool] = True
 
@@ -103,7 +103,7 @@ def _bounded(found: Iterable[bytes | None]) -> Iterator[bytes | None]:
 
 
 def _visited(changes: Changes, found: Iterable[bytes | None]) -> Iterator[bytes]:
-    """What is found, and each counts as another visit, for it is written."""
+    """Yield the items to store, charging a visit for writing each."""
     for item in found:
         value = item or b""
         changes.visit(len(value))
@@ -111,14 +111,15 @@ def _visited(changes: Changes, found: Iterable[bytes | None]) -> Iterator[bytes]
 
 
 def _results(keys: Keyspace, key: bytes, order: Order, *, stored: bool) -> Iterator[bytes | None]:
-    """What SORT comes to, item by item."""
+    """Iterate over the items of the result."""
     value = keys.value(key)
     if value is None:
         return iter(())
     if value.type not in (LIST, SET, SORTED_SET):
         fail(WRONG_TYPE, "WRONGTYPE")
     collection = decode_collection(key, value)
-    if not order.sorts and stored and collection.kind == SET:  # as Redis does, whose sets are in no order
+    # Redis sorts here too, because its sets have no defined order
+    if not order.sorts and stored and collection.kind == SET:
         order = Order(None, order.offset, order.count, order.gets, order.descending, alphabetic=True)
     elements = _sorted(keys, collection, order) if order.sorts else _unsorted(keys, collection, order)
     if not order.gets:
@@ -151,18 +152,19 @@ def _sorted(keys: Keyspace, collection: Collection, order: Order) -> list[bytes]
     for element in _elements(keys, collection):
         weight = element if by is None else by.look_up(keys, element)
         weighed.append((_alpha_key(weight) if order.alphabetic else (_number(weight), element), element))
-    weighed.sort(key=lambda pair: pair[0], reverse=order.descending)  # type: ignore[arg-type,return-value]  # all places are of one kind
+    # all sort keys have the same type
+    weighed.sort(key=lambda pair: pair[0], reverse=order.descending)  # type: ignore[arg-type,return-value]
     start, stop = order.within(len(weighed))
     return [element for _, element in weighed[start:stop]]
 
 
 def _alpha_key(weight: bytes | None) -> tuple[bool, bytes]:
-    """Where an element is by the alphabet; those without a weight come first."""
+    """Return the sort key for ALPHA. Elements without a weight come first."""
     return weight is not None, weight or b""
 
 
 def _number(weight: bytes | None) -> float:
-    """The number that C's strtod makes of a weight; 0 where there is none."""
+    """Parse a weight like C's strtod. A missing weight is 0."""
     text = b"" if weight is None else weight.partition(b"\0")[0]
     number = parse_score(text.lstrip(_SPACES)) if text else 0.0
     return fail("One or more scores can't be converted into double") if number is None else number
@@ -179,7 +181,8 @@ class _Pattern:
         self._suffix = suffix if self._field else rest
 
     def look_up(self, keys: Keyspace, element: bytes) -> bytes | None:
-        """The string at the key that the pattern makes of `element`, or the value of the hash field that follows an arrow."""
+        """Substitute `element` into the pattern, and return the string at that key, or the hash field
+        named after `->`."""
         if not self._names_key:
             keys.work(1)
             return element if self._is_element else None
@@ -206,7 +209,7 @@ def _parse(args: Sequence[bytes], *, may_store: bool) -> tuple[Order, bytes | No
     offset, count = 0, -1
     gets: list[bytes] = []
     descending = alphabetic = False
-    rest = list(args[:1:-1])  # from the last one to the first, so that the next one is at the end
+    rest = list(args[:1:-1])  # reversed, so that pop() returns the next argument
     while rest:
         option = rest.pop().upper()
         if option in (b"ASC", b"DESC"):
@@ -219,7 +222,7 @@ def _parse(args: Sequence[bytes], *, may_store: bool) -> tuple[Order, bytes | No
             to = rest.pop()
         elif option == b"BY" and rest:
             pattern = rest.pop()
-            if by is None or b"*" in by:  # nothing makes Redis sort again that was once told not to
+            if by is None or b"*" in by:  # in Redis a later BY cannot turn sorting back on
                 by = pattern
         elif option == b"GET" and rest:
             gets.append(rest.pop())
@@ -240,8 +243,8 @@ def _parse_sort_ro(args: Sequence[bytes]) -> Command:
     return SortedElements(args[1], order)
 
 
-_BYTES: Final = "ALPHA compares bytes, whatever the language"
-_ALL: Final = f"at most {MAX_REPLY_BYTES >> 20} MiB of them are answered"
+_BYTES: Final = "ALPHA compares bytes, regardless of the locale"
+_ALL: Final = f"returns at most {MAX_REPLY_BYTES >> 20} MiB"
 
 _SUMMARY: Final = "Sort the elements of a list, a set or a sorted set"
 
@@ -253,14 +256,14 @@ SPECS: Final = (
         _SUMMARY,
         "generic",
         "write denyoom movablekeys",
-        differs=f"{_BYTES}. What is visited, looked up and stored is bounded: {ELEMENTS_PER_COMMAND:,}, also without STORE; "
-        "SORT_RO has no such bound.",
+        differs=f"{_BYTES}. Visits, looks up and stores at most {ELEMENTS_PER_COMMAND:,} elements in total, even "
+        "without STORE; SORT_RO has no such limit.",
     ),
     machine_spec(
         "sort_ro",
         -2,
         _parse_sort_ro,
-        f"{_SUMMARY}, as SORT without STORE",
+        f"{_SUMMARY} (read-only)",
         "generic",
         "readonly movablekeys",
         differs=f"{_BYTES}; {_ALL}",

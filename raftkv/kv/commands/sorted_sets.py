@@ -1,7 +1,9 @@
-"""Commands on the members of sorted sets, one by one: ZADD, ZINCRBY, ZREM, ZCARD, ZSCORE, ZMSCORE, ZRANK, ZREVRANK, ZPOPMIN, ZPOPMAX,
-ZMPOP, ZRANDMEMBER, ZSCAN.
+"""Sorted set commands, except the blocking ones. `kv.types.zset` defines how members are stored.
 
-A score of -0 is stored as 0. Redis does the same in sorted sets of up to 128 members.
+A score of -0 is stored as 0, as Redis does in sorted sets of up to 128 members.
+
+ZUNION, ZINTER and ZDIFF also accept plain sets, whose members score 1. Floating-point sums depend on their order, so
+unions and intersections process smaller sets first, as in Redis.
 """
 
 from __future__ import annotations
@@ -68,11 +70,13 @@ _Count = Annotated[int, Meta(ge=INT64_MIN, le=INT64_MAX)]
 
 
 def _set_score(changes: Changes, found: Collection, element: Element, options: int) -> tuple[float | None, bool, bool]:
-    """Give a member a score, or add to the one it has, if the options allow it: the score that it then has, or None if they do not;
-    whether it is new, and whether it changed.
+    """Set or increment a member's score, if `options` allow it.
+
+    Returns:
+        The new score (None if the options prevented it), whether the member is new, and whether its score changed.
 
     Raises:
-        CommandError: the sum is no number.
+        CommandError: the sum is NaN.
     """
     member, number = element
     before = score_of(changes, found, member)
@@ -96,7 +100,7 @@ def _set_score(changes: Changes, found: Collection, element: Element, options: i
 
 
 class AddMembers(Write, frozen=True, array_like=True, gc=False, tag=130):
-    """ZADD without INCR. `options` are NX 1, XX 2, GT 4, LT 8, CH 16."""
+    """ZADD without INCR. `options` is a bit mask: NX 1, XX 2, GT 4, LT 8, CH 16."""
 
     key: bytes
     elements: tuple[tuple[bytes, float], ...]
@@ -115,7 +119,7 @@ class AddMembers(Write, frozen=True, array_like=True, gc=False, tag=130):
 
 
 class AddToScore(Write, frozen=True, array_like=True, gc=False, tag=131):
-    """ZINCRBY, and ZADD with INCR. `options` as those of ZADD."""
+    """ZINCRBY, and ZADD with INCR. `options` is as in `AddMembers`."""
 
     key: bytes
     member: bytes
@@ -205,7 +209,7 @@ def _pop(changes: Changes, found: Collection, count: int, backwards: bool) -> li
 
 
 class PopMembers(Write, frozen=True, array_like=True, gc=False, tag=137):
-    """ZPOPMIN, and with `backwards` ZPOPMAX. `count` is -1 where none was given."""
+    """ZPOPMIN, and with `backwards` ZPOPMAX. `count` is -1 if not given."""
 
     key: bytes
     count: _Count
@@ -221,7 +225,7 @@ class PopMembers(Write, frozen=True, array_like=True, gc=False, tag=137):
 
 
 class PopFromFirst(Write, frozen=True, array_like=True, gc=False, tag=138):
-    """ZMPOP: from the first of the keys that has a sorted set. Answers the key and what was removed, or the nil of an array."""
+    """ZMPOP: pop from the first key that exists. Replies with that key and the members, or with a nil array."""
 
     keys: tuple[bytes, ...]
     count: Annotated[int, Meta(ge=1, le=INT64_MAX)]
@@ -250,7 +254,7 @@ class ChooseMember(Read, frozen=True, array_like=True, gc=False, tag=139):
 
 
 class ChooseMembers(Read, frozen=True, array_like=True, gc=False, tag=140):
-    """ZRANDMEMBER with a count: so many different members, or if it is negative, so many members that may be the same."""
+    """ZRANDMEMBER with a count: that many distinct members, or with repeats if the count is negative."""
 
     key: bytes
     count: _Count
@@ -325,17 +329,13 @@ def _parse_pop(args: Sequence[bytes], backwards: bool) -> Command:
 
 
 def parse_positive(data: bytes, least: int, otherwise: str) -> int:
-    """The 64-bit integer that `data` spells.
-
-    Raises:
-        CommandError: it spells none, or less than `least`; `otherwise` says so.
-    """
+    """Parse a 64-bit integer of at least `least`, or fail with the text `otherwise`."""
     number = parse_integer(data)
     return fail(otherwise) if number is None or number < least else number
 
 
 def parse_pop_from_first(args: Sequence[bytes]) -> PopFromFirst:
-    """ZMPOP, whose arguments from the number of keys on are `args`."""
+    """Parse the arguments of ZMPOP, starting at `numkeys`."""
     number = parse_positive(args[0], 1, "numkeys should be greater than 0")
     keys, rest = args[1 : 1 + number], args[1 + number :]
     if not rest or rest[0].upper() not in (b"MIN", b"MAX"):
@@ -390,7 +390,7 @@ class GetRange(Read, frozen=True, array_like=True, gc=False, tag=142):
         return Pairs([*elements]) if self.with_scores else [member for member, _ in elements]
 
     def elements(self, keys: Keyspace) -> list[Element]:
-        """What is in the range."""
+        """Return the elements in the range."""
         found = sorted_set(keys, self.key)
         return (
             []
@@ -410,7 +410,7 @@ class StoreRange(Write, frozen=True, array_like=True, gc=False, tag=143):
 
 
 class RemoveRange(Write, frozen=True, array_like=True, gc=False, tag=144):
-    """ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX. To remove everything costs the same for every size."""
+    """ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX. Removing every member has a bounded cost."""
 
     key: bytes
     span: Span
@@ -448,7 +448,8 @@ def _parse_zrangestore(args: Sequence[bytes]) -> Command:
 
 
 def _parse_range(args: Sequence[bytes], by: bytes | None, backwards: bool | None, *, stored: bool = False) -> GetRange:
-    """A range. `by` (BYRANK, BYSCORE, BYLEX) and `backwards` are what the name of the command says; None where an option does."""
+    """Parse a range command. `by` (BYRANK, BYSCORE, BYLEX) and `backwards` are implied by its name, or None if options
+    decide."""
     offset, limit = 0, -1
     with_scores = False
     chosen, is_backwards = by, backwards
@@ -511,7 +512,7 @@ _AGGREGATES: Final = {b"SUM": _SUM, b"MIN": _MIN, b"MAX": _MAX}
 
 
 class _Source(NamedTuple):
-    """One of what is combined; `found` is None where there is nothing."""
+    """One input set with its weight. `found` is None if the key does not exist."""
 
     found: Collection | None
     weight: float
@@ -521,7 +522,7 @@ class _Source(NamedTuple):
         return 0 if self.found is None else self.found.count
 
     def elements(self, keys: Keyspace) -> Iterator[Element]:
-        """All members with their scores, in the order of their rows."""
+        """Iterate over all members with their scores, in row order."""
         found = self.found
         if found is None:
             return iter(())
@@ -530,7 +531,8 @@ class _Source(NamedTuple):
         return ((name[PREFIX_BYTES + HASH_BYTES :], 1.0) for name, _ in keys.elements(found.prefix, found.end))
 
     def score(self, keys: Keyspace, member: bytes, known: dict[bytes, float | None]) -> float | None:
-        """The score of `member`, or None. `known` keeps it by collection, so that a key that is named repeatedly is searched once."""
+        """Return the score of `member`, or None. `known` caches it by collection, so a repeated key is
+        searched once."""
         found = self.found
         if found is None:
             return None
@@ -544,8 +546,10 @@ class _Source(NamedTuple):
 
 
 class Combination(Struct, frozen=True, array_like=True, gc=False):
-    """How to combine what is at `keys`: `operation` is 1 a union, 2 an intersection, 3 a difference; `weights` are one for each key, or
-    none; `aggregate` is 1 the sum, 2 the least, 3 the greatest of the weighted scores of a member."""
+    """A union (`operation` 1), intersection (2) or difference (3) of the sets at `keys`.
+
+    `weights` is empty or has one weight per key. `aggregate` combines a member's weighted scores: 1 SUM, 2 MIN, 3 MAX.
+    """
 
     operation: int
     keys: tuple[bytes, ...]
@@ -553,7 +557,7 @@ class Combination(Struct, frozen=True, array_like=True, gc=False):
     aggregate: int = _SUM
 
     def elements(self, keys: Keyspace) -> list[Element]:
-        """The result, in order."""
+        """Compute the result, sorted by score and member."""
         sources = find_sources(keys, self.keys, self.weights)
         scores: Iterable[Element]
         match self.operation:
@@ -570,7 +574,7 @@ class Combination(Struct, frozen=True, array_like=True, gc=False):
 
 
 def find_sources(keys: Keyspace, names: Sequence[bytes], weights: Sequence[float] = ()) -> list[_Source]:
-    """What is at `names`.
+    """Look up the input sets at `names`.
 
     Raises:
         CommandError: WRONGTYPE.
@@ -617,7 +621,7 @@ def _union(keys: Keyspace, sources: list[_Source], aggregate: int) -> dict[bytes
 
 
 def intersection(keys: Keyspace, sources: list[_Source], aggregate: int = _SUM) -> Iterator[Element]:
-    """The members that are in all of `sources`, in the order of the smallest."""
+    """Yield the members common to all `sources`, in the order of the smallest."""
     first, *others = sorted(sources, key=_size)
     for member, number in first.elements(keys):
         total = _weighted(first.weight, number)
@@ -663,7 +667,7 @@ class StoreCombined(Write, frozen=True, array_like=True, gc=False, tag=147):
 
 
 class CountIntersection(Read, frozen=True, array_like=True, gc=False, tag=148):
-    """ZINTERCARD. A limit of 0 is none."""
+    """ZINTERCARD. A `limit` of 0 means no limit."""
 
     keys: tuple[bytes, ...]
     limit: Annotated[int, Meta(ge=0, le=INT64_MAX)] = 0
@@ -678,7 +682,7 @@ class CountIntersection(Read, frozen=True, array_like=True, gc=False, tag=148):
 
 
 class RefuseCombination(Read, frozen=True, array_like=True, gc=False, tag=149):
-    """Any of these commands with options that are wrong: that is only told where what is at the keys could be combined."""
+    """A combining command with invalid options. As in Redis, WRONGTYPE takes precedence over the error in `problem`."""
 
     keys: tuple[bytes, ...]
     problem: str
@@ -689,7 +693,8 @@ class RefuseCombination(Read, frozen=True, array_like=True, gc=False, tag=149):
 
 
 class RefuseStoring(Write, frozen=True, array_like=True, gc=False, tag=150):
-    """The same of a command that would store: it keeps its place among the writes, and its number in a session."""
+    """Like `RefuseCombination`, for the STORE forms. It is a write, so it keeps its order and its sequence number in a
+    session."""
 
     keys: tuple[bytes, ...]
     problem: str
@@ -700,7 +705,7 @@ class RefuseStoring(Write, frozen=True, array_like=True, gc=False, tag=150):
 
 
 def _combination_parser(name: str, operation: int) -> Callable[[Sequence[bytes]], Command]:
-    """What reads the arguments of ZUNION, ZINTER or ZDIFF, or of the command that stores the same."""
+    """Return the parser of ZUNION, ZINTER, ZDIFF or one of their STORE forms."""
     is_stored = name.endswith("store")
     count_at = 2 if is_stored else 1
 
@@ -717,7 +722,7 @@ def _combination_parser(name: str, operation: int) -> Callable[[Sequence[bytes]]
 
 
 def _parse_keys(name: str, args: Sequence[bytes], count_at: int) -> tuple[tuple[bytes, ...], Sequence[bytes]]:
-    """The keys, and the arguments behind them."""
+    """Return the keys, and the arguments after them."""
     number = integer(args[count_at])
     if number < 1:
         fail(f"at least 1 input key is needed for '{name}' command")
@@ -772,18 +777,21 @@ def _parse_zintercard(args: Sequence[bytes]) -> Command:
 # The command table
 
 GROUP: Final = "sorted-set"
-POP_LIMIT_NOTE: Final = f"at most {ELEMENTS_PER_COMMAND:,} members are taken at once, fewer if they are long"
-_RANK_SCAN_NOTE: Final = "passes over all members between the one asked for and an end of the set"
+POP_LIMIT_NOTE: Final = f"pops at most {ELEMENTS_PER_COMMAND:,} members at once, fewer if they are long"
+_RANK_SCAN_NOTE: Final = "takes time proportional to the distance from the nearer end of the set"
 _ADDS: Final = "write denyoom fast"
 _READS: Final = "readonly fast"
-_BY_RANK: Final = f"{_VISIT_LIMIT}, including those between the range and the nearer end of the set, or removes all"
-_REMOVES: Final = f"{_VISIT_LIMIT}, including up to 4 that it looks at to find the range, or removes all"
+_BY_RANK: Final = (
+    f"{_VISIT_LIMIT}, including those between the range and the nearer end of the set; removing all "
+    "members has no limit"
+)
+_REMOVES: Final = f"{_VISIT_LIMIT}, including up to 4 to locate the range; removing all members has no limit"
 _COMBINE_FLAGS: Final = "readonly movablekeys"
 _STORE_FLAGS: Final = "write denyoom movablekeys"
 
 SPECS: Final = (
     machine_spec("zadd", -4, _parse_zadd, "Add members to a sorted set, or change their scores", GROUP, _ADDS),
-    machine_spec("zincrby", 4, _parse_zincrby, "Add to the score of a member of a sorted set", GROUP, _ADDS),
+    machine_spec("zincrby", 4, _parse_zincrby, "Increment the score of a member of a sorted set", GROUP, _ADDS),
     machine_spec(
         "zrem",
         -3,
@@ -851,7 +859,7 @@ SPECS: Final = (
         "zmpop",
         -4,
         lambda args: parse_pop_from_first(args[1:]),
-        "Remove and return members from the first sorted set that is there",
+        "Remove and return members from the first non-empty sorted set",
         GROUP,
         "write movablekeys",
         keys=(0, 0, 0),
@@ -867,7 +875,7 @@ SPECS: Final = (
         "readonly",
         tips=("nondeterministic_output",),
         random=True,
-        differs="in large sets not all are equally likely",
+        differs="only approximately uniform in large sets",
     ),
     machine_spec(
         "zscan",
@@ -879,13 +887,13 @@ SPECS: Final = (
         tips=("nondeterministic_output",),
     ),
     machine_spec(
-        "zrange", -4, _parse_zrange, "Return a part of a sorted set", GROUP, "readonly", differs=_RANK_SCAN_NOTE
+        "zrange", -4, _parse_zrange, "Return a range of a sorted set", GROUP, "readonly", differs=_RANK_SCAN_NOTE
     ),
     machine_spec(
         "zrevrange",
         -4,
         lambda args: _parse_range(args, b"BYRANK", True),
-        "Return a part of a sorted set, by rank from the highest score",
+        "Return a range of a sorted set by rank, in descending order",
         GROUP,
         "readonly",
         differs=_RANK_SCAN_NOTE,
@@ -894,7 +902,7 @@ SPECS: Final = (
         "zrangebyscore",
         -4,
         lambda args: _parse_range(args, b"BYSCORE", False),
-        "Return a part of a sorted set, by score",
+        "Return a range of a sorted set by score",
         GROUP,
         "readonly",
     ),
@@ -902,7 +910,7 @@ SPECS: Final = (
         "zrevrangebyscore",
         -4,
         lambda args: _parse_range(args, b"BYSCORE", True),
-        "Return a part of a sorted set, from the highest score",
+        "Return a range of a sorted set by score, in descending order",
         GROUP,
         "readonly",
     ),
@@ -910,7 +918,7 @@ SPECS: Final = (
         "zrangebylex",
         -4,
         lambda args: _parse_range(args, b"BYLEX", False),
-        "Return a part of a sorted set, by the order of its members",
+        "Return a lexicographic range of a sorted set",
         GROUP,
         "readonly",
     ),
@@ -918,7 +926,7 @@ SPECS: Final = (
         "zrevrangebylex",
         -4,
         lambda args: _parse_range(args, b"BYLEX", True),
-        "Return a part of a sorted set, from the last member",
+        "Return a lexicographic range of a sorted set, in descending order",
         GROUP,
         "readonly",
     ),
@@ -926,7 +934,7 @@ SPECS: Final = (
         "zrangestore",
         -5,
         _parse_zrangestore,
-        "Store a part of a sorted set",
+        "Store a range of a sorted set",
         GROUP,
         "write denyoom",
         keys=(1, 2, 1),
@@ -936,7 +944,7 @@ SPECS: Final = (
         "zremrangebyrank",
         4,
         _remove_by_rank,
-        "Remove a part of a sorted set, by rank",
+        "Remove a range of a sorted set by rank",
         GROUP,
         "write",
         differs=_BY_RANK,
@@ -945,7 +953,7 @@ SPECS: Final = (
         "zremrangebyscore",
         4,
         _remove_by_score,
-        "Remove a part of a sorted set, by score",
+        "Remove a range of a sorted set by score",
         GROUP,
         "write",
         differs=_REMOVES,
@@ -954,7 +962,7 @@ SPECS: Final = (
         "zremrangebylex",
         4,
         _remove_by_member,
-        "Remove a part of a sorted set, by the order of its members",
+        "Remove a lexicographic range of a sorted set",
         GROUP,
         "write",
         differs=_REMOVES,
@@ -966,25 +974,25 @@ SPECS: Final = (
         "Count the members with scores in a range",
         GROUP,
         "readonly fast",
-        differs="passes over the members that it counts",
+        differs="takes time proportional to the count",
     ),
     machine_spec(
         "zlexcount",
         4,
         lambda args: CountRange(args[1], by_member(args[2], args[3])),
-        "Count the members in a range of members",
+        "Count the members in a lexicographic range",
         GROUP,
         "readonly fast",
-        differs="passes over the members that it counts",
+        differs="takes time proportional to the count",
     ),
     *(
         machine_spec(
             name, -3, _combination_parser(name, operation), summary, GROUP, _COMBINE_FLAGS, keys=NO_KEYS, counted_keys=1
         )
         for name, operation, summary in (
-            ("zunion", UNION, "Return the members of any of several sorted sets"),
-            ("zinter", INTERSECTION, "Return the members of all of several sorted sets"),
-            ("zdiff", DIFFERENCE, "Return the members of the first of several sorted sets only"),
+            ("zunion", UNION, "Return the union of sorted sets"),
+            ("zinter", INTERSECTION, "Return the intersection of sorted sets"),
+            ("zdiff", DIFFERENCE, "Return the difference of sorted sets"),
         )
     ),
     *(
@@ -999,16 +1007,16 @@ SPECS: Final = (
             differs=_VISIT_LIMIT,
         )
         for name, operation, summary in (
-            ("zunionstore", UNION, "Store the members of any of several sorted sets"),
-            ("zinterstore", INTERSECTION, "Store the members of all of several sorted sets"),
-            ("zdiffstore", DIFFERENCE, "Store the members of the first of several sorted sets only"),
+            ("zunionstore", UNION, "Store the union of sorted sets"),
+            ("zinterstore", INTERSECTION, "Store the intersection of sorted sets"),
+            ("zdiffstore", DIFFERENCE, "Store the difference of sorted sets"),
         )
     ),
     machine_spec(
         "zintercard",
         -3,
         _parse_zintercard,
-        "Count the members of all of several sorted sets",
+        "Count the members of an intersection of sorted sets",
         GROUP,
         _COMBINE_FLAGS,
         keys=NO_KEYS,

@@ -1,10 +1,13 @@
-"""Commands on streams: XADD, XLEN, XRANGE, XREVRANGE, XREAD, XDEL, XTRIM, XSETID. Consumer groups are in `kv.commands.consumer_groups`.
+"""Stream commands, including XINFO. Consumer groups are in `consumer_groups`, and the rows in `kv.types.stream`.
 
-The ID that a stream gives to an entry itself is the time of the log, which all replicas share. A stream is cut to the very length, or at
-the very ID, also where `~` allows Redis to leave some entries more.
+Generated entry IDs come from the log clock, so all replicas generate the same. Trimming is always exact, even where `~`
+lets Redis keep extra entries.
 
-XREAD with BLOCK takes nothing away. It is in the log all the same, as blocking pops are (`kv.commands.blocking`), unless its client asks
-for no more than the state of his node: so whoever finds nothing misses nothing that comes after.
+XREAD with BLOCK changes nothing, but goes through the log like a blocking pop (`kv.commands.blocking`) unless the
+client accepts local reads. That way a client that finds nothing cannot miss a later entry.
+
+Streams are not radix trees here. XINFO reports the tree sizes that Redis would have for a stream of that length without
+deletions.
 """
 
 from __future__ import annotations
@@ -62,30 +65,30 @@ from raftkv.kv.types.stream_groups import (
 # Entries
 
 _DEFAULT_TRIM_LIMIT: Final = 10_000
-"""So many entries are removed at most where `~` is said and no LIMIT, as in Redis."""
+"""The most entries removed with `~` and no LIMIT, as in Redis."""
 
 DEFAULT_BLOCKED_COUNT: Final = 1_000
-"""So many entries are given to a client who has waited, and has not said how many he wants, as in Redis."""
+"""The most entries returned to a client that blocked without COUNT, as in Redis."""
 
 STEPS_PER_STREAM: Final = 25
-"""Looking for new entries of one more stream takes as long as visiting so many elements, also where there are none."""
+"""Checking one more stream for new entries costs as much as this many visits, even if it has none."""
 
-# No more than msgpack can hold, which is 2**64 - 1.
+# The upper limit is implicit: msgpack integers end at 2**64 - 1.
 _Part = Annotated[int, Meta(ge=0)]
 EntryId = tuple[_Part, _Part]
-"""An ID in a command."""
+"""An entry ID as a field of a command, with validation."""
 _Count = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 
 
 class Trimming(Struct, frozen=True, array_like=True, gc=False):
-    """Removes the oldest entries: those beyond `length`, or those below the ID `least`. At most `limit`, if that is not 0."""
+    """The MAXLEN (`length`) or MINID (`least`) option. At most `limit` entries are removed, unless that is 0."""
 
     length: _Count | None
     least: EntryId
     limit: _Count
 
     def apply_to(self, changes: Changes, stream: Stream) -> int:
-        """How many were removed. The stream is to be saved."""
+        """Trim `stream` and return the number of entries removed. The caller must save the stream."""
         if self.length is None:
             return trim_before(changes, stream, self.least, self.limit)
         return trim_to_length(changes, stream, self.length, self.limit)
@@ -97,8 +100,9 @@ _FAR_AHEAD_MS: Final = 60_000
 def _id_time_ms(changes: Changes, last_ms: int) -> int:
     """The time for a generated ID in a stream whose last ID has the time `last_ms`: normally the wall clock.
 
-    IDs never decrease, so a stream that was written while the clocks ran far ahead would repeat one millisecond until the wall clock caught
-    up, and `Machine.now` would stand still with it. Such a stream keeps following the log's clock, which ran ahead too.
+    IDs never decrease, so a stream that was written while the clocks ran far ahead would repeat one millisecond until
+    the wall clock caught up, and `Machine.now` would stand still with it. Such a stream keeps following the log clock,
+    which ran ahead too.
     """
     wall_ms = changes.to_wall_time(changes.clock_ms)
     return (
@@ -109,7 +113,7 @@ def _id_time_ms(changes: Changes, last_ms: int) -> int:
 
 
 class Append(Write, frozen=True, array_like=True, gc=False, tag=200):
-    """XADD. Of the ID, None is what the stream makes itself. Without `create` nothing is added to a stream that is not there."""
+    """XADD. `ms` and `sequence` are None where the stream generates them. `create` is false with NOMKSTREAM."""
 
     key: bytes
     ms: _Part | None
@@ -130,7 +134,7 @@ class Append(Write, frozen=True, array_like=True, gc=False, tag=200):
         return format_id(entry_id)
 
     def _new_id(self, last: Id, clock_ms: int) -> Id:
-        """The ID of the new entry."""
+        """Generate or validate the ID of the new entry."""
         following = following_id(last)
         if following is None:
             return fail("The stream has exhausted the last possible ID, unable to add more items")
@@ -177,7 +181,7 @@ class Range(Read, frozen=True, array_like=True, gc=False, tag=202):
 
 
 class Delete(Write, frozen=True, array_like=True, gc=False, tag=203):
-    """XDEL; None instead of IDs that cannot be read, which matters only if there is a stream."""
+    """XDEL. `entry_ids` is None if an ID was invalid, which is an error only if the stream exists."""
 
     key: bytes
     entry_ids: tuple[EntryId, ...] | None
@@ -209,7 +213,7 @@ class Trim(Write, frozen=True, array_like=True, gc=False, tag=204):
 
 
 class SetLast(Write, frozen=True, array_like=True, gc=False, tag=215):
-    """XSETID. `added` and `deleted` are None where they stay."""
+    """XSETID. `added` and `deleted` are None to leave them unchanged."""
 
     key: bytes
     last: EntryId
@@ -235,15 +239,21 @@ class SetLast(Write, frozen=True, array_like=True, gc=False, tag=215):
         return OK
 
     def _recreate(self, changes: Changes, stream: Stream) -> Stream:
-        """The same stream without entries, in other rows: those that this batch has cut off are still found, and new ones may come before
-        and among them."""
+        """Recreate the empty stream under a new collection ID.
+
+        The rows that this batch has range-deleted are still visible, and with a lower last ID new entries could fall
+        among them.
+        """
         copy_collection(changes, stream.collection, self.key, changes.value(self.key))
         return open_stream(changes, self.key)
 
 
 class ReadRequest(Struct, frozen=True, array_like=True, gc=False):
-    """What XREAD asks for: up to `count` entries (0: all) of each stream behind an ID, or behind the last one where that is None.
-    `refusal`, if it is not empty, is what is wrong with the ID of the last key; it is told unless a key before it is no stream."""
+    """The arguments of XREAD: up to `count` entries (0 for all) of each stream, after its ID in `after`. None stands
+    for `$`.
+
+    `refusal`, if not empty, is the parse error for the last key's ID. WRONGTYPE for a key takes precedence over it.
+    """
 
     keys: tuple[bytes, ...]
     after: tuple[EntryId | None, ...]
@@ -251,7 +261,7 @@ class ReadRequest(Struct, frozen=True, array_like=True, gc=False):
     refusal: str
 
     def find(self, keys: Keyspace, *, waiting: bool) -> tuple[Named | None, list[Id]]:
-        """The new entries, or None; and behind which each stream is read."""
+        """Return the new entries (None if there are none), and the ID after which each stream was read."""
         found: list[tuple[Reply, Reply]] = []
         limit = self.count or (DEFAULT_BLOCKED_COUNT if waiting else None)
         streams = [self._stream(keys, key, waiting) for key in self.keys]
@@ -271,7 +281,8 @@ class ReadRequest(Struct, frozen=True, array_like=True, gc=False):
         return Named(found) if found else None, after
 
     def answer(self, keys: Keyspace, *, waiting: bool, resolve_ids: bool) -> Reply:
-        """The new entries, or that there are none. One that `resolve_ids` is answered then behind which entries the next attempt has to look."""
+        """Return the new entries. If there are none, return a nil array, or with `resolve_ids` the IDs for the next
+        attempt."""
         found, after = self.find(keys, waiting=waiting)
         if found is not None:
             return found
@@ -284,7 +295,7 @@ class ReadRequest(Struct, frozen=True, array_like=True, gc=False):
 
 
 class ReadStreams(Read, frozen=True, array_like=True, gc=False, tag=205):
-    """XREAD without BLOCK; or an attempt of one with it, which the state of a node will do for: see `AwaitStreams`."""
+    """XREAD without BLOCK, or an attempt of `AwaitStreams` that may use the local state."""
 
     request: ReadRequest
     waiting: bool = False
@@ -295,7 +306,8 @@ class ReadStreams(Read, frozen=True, array_like=True, gc=False, tag=205):
 
 
 class AwaitStreams(Blocking, frozen=True, array_like=True, gc=False, tag=206):
-    """XREAD with BLOCK: one attempt. One that `resolve_ids` answers, if it finds nothing, behind which entries the next one has to look."""
+    """One attempt of XREAD with BLOCK. With `resolve_ids`, an attempt that finds nothing replies with the IDs that `$`
+    stood for."""
 
     of: ClassVar[int] = STREAM
     shares: ClassVar[bool] = True
@@ -329,18 +341,19 @@ class AwaitStreams(Blocking, frozen=True, array_like=True, gc=False, tag=206):
 
 
 def entry_reply(entry_id: Id, fields: Fields) -> Reply:
-    """An entry as it is answered."""
+    """Format an entry for a reply."""
     return [format_id(entry_id), list(fields)]
 
 
 def entry_reply_at(keys: Keyspace, stream: Stream, entry_id: Id) -> Reply:
-    """The entry at `entry_id` as it is answered; None if the stream has none there."""
+    """Format the entry `entry_id` for a reply; None if it does not exist."""
     fields = find_entry(keys, stream, entry_id)
     return None if fields is None else entry_reply(entry_id, fields)
 
 
 def _parse_options(args: Sequence[bytes], *, adding: bool) -> tuple[int, bool, Trimming | None]:
-    """What XADD and XTRIM are told before the ID: where that is, whether the stream may be made, and how it is cut."""
+    """Parse the options of XADD or XTRIM. Return the position of the ID, whether to create the stream, and the
+    trimming."""
     at, create = 2, True
     length: int | None = None
     least: Id | None = None
@@ -481,11 +494,7 @@ def _parse_read(args: Sequence[bytes]) -> Command:
 
 
 def block_timeout(data: bytes) -> int:
-    """The milliseconds that BLOCK is told to wait; 0 is for ever.
-
-    Raises:
-        CommandError: `data` says nothing of the kind.
-    """
+    """Parse the argument of BLOCK, in milliseconds; 0 means no limit. Raises `CommandError` if it is invalid."""
     timeout_ms = parse_integer(data)
     if timeout_ms is None:
         return fail("timeout is not an integer or out of range")
@@ -493,7 +502,7 @@ def block_timeout(data: bytes) -> int:
 
 
 def _parse_streams(args: Sequence[bytes], count: int) -> ReadRequest:
-    """Keys, and as many IDs."""
+    """Parse the keys and IDs after STREAMS."""
     if len(args) % 2:
         fail("Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.")
     half = len(args) // 2
@@ -524,11 +533,12 @@ def _after(text: bytes) -> Id | None:
 
 _DEFAULT_COUNT: Final = 10
 _ENTRIES_PER_NODE: Final = 100
-"""So many entries are in one node of Redis's tree."""
+"""Entries per node of Redis's radix tree."""
 
 
 class DescribeStream(Read, frozen=True, array_like=True, gc=False, tag=220):
-    """XINFO STREAM. With `count` the FULL form: so many entries, and pending ones of each group and consumer; 0 for all."""
+    """XINFO STREAM. A `count` selects the FULL form, and limits the entries and each list of pending entries; 0 for
+    all."""
 
     key: bytes
     count: Annotated[int, Meta(ge=0, le=INT64_MAX)] | None
@@ -657,7 +667,7 @@ def _parse_xinfo(args: Sequence[bytes]) -> Command:
 
 
 def _full_count(args: Sequence[bytes]) -> int | None:
-    """What FULL is to tell; None without it."""
+    """Return the count of the FULL form, or None without FULL."""
     match [word.upper() for word in args[3:5]], len(args):
         case [], 3:
             return None
@@ -673,7 +683,7 @@ def _full_count(args: Sequence[bytes]) -> int | None:
 
 _GROUP: Final = "stream"
 _VISITS: Final = f"visits at most {ELEMENTS_PER_COMMAND:,} elements"
-_EXACT: Final = "cuts to the very length or ID also with `~`"
+_EXACT: Final = "trims exactly, even with `~`"
 _KEY: Final = (2, 2, 1)
 
 SPECS: Final = (
@@ -694,7 +704,7 @@ SPECS: Final = (
         "xrange",
         -4,
         lambda args: _parse_range(args, backwards=False),
-        "Return a part of a stream",
+        "Return a range of a stream",
         _GROUP,
         "readonly",
     ),
@@ -702,7 +712,7 @@ SPECS: Final = (
         "xrevrange",
         -4,
         lambda args: _parse_range(args, backwards=True),
-        "Return a part of a stream, from the last entry",
+        "Return a range of a stream, in descending order",
         _GROUP,
         "readonly",
     ),
@@ -710,12 +720,12 @@ SPECS: Final = (
         "xread",
         -4,
         _parse_read,
-        "Return the entries of streams behind given ones, or wait until there are any",
+        "Return the entries of streams after given IDs, or wait until there are any",
         _GROUP,
         "readonly blocking movablekeys",
         keys=NO_KEYS,
-        differs=f"with BLOCK as `BLPOP`, but all who wait for a stream get what comes, and {_VISITS}; COMMAND GETKEYS does not know its "
-        "keys",
+        differs="with BLOCK it behaves as `BLPOP`, except that every blocked client receives new entries, and "
+        f"{_VISITS}; COMMAND GETKEYS does not report its keys",
     ),
     machine_spec("xdel", -3, _parse_delete, "Remove entries from a stream", _GROUP, "write fast"),
     machine_spec(
@@ -732,33 +742,33 @@ SPECS: Final = (
         "xsetid",
         -3,
         _parse_set_last,
-        "Set the last ID of a stream, and what it remembers",
+        "Set the last ID and the counters of a stream",
         _GROUP,
         "write denyoom fast",
-        differs="counts as a change for those who watch the key",
+        differs="triggers `WATCH`",
     ),
     Spec(
         name="xinfo",
         arity=-2,
         kind=Kind.READ,
         parse=_parse_xinfo,
-        summary="A container for commands that tell of a stream",
+        summary="A container for stream introspection commands",
         group="stream",
-        differs="radix-tree-keys and radix-tree-nodes are those of a stream that was written in one piece",
+        differs="radix-tree-keys and radix-tree-nodes are estimated from the length of the stream",
         subcommands=(
             subcommand(
                 "CONSUMERS <key> <group>",
                 4,
-                "Tell of the consumers of a group",
+                "List the consumers of a group",
                 "readonly",
                 keys=_KEY,
                 tips=NONDETERMINISTIC,
             ),
-            subcommand("GROUPS <key>", 3, "Tell of the consumer groups of a stream", "readonly", keys=_KEY),
+            subcommand("GROUPS <key>", 3, "List the consumer groups of a stream", "readonly", keys=_KEY),
             subcommand(
                 "STREAM <key> [FULL [COUNT <count>]]",
                 -3,
-                "Tell of a stream; with FULL, also what is in it",
+                "Describe a stream; with FULL, also list its contents",
                 "readonly",
                 keys=_KEY,
             ),

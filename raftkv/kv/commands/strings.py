@@ -1,4 +1,9 @@
-"""Commands on whole strings: SET, SETNX, SETEX, PSETEX, GET, GETSET, GETDEL, GETEX, MGET, MSET, MSETNX, DELEX, DIGEST."""
+"""String commands: SET and GET with their variants, counters, and substrings. Bit operations are in `bitmaps`.
+
+A string is one row, so APPEND and SETRANGE rewrite all of it; they never grow it beyond `MAX_STRING_BYTES`. INCRBYFLOAT
+computes in decimal (`kv.algorithms.decimals`). DIGEST, IFDEQ and IFDNE use the 64-bit XXH3 of a value in hexadecimal,
+as Redis 8.4 does.
+"""
 
 from __future__ import annotations
 
@@ -41,14 +46,14 @@ _IF_PRESENT: Final = 2
 _Milliseconds = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 
 _EXPIRY_OPTIONS: Final = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
-"""Option to (unit in milliseconds, counted from now)."""
+"""Maps an option to (unit in milliseconds, whether it is relative to now)."""
 
 _NUMBER_BYTES: Final = 20
-"""No number that Redis reads as one is longer."""
+"""The maximum length of an integer that Redis accepts."""
 
 
 class Set(Write, frozen=True, array_like=True, gc=False, tag=1):
-    """SET without options, the hot path: one row written and none read."""
+    """SET without options. This is the hot path: it writes one row and reads none."""
 
     key: bytes
     value: bytes
@@ -59,13 +64,13 @@ class Set(Write, frozen=True, array_like=True, gc=False, tag=1):
 
 
 def set_all(commands: Sequence[Set], changes: Changes) -> list[Reply]:
-    """Apply `commands`, as each would one after the other, where there are no collections."""
+    """Apply a run of plain SETs at once. Valid only while no collections exist."""
     changes.put_strings({command.key: command.value for command in commands})
     return [OK] * len(commands)
 
 
 class SetWith(Write, frozen=True, array_like=True, gc=False, tag=2):
-    """SET with options, GETSET. At most one of `ttl_ms` (from now), `due_ms` (since the epoch) and `keep_ttl` is given; 0 is none."""
+    """SET with options, and GETSET. At most one of `ttl_ms` (relative), `due_ms` (absolute) and `keep_ttl` is set."""
 
     key: bytes
     value: bytes
@@ -86,7 +91,7 @@ class SetWith(Write, frozen=True, array_like=True, gc=False, tag=2):
 
 
 class SetIf(Write, frozen=True, array_like=True, gc=False, tag=20):
-    """SET with IFEQ, IFNE, IFDEQ or IFDNE: as `SetWith`, if the value that is there compares so with `compared`."""
+    """SET with IFEQ, IFNE, IFDEQ or IFDNE: like `SetWith`, if the current value passes `comparison` with `compared`."""
 
     key: bytes
     value: bytes
@@ -124,7 +129,7 @@ class SetFor(Write, frozen=True, array_like=True, gc=False, tag=21):
 
 
 class SetIfAbsent(Write, frozen=True, array_like=True, gc=False, tag=22):
-    """SETNX, MSETNX: 1 and all are set, or 0 and none is because one of the keys is there. `pairs` are keys with their values."""
+    """SETNX, MSETNX: set all `pairs` and reply 1, or set none and reply 0 if any key exists."""
 
     pairs: tuple[tuple[bytes, bytes], ...]
 
@@ -136,7 +141,7 @@ class SetIfAbsent(Write, frozen=True, array_like=True, gc=False, tag=22):
 
 
 class SetMany(Write, frozen=True, array_like=True, gc=False, tag=23):
-    """MSET. `pairs` are keys with their values."""
+    """MSET."""
 
     pairs: tuple[tuple[bytes, bytes], ...]
 
@@ -155,7 +160,7 @@ class Get(Read, frozen=True, array_like=True, gc=False, tag=3):
 
 
 class GetMany(Read, frozen=True, array_like=True, gc=False, tag=24):
-    """MGET. What is no string is shown as nothing."""
+    """MGET. A key that holds another type gives nil."""
 
     keys: tuple[bytes, ...]
 
@@ -187,7 +192,8 @@ class GetAndDelete(Write, frozen=True, array_like=True, gc=False, tag=25):
 
 
 class GetAndExpire(Write, frozen=True, array_like=True, gc=False, tag=26):
-    """GETEX. `option` is empty, PERSIST, or what `amount` is of; Redis reads `amount` only when it has found a string, so this does too."""
+    """GETEX. `option` is empty, PERSIST, or the unit of `amount`. As in Redis, `amount` is parsed only if the key holds
+    a string."""
 
     key: bytes
     option: bytes
@@ -211,7 +217,8 @@ class GetAndExpire(Write, frozen=True, array_like=True, gc=False, tag=26):
 
 
 class DeleteIf(Write, frozen=True, array_like=True, gc=False, tag=27):
-    """DELEX with IFEQ, IFNE, IFDEQ or IFDNE: 1 if the value that was there compares so with `compared`, and is deleted."""
+    """DELEX with IFEQ, IFNE, IFDEQ or IFDNE: delete the key and reply 1 if its value passes `comparison` with
+    `compared`."""
 
     key: bytes
     comparison: int
@@ -236,7 +243,7 @@ class Digest(Read, frozen=True, array_like=True, gc=False, tag=28):
 
 
 def _charged_string(changes: Changes, before: Value | None) -> bytes | None:
-    """The string that `before` is, which is going to be the reply."""
+    """Return the string in `before`, and charge it to the budget as a reply."""
     if before is None:
         return None
     data = string_of(before)
@@ -245,7 +252,7 @@ def _charged_string(changes: Changes, before: Value | None) -> bytes | None:
 
 
 def _due_ms(changes: Changes, ttl_ms: int, due_ms: int, command: str) -> int:
-    """When what lives `ttl_ms` from now, or until `due_ms`, is due; 0 for neither."""
+    """Return the expiry time on the log clock for a relative `ttl_ms` or an absolute `due_ms`; 0 if both are 0."""
     if not ttl_ms:
         return due_ms and changes.to_log_time(due_ms)
     if changes.clock_ms + ttl_ms > INT64_MAX:
@@ -254,7 +261,7 @@ def _due_ms(changes: Changes, ttl_ms: int, due_ms: int, command: str) -> int:
 
 
 def _put(changes: Changes, key: bytes, data: bytes, before: Value | None, due_ms: int, *, keep_ttl: bool) -> None:
-    """Set `key`. What is due already is not there afterwards."""
+    """Set `key`, or delete it if `due_ms` has already passed."""
     if keep_ttl:
         changes.put(key, STRING, data, 0 if before is None else before.expiry_ms, before)
     elif 0 < due_ms <= changes.clock_ms:
@@ -270,7 +277,7 @@ def _put_pairs(changes: Changes, pairs: tuple[tuple[bytes, bytes], ...]) -> None
 
 
 def _lifetime(option: bytes, amount: bytes, command: str) -> tuple[int, int]:
-    """(time to live, due) in milliseconds, one of them 0, that `option` with `amount` asks for."""
+    """Parse an expiry option into (ttl_ms, due_ms), one of which is 0."""
     unit_ms, relative = _EXPIRY_OPTIONS[option]
     number = integer(amount)
     if number <= 0:
@@ -280,7 +287,7 @@ def _lifetime(option: bytes, amount: bytes, command: str) -> tuple[int, int]:
 
 
 class _Options(Struct):
-    """The options of SET, as far as they have been read."""
+    """The options of SET parsed so far."""
 
     condition: int = 0
     comparison: int = 0
@@ -291,7 +298,7 @@ class _Options(Struct):
     amount: bytes = b""
 
     def take(self, option: bytes, argument: bytes | None) -> int:
-        """Read `option`, which `argument` follows (None: nothing does); how many arguments that were."""
+        """Parse `option`, given the `argument` after it (None at the end). Return how many arguments were consumed."""
         if option in (b"NX", b"XX") and not self.comparison:
             wanted = _IF_ABSENT if option == b"NX" else _IF_PRESENT
             if self.condition not in (0, wanted):
@@ -388,22 +395,22 @@ COMPARISONS: Final = {
     b"IFDEQ": IF_DIGEST_EQUAL,
     b"IFDNE": IF_DIGEST_NOT_EQUAL,
 }
-"""Option to comparison."""
+"""Maps an option to its comparison."""
 
 _DIGEST_BYTES: Final = 16
 _HEXADECIMAL: Final = frozenset(b"0123456789abcdef")
 
 
 def digest_of(data: bytes) -> bytes:
-    """The digest of a value."""
+    """Return the digest of a value."""
     return xxh3_64_hexdigest(data).encode()
 
 
 def operand(comparison: int, data: bytes) -> bytes:
-    """`data` as `holds` compares with it.
+    """Validate and normalize the argument of `comparison`.
 
     Raises:
-        CommandError: it is to be a digest, and is none.
+        CommandError: a digest is required, and `data` is not one.
     """
     if comparison in (IF_EQUAL, IF_NOT_EQUAL):
         return data
@@ -414,7 +421,7 @@ def operand(comparison: int, data: bytes) -> bytes:
 
 
 def comparison_holds(comparison: int, compared: bytes, data: bytes | None) -> bool:
-    """Whether `data`, the value of a key, compares so. No value is equal to nothing."""
+    """Return whether the value `data` passes the comparison. A missing value (None) is unequal to everything."""
     negated = comparison in (IF_NOT_EQUAL, IF_DIGEST_NOT_EQUAL)
     if data is None:
         return negated
@@ -444,7 +451,7 @@ class IncrementBy(Write, frozen=True, array_like=True, gc=False, tag=4):
 
 
 class IncrementByDecimal(Write, frozen=True, array_like=True, gc=False, tag=29):
-    """INCRBYFLOAT. Redis reads `amount` only when it has found a number to add it to, so this does too."""
+    """INCRBYFLOAT. As in Redis, `amount` is parsed only after the key's type has been checked."""
 
     key: bytes
     amount: bytes
@@ -475,16 +482,16 @@ def _parse_incrbyfloat(args: Sequence[bytes]) -> Command:
 # Substrings
 
 MAX_STRING_BYTES: Final = 8 << 20
-"""No command makes a string longer than this out of one that is there."""
+"""No command grows an existing string beyond this size."""
 
-STRING_LIMIT_NOTE: Final = f"makes no string longer than {MAX_STRING_BYTES >> 20} MiB"
-"""What the table of commands says of those that might."""
+STRING_LIMIT_NOTE: Final = f"cannot grow a string beyond {MAX_STRING_BYTES >> 20} MiB"
+"""The note on that limit in the command reference."""
 
 _REDIS_MAX_BYTES: Final = 512 << 20
 
 
 class Append(Write, frozen=True, array_like=True, gc=False, tag=30):
-    """APPEND: the new length."""
+    """APPEND. Replies with the new length."""
 
     key: bytes
     data: bytes
@@ -510,7 +517,7 @@ class Length(Read, frozen=True, array_like=True, gc=False, tag=31):
 
 
 class GetRange(Read, frozen=True, array_like=True, gc=False, tag=32):
-    """GETRANGE, SUBSTR: from `first` to `last`, inclusive; negative ones count from the end."""
+    """GETRANGE, SUBSTR: the bytes from `first` to `last`, inclusive. Negative indices count from the end."""
 
     key: bytes
     first: int
@@ -529,7 +536,7 @@ class GetRange(Read, frozen=True, array_like=True, gc=False, tag=32):
 
 
 class SetRange(Write, frozen=True, array_like=True, gc=False, tag=33):
-    """SETRANGE: the new length. What lies between the end and `offset` is filled with zeros."""
+    """SETRANGE. Pads the string with zero bytes up to `offset`, and replies with the new length."""
 
     key: bytes
     offset: Annotated[int, Meta(ge=0, le=INT64_MAX)]
@@ -548,16 +555,16 @@ class SetRange(Write, frozen=True, array_like=True, gc=False, tag=33):
 
 
 def check_length(size: int, old: bytes) -> None:
-    """Check that the string `old` may become one of `size` bytes.
+    """Check that the string `old` may grow to `size` bytes.
 
     Raises:
-        CommandError: it may not; in Redis's words where it would be too long for Redis too.
+        CommandError: it may not. The text is Redis's if Redis would refuse too.
     """
     if size <= max(len(old), MAX_STRING_BYTES):
         return
     if size > _REDIS_MAX_BYTES:
         fail("string exceeds maximum allowed size (proto-max-bulk-len)")
-    fail(f"the string would have {size} bytes; no command makes one longer than {MAX_STRING_BYTES} bytes")
+    fail(f"the string would grow to {size} bytes; the limit is {MAX_STRING_BYTES} bytes")
 
 
 def _parse_setrange(args: Sequence[bytes]) -> Command:
@@ -588,9 +595,21 @@ SPECS: Final = (
         "string",
         "write denyoom fast",
     ),
-    machine_spec("setex", 4, _parse_set_for("setex", b"EX"), "Set a key for some seconds", "string", "write denyoom"),
     machine_spec(
-        "psetex", 4, _parse_set_for("psetex", b"PX"), "Set a key for some milliseconds", "string", "write denyoom"
+        "setex",
+        4,
+        _parse_set_for("setex", b"EX"),
+        "Set the value of a key with a TTL in seconds",
+        "string",
+        "write denyoom",
+    ),
+    machine_spec(
+        "psetex",
+        4,
+        _parse_set_for("psetex", b"PX"),
+        "Set the value of a key with a TTL in milliseconds",
+        "string",
+        "write denyoom",
     ),
     machine_spec("get", 2, lambda args: Get(args[1]), "Get the value of a key", "string", "readonly fast"),
     machine_spec(
@@ -609,7 +628,9 @@ SPECS: Final = (
         "string",
         "write fast",
     ),
-    machine_spec("getex", -2, _parse_getex, "Get the value of a key and set when it expires", "string", "write fast"),
+    machine_spec(
+        "getex", -2, _parse_getex, "Get the value of a key and optionally change its expiry", "string", "write fast"
+    ),
     machine_spec(
         "mget",
         -2,
@@ -642,7 +663,7 @@ SPECS: Final = (
         tips=(_SHARDS, "response_policy:agg_min"),
     ),
     machine_spec(
-        "delex", -2, _parse_delex, "Delete a key if its value, or the digest of it, compares so", "string", "write fast"
+        "delex", -2, _parse_delex, "Delete a key if its value or digest meets a condition", "string", "write fast"
     ),
     machine_spec(
         "digest", 2, lambda args: Digest(args[1]), "Get the digest of the value of a key", "string", "readonly fast"
@@ -688,13 +709,13 @@ SPECS: Final = (
     machine_spec(
         "strlen", 2, lambda args: Length(args[1]), "Get the length of the value of a key", "string", "readonly fast"
     ),
-    machine_spec("getrange", 4, _parse_getrange, "Get a part of the value of a key", "string", "readonly"),
-    machine_spec("substr", 4, _parse_getrange, "Get a part of the value of a key, as GETRANGE", "string", "readonly"),
+    machine_spec("getrange", 4, _parse_getrange, "Get a substring of a value", "string", "readonly"),
+    machine_spec("substr", 4, _parse_getrange, "Get a substring of a value (alias of GETRANGE)", "string", "readonly"),
     machine_spec(
         "setrange",
         4,
         _parse_setrange,
-        "Overwrite a part of the value of a key",
+        "Overwrite part of a string at an offset",
         "string",
         "write denyoom",
         differs=STRING_LIMIT_NOTE,

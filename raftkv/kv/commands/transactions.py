@@ -7,7 +7,16 @@
   is rolled back completely.
 * Transactions do not nest.
 
-The router keeps each connection's queued commands and watches (`router.commands.transactions`).
+The router keeps each connection's queued commands and watches (`router.commands.transactions`). That state is lost
+with the connection, so client libraries hold it themselves and send a transaction as a single request::
+
+    RAFTKV.REVISIONS key [key …]                                  the revisions that WATCH would record
+    RAFTKV.EXEC watches [key revision …] [count arg [arg …] …]    `watches` pairs, then each command after its length
+
+Such a request means the same wherever and whenever it is sent, because the server never re-reads revisions on the
+client's behalf. Wrapped in RAFTKV.ONCE, it has one effect and one reply however often it is retried. If any of its
+commands fails to parse, nothing is applied and that error is the reply. Commands that MULTI forbids, and commands about
+the connection or the node, are refused.
 """
 
 from __future__ import annotations
@@ -34,7 +43,8 @@ MAX_REPLY_BYTES: Final = 64 << 20
 
 REPLY_OMITTED: Final = Failure(
     "ERR",
-    f"the command was executed, but not answered: the replies to one transaction have {MAX_REPLY_BYTES} bytes at most",
+    "the command was executed, but its reply was omitted: a transaction's replies are limited to "
+    f"{MAX_REPLY_BYTES} bytes",
 )
 
 _SKIP_READS_FACTOR: Final = 4
@@ -139,7 +149,7 @@ Parse = Callable[[Sequence[bytes], Draw], tuple[Spec, Command]]
 _WRAPPERS: Final = (b"RAFTKV.EXEC", b"RAFTKV.ONCE")
 """The commands that contain other commands."""
 
-_USAGE: Final = "RAFTKV.EXEC is called with how many keys are watched, these with their revisions, and each command behind its length"
+_USAGE: Final = "syntax error, expected RAFTKV.EXEC numwatches [key revision ...] [numargs command [arg ...] ...]"
 
 
 def _counted(arg: bytes, most: int) -> int:
@@ -172,10 +182,10 @@ def single_request_specs(parse: Parse, encode: Callable[[Sequence[Command]], byt
 
     def member(args: Sequence[bytes], draw: Draw) -> Command:
         if (name := args[0].upper()) in _WRAPPERS:  # check before parsing, which would recurse without bound
-            fail(f"{name.decode()} can be no part of RAFTKV.EXEC")
+            fail(f"{name.decode()} is not allowed inside RAFTKV.EXEC")
         spec, command = parse(args, draw)
         if spec.kind is Kind.CONNECTION or "no_multi" in spec.flags:
-            fail(f"{spec.name.upper()} can be no part of RAFTKV.EXEC")
+            fail(f"{spec.name.upper()} is not allowed inside RAFTKV.EXEC")
         return command
 
     def parse_exec(args: Sequence[bytes], draw: Draw = lambda: 0) -> Command:
@@ -198,7 +208,7 @@ def single_request_specs(parse: Parse, encode: Callable[[Sequence[Command]], byt
             parse=parse_exec,
             random=True,
             compose=parse_exec,
-            summary="Execute commands together, if keys still have the revisions that they had",
+            summary="Execute commands atomically if the watched keys still have the given revisions",
             group="transactions",
             flags=("write", "denyoom", "noscript", "no_multi", "movablekeys"),
         ),
@@ -207,7 +217,7 @@ def single_request_specs(parse: Parse, encode: Callable[[Sequence[Command]], byt
             arity=-2,
             kind=Kind.READ,
             parse=lambda args: Revisions(tuple(args[1:])),
-            summary="Get the numbers that tell whether keys have changed",
+            summary="Get the revisions of keys, for RAFTKV.EXEC",
             group="transactions",
             flags=("readonly", "noscript", "no_multi", "fast"),
             first_key=1,
@@ -228,9 +238,9 @@ SPECS: Final = (
         1,
         "Mark the start of a transaction block",
         "noscript loading stale fast allow_busy",
-        differs="a transaction takes no longer than 100,000 `SET`s or 50,000 other commands, and has at most 20 about the connection or "
-        "the node, such as `PING` and `INFO`; a read in it visits at most 100,000 elements; `HELLO`, `MONITOR`, and to subscribe or "
-        "unsubscribe, are refused in it",
+        differs="limited to the cost of 100,000 `SET`s or 50,000 other commands, and to 20 connection or server "
+        "commands such as `PING` and `INFO`; each read visits at most 100,000 elements; `HELLO`, `MONITOR`, "
+        "subscribing and unsubscribing are refused inside it",
     ),
     _spec("unwatch", 1, "Forget about all watched keys", "noscript loading stale fast allow_busy"),
     _spec(
@@ -239,8 +249,8 @@ SPECS: Final = (
         "Watch the given keys to determine execution of the MULTI/EXEC block",
         "noscript loading stale fast allow_busy",
         -1,
-        differs="when it is refused, the next `EXEC` does nothing: it answers `EXECABORT`, or nil where other keys are watched; `UNWATCH` "
-        "before it has that forgotten",
+        differs="if it is refused, the next `EXEC` applies nothing and replies `EXECABORT`, or nil if other keys are "
+        "watched; `UNWATCH` clears that state",
     ),
 )
 

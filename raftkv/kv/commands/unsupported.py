@@ -5,19 +5,19 @@ from __future__ import annotations
 from typing import Final
 
 _ADVICE: Final = {
-    "there are no commands on places here; keep them in a sorted set with a geohash for score": (
-        "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore"
+    "geospatial commands are not supported; use a sorted set with geohashes as scores": (
+        "geoadd geodist geohash geopos georadius georadius_ro "
+        "georadiusbymember georadiusbymember_ro geosearch geosearchstore"
     ),
-    "there are no functions here, and only the scripts of some programs, by EVAL and EVALSHA; MULTI with WATCH does what others do": (
-        "eval_ro evalsha_ro fcall fcall_ro"
-    ),
-    "read a value with DUMP and write it at the other server with RESTORE": "migrate",
-    "a node copies its data to nodes of its own cluster alone; read them with SCAN and DUMP": "psync replconf sync",
-    "RAFTKV.TRANSFER hands the leadership over, and a leader that dies is replaced by itself": "failover",
-    "there are no modules here": "ft.search ft.create json.get json.set json.mget bf.add bf.exists ts.add ts.range",
-    "INFO server tells the version": "lolwut",
-    "every node takes every command, and none sends a client elsewhere": "asking",
-    "every acknowledged write is on the disks of a majority; WAIT waits for more": "waitaof",
+    "functions and read-only scripts are not supported; EVAL and EVALSHA run the known scripts of some "
+    "libraries, otherwise use WATCH and MULTI": ("eval_ro evalsha_ro fcall fcall_ro"),
+    "use DUMP here and RESTORE on the other server": "migrate",
+    "a node replicates only within its own cluster; export data with SCAN and DUMP": "psync replconf sync",
+    "use RAFTKV.TRANSFER to transfer leadership; a failed leader is replaced automatically": "failover",
+    "modules are not supported": "ft.search ft.create json.get json.set json.mget bf.add bf.exists ts.add ts.range",
+    "INFO server reports the version": "lolwut",
+    "every node accepts every command, so clients are never redirected": "asking",
+    "every acknowledged write is already on disk on a majority; use WAIT to wait for more nodes": "waitaof",
 }
 
 UNSUPPORTED: Final = {name: advice for advice, names in _ADVICE.items() for name in names.split()}

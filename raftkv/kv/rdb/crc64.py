@@ -1,10 +1,10 @@
-"""The checksum that Redis puts behind a dumped value: CRC-64 by Jones, reflected, which begins with 0.
+"""The checksum of a DUMP payload: CRC-64/Jones, reflected, with an initial value of 0.
 
-A checksum is the remainder of a polynomial, and the remainder of a sum is the sum of the remainders. So a long text is folded: its first
-part is multiplied by what the powers of x that it stands at leave, and added to the rest. On Python's integers that takes some tens of
-operations on all bytes at once, where one byte after the other would take a second for ten MiB.
+A bytewise loop in Python takes 1 second per 10 MiB, so long inputs are *folded* first. A CRC is a polynomial remainder,
+and remainders are linear. So the first part of the input can be multiplied by the remainder of its power of x and added
+to the rest, which takes a few dozen big-integer operations.
 
-Reflected means that the highest power of x is the lowest bit.
+"Reflected" means that the highest power of x is the lowest bit.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from functools import cache
 from typing import Final
 
 _POLYNOMIAL: Final = 0x95AC9329AC4BC9B5
-"""x^64, which is the same as these lower powers."""
+"""The remainder of x^64: the generator polynomial without its leading term."""
 _BITS: Final = 64
 _FEW_BYTES: Final = 512
-"""So many bytes are faster one by one."""
+"""Inputs up to this size are faster byte by byte."""
 
 
 def _shift(remainder: int, times: int) -> int:
-    """`remainder` multiplied by x, so many times."""
+    """Multiply `remainder` by x^`times`, modulo the generator."""
     for _ in range(times):
         remainder = remainder >> 1 ^ (_POLYNOMIAL if remainder & 1 else 0)
     return remainder
@@ -30,7 +30,7 @@ _TABLE: Final = tuple(_shift(byte, 8) for byte in range(256))
 
 
 def crc64(data: bytes) -> int:
-    """The checksum of `data`."""
+    """Return the checksum of `data`."""
     remainder = 0
     for byte in _folded(data):
         remainder = _TABLE[(remainder ^ byte) & 0xFF] ^ remainder >> 8
@@ -38,10 +38,10 @@ def crc64(data: bytes) -> int:
 
 
 def _folded(data: bytes) -> bytes:
-    """Few bytes with the checksum of `data`."""
+    """Return a short input with the same checksum as `data`."""
     number, bits = int.from_bytes(data, "little"), 8 * len(data)
     while bits > 8 * _FEW_BYTES:
-        power = (bits - _BITS).bit_length() - 1  # the rest are the 2^power bits behind the first part
+        power = (bits - _BITS).bit_length() - 1  # split off the last 2^power bits
         first_bits = bits - (1 << power)
         first = _multiply(number & (1 << first_bits) - 1, _remainder(power))
         rest = number >> first_bits
@@ -53,7 +53,7 @@ def _folded(data: bytes) -> bytes:
 
 
 def _multiply(number: int, factor: int) -> int:
-    """Their product without carries."""
+    """Return the carry-less product."""
     product = 0
     while factor:
         lowest = factor & -factor
@@ -64,12 +64,12 @@ def _multiply(number: int, factor: int) -> int:
 
 @cache
 def _remainder(power: int) -> int:
-    """What x^(2^`power`) leaves."""
+    """Return the remainder of x^(2^`power`)."""
     if power < 6:
         return 1 << _BITS - 1 - (1 << power)
     half = _remainder(power - 1)
     square = _multiply(half, half)
     remainder = 0
-    for place in range(2 * _BITS - 1):  # from the highest power on
+    for place in range(2 * _BITS - 1):  # highest power first
         remainder = _shift(remainder, 1) ^ (square >> place & 1) << _BITS - 1
     return remainder

@@ -1,15 +1,16 @@
-"""The bytes that Redis makes of a value for DUMP, and reads for RESTORE, so that data moves between Redis and raftkv.
+"""The payload of DUMP and RESTORE: one value in Redis's RDB format.
 
 ::
 
-    type u8, value, version u16, checksum u64     the last two in little-endian order; the checksum is that of all before it
+    type u8, value, version u16, checksum u64     the last two are little-endian; the CRC-64 covers all before it
 
-What is written is the plain form of each type, which every Redis reads that knows the version. What is read are all forms of strings,
-lists, hashes, sets and sorted sets that Redis writes since 4.0: elements one after another, or packed as an intset, a ziplist or a
-listpack, each string plain, as a number, or compressed by LZF. Streams are in `kv.rdb.stream_format`.
+The encoder writes the plain encoding of each type, which every Redis that knows the version can read. The decoder reads
+every encoding of strings, lists, hashes, sets and sorted sets that Redis has written since 4.0: plain sequences,
+intsets, ziplists and listpacks, with each string raw, integer-encoded or LZF-compressed. Streams are in
+`kv.rdb.stream_format`.
 
-Nothing is known here of keys and rows. Every length is compared with what is there, and with the bounds of the caller, before anything is
-made of it. So is what a string is compressed in: each piece takes its time, however short it is.
+This module knows nothing of keys or rows. It checks every length against the input and the caller's limits before it
+allocates. It also limits the number of LZF tokens, because each takes time to decode however short it is.
 """
 
 from __future__ import annotations
@@ -27,13 +28,13 @@ from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.replies import fail
 
 VERSION: Final = 10
-"""That of Redis 7.0."""
+"""The RDB version of Redis 7.0."""
 
 _FOOTER: Final = struct.Struct("<HQ")
 _PLAIN: Final = {STRING: 0, LIST: 1, SET: 2, HASH: 4, SORTED_SET: 5}
-"""What begins the plain form of a type."""
+"""The RDB type byte of each type's plain encoding."""
 _NUMBERS: Final = (struct.Struct("<b"), struct.Struct("<h"), struct.Struct("<i"))
-"""Behind the marks 0xC0 and on: strings that spell a number."""
+"""The integer encodings of strings, for the markers 0xC0, 0xC1 and 0xC2."""
 _COMPRESSED: Final = 0xC3
 _DOUBLE: Final = struct.Struct("<d")
 
@@ -47,14 +48,20 @@ _EXPANDED_SHIFT: Final = 8
 """Producing 2**8 bytes from compressed ones is one step of work."""
 
 MAX_LZF_TOKENS: Final = 600_000
-"""Of so many pieces the compressed strings of a value may be: some tenths of a second. Text has one for every four to seven bytes."""
+"""The most LZF tokens in one value: some tenths of a second to decode. Text has one token per 4 to 7 bytes."""
 _TOKENS_SHIFT: Final = 2
-"""So many pieces, as a power of two, are read in a step (`kv.cost_limits`)."""
+"""Decoding 2**2 LZF tokens is one step (`kv.cost_limits`)."""
 
 
 class Content(Struct, frozen=True):
-    """A value of the type `kind`: one string, or elements; of a hash fields and values in turn. `scores` are those of a sorted set.
-    `due_ms` is when each field of a hash is due, in ms since the epoch, 0 for never; it is empty if none ever is."""
+    """A decoded value.
+
+    Attributes:
+        kind: its type code.
+        elements: the string itself, the elements of a collection, or a hash's alternating fields and values.
+        scores: the scores of a sorted set.
+        due_ms: each hash field's expiry as a Unix time in ms, or 0; empty if no field expires.
+    """
 
     kind: int
     elements: list[bytes]
@@ -63,7 +70,7 @@ class Content(Struct, frozen=True):
 
 
 def encode_dump(content: Content) -> bytes:
-    """What DUMP answers of a value."""
+    """Encode a value as a DUMP payload."""
     parts = [bytes([_PLAIN[content.kind]])]
     if content.kind != STRING:
         parts.append(encode_length(len(content.elements) // (2 if content.kind == HASH else 1)))
@@ -76,13 +83,13 @@ def encode_dump(content: Content) -> bytes:
 
 
 def with_footer(parts: Sequence[bytes]) -> bytes:
-    """The parts of a value, with the version and the checksum."""
+    """Join `parts`, and append the version and the checksum."""
     data = b"".join(parts) + VERSION.to_bytes(2, "little")
     return data + crc64(data).to_bytes(8, "little")
 
 
 def encode_string(data: bytes) -> bytes:
-    """A string as it is written."""
+    """Encode a string, as an integer if possible."""
     number = parse_integer(data) if len(data) <= 11 else None
     if number is not None:
         for mark, form in enumerate(_NUMBERS, 0xC0):
@@ -92,7 +99,7 @@ def encode_string(data: bytes) -> bytes:
 
 
 def encode_length(size: int) -> bytes:
-    """A length, or a number below 2**64, as it is written."""
+    """Encode a length, or any number below 2**64."""
     if size < 1 << 6:
         return size.to_bytes()
     if size < 1 << 14:
@@ -107,17 +114,17 @@ def uncounted(steps: int) -> None:
 def decode_dump(
     data: bytes, max_bytes: int, max_elements: int, step: Counter = uncounted, work: Counter = uncounted
 ) -> Content:
-    """The value that `data` was made of.
+    """Decode a DUMP payload.
 
     Args:
-        data: what some DUMP has answered.
-        most_bytes: how many bytes the value may have.
-        most_elements: how many elements it may have.
-        step: told of the steps that it takes to decompress what is compressed.
-        work: counts the rest of the decoding, which is done also for a value that is then discarded.
+        data: the payload.
+        max_bytes: the limit on the size of the value.
+        max_elements: the limit on its number of elements.
+        step: charges for decompression.
+        work: charges for the rest of the decoding, which is done even if the value is then discarded.
 
     Raises:
-        CommandError: it is no value, or is larger; or what `step` raises.
+        CommandError: the payload is invalid or over a limit, or a counter refused.
     """
     reader = open_payload(data, max_bytes, max_elements, step, work)
     form = reader.take(1)[0]
@@ -138,10 +145,10 @@ def decode_dump(
 
 
 def open_payload(data: bytes, max_bytes: int, max_elements: int, step: Counter, work: Counter) -> Reader:
-    """What takes `data` apart, whose checksum is right; the arguments are those of `restored`.
+    """Verify the checksum of `data` and return a reader for its value. The arguments are as for `decode_dump`.
 
     Raises:
-        CommandError: it is not.
+        CommandError: the checksum is wrong.
     """
     work(len(data) >> _CHECKSUM_SHIFT)
     if len(data) < _FOOTER.size or crc64(data[:-8]) != int.from_bytes(data[-8:], "little"):
@@ -150,7 +157,7 @@ def open_payload(data: bytes, max_bytes: int, max_elements: int, step: Counter, 
 
 
 def refuse() -> NoReturn:
-    """There is something in a value that cannot be there."""
+    """Raise Redis's error for a malformed payload."""
     fail("Bad data format")
 
 
@@ -165,7 +172,7 @@ def _time(text: bytes) -> int:
 
 
 class Reader:
-    """Takes bytes apart, from the first to the last."""
+    """Reads a payload sequentially, and enforces the limits on its size."""
 
     def __init__(self, data: bytes, max_bytes: int, max_elements: int, step: Counter, work: Counter) -> None:
         self._work = work
@@ -177,7 +184,7 @@ class Reader:
         self.step = step
 
     def take(self, size: int) -> bytes:
-        """The next `size` bytes."""
+        """Read the next `size` bytes."""
         taken = self._data[self._at : self._at + size]
         if len(taken) != size:
             refuse()
@@ -185,18 +192,18 @@ class Reader:
         return taken
 
     def end(self) -> None:
-        """There is nothing more."""
+        """Check that the whole payload has been read."""
         if self._at != len(self._data):
             refuse()
 
     def grow(self, size: int) -> None:
-        """The value is about to have `size` bytes more."""
+        """Count `size` more bytes against the limit."""
         self._bytes_left -= size
         if self._bytes_left < 0:
-            fail("the value is longer than one command may write")
+            fail("the value exceeds the size limit of RESTORE")
 
     def number(self) -> int:
-        """A length."""
+        """Read a length."""
         first = self.take(1)[0]
         if first < 0x40:
             return first
@@ -207,7 +214,7 @@ class Reader:
         return refuse()
 
     def string(self) -> bytes:
-        """A string in any of its forms."""
+        """Read a string in any encoding."""
         mark = self._data[self._at : self._at + 1]
         if mark < b"\xc0":
             size = self.number()
@@ -228,27 +235,28 @@ class Reader:
         return b"%d" % int.from_bytes(self.take(form.size), "little", signed=True)
 
     def counted(self, each: int = 1) -> range:
-        """How many elements follow, which are `each` times as many strings."""
+        """Read an element count, and return a range over its strings, `each` per element."""
         count = self.number()
         self.add(count)
         return range(count * each)
 
     def nodes(self) -> range:
-        """How many nodes follow, each of them with elements, unless it is left over: so there are no more than elements may be."""
+        """Read a node count. A useful node holds at least one element, so the count is checked against the element
+        limit."""
         count = self.number()
         self.add(count)
         self.add(-count)
         return range(count)
 
     def add(self, count: int) -> None:
-        """There are `count` elements more."""
+        """Count `count` more elements against the limit."""
         self._elements_left -= count
         if self._elements_left < 0:
-            fail("the value has more elements than one command may write")
+            fail("the value exceeds the element limit of RESTORE")
         self._work(max(count, 0))
 
     def packed(self, entries: Callable[[bytes], Iterator[bytes]], each: int) -> list[bytes]:
-        """The strings that are packed in the next one, `each` of which make an element."""
+        """Read a string and unpack its items with `entries`. `each` items make one element."""
         found: list[bytes] = []
         for entry in entries(self.string()):
             self.add(len(found) % each == 0)
@@ -258,15 +266,14 @@ class Reader:
 
 
 def _decompressed(data: bytes, size: int, max_tokens: int) -> tuple[bytes, int]:
-    """What LZF has made `data` of, which has `size` bytes; and of how many pieces, which are runs of bytes, and distances back to what came
-    before."""
+    """Decompress LZF `data` to `size` bytes. Also return the number of tokens (literal runs and back references)."""
     made = bytearray()
     at = tokens = 0
     try:
         while at < len(data):
             tokens += 1
             if tokens > max_tokens:
-                fail("the value is compressed in too many pieces; set rdbcompression to no where it is dumped")
+                fail("the value takes too long to decompress; set rdbcompression to no on the server that dumps it")
             head = data[at]
             if head < 0x20:
                 following = at + head + 2
@@ -288,7 +295,7 @@ def _decompressed(data: bytes, size: int, max_tokens: int) -> tuple[bytes, int]:
     return (bytes(made), tokens) if len(made) == size and at == len(data) else refuse()
 
 
-# Packed elements.
+# Packed encodings
 
 
 def _iter_intset(data: bytes) -> Iterator[bytes]:
@@ -300,7 +307,8 @@ def _iter_intset(data: bytes) -> Iterator[bytes]:
 
 
 def iter_listpack(data: bytes) -> Iterator[bytes]:
-    """Each entry is a head, what it tells of, and how long both are, in a form that is read backwards."""
+    """Yield the items of a listpack. Each is an encoding byte, the data, and their combined length, stored to be read
+    backwards."""
     at = 6
     while data[at : at + 1] not in (b"", b"\xff"):
         start, head = at, data[at]
@@ -335,13 +343,15 @@ def iter_listpack(data: bytes) -> Iterator[bytes]:
 
 
 def backlen_size(size: int) -> int:
-    """In how many bytes a listpack says behind an entry how long it is. Where there are more than one, the greatest number of that many is
-    written with one more."""
+    """Return how many bytes a listpack uses for the trailing length of an item of `size` bytes.
+
+    From 2 bytes on, Redis writes the largest number that would fit with one more byte.
+    """
     return 1 + (size >= 1 << 7) + sum(size >= (1 << bits) - 1 for bits in (14, 21, 28))
 
 
 def _iter_ziplist(data: bytes) -> Iterator[bytes]:
-    """Each entry is how long the one before it is, a head, and what that tells of."""
+    """Yield the items of a ziplist. Each is the length of the previous item, an encoding byte, and the data."""
     at = 10
     while data[at : at + 1] not in (b"", b"\xff"):
         at += 5 if data[at] == 0xFE else 1
@@ -363,7 +373,7 @@ def _iter_ziplist(data: bytes) -> Iterator[bytes]:
 
 
 _WIDTHS: Final = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
-"""How many bytes a number in a ziplist has, by its head."""
+"""The width in bytes of a ziplist integer, by its encoding byte."""
 
 
 def _slice(data: bytes, at: int, size: int) -> bytes:
@@ -371,7 +381,7 @@ def _slice(data: bytes, at: int, size: int) -> bytes:
     return found if len(found) == size else refuse()
 
 
-# Forms of values.
+# RDB types
 
 
 def _strings(each: int) -> Callable[[Reader], list[bytes]]:
@@ -383,7 +393,7 @@ def _packed(entries: Callable[[bytes], Iterator[bytes]], each: int = 1) -> Calla
 
 
 def _scored(reader: Reader) -> list[bytes]:
-    """Members and scores, which are doubles."""
+    """Read members with binary double scores."""
     found: list[bytes] = []
     for _ in reader.counted():
         found += (reader.string(), repr(_DOUBLE.unpack(reader.take(8))[0]).encode())
@@ -391,7 +401,8 @@ def _scored(reader: Reader) -> list[bytes]:
 
 
 def _hash_with_ttls(reader: Reader) -> list[bytes]:
-    """Fields, values, and when each field is due: how long after the first one that ever is, and 1 more, or 0 for never."""
+    """Read (field, value, expiry time) triples. A time is stored as its offset from the earliest one plus 1, or 0 for
+    none."""
     first_ms = int.from_bytes(reader.take(8), "little")
     found: list[bytes] = []
     for _ in reader.counted():
@@ -401,18 +412,18 @@ def _hash_with_ttls(reader: Reader) -> list[bytes]:
 
 
 def _listpack_with_ttls(reader: Reader) -> list[bytes]:
-    """The same, with the times themselves."""
-    reader.take(8)  # when the first one is due
+    """Read (field, value, expiry time) triples from a listpack, where the times are absolute."""
+    reader.take(8)  # skip the earliest expiry time
     return reader.packed(iter_listpack, 3)
 
 
 def _quicklist(reader: Reader) -> list[bytes]:
-    """A list of ziplists."""
+    """Read a quicklist of ziplists."""
     return [element for _ in reader.nodes() for element in reader.packed(_iter_ziplist, 1)]
 
 
 def _quicklist_2(reader: Reader) -> list[bytes]:
-    """A list of listpacks, and of elements that are too long for one."""
+    """Read a quicklist of listpacks, and of plain nodes for elements too large for one."""
     found: list[bytes] = []
     for _ in reader.nodes():
         if reader.number() == 1:
@@ -441,7 +452,7 @@ _RDB_TYPES: Final[dict[int, tuple[int, Callable[[Reader], list[bytes]]]]] = {
     24: (HASH, _hash_with_ttls),
     25: (HASH, _listpack_with_ttls),
 }
-"""By what begins it, the type of a value and how it is read."""
+"""Maps an RDB type byte to the value's type and its reader."""
 
 _WITH_TTLS: Final = (24, 25)
-"""The forms of hashes with fields that expire, which Redis writes since 7.4."""
+"""The RDB types of hashes with field TTLs, which Redis writes since 7.4."""

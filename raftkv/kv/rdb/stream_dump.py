@@ -1,4 +1,4 @@
-"""DUMP and RESTORE of streams: between the rows of a stream and its groups, and the content that `kv.rdb.stream_format` writes."""
+"""Converts between the rows of a stream and the `StreamContent` that `kv.rdb.stream_format` encodes."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ from raftkv.kv.types.stream_groups import (
 )
 
 _ENTRY_BYTES: Final = 16
-"""About what an entry takes there besides its fields and values: an ID, and their lengths."""
+"""The approximate encoded size of an entry, beyond its fields and values."""
 _PENDING_BYTES: Final = 48
-"""About what a pending entry takes where it is dumped: two IDs and a time."""
+"""The approximate encoded size of a pending entry: two IDs and a time."""
 
 
 def stream_content(keys: Keyspace, key: bytes, max_bytes: int) -> StreamContent:
-    """What is in the stream at `key`, which is one.
+    """Read the whole stream at `key`.
 
     Raises:
-        CommandError: it has more than `max_bytes`.
+        CommandError: it is larger than `max_bytes`.
     """
     stream = find(keys, key)
     if stream is None:
@@ -63,10 +63,10 @@ def _group(keys: Keyspace, group: Group) -> GroupContent:
 
 
 def write_stream(changes: Changes, key: bytes, content: StreamContent) -> None:
-    """Make `content` the value of `key`, which has none.
+    """Create the stream `content` at `key`, which must not exist.
 
     Raises:
-        CommandError: the commands of this entry do too much.
+        CommandError: the budget is exhausted.
     """
     sizes = [sum(map(len, fields)) for _, fields in content.entries]
     changes.budget.step(len(sizes) + 2 * sum(len(group.pending) for group in content.groups))

@@ -1,9 +1,10 @@
-"""Streams in the bytes that DUMP answers and RESTORE takes; `kv.rdb.format` has what is around them, and other types.
+"""The RDB encoding of streams, for DUMP and RESTORE. `kv.rdb.format` handles the envelope and the other types.
 
-Entries are in nodes, each of which has an ID and a listpack. That begins with fields which its entries may share, and tells the IDs of the
-entries as distances from that of the node. Behind the nodes is what the stream remembers, and then its consumer groups.
+Entries are stored in nodes, each with a base ID and a listpack. The listpack starts with master fields that its entries
+may share, and stores entry IDs as deltas from the base ID. The nodes are followed by the stream's metadata and then its
+consumer groups.
 
-What is written is the form of Redis 7.0. What is read are those of Redis 5, 7.0 and 7.2.
+This module writes the format of Redis 7.0, and reads those of Redis 5, 7.0 and 7.2.
 """
 
 from __future__ import annotations
@@ -31,17 +32,17 @@ from raftkv.kv.rdb.format import (
 from raftkv.kv.types.stream import LEAST_ID, MAX_ID_PART, Fields, Id
 
 RDB_TYPES: Final = (b"\x0f", b"\x13", b"\x15")
-"""What the forms begin with, the oldest first."""
+"""The RDB type bytes of the three formats, oldest first."""
 
 _FIRST, _WRITTEN, _LAST = (form[0] for form in RDB_TYPES)
 _ENTRIES_PER_NODE: Final = 100
 _DELETED: Final = 1
 _SHARES_FIELDS: Final = 2
 _WORDS_OF_ENTRY: Final = 3
-"""Flags, and two parts of an ID."""
+"""The flags and the two parts of the ID."""
 _WORDS_AT_ONCE: Final = 1024
 _STEPS_PER_WORD: Final = 2
-"""So many steps (`kv.cost_limits`) it takes to read a word of a listpack, and what is made of it."""
+"""Steps (`kv.cost_limits`) charged for decoding and processing one listpack item, here called a word."""
 _LONGEST_NUMBER: Final = 20
 
 _id = struct.Struct(">QQ")
@@ -51,14 +52,14 @@ _word = struct.Struct("<q")
 
 
 class Delivered(Struct, frozen=True):
-    """An entry that is pending: since when, and how often it was delivered."""
+    """A pending entry's delivery time and delivery count."""
 
     ms: int
     deliveries: int
 
 
 class ConsumerContent(Struct, frozen=True):
-    """A consumer: when it was seen, and the IDs of what is pending for it."""
+    """A consumer: its name, when it was last seen, and the IDs of its pending entries."""
 
     name: bytes
     seen_ms: int
@@ -66,7 +67,7 @@ class ConsumerContent(Struct, frozen=True):
 
 
 class GroupContent(Struct, frozen=True):
-    """A consumer group. `read` is how many entries it has read, None where that is to be found out."""
+    """A consumer group. `read` is its entries-read counter, or None if the format lacks it and it must be computed."""
 
     name: bytes
     last: Id
@@ -76,7 +77,7 @@ class GroupContent(Struct, frozen=True):
 
 
 class StreamContent(Struct, frozen=True):
-    """A stream: its entries, the last ID that it gave, the greatest that was deleted, how many were added, and its groups."""
+    """A stream: its entries, last ID, greatest deleted ID, number of entries ever added, and groups."""
 
     entries: list[tuple[Id, Fields]]
     last: Id
@@ -85,11 +86,11 @@ class StreamContent(Struct, frozen=True):
     groups: list[GroupContent]
 
 
-# Writing.
+# Encoding
 
 
 def encode_stream_dump(content: StreamContent) -> bytes:
-    """What DUMP answers of a stream."""
+    """Encode a stream as a DUMP payload."""
     entries = content.entries
     nodes = [entries[at : at + _ENTRIES_PER_NODE] for at in range(0, len(entries), _ENTRIES_PER_NODE)]
     parts = [bytes([_WRITTEN]), encode_length(len(nodes))]
@@ -116,7 +117,7 @@ def _group(group: GroupContent) -> Iterator[bytes]:
 
 
 def _packed(node: list[tuple[Id, Fields]]) -> bytes:
-    """The listpack of some entries."""
+    """Encode the entries of one node as a listpack."""
     base_ms, base_sequence = node[0][0]
     names = node[0][1][::2]
     words: list[int | bytes] = [len(node), 0, len(names), *names, 0]
@@ -131,7 +132,7 @@ def _packed(node: list[tuple[Id, Fields]]) -> bytes:
 
 
 def _listpack_entry(word: int | bytes) -> bytes:
-    """An entry of a listpack, with its length behind it, seven bits in a byte and the lowest last."""
+    """Encode one listpack item, followed by its length in 7-bit groups, least significant last."""
     if isinstance(word, int):
         data = bytes([word]) if 0 <= word < 1 << 7 else b"\xf4" + _word.pack((word + (1 << 63)) % (1 << 64) - (1 << 63))
     elif len(word) < 1 << 6:
@@ -147,13 +148,13 @@ def _listpack_entry(word: int | bytes) -> bytes:
     return data + bytes([size >> 7 * last, *(size >> 7 * at & 0x7F | 0x80 for at in range(last - 1, -1, -1))])
 
 
-# Reading.
+# Decoding
 
 
 def decode_stream_dump(
     data: bytes, max_bytes: int, max_elements: int, step: Counter = uncounted, work: Counter = uncounted
 ) -> StreamContent:
-    """The stream that `data` was made of; arguments and errors are those of `kv.rdb.format.restored`."""
+    """Decode the DUMP payload of a stream. Arguments and errors are as for `kv.rdb.format.decode_dump`."""
     reader = open_payload(data, max_bytes, max_elements, step, work)
     form = reader.take(1)[0]
     if form not in (_FIRST, _WRITTEN, _LAST):
@@ -162,7 +163,7 @@ def decode_stream_dump(
     count, last = reader.number(), _numbers(reader)
     deleted, added = LEAST_ID, count
     if form != _FIRST:
-        _numbers(reader)  # the first entry, which is known
+        _numbers(reader)  # skip the first ID, which follows from the entries
         deleted, added = _numbers(reader), min(reader.number(), INT64_MAX)
     groups = [_read_group(reader, form) for _ in reader.counted()]
     reader.end()
@@ -193,7 +194,7 @@ def _all_differ(names: Iterable[bytes]) -> bool:
 
 
 def _node(reader: Reader) -> Iterator[tuple[Id, Fields]]:
-    """The entries of a node that have not been deleted."""
+    """Decode one node, and yield its entries that are not marked as deleted."""
     base = reader.string()
     if len(base) != _id.size:
         refuse()
@@ -218,7 +219,7 @@ def _node(reader: Reader) -> Iterator[tuple[Id, Fields]]:
 
 
 def _words(reader: Reader) -> Iterator[bytes]:
-    """What is in a listpack, each of which takes its time."""
+    """Decode the next listpack, charging for each item."""
     words: list[bytes] = []
     found = iter_listpack(reader.string())
     while some := list(islice(found, _WORDS_AT_ONCE)):
@@ -260,5 +261,5 @@ def _read_group(reader: Reader, form: int) -> GroupContent:
 def _read_consumer(reader: Reader, form: int) -> ConsumerContent:
     name, seen_ms = reader.string(), _timestamp(reader)
     if form == _LAST:
-        _timestamp(reader)  # when it was given something last
+        _timestamp(reader)  # skip the consumer's active time
     return ConsumerContent(name, seen_ms, [_raw_id(reader) for _ in reader.counted()])

@@ -1,0 +1,13 @@
+"""How each collection type is stored as rows, and the operations on those rows. Nothing here knows a command.
+
+Modules:
+    collection          the value row that all collections share
+    hash_set            the elements of hashes and sets
+    hash_ttl            the TTLs of hash fields
+    list                the elements of lists
+    zset                the members of sorted sets, and their ranges
+    zset_bounds_cache   cached first and last rows of sorted sets, for skipping tombstones
+    stream              stream entries and IDs
+    stream_groups       consumer groups and pending entries
+    copy                copies a collection of any type
+"""

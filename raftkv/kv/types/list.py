@@ -113,7 +113,7 @@ def expect(changes: Changes, count: int, each: int = 1) -> None:
 
 
 def _refuse() -> NoReturn:
-    fail(f"the command would visit or move more elements than one write may: it takes more than {MAX_LIST_STEPS} steps")
+    fail(f"the command would visit or move too many list elements; the limit for one write is {MAX_LIST_STEPS} steps")
 
 
 def push(changes: Changes, elements: Collection, values: Sequence[bytes], *, left: bool) -> None:
@@ -195,7 +195,7 @@ def remove(changes: Changes, elements: Collection, removed: Sequence[int]) -> No
 
 
 def _missing() -> NoReturn:
-    raise StateDamaged("an element of a list is missing; restart the node, and another one that has it sends it")
+    raise StateDamaged("an element of a list is missing; restart the node to fetch the state from a peer")
 
 
 def _write(changes: Changes, elements: Collection, index: int, values: Sequence[bytes]) -> None:

@@ -181,9 +181,7 @@ def find(keys: Keyspace, key: bytes) -> Stream | None:
         return None
     row = keys.row(found.prefix + _METADATA_ROW)
     if row is None:
-        raise StateDamaged(
-            "a stream does not say what it remembers; restart the node, and another one that has it sends it"
-        )
+        raise StateDamaged("the metadata row of a stream is missing; restart the node to fetch the state from a peer")
     return Stream(found, row)
 
 

@@ -56,7 +56,8 @@ _id = struct.Struct(">QQ")
 
 
 class Pending(NamedTuple):
-    """A delivered but unacknowledged entry: its consumer's ID, the time of its last delivery, and its delivery count."""
+    """A delivered but unacknowledged entry: its consumer's ID, the time of its last delivery, and its
+    delivery count."""
 
     consumer: bytes
     delivered_ms: int

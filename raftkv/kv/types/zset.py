@@ -223,7 +223,8 @@ def store_charged(changes: Changes, key: bytes, elements: Sequence[Element]) -> 
 
 
 def store(changes: Changes, key: bytes, elements: Iterable[Element]) -> int:
-    """Replace `key` with a sorted set of the distinct `elements`, or delete it if there are none. Return their number."""
+    """Replace `key` with a sorted set of the distinct `elements`, or delete it if there are none. Return
+    their number."""
     before = changes.value(key)
     if before is not None:
         changes.delete(key, before)

@@ -58,7 +58,8 @@ class BoundsCache:
         return self._changes if len(start) == _AREA_BYTES and end == prefix_end(start) else None
 
     def found(self, looking: int, area: bytes, row: bytes, *, backwards: bool) -> Callable[[], None] | None:
-        """Record `row`, the first result of a scan of `area`, as a bound. Return an undo function if it was recorded."""
+        """Record `row`, the first result of a scan of `area`, as a bound. Return an undo function if it
+        was recorded."""
         if looking != self._changes:
             return None  # the scan may have missed rows added since it began
         first, last = self._find(area) or (area, prefix_end(area))

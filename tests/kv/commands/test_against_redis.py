@@ -1,6 +1,6 @@
-"""The same requests to a real redis-server and to the machine: the same replies, word for word.
+"""String and key commands get the same replies from the state machine and from a real redis-server.
 
-Skipped where no redis-server is installed. What depends on the time that passes between two requests is compared within seconds.
+Skipped if redis-server is not installed. Replies that depend on elapsed time are compared within a few seconds.
 """
 
 from __future__ import annotations

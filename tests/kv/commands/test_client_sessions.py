@@ -1,4 +1,4 @@
-"""The sessions of client libraries: RAFTKV.SESSION and RAFTKV.ONCE apply a write once, whichever nodes a client asks for it."""
+"""RAFTKV.SESSION and RAFTKV.ONCE apply a write exactly once, whichever nodes the client retries on."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.kv.driver import SESSION, Driver, group, rows_of
 from tests.scale import scaled
 
 ID = "00112233445566778899aabbccddeeff"
-NOT_A_WRITE = "RAFTKV.ONCE is for commands that write"
+NOT_A_WRITE = "RAFTKV.ONCE accepts only write commands"
 OTHER_NODE = b"the other node's"
 
 
@@ -108,7 +108,7 @@ def test_an_error_that_shows_bytes_that_are_no_text_can_enter_the_log() -> None:
     assert driver.write(wrong, wrong, once(2, "incr n")) == [expected, expected, 1]
 
 
-def test_a_reply_that_took_too_much_is_told_to_be_gone() -> None:
+def test_an_oversized_reply_is_reported_as_lost() -> None:
     """The client learns that his command was applied, and the number is not used again."""
     driver = opened(Limits(session_bytes=1500))
     assert driver.write([b"set", b"a", b"x" * 1000], once(1, "set a y get"), once(2, "incr n")) == [OK, b"x" * 1000, 1]
@@ -172,8 +172,13 @@ def test_commands_of_sessions_are_part_of_nothing() -> None:
         OpenSession(b"short"),
     ]
     [answer] = driver.groups(SessionBatch(0, SESSION, 2, 0, len(commands), encode_commands(commands)))
-    nested = Failure("ERR", "commands of sessions cannot be part of another command")
-    assert answer.replies == [nested, nested, Failure("ERR", "this is not one write; it had no effect"), NO_SESSION]
+    nested = Failure("ERR", "session commands cannot be nested in another command")
+    assert answer.replies == [
+        nested,
+        nested,
+        Failure("ERR", "RAFTKV.ONCE must contain exactly one write; the command had no effect"),
+        NO_SESSION,
+    ]
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""COPY of collections: a copy has what the original has, and nothing that is done to one of them is seen in the other."""
+"""COPY of collections: the copy equals the original, and later changes to one do not affect the other."""
 
 from __future__ import annotations
 
@@ -206,7 +206,7 @@ def test_a_copy_of_what_is_still_found_is_noticed(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.parametrize("kind", ["list", "zset"])
-def test_a_copy_wakes_who_waits(kind: str) -> None:
+def test_a_copy_wakes_blocked_clients(kind: str) -> None:
     """The key of the copy has gained elements: who waits for one there tries."""
     driver = Driver()
     driver.write(MADE[kind][0])

@@ -1,4 +1,4 @@
-"""DUMP and RESTORE: values go to a real Redis and come back, whatever they are; what no DUMP has answered is refused, and harms nothing."""
+"""DUMP and RESTORE: values round-trip through a real Redis, and invalid payloads are refused without effect."""
 
 from __future__ import annotations
 
@@ -129,14 +129,14 @@ def test_a_value_has_bounds() -> None:
     driver = Driver()
     for size, reply in (
         (MAX_STRING_BYTES, OK),
-        (MAX_STRING_BYTES + 1, Failure("ERR", "the value is longer than one command may write")),
+        (MAX_STRING_BYTES + 1, Failure("ERR", "the value exceeds the size limit of RESTORE")),
     ):
         assert driver.write([b"restore", b"k", b"0", encode_dump(Content(STRING, [bytes(size)])), b"replace"]) == [
             reply
         ]
     many = encode_dump(Content(LIST, [b""] * (ELEMENTS_PER_COMMAND + 1)))
     assert driver.write([b"restore", b"l", b"0", many]) == [
-        Failure("ERR", "the value has more elements than one command may write")
+        Failure("ERR", "the value exceeds the element limit of RESTORE")
     ]
 
 
@@ -148,7 +148,7 @@ def test_a_value_in_too_many_pieces_is_refused() -> None:
         if pieces == MAX_LZF_TOKENS:
             assert decode_dump(signed(body), pieces, 1, steps.append) == Content(STRING, [b"x" * pieces])
             continue
-        with pytest.raises(CommandError, match="too many pieces"):
+        with pytest.raises(CommandError, match="too long to decompress"):
             decode_dump(signed(body), pieces, 1, steps.append)
     assert MAX_STEPS // 4 < sum(steps) < MAX_STEPS
 
@@ -158,7 +158,7 @@ def test_there_are_no_more_nodes_than_elements_may_be() -> None:
     node = b"\2\7" + bytes(6) + b"\xff"
     last = b"\2\x0a" + bytes(6) + b"\x81a\2\xff"
     assert decode_dump(signed(b"\x12\5" + 4 * node + last), 100, 5) == Content(LIST, [b"a"])
-    with pytest.raises(CommandError, match="more elements than"):
+    with pytest.raises(CommandError, match="element limit"):
         decode_dump(signed(b"\x12\6" + 5 * node + last), 100, 5)
 
 
@@ -174,7 +174,7 @@ def test_a_long_value_is_dumped_in_another_thread() -> None:
     assert driver.run("dump k") == encode_dump(Content(STRING, [bytes(1 << 20)]))
 
 
-def test_an_end_that_cannot_be_told_is_refused() -> None:
+def test_an_unrepresentable_expiry_time_is_refused() -> None:
     """Nothing would be stored, and what was there would be gone."""
     driver = Driver()
     driver.write("set k v")

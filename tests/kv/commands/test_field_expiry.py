@@ -1,4 +1,4 @@
-"""Fields of hashes that expire: the commands of Redis 7.4, against the plainest model, and what is left in the store."""
+"""Hash field TTLs: the Redis 7.4 commands checked against a simple model, and the rows that they leave in the store."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def test_a_field_expires_when_the_clock_has_passed_its_time() -> None:
     assert not traces(driver)
 
 
-def test_a_field_that_is_due_is_gone_for_who_names_it() -> None:
+def test_an_expired_field_is_missing_when_named() -> None:
     """Of many that are due together some are deleted later; what is written to one of those is not, and the command begins with nothing."""
     driver = Driver()
     names = " ".join(f"f{number}" for number in range(3 * MAX_PER_BATCH))
@@ -73,7 +73,7 @@ def test_a_field_that_is_due_is_gone_for_who_names_it() -> None:
     assert not traces(driver)
 
 
-def test_times_are_told_as_redis_tells_them() -> None:
+def test_times_are_reported_as_by_redis() -> None:
     """Seconds are rounded up; a field without an expiry is -1, and one that is not there -2, also of a hash that is not there."""
     driver = Driver()
     driver.write("hset h a 1 b 2", "hexpire h 10 fields 1 a")

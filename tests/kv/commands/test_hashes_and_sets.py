@@ -1,4 +1,4 @@
-"""Hashes and sets where Redis is no judge: what is left in the store, what a command touches, what is random, our own limits."""
+"""Hashes and sets, beyond what Redis can check: stored rows, costs, random sampling and raftkv's own limits."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""Commands on hashes and sets: the same requests to a real redis-server and to the machine get the same replies, word for word, and leave
-the same hashes and sets behind. What Redis returns in no particular order is compared in none, and of what is random only how much it is.
+"""Hash and set commands give the same replies and the same data as a real redis-server.
 
-Skipped where no redis-server is installed.
+Unordered replies are compared without order, and random ones by size only. Skipped if redis-server is not installed.
 """
 
 from __future__ import annotations

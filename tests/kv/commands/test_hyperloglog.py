@@ -1,4 +1,4 @@
-"""HyperLogLog: the counts, and the bytes of the value, are those of a real Redis."""
+"""HyperLogLog counts and stored bytes match those of a real Redis."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The scripts of programs that many use, as these send them: a real redis-server runs their text, the machine what it knows of them.
+"""The native implementations of known scripts behave like the original Lua on a real redis-server.
 
-Skipped where no redis-server is installed.
+Skipped if redis-server is not installed.
 """
 
 from __future__ import annotations
@@ -333,7 +333,7 @@ def test_a_script_that_fails_changes_nothing(server: RedisServer) -> None:
         assert ask([b"exists", b"rq:job:j"]) == left
 
 
-def test_a_counter_beyond_what_scripts_can_count_is_told_right(server: RedisServer) -> None:
+def test_a_counter_beyond_lua_precision_is_returned_exactly(server: RedisServer) -> None:
     """Redis keeps such a number, and answers it as the nearest double; here it is answered as it is."""
     driver = Driver()
     for ask in (server.ask, driver.run):
@@ -355,7 +355,7 @@ def test_scripts_are_refused_that_are_called_otherwise() -> None:
     ):
         reply = driver.run([b"eval", text, *args])
         assert isinstance(reply, Failure), args
-        assert reply.message.startswith("this script is known with"), args
+        assert reply.message.startswith(("this script requires", "this script accepts")), args
     assert driver.run([b"eval", text + b" ", b"0"]) == Failure(
         "ERR", f"this script cannot be run: {SUPPORTED_SCRIPTS_HINT}"
     )

@@ -1,4 +1,4 @@
-"""Lists, as far as Redis cannot judge them: what a command costs, what it leaves in the store, what is too much, and its encoding."""
+"""Lists, beyond what Redis can check: costs, stored rows, limits and the encoding of commands."""
 
 from __future__ import annotations
 
@@ -369,7 +369,7 @@ def test_what_takes_steps_is_not_counted_as_visits_too(monkeypatch: pytest.Monke
 
 def too_much(reply: Reply) -> bool:
     """Whether it is the error that a command would go too far."""
-    return isinstance(reply, Failure) and "more elements than one write may" in reply.message
+    return isinstance(reply, Failure) and "too many list elements" in reply.message
 
 
 # Who waits for elements.
@@ -388,7 +388,7 @@ def too_much(reply: Reply) -> bool:
         (["lpop a", "lrem a 0 x", "del a"], ()),
     ],
 )
-def test_keys_that_gain_elements_are_told(requests: Sequence[Request], pushed: tuple[bytes, ...]) -> None:
+def test_keys_that_gain_elements_are_reported(requests: Sequence[Request], pushed: tuple[bytes, ...]) -> None:
     """What is applied tells once, in order, where a blocked client may find elements."""
     driver = Driver()
     applied = driver.apply(batch([group(driver.session, 1, requests)], driver.now_ms))

@@ -1,7 +1,6 @@
-"""Commands on lists: the same requests to a real redis-server and to the machine get the same replies, word for word, and leave the same
-lists behind.
+"""List commands give the same replies and the same data as a real redis-server.
 
-Skipped where no redis-server is installed.
+Skipped if redis-server is not installed.
 """
 
 from __future__ import annotations

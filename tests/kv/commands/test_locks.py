@@ -1,4 +1,4 @@
-"""What the scripts of redis-py's locks do to a lock when no time would be left to it, which depends on the version of redis-py."""
+"""redis-py's lock scripts when the new TTL is 0 or less, which differs between redis-py versions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""OBJECT and MEMORY USAGE of values of every type. What is told of strings is compared with a real redis-server in tests/router."""
+"""OBJECT and MEMORY USAGE for every type. tests/router compares the replies for strings with a real redis-server."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_collections_have_the_encodings_of_large_ones(kind: int, name: bytes) ->
     keys = filled(kind, 3)
     assert Inspect(b"c", ObjectSubcommand.ENCODING).read(keys) == name
     assert Inspect(b"c", ObjectSubcommand.REFCOUNT).read(keys) == 1
-    with pytest.raises(CommandError, match="idle times are not kept"):
+    with pytest.raises(CommandError, match="idle times are not tracked"):
         Inspect(b"c", ObjectSubcommand.IDLETIME).read(keys)
 
 

@@ -1,4 +1,4 @@
-"""From a request to a command: the table, Redis's errors word for word, the codec."""
+"""Parsing requests into commands: the command table, Redis's exact error texts, and the codec."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def error_of(request: str | list[bytes]) -> str:
 
 # Each was answered by redis-server 7.0.15, but for those of commands and options of Redis 8.4.
 ERRORS = {
-    "WaitAOF 1 0 0": "ERR unknown command 'WaitAOF': every acknowledged write is on the disks of a majority; WAIT waits for more",
+    "WaitAOF 1 0 0": "ERR unknown command 'WaitAOF': every acknowledged write is already on disk on a majority; use WAIT to wait for more nodes",
     "foo": "ERR unknown command 'foo', with args beginning with: ",
     "foo a b": "ERR unknown command 'foo', with args beginning with: 'a' 'b' ",
     "set": "ERR wrong number of arguments for 'set' command",

@@ -1,4 +1,4 @@
-"""SCAN and its patterns: nothing that is there throughout is skipped or repeated, and no pattern takes long."""
+"""SCAN returns each key that exists throughout exactly once, and pattern matching takes bounded time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""RAFTKV.REVISIONS and RAFTKV.EXEC: a transaction in one request, which means the same wherever and however often it is sent."""
+"""RAFTKV.REVISIONS and RAFTKV.EXEC: a single-request transaction is safe to retry on any node."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_in_a_session_it_has_one_effect_and_one_reply() -> None:
     assert driver.read("get a") == b"2"
 
 
-def test_a_large_reply_that_is_not_kept_is_told_to_be_lost() -> None:
+def test_a_large_reply_that_is_not_stored_is_reported_as_lost() -> None:
     """It happened, once; what it was answered is not known any more."""
     driver = opened()
     driver.write([b"set", b"big", b"x" * (1 << 20)])
@@ -89,12 +89,12 @@ PAGES: list[tuple[str, str]] = [
     ("nonsense", "unknown command 'nonsense', with args beginning with: "),
     ("incr", "wrong number of arguments for 'incr' command"),
     ("expire k soon", "value is not an integer or out of range"),
-    ("ping", "PING can be no part of RAFTKV.EXEC"),
-    ("multi", "MULTI can be no part of RAFTKV.EXEC"),
-    (f"raftkv.session {ID}", "RAFTKV.SESSION can be no part of RAFTKV.EXEC"),
-    (once(1, "incr n"), "RAFTKV.ONCE can be no part of RAFTKV.EXEC"),
-    (execute("incr n"), "RAFTKV.EXEC can be no part of RAFTKV.EXEC"),
-    ("raftkv.revisions k", "RAFTKV.REVISIONS can be no part of RAFTKV.EXEC"),
+    ("ping", "PING is not allowed inside RAFTKV.EXEC"),
+    ("multi", "MULTI is not allowed inside RAFTKV.EXEC"),
+    (f"raftkv.session {ID}", "RAFTKV.SESSION is not allowed inside RAFTKV.EXEC"),
+    (once(1, "incr n"), "RAFTKV.ONCE is not allowed inside RAFTKV.EXEC"),
+    (execute("incr n"), "RAFTKV.EXEC is not allowed inside RAFTKV.EXEC"),
+    ("raftkv.revisions k", "RAFTKV.REVISIONS is not allowed inside RAFTKV.EXEC"),
     ("set " + "k" * 65_537 + " 1", "key is longer than 65536 bytes"),
 ]
 
@@ -127,7 +127,7 @@ def test_nothing_happens_when_one_command_cannot_be_understood(wrong: str, messa
 )
 def test_a_request_of_another_form_is_an_error(arguments_text: str) -> None:
     """Counts that do not add up, and revisions that are none."""
-    with pytest.raises(CommandError, match="is called with"):
+    with pytest.raises(CommandError, match="syntax error, expected"):
         parse_request(arguments(f"RAFTKV.EXEC {arguments_text}"))
 
 

@@ -1,4 +1,4 @@
-"""SORT and SORT_RO: what is found is what Redis finds, what is stored is a list of its own, and no request visits more than it may."""
+"""SORT and SORT_RO: results match Redis, STORE creates an independent list, and limits are enforced."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ sort l desc by nosort limit 1 3|sort z by nosort desc limit 1 2|sort s by nosort
 
 
 @pytest.mark.parametrize("line", [one for line in WRONG.splitlines() for one in line.split("|")])
-def test_mistakes_are_told_as_by_redis(server: RedisServer, line: str) -> None:
+def test_errors_match_redis(server: RedisServer, line: str) -> None:
     """What is wrong with a request is told in Redis's words, and so is what cannot be compared."""
     driver = Driver()
     server.ask([b"flushall"])
@@ -144,7 +144,7 @@ def test_a_stored_list_takes_the_place_of_whatever_was_there() -> None:
     assert driver.store.get(COLLECTIONS_ROW) is None
 
 
-def test_who_waits_for_a_list_is_woken_by_one_that_is_stored() -> None:
+def test_a_stored_list_wakes_blocked_clients() -> None:
     """The key of STORE has gained elements."""
     driver = Driver()
     driver.write("rpush k 3 1 2")

@@ -1,4 +1,4 @@
-"""Sorted sets: what Redis cannot judge. The rows of the store, what commands visit, and what is refused."""
+"""Sorted sets, beyond what Redis can check: stored rows, costs and limits."""
 
 from __future__ import annotations
 
@@ -274,7 +274,7 @@ def test_the_bound_of_a_write_is_known() -> None:
     assert Changes(empty_store(), 1, 0, 1)._visits == ELEMENTS_PER_COMMAND
 
 
-def test_what_is_added_to_is_told() -> None:
+def test_keys_that_gain_members_are_reported() -> None:
     """Those that wait for members look at the keys that gained some, and at no other."""
     store = with_members(3).store
     for request, expected in (

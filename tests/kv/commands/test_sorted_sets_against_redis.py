@@ -1,7 +1,6 @@
-"""Sorted sets: the same requests to a real redis-server and to the machine, and the same bytes on the wire, in both protocols.
+"""Sorted set commands give the same reply bytes as a real redis-server, in RESP2 and RESP3.
 
-Skipped where no redis-server is installed. What Redis draws at random, or returns in the order of its own tables, is compared without its
-order.
+Skipped if redis-server is not installed. Random and unordered replies are compared without order.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""DUMP and RESTORE of streams: they go to a real Redis and come back, with their groups; what no DUMP has answered harms nothing."""
+"""DUMP and RESTORE of streams: they round-trip through a real Redis with their groups, and invalid payloads do no harm."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Consumer groups where there is nothing to compare with: their rows, the clock of the log, many commands in one entry, what it costs."""
+"""Consumer groups, beyond what Redis can check: stored rows, the log clock, many commands per entry, and costs."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ def test_idle_times_are_those_of_the_log() -> None:
     assert [each[b"idle"] for each in consumers if isinstance(each, dict)] == [1050, 50, 50]
 
 
-def test_who_watches_a_stream_is_not_told_of_its_groups() -> None:
+def test_group_changes_do_not_trigger_watch() -> None:
     """A transaction is made though a group was read, acknowledged and claimed from, as in Redis, and not when the stream has changed."""
     driver = Driver()
     delivered(driver, 3)
@@ -225,7 +225,7 @@ def test_much_is_given_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.long
-def test_many_commands_of_one_entry_do_not_sort_all_rows_anew(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_commands_of_one_entry_do_not_sort_all_rows_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each looks for its rows among those of the commands before it. What that costs does not grow with the square of their number."""
     driver = Driver()
     for first in range(1, 4001, 1000):
@@ -349,7 +349,7 @@ def keep_the_beginning(monkeypatch: pytest.MonkeyPatch) -> None:
     ("plant", "test"),
     [
         (forget_to_count, test_many_commands_of_one_entry_see_one_another),
-        (tell_who_watches, test_who_watches_a_stream_is_not_told_of_its_groups),
+        (tell_who_watches, test_group_changes_do_not_trigger_watch),
         (leave_the_order_of_the_consumer, test_many_commands_of_one_entry_see_one_another),
         (keep_the_beginning, test_the_search_for_pending_entries_begins_at_the_first),
     ],

@@ -1,6 +1,6 @@
-"""Consumer groups: the same requests to a real redis-server and to the machine, and the same bytes on the wire, in both protocols.
+"""Consumer group commands give the same reply bytes as a real redis-server, in RESP2 and RESP3.
 
-Skipped where no redis-server is installed. Times differ between the two: where one is told, its place alone is compared.
+Skipped if redis-server is not installed. Times differ between the two, so only their position in a reply is compared.
 """
 
 from __future__ import annotations

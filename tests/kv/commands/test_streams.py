@@ -1,4 +1,4 @@
-"""Streams where there is nothing to compare with: IDs by the clock of the log, many commands in one entry, bounds, broken rules."""
+"""Streams, beyond what Redis can check: IDs from the log clock, many commands per entry, limits and mutants."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Streams: the same requests to a real redis-server and to the machine, and the same bytes on the wire, in both protocols.
+"""Stream commands give the same reply bytes as a real redis-server, in RESP2 and RESP3.
 
-Skipped where no redis-server is installed. IDs are made by a stream itself only where its last one is later than any clock.
+Skipped if redis-server is not installed. IDs are auto-generated only in streams whose last ID is ahead of any clock.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Strings and keys where Redis 7.0 is no judge: comparisons, our own limits, what the log's clock decides, sums in decimal."""
+"""Strings and keys, beyond what Redis 7.0 can check: conditions, raftkv's own limits, the log clock and decimal sums."""
 
 from __future__ import annotations
 
@@ -127,9 +127,7 @@ def test_no_command_makes_a_string_too_long() -> None:
     driver = Driver()
 
     def refusal(size: int) -> Failure:
-        return Failure(
-            "ERR", f"the string would have {size} bytes; no command makes one longer than {MAX_STRING_BYTES} bytes"
-        )
+        return Failure("ERR", f"the string would grow to {size} bytes; the limit is {MAX_STRING_BYTES} bytes")
 
     refused = refusal(MAX_STRING_BYTES + 1)
     assert driver.run(f"setrange k {MAX_STRING_BYTES} x") == refused

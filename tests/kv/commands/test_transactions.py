@@ -1,4 +1,5 @@
-"""Transactions, applied: all or nothing if something watched has changed, and otherwise command after command as if each were alone."""
+"""Applying transactions: nothing runs if a watched key changed, and otherwise each command behaves as it would on its
+own."""
 
 from __future__ import annotations
 
@@ -67,7 +68,7 @@ def test_a_command_that_fails_leaves_the_others_in_force() -> None:
     assert replies == [
         OK,
         NOT_AN_INTEGER,
-        Failure("ERR", "the number of keys cannot be told inside of a transaction"),
+        Failure("ERR", "the keys cannot be counted inside a transaction"),
         2,
     ]
     assert after == 3

@@ -1,4 +1,4 @@
-"""Collections: what a batch does to them is what a plain dictionary of dictionaries would come to, and nothing is left of what is gone."""
+"""Collections behave like a dictionary of dictionaries within a batch, and deleting one leaves no rows behind."""
 
 from __future__ import annotations
 
@@ -239,7 +239,7 @@ def test_the_revision_of_a_key_is_another_one_after_every_change() -> None:
     assert [name for name, _ in store.scan(DELETIONS, b"e")] == [deletion_key(b"a")]
 
 
-def test_types_are_told_apart() -> None:
+def test_types_are_distinguished() -> None:
     """A set is no hash."""
     changes = Changes(empty_store(), 1, 0, 1)
     fill(changes, b"a", {b"1": b""}, SET)
