@@ -335,7 +335,7 @@ def test_strings_are_kept_as_by_redis(alone: RedisServer, value: bytes) -> None:
     assert isinstance(size, int)
     assert len(value) < size < len(value) + 100
     assert none is None
-    assert refused == Failure("ERR", "idle times are not kept")
+    assert refused == Failure("ERR", "idle times are not tracked")
 
 
 TUNING = """
