@@ -37,8 +37,8 @@ class Values:
     clock_ms: int
     """The log clock, which decides what has expired."""
     offset_ms = 0
-    """The wall clock minus the log clock. Stored times use the log clock; clients' absolute times use the wall clock.
-    """
+    """The wall clock minus the log clock. Stored times use the log clock; clients' absolute times use
+    the wall clock."""
     read_bytes = 0
     """Total bytes of the values read. A value is always read whole, however little of it is needed."""
 

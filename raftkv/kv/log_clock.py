@@ -66,7 +66,7 @@ class LogClock:
         self._checked: WallOffsets | None = None
         """Offsets that were found accurate, as long as no clock has been observed since."""
         self.has_news = False
-        """Whether the other nodes should get a `report` at once. Whoever sends it resets this."""
+        """Whether the other nodes should get a `report` at once. The sender resets this."""
 
     # Observing.
 

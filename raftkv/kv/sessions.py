@@ -158,7 +158,7 @@ class SessionChanges(Struct, dict=True):
     _more_bytes: int = 0
     """The change in the bytes of stored replies."""
 
-    def missing(self, batch: SessionBatch) -> int | Problem:
+    def count_duplicates(self, batch: SessionBatch) -> int | Problem:
         """Return how many leading commands of `batch` are duplicates, or why the batch must be rejected."""
         session = self._find(batch.session)
         last = 0 if session is None else session.last

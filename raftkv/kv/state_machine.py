@@ -123,8 +123,8 @@ MAX_INLINE_BYTES: Final = 16 << 10
 worker thread. This affects scheduling only."""
 
 MAX_BACKGROUND_READ_STEPS: Final = 40_000_000
-"""Steps that a background read may take: a minute or two. Elements count only where their number is known in advance.
-"""
+"""Steps that a background read may take: a minute or two. Elements count only where their number is
+known in advance."""
 
 _FAULTS_KEPT: Final = 16
 
@@ -215,7 +215,7 @@ class KvMachine:
         self._first_due_ms = first_due_ms(store)
         self._plain_keys = Keyspace(store, 0)
         self.digest_ring = DigestRing()
-        self.moment = 0
+        self.write_sequence = 0
         """A seqlock counter: incremented before and after each store write, so it is odd during one."""
         self.read_bytes = 0
         """Total bytes that `read` has read. Each visited element counts as `VISIT_BYTES`."""
@@ -463,12 +463,12 @@ class KvMachine:
 
     def _commit(self, position: Position, write: Callable[[], None]) -> None:
         self._check_index(position.index)  # never write changes that were computed from an older state
-        self.moment += 1
+        self.write_sequence += 1
         try:
             write()
             self._position = position
         finally:
-            self.moment += 1
+            self.write_sequence += 1
         self.digest_ring.add(position.index, position.digest)
 
     def _note_expiries(self, changes: Changes, deleted: bool) -> None:
@@ -576,14 +576,14 @@ def _apply_session_batch(
     clients: SessionChanges,
     capacity: EntryCapacity,
 ) -> Generator[ApplyPhase, None, SessionBatchReplies]:
-    missing: int | Literal["gap", "unknown_session", "malformed"]
-    missing = "malformed" if commands is None else sessions.missing(session_batch)
-    if commands is None or isinstance(missing, str):
+    duplicates: int | Literal["gap", "unknown_session", "malformed"]
+    duplicates = "malformed" if commands is None else sessions.count_duplicates(session_batch)
+    if commands is None or isinstance(duplicates, str):
         return SessionBatchReplies(
-            session_batch.session, session_batch.first, [], missing if isinstance(missing, str) else "malformed"
+            session_batch.session, session_batch.first, [], duplicates if isinstance(duplicates, str) else "malformed"
         )
-    first = session_batch.first + missing
-    new = commands[missing:] if missing else commands
+    first = session_batch.first + duplicates
+    new = commands[duplicates:] if duplicates else commands
     replies: list[Reply]
     if sessions.must_defer(session_batch):
         replies = []
@@ -595,7 +595,7 @@ def _apply_session_batch(
     deferred = len(new) - len(replies)
     if deferred:
         replies += [DEFERRED] * deferred
-    known = sessions.kept(session_batch.session, session_batch.first, missing) if missing else []
+    known = sessions.kept(session_batch.session, session_batch.first, duplicates) if duplicates else []
     sessions.applied(session_batch, first, replies, deferred=deferred > 0)
     return SessionBatchReplies(session_batch.session, session_batch.first, known + replies if known else replies)
 

@@ -1,7 +1,7 @@
 """The state of a node in this process, for threads of the program around it: what they read costs the node no request.
 
 A thread reads the store while the node writes to it. What always holds: an answer is that of one moment. The machine counts the beginning
-and the end of each write (`KvMachine.moment`); an answer in the middle of which something was written is thrown away.
+and the end of each write (`KvMachine.write_sequence`); an answer in the middle of which something was written is thrown away.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ class LocalReader:
         if replica is None:
             return NOT_LOCAL
         machine, moment, known = self._known
-        if machine is not replica.machine or moment != machine.moment or not replica.ready_to_serve:
+        if machine is not replica.machine or moment != machine.write_sequence or not replica.ready_to_serve:
             return self._read(replica, args)
         answer = known.get(args, NOT_LOCAL)
         return self._read(replica, args) if answer is NOT_LOCAL else answer
@@ -125,7 +125,7 @@ class LocalReader:
             return NOT_LOCAL
         for _ in range(_ATTEMPTS):
             machine = replica.machine
-            moment = machine.moment
+            moment = machine.write_sequence
             if moment % 2 or not replica.ready_to_serve:
                 continue
             try:
@@ -137,7 +137,7 @@ class LocalReader:
                 return Encoded(encode_reply(error.failure, 3))
             except (TooSlowForLoop, RaftkvError):  # the node knows what to do about it
                 return NOT_LOCAL
-            if machine.moment == moment and replica.machine is machine:
+            if machine.write_sequence == moment and replica.machine is machine:
                 return self._kept(machine, moment, args, reply)
         return NOT_LOCAL
 

@@ -134,7 +134,7 @@ def test_22_a_local_setting_is_noticed() -> None:
 class ForgetfulChanges(SessionChanges):
     """Takes every group for new."""
 
-    def missing(self, group: SessionBatch) -> int | Problem:
+    def count_duplicates(self, group: SessionBatch) -> int | Problem:
         return 0
 
 

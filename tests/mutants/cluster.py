@@ -249,7 +249,7 @@ def a_node_without_state_never_leads(patch: pytest.MonkeyPatch) -> None:
 )
 def numbers_of_commands_are_ignored(patch: pytest.MonkeyPatch) -> None:
     """A command that is in the log twice takes effect twice."""
-    patch.setattr(SessionChanges, "missing", lambda changes, group: 0)
+    patch.setattr(SessionChanges, "count_duplicates", lambda changes, group: 0)
 
 
 @plant("exactly-once", by=found(LIBRARIES, "counters", "final state", "blocking pops"))

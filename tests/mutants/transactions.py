@@ -217,7 +217,7 @@ def the_reply_of_a_transaction_is_not_kept(patch: pytest.MonkeyPatch) -> None:
     apply = Once.apply_in
 
     def faulty(write: Once, sessions: SessionChanges, execute: Callable[[bytes], Reply]) -> Reply:
-        again = sessions.missing(SessionBatch(0, write.session, write.sequence, write.floor, 1, b"")) == 1
+        again = sessions.count_duplicates(SessionBatch(0, write.session, write.sequence, write.floor, 1, b"")) == 1
         reply = apply(write, sessions, execute)
         return None if again and isinstance(reply, list) else reply
 

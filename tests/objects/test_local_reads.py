@@ -103,7 +103,7 @@ def test_cached_reads_do_not_survive_a_replaced_state() -> None:
     state = LocalReader(lambda: cast(Replica, replica), {})
     assert state.read((b"GET", b"k")) == b"old"
     replica.machine = after.machine
-    assert before.machine.moment == after.machine.moment
+    assert before.machine.write_sequence == after.machine.write_sequence
     assert state.read((b"GET", b"k")) == b"new"
 
 

@@ -27,8 +27,8 @@ WINDOW: Final = 128
 """One element is chosen among this many that follow a random hash."""
 
 _SPARSE: Final = WINDOW // 2
-"""Elements are drawn one by one if fewer than 1 in this many is wanted, since a draw visits half a window on average.
-"""
+"""Elements are drawn one by one if fewer than 1 in this many is wanted, since a draw visits half a
+window on average."""
 
 _HASHES: Final = 1 << 64
 _pair = struct.Struct(">QQ")

@@ -180,8 +180,8 @@ SPECS: Final = (
         "A container for script commands",
         "",
         "scripting",
-        differs="The scripts of the libraries in [programs.md](programs.md) are always loaded, and no others can be. "
-        "DEBUG is not supported.",
+        differs="The scripts of the libraries in [the guide](../guides/redis-programs.md) are always loaded, "
+        "and no others can be. DEBUG is not supported.",
         subcommands=_SCRIPT,
     ),
     node_spec("select", 2, "Change the selected database", "loading stale fast", differs="There is one database, 0."),

@@ -41,8 +41,8 @@ _DENSE: Final = b"HYLL\0\0\0\0" + bytes(7) + b"\x80"
 _SPARSE: Final = b"HYLL\1\0\0\0" + bytes(7) + b"\x80"
 
 _DIGITS: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
-"""The base64 alphabet. One digit holds the 6 bits of one register, so the base64 codec can pack and unpack registers.
-"""
+"""The base64 alphabet. One digit holds the 6 bits of one register, so the base64 codec can pack
+and unpack registers."""
 _FROM_DIGITS: Final = bytes.maketrans(_DIGITS, bytes(range(64)))
 _TO_DIGITS: Final = bytes.maketrans(bytes(range(64)), _DIGITS)
 _RUN: Final = re.compile(rb"\0\0+|([^\0])\1+", re.DOTALL)

@@ -80,8 +80,8 @@ def _spec(name: str, parse: Callable[[Sequence[bytes]], Command], summary: str) 
         group="scripting",
         flags=("noscript", "stale", "skip_monitor", "no_mandatory_keys", "movablekeys"),
         counted_keys=2,
-        differs="There is no Lua interpreter. Only the scripts of the libraries in [programs.md](programs.md) are "
-        "recognized.",
+        differs="There is no Lua interpreter. Only the scripts of the libraries in "
+        "[the guide](../guides/redis-programs.md) are recognized.",
     )
 
 

@@ -93,14 +93,14 @@ class Once(SessionCommand, frozen=True, array_like=True, gc=False, tag=191):
     def apply_in(self, sessions: SessionChanges, execute: Callable[[bytes], Reply]) -> Reply:
         if not sessions.known(self.session):
             return NO_SESSION
-        place = SessionBatch(0, self.session, self.sequence, self.floor, 1, b"")
-        missing = sessions.missing(place)
-        if missing == 0:
+        batch = SessionBatch(0, self.session, self.sequence, self.floor, 1, b"")
+        duplicates = sessions.count_duplicates(batch)
+        if duplicates == 0:
             reply = execute(self.command) if self.refusal is None else self.refusal
             if not self.leaves_free(reply):
-                sessions.applied(place, self.sequence, [reply])
+                sessions.applied(batch, self.sequence, [reply])
             return reply
-        if missing != 1:
+        if duplicates != 1:
             return GAP
         [reply] = sessions.kept(self.session, self.sequence, 1)
         if (

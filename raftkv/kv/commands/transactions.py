@@ -38,8 +38,8 @@ from raftkv.kv.versions import MACHINE_VERSION
 # MULTI and EXEC
 
 MAX_REPLY_BYTES: Final = 64 << 20
-"""The approximate limit on the total size of a transaction's replies, which every node holds in memory. A machine rule.
-"""
+"""The approximate limit on the total size of a transaction's replies, which every node holds in memory.
+A machine rule."""
 
 REPLY_OMITTED: Final = Failure(
     "ERR",

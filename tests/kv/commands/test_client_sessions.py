@@ -238,8 +238,10 @@ def test_sessions_that_count_twice_are_noticed(monkeypatch: pytest.MonkeyPatch) 
     with pytest.raises(AssertionError):
         test_a_session_that_is_not_open_is_refused()
     monkeypatch.undo()
-    missing = SessionChanges.missing
-    monkeypatch.setattr(SessionChanges, "missing", lambda self, place: missing(self, place) if place.commands else 0)
+    missing = SessionChanges.count_duplicates
+    monkeypatch.setattr(
+        SessionChanges, "count_duplicates", lambda self, place: missing(self, place) if place.commands else 0
+    )
     with pytest.raises(AssertionError):
         test_a_command_asked_for_at_two_nodes_is_applied_once()
 
