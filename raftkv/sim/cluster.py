@@ -1,7 +1,9 @@
-"""A simulated cluster and what a seed does with it: a storm in which only safety is demanded, then a calm in which it must recover.
+"""A simulated cluster, and the run of one seed on it.
 
-The calm has two parts (`sim.faults.scheduler`, `sim.liveness`): a core of healthy nodes must recover by itself, whatever the others do, and then, when
-everything is healed, all of them. In the end the state of every node is compared with what the log says.
+A run has two phases. The *fault phase* injects faults and demands only safety. The *liveness phase* ends the faults and
+demands recovery, in two steps (`sim.faults.scheduler`, `sim.liveness`): first a healed majority, the *core*, must
+recover whatever the other nodes do; then all nodes are healed and must recover. Finally, the state of every node is
+compared with the model of the committed log.
 """
 
 from __future__ import annotations
@@ -35,48 +37,48 @@ from raftkv.sim.workloads.subscribers import Subscribers
 FORMING_MS = 3_000
 
 FORBIDDEN_EVENTS = {"command_failed"}
-"""What the product logs when a command has a bug: nothing that is simulated here excuses it."""
+"""Log events that indicate a bug in a command. No injected fault justifies them."""
 
 
 class Outcome(Struct, frozen=True, kw_only=True, tag="outcome"):
-    """What a seed came to."""
+    """The statistics of a seed that passed."""
 
     seed: int
     nodes: int
     events: int
     simulated_ms: int
     recovery_ms: int
-    """How long the calm lasted until everything was well: of a majority, or of all nodes, whichever took longer."""
+    """Time until the cluster had recovered: the longer of the two steps of the liveness phase."""
     entries: int
     commands: int
     repeated: int
-    """Commands that were in the log again."""
+    """Commands that appeared in the log more than once."""
     acknowledged: int
     acknowledged_writes: int
     refused: int
     unknown: int
     counts: dict[str, int]
-    """Named events of the product, and what else the network did."""
+    """Counts of the product's log events and of the network's own events, by name."""
     faults: dict[str, int]
-    """Faults by kind."""
+    """Injected faults by kind."""
     points: dict[str, int]
-    """How often a node died at each failure point."""
+    """Crashes by failure point."""
     hazards: dict[str, int]
-    """How often the situation of each hazard arose."""
+    """How often the situation of each hazard arose, by hazard name."""
     state: str
-    """The digest of the state at the end, in hexadecimal."""
+    """The final state digest, in hexadecimal."""
     trace: str
-    """The hash of all events."""
+    """The digest of the whole trace."""
 
 
 class Run(Struct, frozen=True, kw_only=True):
-    """How to run a seed: all of it, unless something else is said.
+    """Options for running a seed. The defaults run it exactly as drawn.
 
     Args:
-        swarm: instead of the one that the seed draws.
-        node_class: instead of `SimNode`: for tests that break a node on purpose.
-        cut: leaves faults out.
-        whole_trace: keep all events in words, not only the last.
+        swarm: Replaces the swarm that the seed would draw.
+        node_class: Replaces `SimNode`, for tests that break a node on purpose.
+        subset: The part of the fault plan to inject.
+        whole_trace: Keep the text of all trace events, not only of the most recent ones.
     """
 
     swarm: Swarm | None = None
@@ -86,7 +88,7 @@ class Run(Struct, frozen=True, kw_only=True):
 
 
 class Cluster:
-    """The nodes of one seed, with everything around them."""
+    """The nodes, network, clients, faults and checkers of one seed."""
 
     def __init__(self, seed: int, run: Run) -> None:
         self.seed = seed
@@ -142,7 +144,7 @@ class Cluster:
             )
 
     def _configuration_committed(self, configuration: Configuration) -> None:
-        """Who had lost its directory is trusted again when a committed configuration names what came after."""
+        """Stop treating a wiped node as impaired once a committed configuration names its new incarnation."""
         for machine in self.machines:
             known = {member.incarnation for member in configuration.members if member.id == machine.name}
             if machine.incarnation and machine.incarnation in known:
@@ -150,26 +152,24 @@ class Cluster:
 
     @property
     def nodes(self) -> list[SimNode]:
-        """The machines that are in use."""
+        """The machines that are in use, that is, not spare."""
         return self.faults.nodes
 
     @property
     def running(self) -> list[SimNode]:
-        """The nodes that are up, and take part."""
+        """The nodes that are up and not repairing their log."""
         return [node for node in self.nodes if node.serves]
 
     @property
     def planned_faults(self) -> tuple[PlannedFault, ...]:
-        """The faults of the storm."""
+        """The faults that the fault phase injects."""
         return self.subset.of(draw_plan(self.seed, self.swarm.rates, self.swarm.fault_phase_ms))
 
-    # The phases.
-
     def run(self) -> Outcome:
-        """Storm, calm, and the last checks.
+        """Run the fault phase, the liveness phase and the final checks.
 
         Raises:
-            Violation: something happened that must not, or did not happen that must.
+            Violation: A safety or liveness rule was broken.
         """
         for node in self.nodes:
             self.schedule.after(self.world.tuning.turn_us[1], node.start)
@@ -189,11 +189,11 @@ class Cluster:
         self.schedule.run_until(self.schedule.now_us + fault_phase_ms * 1_000)
         self.subscribers.stop()
         core = self.faults.end(self.checker.formed)
-        liveness = LivenessChecker(self.schedule, self.workload, self._tend)
-        self.trace.note("all", "CALM", "for the core", " ".join(node.name for node in core))
+        liveness = LivenessChecker(self.schedule, self.workload, self._operate)
+        self.trace.note("all", "LIVENESS", "for the core", " ".join(node.name for node in core))
         first_ms = liveness.recover(core)
         if any(node not in core for node in self.nodes):
-            self.trace.note("all", "CALM", "for all")
+            self.trace.note("all", "LIVENESS", "for all")
             self.faults.heal()
             first_ms = max(first_ms, liveness.recover(self.nodes))
         self.recovery_ms = first_ms
@@ -202,14 +202,14 @@ class Cluster:
             liveness.recover(self.nodes)
         gone = {member.id for member in self.checker.members} - {node.name for node in self.nodes}
         if gone:
-            raise Violation("membership", f"{gone} are members, and have ended")
+            raise Violation("membership", f"{gone} are members, but have stopped")
         compare_states(self.nodes, self.checker.model)
         self.workload.check()
         self.subscribers.check()
         return self._outcome()
 
-    def _tend(self) -> None:
-        """What operators do during the calm."""
+    def _operate(self) -> None:
+        """Do what operators must do during the liveness phase."""
         handle_orphans(self.faults)
         upgrade_refused(self.faults)
 
@@ -242,7 +242,7 @@ class Cluster:
 
 
 def simulate(cluster: Cluster) -> Outcome | Violation:
-    """Run `cluster`, and return what came of it: a `Violation` when a property does not hold, or when something fails that must not."""
+    """Run `cluster` and return its outcome, or a `Violation` for a broken rule or an unexpected exception."""
     with capture_logs(cluster.trace, cluster.world):
         try:
             return cluster.run()
@@ -258,7 +258,7 @@ def run_seed(seed: int, run: Run | None = None) -> Outcome:
     """Simulate `seed`.
 
     Raises:
-        Violation: a property does not hold. The message ends with the seed and the last events.
+        Violation: A rule was broken. The message ends with the seed and the most recent events.
     """
     cluster = Cluster(seed, run or Run())
     result = simulate(cluster)
@@ -271,7 +271,7 @@ def run_seed(seed: int, run: Run | None = None) -> Outcome:
 
 @contextlib.contextmanager
 def capture_logs(trace: Trace, world: World) -> Iterator[None]:
-    """Let what the product logs go into the trace instead of anywhere else. Global while it lasts, as structlog's settings are."""
+    """Redirect the product's log events into `trace`. This affects the whole process, as structlog's settings do."""
 
     def record(logger: Any, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
         name = str(event.pop("event"))

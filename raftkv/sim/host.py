@@ -1,6 +1,6 @@
-"""What a simulated node runs on: its clocks and its disk, and what the faults do to them.
+"""The machine under a simulated node: its clocks, its disk, its installed release, and the faults that affect them.
 
-A host stays when the node on it dies. Everything that is random comes from the generator that the caller gives.
+A host outlives the processes that run on it. All randomness comes from the caller's generator.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ EPOCH_MS = 1_700_000_000_000
 
 
 class Host:
-    """See the module.
+    """The base class of `SimNode`.
 
     Args:
-        name: the node's name in `world.members`.
-        world: what it shares with the others.
-        rng: every choice of the node and its surroundings.
+        name: The node's name in `world.members`.
+        world: The objects shared with the other nodes.
+        rng: The source of all random choices of this host and its node.
     """
 
     def __init__(self, name: NodeId, world: World, rng: random.Random) -> None:
@@ -32,30 +32,30 @@ class Host:
         self._rng = rng
         self.disk = self._new_disk()
         self.disk_slowdown = ""
-        """"slow_disk" or "hung_disk" while it is one."""
+        """Either "slow_disk" or "hung_disk" while that fault lasts, else empty."""
         self.faulty_disk = False
-        """Its disk fails, or has failed in this life: errors of storage are to be expected."""
+        """Whether an I/O error has been injected for this process, so that storage errors are expected."""
         self.incarnation: Incarnation = 0
-        """Of the node that the directory belongs to; 0 while it belongs to none."""
+        """The incarnation that the data directory belongs to, or 0 if it has no identity yet."""
         self.wiped = False
-        """It has lost its directory, and the others do not know the node that came after."""
+        """Whether the directory was lost and no committed configuration names the new incarnation yet."""
         self.spare = False
-        """No node runs here, nor is one to be started."""
+        """Whether the machine is unused: no node runs on it or is to be restarted."""
         self.unrecoverable = False
-        """Something has rotted that keeps the node from starting: the directory is to be moved away."""
+        """Whether injected corruption may keep the node from starting. The directory is then moved away."""
         self.corrupt_next_snapshot: Callable[[str, int], object] | None = None
-        """Lets the next snapshot here rot: told which file, and where in it."""
+        """If set, it is called with a path and offset to corrupt the next snapshot that is sent or received."""
         self.supported_version = MACHINE_VERSION
         """The newest machine version that the installed release can apply."""
         self.max_version = MACHINE_VERSION
         """The newest machine version that the release and its settings allow."""
         self.clock_rate = 1.0
-        """How fast its clock runs."""
+        """The rate of the monotonic clock, relative to simulated time."""
         self.wall_offset_ms = 0
         self._clock_begin = (1_000_000, 0)
-        """What its clock showed when its rate changed last, in microseconds, and when that was."""
+        """The monotonic clock and the simulated time, in microseconds, at the last change of rate."""
 
-    # Time.
+    # Clocks
 
     @property
     def now_ms(self) -> int:
@@ -64,7 +64,7 @@ class Host:
         return int(shown_us + (self.world.schedule.now_us - since_us) * self.clock_rate) // 1_000
 
     def set_rate(self, rate: float) -> None:
-        """From now on the clock runs at this rate."""
+        """Change the rate of the monotonic clock without making it jump."""
         shown_us, since_us = self._clock_begin
         now_us = self.world.schedule.now_us
         self._clock_begin = (int(shown_us + (now_us - since_us) * self.clock_rate), now_us)
@@ -75,17 +75,17 @@ class Host:
         """The node's wall clock."""
         return EPOCH_MS + self.wall_offset_ms + self.world.schedule.now_us // 1_000
 
-    # The disk.
+    # Disk
 
     def replace_disk(self) -> None:
-        """The directory is lost, and the node will start with an empty one."""
+        """Replace the disk by an empty one, as if the data directory were lost."""
         self.disk = self._new_disk()
         self.incarnation = 0
         self.wiped = True
         self.unrecoverable = False
 
     def default_survival(self) -> Survival:
-        """What becomes of what is pending when the machine stops in the middle of an operation, where nothing else says so."""
+        """Return what happens to pending changes in a crash for which no `Survival` was planned."""
         return Survival.REORDERED if self._rng.random() < 0.5 else Survival.LOST
 
     def _new_disk(self) -> SimDisk:
@@ -94,11 +94,11 @@ class Host:
         return disk
 
     def _before_operation(self, kind: str, path: str, offset: int) -> Survival | None:
-        """The disk is about to do something: does the node die in that, and what survives?"""
+        """Return what survives if the node is to crash in this disk operation, or None if it is not."""
         raise NotImplementedError
 
     def _corrupt_snapshot(self, prefix: str) -> None:
-        """A byte of a file of a snapshot rots."""
+        """Corrupt one byte of a snapshot file whose path starts with `prefix`."""
         files = self.disk.files()
         paths = [path for path in files if path.startswith(prefix) and files[path]]
         if paths and self.corrupt_next_snapshot is not None:
@@ -107,7 +107,7 @@ class Host:
             rot(path, self._rng.randrange(len(files[path])))
 
     def _fsync_us(self) -> int:
-        """How long the next write to the log takes."""
+        """Draw the duration of the next WAL write."""
         tuning = self.world.tuning
         if self.disk_slowdown == "hung_disk":
             election_us = 2_000 * tuning.config.election_ticks * tuning.replica.tick_ms

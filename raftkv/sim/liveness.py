@@ -1,8 +1,8 @@
-"""The calm after a storm: what must become true again, and how soon.
+"""The liveness checks: what must hold again after the faults have ended, and how soon.
 
-Within a bounded time the nodes in question must agree on a leader, must have applied the same log to the same state and have nothing left
-to doubt, every request to them must have its reply, and a write and a read at each of them must succeed. In the end the state of every
-node is compared with what the log says.
+Within a time limit, the healed nodes must agree on a leader, apply the same log to the same state, and finish all
+recovery. Every request to them must have been answered, and a new write and read must be answered at each of them.
+Finally, every node's state is compared with the model of the committed log.
 """
 
 from __future__ import annotations
@@ -28,31 +28,31 @@ RECOVERY_TIMEOUT_MS = 60_000
 """Simulated time within which a cluster must have recovered."""
 
 WINDING_DOWN_MS = 100
-"""How long clients go on with what they do."""
+"""How long clients keep sending requests after the faults have ended."""
 
 
 class LivenessChecker:
-    """The calm of one cluster. `handle_orphans` is what operators do all the while."""
+    """Runs the liveness phase of one cluster. `operate` is called regularly to do the operators' work."""
 
-    def __init__(self, schedule: Schedule, workload: Workload, handle_orphans: Callable[[], None]) -> None:
-        self._tend = handle_orphans
+    def __init__(self, schedule: Schedule, workload: Workload, operate: Callable[[], None]) -> None:
+        self._operate = operate
         self._schedule = schedule
         self._workload = workload
 
     def recover(self, nodes: Sequence[SimNode]) -> int:
-        """Let time pass until all is well with `nodes`; how long that took, in milliseconds.
+        """Run the simulation until `nodes` have recovered, and return how many milliseconds that took.
 
         Raises:
-            Violation: it took too long.
+            Violation: They did not recover within `RECOVERY_TIMEOUT_MS`.
         """
         begin_us = self._schedule.now_us
         asked = False
         while self._schedule.now_us - begin_us < RECOVERY_TIMEOUT_MS * 1_000:
             self._schedule.run_until(self._schedule.now_us + 50_000)
-            self._tend()
+            self._operate()
             if self._schedule.now_us - begin_us > WINDING_DOWN_MS * 1_000:
                 self._workload.stop()
-            if not self._troubles(nodes):
+            if not self._problems(nodes):
                 if asked:
                     return (self._schedule.now_us - begin_us) // 1_000
                 asked = True
@@ -61,70 +61,77 @@ class LivenessChecker:
                         self._workload.probe(node)
         names = " ".join(node.name for node in nodes if not node.spare)
         raise Violation(
-            "liveness", f"after {RECOVERY_TIMEOUT_MS} ms of calm for {names}: {'; '.join(self._troubles(nodes))}"
+            "liveness", f"after {RECOVERY_TIMEOUT_MS} ms without faults for {names}: {'; '.join(self._problems(nodes))}"
         )
 
-    def _troubles(self, nodes: Sequence[SimNode]) -> list[str]:
-        nodes = [node for node in nodes if not node.spare]  # who has been removed, and told so, has ended
-        troubles = convergence_problems(nodes)
+    def _problems(self, nodes: Sequence[SimNode]) -> list[str]:
+        nodes = [node for node in nodes if not node.spare]  # A removed node has stopped and become spare.
+        problems = convergence_problems(nodes)
         waiting = self._workload.waiting(nodes)
-        return [*troubles, f"{waiting} requests wait"] if waiting else troubles
+        return [*problems, f"{waiting} requests wait"] if waiting else problems
 
 
 def convergence_problems(nodes: Sequence[SimNode]) -> list[str]:
-    """What is not as it must be in the end: one leads, all have applied the whole log to the same state, nobody has anything left to doubt
-    or to do, and the membership is what it was to become."""
-    troubles = [f"{node.name} is {'in repair' if node.alive else 'down'}" for node in nodes if not node.serves]
-    if troubles:
-        return troubles
+    """Return the reasons why `nodes` have not converged yet.
+
+    They have converged when they agree on a leader, have applied the whole log to the same state, are neither
+    recovering nor busy, and have no membership change in progress.
+    """
+    problems = [f"{node.name} is {'in repair' if node.alive else 'down'}" for node in nodes if not node.serves]
+    if problems:
+        return problems
     rafts = [node.replica.raft for node in nodes]
     if len({(raft.term, raft.leader) for raft in rafts}) != 1 or rafts[0].leader is None:
-        troubles.append(f"roles are {[f'{raft.role} of term {raft.term} under {raft.leader}' for raft in rafts]}")
-    troubles += [f"{raft.node} is fenced: {raft.fenced}" for raft in rafts if raft.fenced is not None]
-    troubles += [f"{raft.node} is suspect up to {raft.suspect}" for raft in rafts if raft.suspect is not None]
-    troubles += [f"{raft.node} may be an old copy" for raft in rafts if raft.restored is not None]
+        problems.append(f"roles are {[f'{raft.role} of term {raft.term} under {raft.leader}' for raft in rafts]}")
+    problems += [f"{raft.node} is quarantined: {raft.fenced}" for raft in rafts if raft.fenced is not None]
+    problems += [
+        f"{raft.node} has an uncertain log tail up to {raft.suspect}" for raft in rafts if raft.suspect is not None
+    ]
+    problems += [f"{raft.node} may be an old copy" for raft in rafts if raft.restored is not None]
     applied = [node.replica.applied_index for node in nodes]
     last = [raft.last_index for raft in rafts]
     if len({*applied, *last}) != 1:
-        troubles.append(f"applied are {applied} of {last}")
+        problems.append(f"applied indexes are {applied}, last indexes {last}")
     if len({node.replica.machine.digest for node in nodes}) != 1:
-        troubles.append("the digests differ")
-    troubles += [f"the router of {node.name} is not idle" for node in nodes if not node.router.idle]
-    return troubles or _changing(nodes)
+        problems.append("the digests differ")
+    problems += [f"the router of {node.name} is not idle" for node in nodes if not node.router.idle]
+    return problems or _unfinished_changes(nodes)
 
 
-def _changing(nodes: Sequence[SimNode]) -> list[str]:
-    """What is left to do about the membership, as the nodes know it, which all know the same. Who has come under a member's name without
-    its data waits for an operator."""
+def _unfinished_changes(nodes: Sequence[SimNode]) -> list[str]:
+    """Return the membership changes that are still unfinished. All `nodes` have the same configuration.
+
+    A wiped node under a member's name is not reported, because it waits for an operator.
+    """
     raft = nodes[0].replica.raft
     configuration = raft.configuration
     known = {member.id: member.incarnation for member in configuration.members}
-    troubles = [f"{node.name} runs and is no member" for node in nodes if node.name not in known]
+    problems = [f"{node.name} runs but is not a member" for node in nodes if node.name not in known]
     if configuration.outgoing:
-        troubles.append(f"the change from {configuration.outgoing} to {configuration.voters} is not over")
+        problems.append(f"the change from {configuration.outgoing} to {configuration.voters} is not over")
     if raft.leader not in configuration.voters:
-        troubles.append(f"{raft.leader} leads, and {configuration.voters} vote")
+        problems.append(f"{raft.leader} leads, and {configuration.voters} vote")
     joining = set(configuration.learners).difference(configuration.standbys)
-    troubles += [
+    problems += [
         f"{node.name} does not vote yet"
         for node in nodes
         if node.name in joining and known[node.name] in (0, node.incarnation)
     ]
-    return troubles
+    return problems
 
 
 def compare_states(nodes: Sequence[SimNode], model: Model) -> None:
-    """Every node's state is what the log says.
+    """Check that every node's state equals the model of the committed log.
 
     Raises:
-        Violation: it is not.
+        Violation: A state differs.
     """
     digests = {node.replica.machine.digest for node in nodes}
     if len(digests) != 1:
         raise Violation("equal states", f"the digests at the end are {sorted(digest.hex() for digest in digests)}")
     rows = [dict(node.replica.machine._store.scan(b"", b"\xff")) for node in nodes]
     if any(other != rows[0] for other in rows):
-        raise Violation("equal states", "the digests at the end are equal, and the rows are not")
+        raise Violation("equal states", "the digests at the end are equal, but the rows are not")
     for node in nodes:
         machine = node.replica.machine
         if machine.clock_ms != model.clock_ms:
@@ -132,13 +139,13 @@ def compare_states(nodes: Sequence[SimNode], model: Model) -> None:
                 "final state", f"the log's clock is {machine.clock_ms} at {node.name}; the log says {model.clock_ms}"
             )
         for key in sorted(model.versions):
-            found, expected = _told(machine, key, model.value(key))
+            found, expected = _read_and_expect(machine, key, model.value(key))
             if found != expected:
                 raise Violation("final state", f"{key!r} is {found!r} at {node.name}; the log says {expected!r}")
 
 
-def _told(machine: KvMachine, key: bytes, value: Value) -> tuple[object, object]:
-    """What `machine` tells of the whole value of `key`, and what it has to tell when that is `value`."""
+def _read_and_expect(machine: KvMachine, key: bytes, value: Value) -> tuple[object, object]:
+    """Read the whole value of `key` from `machine`. Return the reply, and the reply expected for `value`."""
     kind = {b"hash": "hgetall", b"set": "smembers"}.get(key.partition(b":")[0])
     if kind is not None:
         arguments = [kind.encode(), key]

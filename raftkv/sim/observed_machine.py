@@ -1,4 +1,4 @@
-"""The state machine of a simulated node, which the judge watches."""
+"""The state machine of a simulated node, instrumented for the checkers and for the `diverge` fault."""
 
 from __future__ import annotations
 
@@ -10,32 +10,33 @@ from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import ApplySlices, KvMachine, MachineView, Position
 from raftkv.kv.store import Ranges, Store, Writes
 from raftkv.raft.types import EntryKind, Index
-from raftkv.sim.checkers.divergence import STRAY_ROW
+from raftkv.sim.checkers.divergence import DIVERGED_ROW
 from raftkv.sim.checkers.invariants import CheckedNode
 from raftkv.sim.environment import World
 from raftkv.sim.trace import Violation
 
-_STEPS_PER_TURN: Final = 100
-"""So few that entries take several turns, and anything may happen between them."""
+_STEPS_PER_SLICE: Final = 100
+"""Small enough that an entry takes several apply slices, so that other events can come between them."""
 
 
 class MachineOwner(CheckedNode, Protocol):
+    """The part of a simulated node that its state machine uses."""
+
     world: World
     supported_version: int
     inject_divergence: Callable[[Index], None] | None
 
 
 class ObservedMachine(KvMachine):
-    """The machine, which tells the judge what it is about to apply, serves nothing while it is fenced, and miscalculates when its node is
-    to."""
+    """Reports each entry to the checker, checks that no read is served in quarantine, and diverges on request."""
 
     def __init__(self, store: Store, node: MachineOwner) -> None:
         self._node = node
         self._on_diverged: Callable[[Index], None] | None = None
-        """It has miscalculated the entry that it is about to write; told which."""
+        """Set while a miscalculated entry is about to be written. Called with the entry's index afterwards."""
         entry_load = node.world.tuning.entry_load
         super().__init__(
-            store, supported_version=node.supported_version, steps_per_slice=_STEPS_PER_TURN, entry_load=entry_load
+            store, supported_version=node.supported_version, steps_per_slice=_STEPS_PER_SLICE, entry_load=entry_load
         )
 
     def apply_in_slices(self, index: int, term: int, payload: bytes) -> ApplySlices:
@@ -57,16 +58,16 @@ class ObservedMachine(KvMachine):
     def _check_serves(self) -> None:
         fenced = self._node.replica.raft.fenced
         if fenced is not None:
-            raise Violation("fenced", f"{self._node.name} reads its state for somebody, and is fenced: {fenced}")
+            raise Violation("fenced", f"{self._node.name} serves a read while quarantined: {fenced}")
 
     def _position_after(
         self, index: int, term: int, clock_ms: int, sessions_ms: int, version: int, writes: Writes, cleared: Ranges
     ) -> Position:
         self._on_diverged = self._node.inject_divergence
         if self._on_diverged is not None:
-            writes[STRAY_ROW] = index.to_bytes(8, "big") + self._node.name.encode()
+            writes[DIVERGED_ROW] = index.to_bytes(8, "big") + self._node.name.encode()
         position = super()._position_after(index, term, clock_ms, sessions_ms, version, writes, cleared)
-        # Told before it is written: it may be there when the node starts again that dies in this.
+        # Report before writing: if the node crashes during the write, the new state may survive the restart.
         self._node.world.checker.divergence.computed(
             self._node.name, self.digest, position.digest, self._on_diverged is not None
         )

@@ -1,6 +1,7 @@
-"""What many seeds came to: sums, what they covered, and what they broke.
+"""The report of `raftkv verify`: totals over many seeds, their coverage, and their failures.
 
-A report is a value that is the same for the same seeds, on any machine. As JSON it is its fields; for people it is lines of text.
+The same seeds give the same report on any machine. The fields of `Report` are the JSON output; `text` formats it for
+people.
 """
 
 from __future__ import annotations
@@ -22,10 +23,10 @@ from raftkv.sim.shrink import shrink
 
 SUITE_SEEDS: Final = 3_500
 SUITE_FAULTS: Final = 1_000
-"""How often each kind of fault must have happened in a suite."""
+"""How often a suite must inject each kind of fault."""
 
 SUITE_POINTS: Final = 100
-"""How often a node must have died at each failure point in a suite."""
+"""How often a suite must crash a node at each failure point."""
 
 
 class HazardCoverage(Struct, frozen=True):
@@ -39,8 +40,11 @@ class HazardCoverage(Struct, frozen=True):
 
 
 class FailureReport(Struct, frozen=True):
-    """A rule that a seed broke, and how to see it again. `schedule` is the smallest storm of `fault_phase_ms` that was found to break the
-    same rule, after `runs` more runs, and `options` everything that the seed drew before its first event."""
+    """A rule that a seed broke, and how to reproduce the failure.
+
+    `schedule` is the smallest set of faults found to break the same rule, in a fault phase of `storm_ms`. Finding it
+    took `runs` further runs. `options` is the seed's `Swarm`.
+    """
 
     seed: int
     rule: str
@@ -53,7 +57,7 @@ class FailureReport(Struct, frozen=True):
 
 
 class Report(Struct, frozen=True, kw_only=True):
-    """See the module. Counts of 0 are shown too."""
+    """Totals over a range of seeds. Faults, failure points and hazards that never occurred are listed with 0."""
 
     runs: int
     first_seed: int
@@ -81,7 +85,7 @@ class Report(Struct, frozen=True, kw_only=True):
         return [hazard for hazard in self.hazards if not hazard.count]
 
     def shortfalls(self) -> list[str]:
-        """What fell short of what a suite must do."""
+        """Return a line for each fault kind and failure point that occurred less often than a suite requires."""
         faults = [
             f"fault {kind}: {count} of {SUITE_FAULTS}" for kind, count in self.faults.items() if count < SUITE_FAULTS
         ]
@@ -93,7 +97,7 @@ class Report(Struct, frozen=True, kw_only=True):
 
 
 def explain(broken: FailedSeed, subset: PlanSubset) -> FailureReport:
-    """Find the smallest schedule, and say how to run it."""
+    """Shrink the fault plan of a failed seed, and return it with the command that reproduces the failure."""
     schedule = shrink(broken.seed, broken.rule, Run(subset=subset))
     cluster = Cluster(broken.seed, Run(subset=schedule.subset))
     kept = ",".join(str(planned.number) for planned in schedule.planned_faults) or "none"
@@ -113,7 +117,7 @@ def explain(broken: FailedSeed, subset: PlanSubset) -> FailureReport:
 
 
 def report(results: Iterable[Result], found: list[FailureReport]) -> Report:
-    """Sum up; `found` explains those of the results that are `FailedSeed`."""
+    """Sum up `results`. `found` has one explanation for each `FailedSeed` among them."""
     outcomes = [result for result in results if isinstance(result, Outcome)]
     seeds = [outcome.seed for outcome in outcomes] + [one.seed for one in found]
     faults: Counter[str] = Counter()
@@ -153,16 +157,17 @@ def report(results: Iterable[Result], found: list[FailureReport]) -> Report:
 
 
 def text(report: Report) -> Iterator[str]:
-    """The report for people, line by line."""
+    """Yield the lines of the human-readable report."""
     yield (
         f"{report.runs} runs (seeds {report.first_seed} to {report.last_seed}), {report.events} events, "
         f"{report.simulated_ms / 1e3:.0f} s of simulated time, {report.elections} elections"
     )
     yield (
-        f"{report.acknowledged_writes} acknowledged writes of {report.commands} in the log; of all requests {report.acknowledged} "
-        f"were answered, {report.refused} refused, {report.unknown} left open"
+        f"{report.acknowledged_writes} acknowledged writes of {report.commands} in the log; "
+        f"of all requests {report.acknowledged} were answered, {report.refused} refused, "
+        f"{report.unknown} with an unknown outcome"
     )
-    yield f"slowest recovery: {report.slowest_recovery_ms} ms of calm (seed {report.slowest_recovery_seed})"
+    yield f"slowest recovery: {report.slowest_recovery_ms} ms (seed {report.slowest_recovery_seed})"
     yield ""
     yield "faults"
     yield from _columns(report.faults)
@@ -175,25 +180,28 @@ def text(report: Report) -> Iterator[str]:
         yield f"  {hazard.name:26}{hazard.count or 'NOT COVERED':>11}  {hazard.situation}"
     for found in report.found:
         yield ""
-        yield from _found(found)
+        yield from _failure_lines(found)
 
 
 def _columns(counts: dict[str, int]) -> Iterator[str]:
-    """Names with counts, two to a line."""
+    """Yield the names and their counts in two columns."""
     cells = [f"{name:38}{count:>8}" for name, count in counts.items()]
     half = -(-len(cells) // 2)
     for number in range(half):
         yield "  " + "    ".join(cells[number::half])
 
 
-def _found(found: FailureReport) -> Iterator[str]:
+def _failure_lines(found: FailureReport) -> Iterator[str]:
     yield f"BROKEN in seed {found.seed}: {found.rule}"
     yield f"  {found.what}"
     yield "drawn options"
     for name, value in found.options.items():
         yield f"  {name:18} {value}"
-    yield f"smallest schedule found in {found.runs} more runs: {len(found.schedule)} faults in a storm of {found.storm_ms} ms"
+    yield (
+        f"smallest schedule found in {found.runs} more runs: "
+        f"{len(found.schedule)} faults in a fault phase of {found.storm_ms} ms"
+    )
     for planned in found.schedule:
         yield f"  {planned.at_ms:>7} ms  {planned.kind} (number {planned.number})"
-    yield "once more:"
+    yield "to reproduce:"
     yield f"  {found.command}"

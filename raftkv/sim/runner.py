@@ -1,8 +1,8 @@
-"""Many seeds in several processes, in order: what comes out does not depend on how many processes there are.
+"""Runs many seeds in parallel processes. The results do not depend on the number of processes.
 
-Each process is a fresh interpreter (`spawn`) that is given one seed at a time and answers with what came of it, as MessagePack. The
-first seed in the order that fails ends the run, unless it is to go on; what later seeds had come to by then is thrown away. The
-processes end with their parent, and when it is interrupted.
+Each worker is a fresh interpreter (`spawn`) that receives one seed at a time and returns its result as MessagePack.
+Results are yielded in seed order. By default the first failing seed ends the run, and the results of later seeds are
+discarded. Workers exit when the parent exits or is interrupted.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _decoder: msgspec.msgpack.Decoder[Result] = msgspec.msgpack.Decoder(Result)
 
 
 def run_one(seed: int, subset: PlanSubset) -> Result:
-    """What comes of `seed` with only a part of its faults."""
+    """Run `seed` with a subset of its faults."""
     result = simulate(Cluster(seed, Run(subset=subset)))
     return FailedSeed(seed=seed, rule=result.rule, what=result.what) if isinstance(result, Violation) else result
 
@@ -51,7 +51,7 @@ def run_one(seed: int, subset: PlanSubset) -> Result:
 def run_seeds(
     seeds: Sequence[int], jobs: int = 1, subset: PlanSubset | None = None, go_on: bool = False
 ) -> Generator[Result, None, None]:
-    """What comes of each of `seeds`, in their order, up to the first that fails, or of all if it is to `go_on`."""
+    """Yield the result of each seed in order. Stop after the first failure, unless `go_on` is set."""
     part = subset or PlanSubset()
     results: Iterator[Result] = (
         (run_one(seed, part) for seed in seeds) if jobs == 1 else _in_processes(seeds, jobs, part)
@@ -68,45 +68,45 @@ def _in_processes(seeds: Sequence[int], jobs: int, subset: PlanSubset) -> Iterat
     with _workers(min(jobs, len(seeds))) as workers:
         busy: dict[Connection, int] = {}
         for connection in workers:
-            _give(connection, waiting, subset, busy)
+            _assign_next(connection, waiting, subset, busy)
         for seed in seeds:
             while seed not in done:
                 for ready in wait(list(busy)):
                     connection = next(one for one in busy if one is ready)
                     number = busy.pop(connection)
-                    done[number] = _answer(connection, number)
-                    _give(connection, waiting, subset, busy)
+                    done[number] = _receive_result(connection, number)
+                    _assign_next(connection, waiting, subset, busy)
             yield done.pop(seed)
 
 
-def _give(connection: Connection, waiting: list[int], subset: PlanSubset, busy: dict[Connection, int]) -> None:
+def _assign_next(connection: Connection, waiting: list[int], subset: PlanSubset, busy: dict[Connection, int]) -> None:
     if waiting:
         seed = waiting.pop()
         connection.send_bytes(msgspec.msgpack.encode(_Task(seed, subset)))
         busy[connection] = seed
 
 
-def _answer(connection: Connection, seed: int) -> Result:
+def _receive_result(connection: Connection, seed: int) -> Result:
     try:
         return _decoder.decode(connection.recv_bytes())
     except (EOFError, OSError) as error:
-        raise InvariantBroken(f"the process that simulated seed {seed} has ended without an answer") from error
+        raise InvariantBroken(f"the process that simulated seed {seed} has ended without a result") from error
 
 
 @contextlib.contextmanager
 def _workers(count: int) -> Iterator[list[Connection]]:
-    """So many processes, which are gone afterwards, whatever happens."""
+    """Start `count` worker processes, and terminate them on exit."""
     context: SpawnContext = multiprocessing.get_context("spawn")
     connections: list[Connection] = []
     processes: list[SpawnProcess] = []
     try:
         for _ in range(count):
-            here, there = context.Pipe()
-            process = context.Process(target=_work, args=(there,), daemon=True)
+            parent_end, child_end = context.Pipe()
+            process = context.Process(target=_work, args=(child_end,), daemon=True)
             process.start()
-            there.close()
+            child_end.close()
             processes.append(process)
-            connections.append(here)
+            connections.append(parent_end)
         yield connections
     finally:
         for connection in connections:
@@ -118,8 +118,8 @@ def _workers(count: int) -> Iterator[list[Connection]]:
 
 
 def _work(connection: Connection) -> None:
-    """Simulate what comes, until nothing comes any more."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent ends this process when it is interrupted
+    """Simulate the seeds that arrive on `connection` until it closes."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # On an interrupt, the parent terminates this process.
     decoder = msgspec.msgpack.Decoder(_Task)
     with contextlib.suppress(EOFError, BrokenPipeError):
         while True:

@@ -1,8 +1,8 @@
-"""The smallest schedule of faults that still breaks the same rule.
+"""Shrinks the fault plan of a failing seed to a small one that still breaks the same rule.
 
-Delta debugging (Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input", 2002) over the firings of a storm, then a
-shorter storm. Each trial is a whole run, so their number is bounded: what is found within the bound breaks the rule, and may not be
-the smallest.
+Delta debugging (Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input", 2002) removes faults, and
+then a bisection shortens the fault phase. Each trial is a whole run, so the number of trials is limited. The result
+always breaks the rule, but may not be minimal.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MAX_RUNS = 60
 
 
 class ShrunkPlan(Struct, frozen=True):
-    """A schedule that breaks the rule: what is left of the plan, and how many runs it took to find that."""
+    """A reduced plan that still breaks the rule, and the number of runs that it took to find."""
 
     subset: PlanSubset
     planned_faults: tuple[PlannedFault, ...]
@@ -28,7 +28,7 @@ class ShrunkPlan(Struct, frozen=True):
 
 
 class _Trials:
-    """Runs parts of a plan until too many have been run."""
+    """Runs subsets of a plan and caches the results, up to `max_runs` runs."""
 
     def __init__(self, breaks: Callable[[PlanSubset], bool], max_runs: int) -> None:
         self.runs = 0
@@ -37,15 +37,15 @@ class _Trials:
         self._known: dict[PlanSubset, bool] = {}
 
     @property
-    def over(self) -> bool:
+    def exhausted(self) -> bool:
         return self.runs >= self._max_runs
 
     def breaks(self, keep: tuple[int, ...], fault_phase_ms: int | None) -> bool:
-        """Whether this part breaks the rule; False when there is no run left to find that out."""
+        """Return whether this subset breaks the rule, or False if no runs are left to find out."""
         subset = PlanSubset(keep, fault_phase_ms)
         known = self._known.get(subset)
         if known is None:
-            if self.over:
+            if self.exhausted:
                 return False
             self.runs += 1
             known = self._known[subset] = self._breaks(subset)
@@ -53,10 +53,10 @@ class _Trials:
 
 
 def shrink(seed: int, rule: str, run: Run, max_runs: int | None = None) -> ShrunkPlan:
-    """Reduce the plan of `seed`, which breaks `rule` when it is run as `run` says.
+    """Shrink the plan of `seed`, which breaks `rule` under the options `run`.
 
     Args:
-        max_runs: how many runs it may take; MAX_RUNS by default.
+        max_runs: The most runs to spend; `MAX_RUNS` by default.
     """
 
     def breaks(subset: PlanSubset) -> bool:
@@ -71,7 +71,7 @@ def shrink(seed: int, rule: str, run: Run, max_runs: int | None = None) -> Shrun
     )
     fault_phase_ms = run.subset.fault_phase_ms
     low, high = 0, whole.swarm.fault_phase_ms if fault_phase_ms is None else fault_phase_ms
-    while high - low > 50 and not trials.over:
+    while high - low > 50 and not trials.exhausted:
         middle = (low + high) // 2
         if trials.breaks(keep, middle):
             high = fault_phase_ms = middle
@@ -83,7 +83,7 @@ def shrink(seed: int, rule: str, run: Run, max_runs: int | None = None) -> Shrun
 
 
 def _reduce(items: tuple[int, ...], breaks: Callable[[tuple[int, ...]], bool]) -> tuple[int, ...]:
-    """The part of `items` that is left when no more can be left out, or no trial is left. `items` as a whole breaks."""
+    """Remove items for as long as `breaks` holds for the rest. `breaks(items)` must be true."""
     if not items or breaks(()):
         return ()
     parts = 2

@@ -1,7 +1,7 @@
-"""What a seed stands for: the size and settings of a cluster, its load, and which faults happen how often.
+"""Draws the configuration of a seed: the cluster's size and settings, the client load, and the fault rates.
 
-A seed does not do everything at once. Each kind of fault is absent in many seeds and frequent in some (swarm testing: Groce et al.,
-2012), because faults hide one another: a cluster that never forms finds no bug in compaction.
+Each kind of fault is absent in many seeds and frequent in some (swarm testing: Groce et al., 2012), because faults mask
+each other: a cluster that never forms cannot reveal a bug in compaction.
 """
 
 from __future__ import annotations
@@ -20,25 +20,25 @@ from raftkv.sim.environment import Tuning
 from raftkv.sim.workloads.clients import Load
 from raftkv.storage.wal.wal import WalSettings
 
-UNAIMED = 0.12
-"""The share of seeds that aim at no failure point."""
+UNTARGETED = 0.12
+"""The fraction of seeds that target no failure point."""
 
 CHANGING = 0.3
-"""The share of seeds in which operators change the members."""
+"""The fraction of seeds in which operators change the membership."""
 
 UPGRADING = 0.2
-"""The share of seeds that begin with the old release on some or all machines."""
+"""The fraction of seeds that start with the old release on some or all machines."""
 
 MACHINES = 7
-"""How many nodes there are at most in these, or one more than the cluster begins with."""
+"""Machines, including spares, in a seed that changes the membership. There is always at least one spare."""
 
-MOST_BEHIND_MS = 7_200_000
-"""How far behind the others a wall clock may be at the start: twice the age at which sessions are forgotten."""
+MAX_CLOCK_LAG_MS = 7_200_000
+"""The initial lag of a slow wall clock: twice the age at which sessions expire."""
 
-AIMED_MS = 160
-"""The mean time between two crashes at the point that a seed aims at."""
+TARGET_CRASH_MS = 160
+"""Mean time between crashes at the seed's target failure point."""
 
-_TIMES = {
+_TARGET_WEIGHTS = {
     Needs.NOTHING: 1,
     Needs.ELECTIONS: 1,
     Needs.CREATION: 2,
@@ -50,14 +50,22 @@ _TIMES = {
     Needs.CORRUPT_STATE: 4,
     Needs.CORRUPT_STAGED: 9,
 }
-"""How often seeds aim at a point: the more often, the less easily such points are reached."""
+"""Relative weight of a failure point as a target. Points that are harder to reach are targeted more often."""
 
-_AIMS = [point for turn in range(max(_TIMES.values())) for point in POINTS.values() if turn < _TIMES[point.needs]]
+_TARGETS = [
+    point
+    for rank in range(max(_TARGET_WEIGHTS.values()))
+    for point in POINTS.values()
+    if rank < _TARGET_WEIGHTS[point.needs]
+]
 
 
 class Rates(Struct, frozen=True, kw_only=True):
-    """The mean time between two faults of a kind, in milliseconds of simulated time; 0 for never. The kinds are those of
-    `sim.faults.scheduler.KINDS`, where they are described."""
+    """Mean time between two faults of each kind, in simulated milliseconds; 0 means never.
+
+    `sim.faults.scheduler.KINDS` maps each field to the function that injects the fault. The field names are keys of the
+    JSON report and name random streams, so renaming one changes every run. The `rot_*` kinds corrupt data on disk.
+    """
 
     kill: int = 0
     power: int = 0
@@ -98,26 +106,29 @@ class Rates(Struct, frozen=True, kw_only=True):
     roll_back: int = 0
 
 
-CROWDED = 0.25
-"""The share of swarms in which short pipelines are bulk already, and have to wait for each other."""
+LOW_BULK_THRESHOLD = 0.25
+"""The fraction of seeds with thresholds so low that short pipelines count as bulk writes and queue up."""
 HUGE = 0.4
-"""The share of those in which a value of a KiB is huge, and two clients are a crowd."""
+"""The fraction of those seeds in which a 1 KiB value counts as huge and two clients count as overload."""
 
 SUBSCRIBED = 0.2
-"""The share of seeds with publishers and subscribers."""
+"""The fraction of seeds with publishers and subscribers."""
 
 RELAXED = 0.25
-"""The share of seeds with clients who ask for other reads than linearizable ones."""
+"""The fraction of seeds whose clients also request weaker read consistency than linearizable."""
 
 
 class Swarm(Struct, frozen=True, kw_only=True):
-    """Everything that is drawn before the first event. `clock_rates` and `wall_offsets_ms` are those of the nodes, at first; `target` is
-    the point at which `crash_at_point` crashes nodes."""
+    """Everything that a seed draws before its first event. Failure reports print it as `options`.
+
+    `clock_rates` and `wall_offsets_ms` hold each machine's initial value. `target` is the failure point at which
+    `crash_at_point` crashes nodes.
+    """
 
     nodes: int
     fault_phase_ms: int = field(name="storm_ms")
     formed: bool
-    """The faults begin when the cluster has formed, rather than at once."""
+    """Whether the faults wait until the cluster has formed."""
     tuning: Tuning
     load: Load
     network: NetworkFaults
@@ -126,19 +137,19 @@ class Swarm(Struct, frozen=True, kw_only=True):
     wall_offsets_ms: tuple[int, ...]
     target: str = ""
     subscribers: bool = False
-    """Clients publish and subscribe (`sim.workloads.subscribers`)."""
+    """Whether clients publish and subscribe (`sim.workloads.subscribers`)."""
     leases: bool = False
-    """Operators allow leaders to read by a lease when the storm begins."""
+    """Whether operators enable lease reads when the fault phase begins."""
     unreadable: float = 0.0
-    """How much of what rots the disk cannot read any more; of the rest it gives other bytes than were written."""
+    """The fraction of corruptions that make a block unreadable. The others flip bits silently."""
     spares: int = 0
-    """Machines besides those of the `nodes` that the cluster begins with. If there are any, operators change the members."""
+    """Machines in addition to the initial `nodes`. If there are any, operators change the membership."""
     outdated: tuple[int, ...] = ()
-    """The machines, by position, that begin with a release that supports only machine version 1."""
+    """The positions of the machines that start with a release that supports only machine version 1."""
 
 
 def draw_swarm(seed: int, rng: random.Random) -> Swarm:
-    """The swarm of a seed."""
+    """Draw the swarm of `seed`."""
     swarm, changes = draw_steady_swarm(seed, rng), random.Random(f"members of {seed}")
     swarm = _with_changes(swarm, changes) if changes.random() < CHANGING else swarm
     upgrades = random.Random(f"upgrades of {seed}")
@@ -146,7 +157,7 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
 
 
 def _with_upgrades(swarm: Swarm, rng: random.Random) -> Swarm:
-    """The same swarm, in the middle of a rolling upgrade."""
+    """Return `swarm` with a rolling upgrade in progress."""
     count = swarm.nodes + swarm.spares
     outdated = tuple(sorted(rng.sample(range(count), rng.choice((count, rng.randint(1, count))))))
     rates = replace(swarm.rates, upgrade=rng.choice((250, 600, 1_500)), roll_back=rng.choice((0, 400, 1_000)))
@@ -154,8 +165,10 @@ def _with_upgrades(swarm: Swarm, rng: random.Random) -> Swarm:
 
 
 def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:
-    """The same without operators who change the members. At which point it aims follows from the seed alone, so that many seeds in a row
-    aim at all points."""
+    """Draw a swarm without membership changes or upgrades.
+
+    The target failure point depends only on `seed`, so that a range of consecutive seeds targets all points.
+    """
     count = rng.choice((1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 6, 7))
     drawn = Swarm(
         nodes=count,
@@ -168,8 +181,8 @@ def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:
         clock_rates=tuple(1.0 + rng.choice((0.0, 0.0, rng.uniform(-0.05, 0.05))) for _ in range(count)),
         wall_offsets_ms=_draw_offsets(rng, count),
     )
-    drawn = drawn if rng.random() < UNAIMED else aim(drawn, _AIMS[seed % len(_AIMS)], rng)
-    # Drawn apart, so that seeds without them are what they were before there were any.
+    drawn = drawn if rng.random() < UNTARGETED else aim(drawn, _TARGETS[seed % len(_TARGETS)], rng)
+    # Each feature has its own random stream, so that adding one does not change the seeds that do not use it.
     transfers = random.Random(f"transfers of {seed}").choice((0.0, 0.0, 0.2, 0.6))
     lists = random.Random(f"lists of {seed}").choice((0.0, 0.0, 0.2, 0.5))
     sorted_sets = random.Random(f"sorted sets of {seed}").choice((0.0, 0.0, 0.2, 0.5))
@@ -185,7 +198,7 @@ def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:
         drawn, load=load, rates=replace(drawn.rates, diverge=diverge, restore=restore), unreadable=unreadable
     )
     drawn = replace(drawn, subscribers=random.Random(f"subscribers of {seed}").random() < SUBSCRIBED)
-    if random.Random(f"bulk of {seed}").random() < CROWDED:
+    if random.Random(f"bulk of {seed}").random() < LOW_BULK_THRESHOLD:
         router = replace(drawn.tuning.router, large_write_cost=1_024, admission_window=2_048)
         if random.Random(f"huge of {seed}").random() < HUGE:
             router = replace(router, huge_bytes=1_024, shed_min_clients=2)
@@ -198,8 +211,10 @@ def draw_steady_swarm(seed: int, rng: random.Random) -> Swarm:
 
 
 def _with_guarantees(swarm: Swarm, rng: random.Random) -> Swarm:
-    """The same swarm, with clients who ask for other reads than linearizable ones. Where leases are allowed, all clocks run about equally
-    fast, as is promised."""
+    """Return `swarm` with clients that request weaker read consistency.
+
+    Leases assume that all clocks run at about the same rate, so enabling them disables the `clock_rate` fault.
+    """
     load = replace(swarm.load, relaxed=0.7)
     if rng.random() < 0.5:
         return replace(swarm, load=load)
@@ -209,7 +224,7 @@ def _with_guarantees(swarm: Swarm, rng: random.Random) -> Swarm:
 
 
 def _with_changes(swarm: Swarm, rng: random.Random) -> Swarm:
-    """The same swarm, with operators who change the members."""
+    """Return `swarm` with operators that change the membership."""
 
     def often(*means_ms: int) -> int:
         return rng.choice(means_ms) if rng.random() < 0.75 else 0
@@ -237,11 +252,13 @@ def _with_changes(swarm: Swarm, rng: random.Random) -> Swarm:
 
 
 def aim(swarm: Swarm, point: Point, rng: random.Random) -> Swarm:
-    """The same swarm, with nodes that crash at `point` again and again, and with all that it takes to get there. Much else happens
-    seldom then, or the cluster would not come that far."""
+    """Return `swarm` changed to crash nodes at `point` repeatedly, with the settings and faults needed to reach it.
+
+    About half of the other fault kinds are disabled, because the cluster would otherwise rarely get that far.
+    """
     needs, tuning, nodes = point.needs, swarm.tuning, swarm.nodes
     kept = {kind: mean if rng.random() < 0.5 else 0 for kind, mean in _means(swarm.rates).items()}
-    rates = replace(Rates(**kept), crash_at_point=AIMED_MS)
+    rates = replace(Rates(**kept), crash_at_point=TARGET_CRASH_MS)
     if needs in (Needs.CREATION, Needs.AGAIN):
         nodes = max(nodes, 3)
         rates = replace(rates, wipe=500, crash_in_operation=0)
@@ -394,14 +411,14 @@ def _draw_rates(rng: random.Random) -> Rates:
         rot_state=often(0.6, 200, 500),
         rot_snapshot=often(0.5, 120, 400),
     )
-    if rates.rot_snapshot:  # which takes snapshots
+    if rates.rot_snapshot:  # There are snapshots to corrupt only if nodes need them.
         rates = replace(rates, lose_state=rates.lose_state or 800, compact=rates.compact or 500)
     return rates
 
 
 def _draw_offsets(rng: random.Random, count: int) -> tuple[int, ...]:
-    """Wall clocks: most of them near, sometimes one (of three or more) a year ahead, or two hours behind."""
+    """Draw wall clock offsets. They are small, but one of 3 or more clocks may be a year ahead or 2 hours behind."""
     offsets = [rng.randint(-200, 200) for _ in range(count)]
     if count > 2 and rng.random() < 0.3:
-        offsets[rng.randrange(count)] += rng.choice((-MOST_BEHIND_MS, 365 * 86_400_000))
+        offsets[rng.randrange(count)] += rng.choice((-MAX_CLOCK_LAG_MS, 365 * 86_400_000))
     return tuple(offsets)

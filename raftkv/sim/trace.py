@@ -1,6 +1,6 @@
-"""What happened in a simulation: the events in words, one a line, and a hash over all of them.
+"""The trace of a simulation: one line of text per event, and a digest over all events.
 
-Two runs of one seed have the same hash, whatever the process, or something in them depends on more than the seed.
+Two runs of a seed have the same digest in any process. If they differ, something depends on more than the seed.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ from raftkv.sim.env.clock import Schedule
 
 
 class Violation(Exception):
-    """The simulated cluster did what must never happen. `rule` names what was broken.
+    """The simulated cluster broke the safety or liveness property named by `rule`.
 
-    The message says what, and ends with the seed and the last events when a whole run is simulated.
+    `what` describes the failure. `run_seed` appends the seed and the most recent events.
     """
 
     def __init__(self, rule: str, what: str) -> None:
@@ -59,49 +59,50 @@ class Trace:
     """The events of one simulation.
 
     Args:
-        schedule: tells the time.
-        keep: how many of the last events are kept in words; None for all.
+        schedule: Provides the simulated time.
+        keep: The number of recent events to keep for printing, or None for all.
     """
 
     def __init__(self, schedule: Schedule, keep: int | None = 250) -> None:
         self.counts: Counter[str] = Counter()
-        """How often each named event of the product has happened."""
+        """Counts of the product's log events, by name."""
         self.faults: Counter[str] = Counter()
-        """How often each kind of fault has happened."""
+        """Counts of injected faults, by kind."""
         self.points: Counter[str] = Counter()
-        """How often a node has died at each failure point."""
+        """Counts of crashes, by failure point."""
         self._schedule = schedule
         self._last: deque[_Event] = deque(maxlen=keep)
         self._hash = xxh3_64()
 
     def note(self, who: str, what: str, *facts: object) -> None:
-        """Something has happened to `who`. Facts must not differ between two runs of a seed."""
+        """Record the event `what` at `who`. The `facts` enter the digest, so they must be deterministic."""
         now_us = self._schedule.now_us
         self._last.append((now_us, who, what, facts))
         self._hash.update(f"{now_us} {who} {what} {facts}\n".encode())
 
     def arrives(self, who: str, sender: str, value: PeerMessage, size: int) -> None:
-        """A value has come to `who` from another node."""
+        """Record that a peer message has arrived at the node `who`."""
         now_us = self._schedule.now_us
-        if not isinstance(value, Health) or value.quarantined:  # else there would be little but that to read
+        # Routine health reports would drown out everything else.
+        if not isinstance(value, Health) or value.quarantined:
             self._last.append((now_us, who, "hears", (sender, value)))
         self._hash.update(f"{now_us} {who} {type(value).__name__} {sender} {size}\n".encode())
 
     def count(self, who: str, what: str, *facts: object) -> None:
-        """As `note`, and count it."""
+        """Record an event and count it in `counts`."""
         self.counts[what] += 1
         self.note(who, what, *facts)
 
     def lines(self) -> list[str]:
-        """The events that were kept."""
+        """Return the kept events, one line each."""
         return [_line(event) for event in self._last]
 
     def text(self) -> str:
-        """The same in one piece."""
+        """Return the kept events as one string."""
         return "\n".join(self.lines())
 
     def digest(self) -> str:
-        """The hash of everything so far."""
+        """Return the digest of all events so far."""
         return self._hash.hexdigest()
 
 
@@ -109,16 +110,16 @@ def _line(event: _Event) -> str:
     now_us, who, what, facts = event
     if what == "hears":
         sender, value = facts
-        told = f"{sender}: {type(value).__name__} {describe(value)}"
+        summary = f"{sender}: {type(value).__name__} {describe(value)}"
     else:
-        told = " ".join(map(str, facts))
-    return f"{now_us / 1e3:11.3f} ms  {who:8} {what:16} {told}".rstrip()
+        summary = " ".join(map(str, facts))
+    return f"{now_us / 1e3:11.3f} ms  {who:8} {what:16} {summary}".rstrip()
 
 
-_WORDS: Final[dict[type, Callable[..., str]]] = {
+_SUMMARIES: Final[dict[type, Callable[..., str]]] = {
     PreVote: lambda m: f"for term {m.campaign_term}, log ends with {m.last_index}@{m.last_term}",
     PreVoteResponse: lambda m: f"for term {m.campaign_term}: {'yes' if m.granted else 'no'}",
-    Vote: lambda m: f"log ends with {m.last_index}@{m.last_term}{', handed over' if m.transfer else ''}",
+    Vote: lambda m: f"log ends with {m.last_index}@{m.last_term}{', leadership transfer' if m.transfer else ''}",
     VoteResponse: lambda m: "yes" if m.granted else "no",
     Append: lambda m: f"after {m.prev_index}@{m.prev_term}: {_entries(m)}, commit {m.commit}",
     AppendResponse: lambda m: f"up to {m.match}{'' if m.counts else ', does not count'}",
@@ -128,26 +129,26 @@ _WORDS: Final[dict[type, Callable[..., str]]] = {
     Heartbeat: lambda m: f"round {m.round}, commit {m.commit}",
     HeartbeatResponse: lambda m: f"round {m.round}{'' if m.counts else ', does not count'}",
     InstallSnapshot: lambda m: f"at {m.snapshot.index}@{m.snapshot.term}",
-    Health: lambda m: f"{m.role} of term {m.term}, applied {m.applied}{', fenced' if m.quarantined else ''}",
+    Health: lambda m: f"{m.role} of term {m.term}, applied {m.applied}{', quarantined' if m.quarantined else ''}",
     ForwardWrites: lambda m: (
         f"commands {m.group.first} to {m.group.first + m.group.count - 1} of session {m.group.session.hex()[:8]}"
     ),
     WritesRefused: lambda m: f"from command {m.first} on of session {m.session.hex()[:8]}: {m.reason}",
-    ReadIndexRequest: lambda m: f"question {m.id:x}",
-    ReadIndexResponse: lambda m: f"to question {m.id:x}: {m.index}",
-    ReadsRefused: lambda m: f"question {m.id:x}: {m.reason}",
+    ReadIndexRequest: lambda m: f"request {m.id:x}",
+    ReadIndexResponse: lambda m: f"for request {m.id:x}: {m.index}",
+    ReadsRefused: lambda m: f"request {m.id:x}: {m.reason}",
     SnapshotOffer: lambda m: f"{m.id} at {m.message.snapshot.index}, {sum(file.size for file in m.files)} bytes",
     SnapshotChunkRequest: lambda m: f"{m.id} file {m.file} from {m.offset}",
     SnapshotChunk: lambda m: f"{m.id} file {m.file} from {m.offset}, {len(m.data)} bytes",
-    SnapshotDone: lambda m: f"{m.id} {'is here' if m.ok else 'failed: ' + m.reason}",
+    SnapshotDone: lambda m: f"{m.id} {'received' if m.ok else 'failed: ' + m.reason}",
 }
 
 
 def describe(value: object) -> str:
-    """A message in a few words."""
-    words = _WORDS.get(type(value))
-    told = words(value) if words is not None else str(value)[:100]
-    return f"(term {value.term}) {told}" if isinstance(value, MessageBase) else told
+    """Return a one-line summary of a peer message."""
+    words = _SUMMARIES.get(type(value))
+    summary = words(value) if words is not None else str(value)[:100]
+    return f"(term {value.term}) {summary}" if isinstance(value, MessageBase) else summary
 
 
 def _entries(message: Append) -> str:

@@ -1,0 +1,10 @@
+"""The safety checkers. They observe a simulated cluster and raise `Violation` when a rule is broken.
+
+- `invariants`: the main checker, with Raft's safety properties. It feeds the others.
+- `durability`: votes, acknowledgements and commits against the contents of the disks.
+- `divergence`: only replicas with a wrong state are quarantined.
+- `clock`: the time stamps in the log.
+- `versions`: the machine versions in the log during rolling upgrades.
+- `model`: an independent state machine, with `model_values`, `model_collections` and `model_deferrals`.
+- `linearizability`: checks client histories without access to the nodes. `raftkv chaos` uses it on real clusters.
+"""

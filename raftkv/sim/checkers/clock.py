@@ -1,8 +1,9 @@
-"""Checks the stamps and offsets of committed batches against simulated time and the wall clocks that their leaders had heard of.
+"""Checks the time stamps and clock offsets of committed batches against simulated time and the nodes' wall clocks.
 
-- Between two batches the log's clock advances by the time that has passed. It may advance further only under a leader that did not know the
-  clock of the previous term, and only by a forward step that a majority of the voters made after the earlier batch.
-- From version 2 on, a batch's stamp plus the offset is the wall clock of the voters' majority.
+- Between two batches, the log's clock advances by the elapsed time. It may advance further only under a leader that did
+  not know the clock of the previous term, and only by a forward step that a majority of the voters made after the
+  earlier batch.
+- From version 2 on, a batch's stamp plus the offset is the wall clock of a majority of the voters.
 """
 
 from __future__ import annotations
@@ -21,15 +22,18 @@ from raftkv.raft.types import EntryId, Index, NodeId, Term
 from raftkv.replica.replica import Replica
 from raftkv.sim.trace import Violation
 
-FASTEST: Final = 1.6
-"""How much faster one node's monotonic clock may run than another's."""
+MAX_RATE_RATIO: Final = 1.6
+"""The largest ratio between the rates of two monotonic clocks."""
 
 SLACK_MS: Final = 8_000
-"""Covers delayed reports and estimates that age on monotonic clocks of different rates."""
+"""Tolerance for delayed clock reports, and for estimates that age on monotonic clocks of different rates."""
 
 
 class ObservedClock(LogClock):
-    """A node's clock that also keeps the checker's own record of what the node has heard. `true_ms` returns simulated time."""
+    """A `LogClock` that also records, for the checker, the wall clocks that its node has observed.
+
+    `true_ms` returns simulated time.
+    """
 
     def __init__(self, node: str, true_ms: Callable[[], int]) -> None:
         super().__init__(node)
@@ -38,7 +42,7 @@ class ObservedClock(LogClock):
         self.heard: dict[NodeId, int] = {}
         """Each known wall clock minus simulated time."""
         self.on_guess: Callable[[Term], None] = lambda term: None
-        """Called when this node begins to lead without knowing the clock of the term before."""
+        """Called when this node becomes leader without knowing the clock of the previous term."""
 
     def observe_own(self, wall_ms: int, mono_ms: int) -> None:
         self.heard[self._name] = wall_ms - self._true_ms()
@@ -61,8 +65,11 @@ class ObservedClock(LogClock):
 
 
 class _Proposal(Struct, frozen=True):
-    """What was true when a batch was proposed. `walls` are the voters' clocks minus simulated time; empty unless the leader knew a majority
-    of them and the offsets in its log."""
+    """The circumstances in which a batch was proposed.
+
+    `walls` holds each voter's wall clock minus simulated time. It is empty unless the leader knew a majority of those
+    clocks and the offsets in its log.
+    """
 
     term: Term
     true_ms: int
@@ -71,7 +78,7 @@ class _Proposal(Struct, frozen=True):
 
 
 class ClockChecker:
-    """Watches one cluster. `true_ms` returns simulated time."""
+    """Checks the log's clock of one cluster. `true_ms` returns simulated time."""
 
     def __init__(self, true_ms: Callable[[], int]) -> None:
         self._true_ms = true_ms
@@ -110,7 +117,7 @@ class ClockChecker:
         """Check the next batch of the log.
 
         Raises:
-            Violation: its stamp or its offset breaks a rule.
+            Violation: Its stamp or its offset breaks a rule.
         """
         batch = decode_batch(payload)
         proposal, previous = self._proposals.pop((index, term), None), self._previous
@@ -118,11 +125,11 @@ class ClockChecker:
         self._previous, self._clock_ms = proposal, max(self._clock_ms, batch.stamp_ms)
         if batch.offsets is not None:
             self._offset_ms = batch.offsets.cluster_ms
-        if proposal is None:  # a test has written it to the log
+        if proposal is None:  # A test wrote this batch directly to the log.
             return
         if previous is not None:
             elapsed_ms = proposal.true_ms - previous.true_ms
-            if advance_ms > elapsed_ms * FASTEST + self._unrecorded_step_ms(previous, term) + SLACK_MS:
+            if advance_ms > elapsed_ms * MAX_RATE_RATIO + self._unrecorded_step_ms(previous, term) + SLACK_MS:
                 raise Violation(
                     "log's clock", f"entry {index} advances it by {advance_ms} ms, and {elapsed_ms} ms have passed"
                 )
@@ -136,7 +143,7 @@ class ClockChecker:
                 )
 
     def _unrecorded_step_ms(self, previous: _Proposal, term: Term) -> float:
-        """The forward steps that leaders since `previous`, up to that of `term`, could not distinguish from downtime."""
+        """Return the largest forward step that a leader after `previous`, up to `term`, could mistake for downtime."""
         most_ms: float = 0
         for guessed in range(previous.term + 1, term + 1):
             if guessed in self._guessed:

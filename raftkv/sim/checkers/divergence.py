@@ -1,11 +1,12 @@
-"""States that have gone astray: what a node computed is not what the log says, and nothing but digests can tell.
+"""Tracks the states that have diverged through the `diverge` fault, and checks how the cluster reacts to them.
 
-A state is astray from the entry at which its machine miscalculates, and so is whatever is computed from it. Digests say which those are:
-no two states that differ have the same one, so neither crashes, which may take a wrong entry away again, nor snapshots need to be
-followed. What a machine gets wrong here is a row that no command reads. So nobody is told anything wrong while it has not been found, and
-every other rule holds at that node as everywhere else; nothing is excused.
+A state is diverged from the miscalculated entry on, and so is every state computed from it. The checker identifies
+these states by digest, so it need not follow snapshots, or crashes that undo the wrong entry. The injected error is a
+row that no command reads. Clients therefore get correct replies in the meantime, and all other checks stay in force on
+that node.
 
-Only nodes that have miscalculated may be told that they are wrong, and only while somebody has may replicas be said to differ.
+Only a node that has miscalculated may be quarantined, and replicas may be reported to differ only after a node has
+miscalculated.
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ from raftkv.raft.types import NodeId
 from raftkv.sim.coverage.probes import Probes
 from raftkv.sim.trace import Violation
 
-STRAY_ROW: Final = b"mastray"
-"""What a machine that miscalculates writes besides."""
+DIVERGED_ROW: Final = b"mfaulty"
+"""The extra row that a miscalculating state machine writes."""
 
 
 class DivergenceChecker:
-    """What has gone astray in one cluster."""
+    """The diverged nodes and states of one cluster."""
 
     def __init__(self, probes: Probes) -> None:
         self._probes = probes
@@ -29,28 +30,28 @@ class DivergenceChecker:
         self._digests: set[bytes] = set()
 
     def computed(self, node: NodeId, before: bytes, after: bytes, miscalculated: bool) -> None:
-        """`node` has applied an entry to the state `before`."""
+        """Record that `node` has applied an entry, which changed its digest from `before` to `after`."""
         if miscalculated:
             self._nodes.add(node)
         if miscalculated or before in self._digests:
             self._digests.add(after)
 
     def holds(self, digest: bytes) -> bool:
-        """Whether the state with this digest is astray."""
+        """Return whether the state with this digest has diverged."""
         return digest in self._digests
 
     def check_own(self, node: NodeId) -> None:
-        """The state of `node` is astray: it has miscalculated itself, and had it from nobody."""
+        """Check that `node`, whose state has diverged, miscalculated itself and did not get that state from a peer."""
         if node not in self._nodes:
-            raise Violation("equal states", f"{node} has taken over a state that is wrong")
+            raise Violation("equal states", f"{node} has received a diverged state from a peer")
 
     def replicas_differ(self, node: NodeId) -> None:
-        """`node` says that they do."""
+        """Check the report of `node` that replicas differ."""
         self._probes.replicas_differ()
         if not self._nodes:
-            raise Violation("healthy replicas", f"{node} says that replicas differ, and no machine has miscalculated")
+            raise Violation("healthy replicas", f"{node} says that replicas differ, but no machine has miscalculated")
 
     def fenced(self, node: NodeId) -> None:
-        """`node` is told, or has found out, that its state is wrong."""
+        """Check that `node`, which is being quarantined, has miscalculated."""
         if node not in self._nodes:
-            raise Violation("fencing", f"{node} is to rebuild its state, and its machine has not miscalculated")
+            raise Violation("fencing", f"{node} is quarantined, but its machine has not miscalculated")

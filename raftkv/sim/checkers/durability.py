@@ -1,10 +1,11 @@
-"""What the nodes of a simulated cluster have promised one another, compared with what is on their disks.
+"""Compares the votes, acknowledgements and commits of the nodes with what is on their disks.
 
-Only somebody who sees all disks at once can say whether a vote that was counted was given, whether an entry that was acknowledged is
-there, and whether a majority holds what is committed. A rule that is broken here has usually done no harm yet; to see the harm, the
-next crash would have to fall on the right node at the right moment.
+The checker sees all disks at once, so it can verify that a counted vote was granted, that an acknowledged entry is
+stored, and that a majority holds every committed entry. It catches bugs before they do harm, which would otherwise need
+a crash of the right node at the right moment.
 
-A node that has lost its directory, or that doubts itself, is excused from what it can no longer know. Nothing here changes anything.
+A node that was wiped, or whose log tail is uncertain, is exempt from checks of the data that it may have lost. The
+checker only observes.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from raftkv.storage.wal.wal import Wal
 
 
 class DurableNode(Protocol):
-    """A node, as far as its promises are concerned."""
+    """The part of a node that this checker reads."""
 
     @property
     def name(self) -> NodeId: ...
@@ -39,38 +40,36 @@ class DurableNode(Protocol):
 
 
 class DurabilityChecker:
-    """The promises of one cluster."""
+    """Checks the durability rules of one cluster."""
 
     def __init__(self) -> None:
         self._nodes: dict[NodeId, DurableNode] = {}
         self._votes: dict[tuple[NodeId, Incarnation, Term], NodeId] = {}
         self._acknowledged: dict[tuple[NodeId, Incarnation], tuple[Term, Index]] = {}
         self._leading: dict[NodeId, tuple[Term, Index, dict[NodeId, Index], Configuration]] = {}
-        """Of each leader: its term, what it had committed when it was seen last, how far it believed each peer to be, and who decided."""
+        """For each leader, as of its previous event: term, commit index, match indexes and configuration."""
 
     def started(self, node: DurableNode) -> None:
-        """A process of `node` has opened its directory: what an earlier one acknowledged must be there."""
+        """Check that a restarted node still has the entries that it acknowledged."""
         self._nodes[node.name] = node
         self._leading.pop(node.name, None)
         self._check_kept(node)
 
     def restored(self, node: DurableNode) -> None:
-        """An old copy of the directory of `node` has been put back: it cannot keep what it acknowledged."""
+        """Forget the acknowledgements of `node`, whose directory was replaced by an old copy."""
         self._acknowledged = {key: value for key, value in self._acknowledged.items() if key[0] != node.name}
 
     def sends(self, node: DurableNode, message: Message) -> None:
-        """`message` leaves `node` now."""
-        name, doubts = node.name, node.replica.raft.suspect is not None
+        """Check and record a message that `node` sends."""
+        name, uncertain = node.name, node.replica.raft.suspect is not None
         if isinstance(message, Vote) or (isinstance(message, VoteResponse | PreVoteResponse) and message.granted):
-            if doubts:
-                raise Violation("doubt", f"{name} may have forgotten what it acknowledged, and says {message}")
+            if uncertain:
+                raise Violation("doubt", f"{name} has an uncertain log tail, but sends {message}")
             if isinstance(message, VoteResponse):
                 self._votes[name, message.incarnation, message.term] = message.to
         elif isinstance(message, AppendResponse | HeartbeatResponse):
-            if doubts and message.counts:
-                raise Violation(
-                    "doubt", f"{name} may have forgotten what it acknowledged, and says that it counts: {message}"
-                )
+            if uncertain and message.counts:
+                raise Violation("doubt", f"{name} has an uncertain log tail, but claims to count: {message}")
             if isinstance(message, AppendResponse):
                 self._acknowledges(node, message)
 
@@ -79,12 +78,12 @@ class DurabilityChecker:
         raft = None if leader is None else leader.replica.raft
         late = (
             node.wal.hard_state.term > message.term
-        )  # what it held then may have been replaced by a newer leader, in the same write
+        )  # A newer leader may have replaced the acknowledged entries in the same WAL write.
         if raft is not None and raft.role is Role.LEADER and raft.term == message.term and not late:
-            held, meant = node.wal.term_at(message.match), raft.log.term_at(message.match)
-            if held is not None and meant is not None and held != meant:
+            held, expected = node.wal.term_at(message.match), raft.log.term_at(message.match)
+            if held is not None and expected is not None and held != expected:
                 raise Violation(
-                    "verified", f"{node.name} acknowledges {message.match}@{held}, {message.to} has {meant} there"
+                    "verified", f"{node.name} acknowledges {message.match}@{held}, {message.to} has {expected} there"
                 )
         key = (node.name, message.incarnation)
         term, match = self._acknowledged.get(key, (0, 0))
@@ -92,7 +91,7 @@ class DurabilityChecker:
             self._acknowledged[key] = (message.term, message.match)
 
     def after_event(self, node: DurableNode) -> None:
-        """An event of `node` is over."""
+        """Check `node` after it has handled an event."""
         self._check_kept(node)
         raft = node.replica.raft
         role = raft._role
@@ -108,7 +107,7 @@ class DurabilityChecker:
         )
         known = self._leading.get(node.name)
         if known == now:
-            return  # as after most events: what is compared here is the same as it was
+            return  # The common case: nothing relevant has changed.
         if known is None or known[0] != raft.term:
             self._check_elected(node)
         else:
@@ -123,14 +122,14 @@ class DurabilityChecker:
 
     @staticmethod
     def _check_match(raft: Raft, peer: DurableNode, match: Index) -> None:
-        """What a leader believes of a peer's log is so."""
-        held, meant = peer.wal.term_at(match), raft.log.term_at(match)
-        lost = peer.wal.last_index < match or (held is not None and meant is not None and held != meant)
+        """Check that `peer` really holds the entry at the leader's match index."""
+        held, expected = peer.wal.term_at(match), raft.log.term_at(match)
+        lost = peer.wal.last_index < match or (held is not None and expected is not None and held != expected)
         if lost and not (peer.wiped or peer.torn):
-            raise Violation("match", f"{raft.node} believes that {peer.name} holds {match}@{meant}; there is {held}")
+            raise Violation("match", f"{raft.node} believes that {peer.name} holds {match}@{expected}; there is {held}")
 
     def _check_kept(self, node: DurableNode) -> None:
-        """In the term in which it was acknowledged nothing can take an entry away."""
+        """Check that no entry is lost within the term in which it was acknowledged."""
         raft = node.replica.raft
         term, match = self._acknowledged.get((node.name, raft.incarnation), (0, 0))
         if (
@@ -143,35 +142,39 @@ class DurabilityChecker:
             )
 
     def _check_elected(self, node: DurableNode) -> None:
-        """Who begins to lead has the votes of those who decided before its first entry, its own among them and on its disk if it is one of
-        them; of a cluster that has not formed, everybody's."""
+        """Check that a new leader has the votes of a quorum of the configuration before its first entry.
+
+        Its own vote counts only if it is on disk. In a cluster that has not formed, it needs all votes.
+        """
         raft = node.replica.raft
         first = raft.last_index
         while raft.log.term_at(first - 1) == raft.term:
             first -= 1
         before = raft.membership.at(max(first - 1, raft.log.begin.index))
         known = {member.id: member.incarnation for member in before.members}
-        givers = {
+        voted = {
             voter
             for (voter, incarnation, term), to in self._votes.items()
             if (term, to) == (raft.term, node.name) and known.get(voter, 0) in (0, incarnation)
         }
         if node.wal.hard_state == HardState(raft.term, node.name):
-            givers.add(node.name)
+            voted.add(node.name)
         formed = all(known[voter] for voter in (*before.voters, *before.outgoing))
-        if not (is_quorum(givers, before) if formed else givers.issuperset(before.voters)):
+        if not (is_quorum(voted, before) if formed else voted.issuperset(before.voters)):
             raise Violation(
-                "elected", f"{node.name} leads term {raft.term} by the votes of {sorted(givers)}, and {before} decides"
+                "elected", f"{node.name} leads term {raft.term} by the votes of {sorted(voted)}, and {before} decides"
             )
 
     def _check_committed(self, node: DurableNode, raft: Raft, before: Configuration) -> None:
-        """A leader commits what a majority has on its disks, by an entry of its own term (paper, section 5.4.2). Who decided was the
-        configuration `before` this event, or one that came with it."""
+        """Check that a newly committed entry is of the leader's term and on a majority of disks (paper, section 5.4.2).
+
+        The quorum may be that of the configuration `before` this event, or of the current one.
+        """
         index = raft.committed
         term = raft.log.term_at(index)
         if term != raft.term:
             raise Violation(
-                "own term", f"{node.name} leads term {raft.term} and commits {index}@{term} by counting copies"
+                "own term", f"{node.name} leads term {raft.term} and commits {index}@{term} by counting replicas"
             )
         deciding = (before, raft.configuration)
         voting = {voter for configuration in deciding for voter in (*configuration.voters, *configuration.outgoing)}
@@ -188,9 +191,11 @@ class DurabilityChecker:
 
 
 def _check_progress(name: NodeId, peer: NodeId, before: Index, progress: Progress) -> None:
-    """What a leader knows of a peer does not go back, but for one that may have lost the end of its log and says so, and an
-    acknowledgement ends the probing."""
+    """Check that the match index never decreases and that an acknowledgement ends probing.
+
+    The match index may decrease for a peer that reports an uncertain log tail.
+    """
     if progress.counts and 0 < progress.match < before:
         raise Violation("match grows", f"{name} believed that {peer} holds {before}, and now {progress.match}")
     if progress.match > before and progress.state is PROBE:
-        raise Violation("pipelining", f"{name} knows that {peer} holds {progress.match}, and goes on probing")
+        raise Violation("pipelining", f"{name} knows that {peer} holds {progress.match}, but keeps probing")

@@ -1,8 +1,8 @@
-"""The judge of a simulated cluster: it sees every node from outside, and raises `Violation` when one does what must never happen.
+"""The cluster's main checker. It observes every node and raises `Violation` when a safety rule is broken.
 
-It watches what a node says (nothing that is not durable), what it applies (the same as everybody, from its own durable log), who
-leads (one node a term, with all that is committed), and the marks of the core after each event. What nodes have promised one another
-is compared with their disks in `promises`. It changes nothing.
+It checks what a node sends (nothing that is not yet durable), what it applies (the same entries as all others, from its
+own durable log), who leads (one node per term, holding all committed entries), and the invariants of the Raft core
+after every event. It also feeds the other checkers and the model. It never changes a node.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from raftkv.storage.wal.wal import Wal
 
 
 class CheckedNode(Protocol):
-    """A node, as the judge sees it."""
+    """The part of a node that the checker reads."""
 
     @property
     def name(self) -> NodeId: ...
@@ -51,7 +51,7 @@ class CheckedNode(Protocol):
 
 
 class ClusterChecker:
-    """Watches one cluster."""
+    """Checks one cluster, and owns the specialized checkers."""
 
     def __init__(self, trace: Trace, schedule: Schedule, entry_load: int = ENTRY_LOAD) -> None:
         self.leaders: dict[Term, NodeId] = {}
@@ -61,17 +61,18 @@ class ClusterChecker:
         self.model = Model(self.probes.command_failed, entry_load)
         self.clocks = ClockChecker(lambda: schedule.now_us // 1_000)
         self.median_wall_offset_ms: Callable[[], int] = lambda: 0
-        """How far off the middle one of all wall clocks is."""
+        """Returns the median offset of all wall clocks from simulated time."""
         self.newest: tuple[Index, Term, Term] = (0, 0, 0)
-        """The newest entry known to be committed: index, term, and the term in which that was seen."""
+        """The newest entry known to be committed: its index, its term, and the term in which the commit was seen."""
         self._durability = DurabilityChecker()
         self._trace = trace
         self.decided: tuple[Index, Configuration] = (0, Configuration())
-        """The newest configuration known to be committed, and where it is in the log, or a log begins that knows it."""
+        """The newest configuration known to be committed, with the index of its entry or of the snapshot that holds it.
+        """
         self.on_configuration_committed: Callable[[Configuration], None] = lambda configuration: None
-        """Told of each configuration when that is committed."""
+        """Called with each newly committed configuration."""
         self._configurations: list[tuple[Index, Term, Configuration]] = []
-        """Those that have been applied."""
+        """The configurations that have been applied."""
         self._log: dict[Index, tuple[Term, int]] = {}
         self._committed: dict[Index, Term] = {}
         self._digests: dict[Index, tuple[bytes, int]] = {}
@@ -79,38 +80,38 @@ class ClusterChecker:
         self._compared: dict[NodeId, bytes] = {}
         self._commits: dict[NodeId, Index] = {}
         self._begins: dict[NodeId, Index] = {}
-        self._looked: dict[NodeId, tuple[Term, Role]] = {}
+        self._last_seen: dict[NodeId, tuple[Term, Role]] = {}
 
     @property
     def formed(self) -> bool:
-        """Whether the cluster has formed, as far as anybody has applied."""
+        """Whether any node has applied the first configuration."""
         return bool(self._configurations)
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """Those of the newest committed configuration; nobody before the cluster has formed."""
+        """The members of the newest committed configuration; empty until the cluster has formed."""
         return self.decided[1].members
 
     def started(self, node: CheckedNode) -> None:
-        """A process of `node` has opened its directory."""
+        """Check a node that has just opened its data directory."""
         raft = node.replica.raft
         if raft.term < node.wal.hard_state.term:
             raise Violation("restart", f"{node.name} starts in term {raft.term}, its disk says {node.wal.hard_state}")
         self._commits[node.name] = raft.log.begin.index
-        self._looked[node.name] = (raft.term, raft.role)
+        self._last_seen[node.name] = (raft.term, raft.role)
         self._compared.pop(node.name, None)
         self._compare_digest(node)
         self._check_membership(node.name, raft)
         self._durability.started(node)
 
     def restored(self, node: CheckedNode) -> None:
-        """An old copy of the directory of `node` has been put back."""
+        """Record that the directory of `node` was replaced by an old copy."""
         self._durability.restored(node)
 
-    # What a node says.
+    # Sent messages
 
     def sends(self, node: CheckedNode, message: Message) -> None:
-        """`message` leaves `node` now."""
+        """Check a message that `node` sends."""
         name, stored = node.name, node.wal.hard_state
         if message.term > stored.term:
             raise Violation("durable first", f"{name} reveals term {message.term}, durable is {stored}: {message}")
@@ -130,10 +131,10 @@ class ClusterChecker:
                 )
         self._durability.sends(node, message)
 
-    # What it applies.
+    # Applied entries
 
     def applies(self, node: CheckedNode, index: Index, term: Term, kind: EntryKind, payload: bytes | None) -> None:
-        """The machine of `node` is about to apply an entry. `kind` is BATCH, or NOOP for all others."""
+        """Check an entry that `node` is about to apply. `kind` is BATCH, or NOOP for every other kind."""
         about = (term, xxh3_64_intdigest(payload or b"") ^ kind)
         known = self._log.get(index)
         if known is None:
@@ -173,7 +174,7 @@ class ClusterChecker:
                 )
 
     def _check_membership(self, name: NodeId, raft: Raft) -> None:
-        """A node whose log holds committed configurations follows the newest of them, or one that comes after."""
+        """Check that the node uses the newest committed configuration in its log, or a later one."""
         log = raft.log
         for index, term, configuration in reversed(self._configurations):
             if log.begin.index >= index or log.holds(index, term):
@@ -185,44 +186,44 @@ class ClusterChecker:
                 return
 
     def dismissed(self, name: NodeId, reason: str) -> None:
-        """A node has been told that it is a member no longer."""
+        """Check that a node that was notified of its removal is really no longer a member."""
         index, configuration = self.decided
         if any(member.id == name for member in configuration.members):
             raise Violation(
-                "membership", f"{name} is told that it has been removed ({reason}), and is a member since {index}"
+                "membership", f"{name} is notified of its removal ({reason}), but is a member since {index}"
             )
 
-    # How it stands.
+    # Node state
 
     def after_event(self, node: CheckedNode) -> None:
-        """An event of `node` is over."""
+        """Check `node` after it has handled an event."""
         raft = node.replica.raft
         try:
             raft.check_invariants()
         except InvariantBroken as error:
             raise Violation("invariant", f"{node.name}: {error}") from error
-        term, role = self._looked[node.name]
+        term, role = self._last_seen[node.name]
         if raft.term < term:
             raise Violation("term grows", f"{node.name} went from term {term} back to {raft.term}")
         if raft.term != term or raft.role is not role:
-            self._looked[node.name] = (raft.term, raft.role)
+            self._last_seen[node.name] = (raft.term, raft.role)
             self._trace.note(
                 node.name,
                 "is now",
                 f"{raft.role} of term {raft.term}, log to {raft.last_index}, committed {raft.committed}",
             )
             if raft.role is Role.LEADER:
-                self._leads(node.name, raft)
+                self._check_new_leader(node.name, raft)
                 self.probes.leads(raft, abs(node.wall_offset_ms - self.median_wall_offset_ms()))
         if self._begins.get(node.name) != raft.log.begin.index:
             self._begins[node.name] = raft.log.begin.index
             self._check_membership(node.name, raft)
         if self._commits[node.name] != raft.committed:
-            self._commits_of(node.name, raft)
+            self._check_commit(node.name, raft)
         self._compare_digest(node)
         self._durability.after_event(node)
 
-    def _leads(self, name: NodeId, raft: Raft) -> None:
+    def _check_new_leader(self, name: NodeId, raft: Raft) -> None:
         if self.leaders.setdefault(raft.term, name) != name:
             raise Violation("election safety", f"{name} and {self.leaders[raft.term]} both lead term {raft.term}")
         index, term, seen = self.newest
@@ -233,7 +234,7 @@ class ClusterChecker:
         self._check_membership(name, raft)
         self._trace.count(name, "elected", raft.term, raft.last_index)
 
-    def _commits_of(self, name: NodeId, raft: Raft) -> None:
+    def _check_commit(self, name: NodeId, raft: Raft) -> None:
         before = self._commits[name]
         committed = raft.committed
         if committed < before:

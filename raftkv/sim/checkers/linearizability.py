@@ -1,13 +1,14 @@
-"""Whether a history that clients saw can be explained by one copy of the data: a checker for linearizability (Herlihy and Wing, 1990).
+"""A linearizability checker (Herlihy and Wing, 1990) for histories of client operations.
 
-The search is that of Wing and Gong (1993) with the memory of Lowe (2017): put one operation after the other into a total order that
-respects who ended before who began, and never try twice the same set of operations with the same state. It is exponential at worst, so
-it is bounded by the states that it may visit. **A history that is not decided within the bound has not passed.**
+The search is that of Wing and Gong (1993) with Lowe's memoization (2017). It appends one operation after another to a
+total order that respects real time, and never revisits the same set of operations with the same state. The worst case
+is exponential, so the number of visited states is limited. **A history that is undecided within the limit has not
+passed.**
 
-What always holds: operations whose outcome is not known may take effect at any time after they began, or never; operations that
-touch different keys are independent of each other (locality), so each key is checked on its own.
+An operation with an unknown outcome may take effect at any time after it began, or never. Operations on different keys
+are independent (locality), so each key is checked separately.
 
-Nothing here knows nodes or logs: what is judged is only what clients were told, and when.
+The checker knows nothing about nodes or logs. It sees only the results that clients received, and when.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from msgspec import Struct
 State = TypeVar("State", bound=Hashable)
 
 MAX_VISITED = 2_000_000
-"""States visited before a history is given up as undecided, if the caller names no bound."""
+"""The default number of states to visit before a history is reported as undecided."""
 
 
 class _Unknown(enum.Enum):
@@ -29,14 +30,15 @@ class _Unknown(enum.Enum):
 
 
 UNKNOWN = _Unknown.UNKNOWN
-"""The result of an operation whose outcome is not known."""
+"""The result of an operation whose outcome is unknown."""
 
 
 class Call(Struct, frozen=True):
     """One operation of a client.
 
-    `begin` and `end` are readings of one clock, whatever its unit. An operation without an `end` has an outcome that is not known, and
-    UNKNOWN as its `result`. One that surely did not happen is no part of a history. `client` is for people.
+    `begin` and `end` are readings of one clock, in any unit. An operation with an unknown outcome has no `end`, and
+    UNKNOWN as its `result`. Operations that certainly did not happen are left out of a history. `client` is only a
+    label.
     """
 
     begin: float
@@ -47,22 +49,23 @@ class Call(Struct, frozen=True):
 
     def __str__(self) -> str:
         end = "?" if self.end is None else f"{self.end:g}"
-        return f"[{self.begin:g}, {end}] {self.client} {self.operation} -> {'?' if self.result is UNKNOWN else self.result}"
+        result = "?" if self.result is UNKNOWN else self.result
+        return f"[{self.begin:g}, {end}] {self.client} {self.operation} -> {result}"
 
 
 class Model(Protocol[State]):
-    """What the data would do if there were one copy of it."""
+    """The sequential specification of the data."""
 
     @property
     def initial(self) -> State:
         """The state before the first operation."""
 
     def step(self, state: State, operation: Any, result: Any) -> tuple[bool, State]:
-        """Whether `operation` may answer `result` in `state`, and the state after it. Any UNKNOWN result is possible."""
+        """Return whether `operation` may give `result` in `state`, and the next state. UNKNOWN is always possible."""
 
 
 class Verdict(enum.Enum):
-    """What became of a check."""
+    """The verdict of a check."""
 
     LINEARIZABLE = "linearizable"
     NOT_LINEARIZABLE = "not linearizable"
@@ -70,8 +73,11 @@ class Verdict(enum.Enum):
 
 
 class Finding(Struct, frozen=True):
-    """The outcome of a check. `order` is a total order that explains the history, or the longest one found that explains its beginning;
-    `stuck` are then the operations of which one had to come next, and none could."""
+    """The result of a check.
+
+    `order` is a total order that explains the history or, on failure, the longest one found for a prefix. `stuck` then
+    holds the operations of which one had to come next, although none could.
+    """
 
     verdict: Verdict
     visited: int
@@ -92,20 +98,20 @@ class Finding(Struct, frozen=True):
 
 
 class _Event:
-    """The begin or the end of an operation, in a list that is linked both ways. The end of one with unknown outcome does not exist."""
+    """The begin or end of an operation, in a doubly linked list. An operation with an unknown outcome has no end."""
 
     __slots__ = ("end", "next", "number", "previous")
 
     def __init__(self, number: int, end: _Event | None) -> None:
         self.number = number
         self.end = end
-        """Of a begin: the end. None for an end, and for a begin without one."""
+        """The matching end event. None for an end event, and for an operation without an end."""
         self.previous: _Event = self
         self.next: _Event | None = None
 
 
 class _Search(Generic[State]):
-    """One search for an order of `history`."""
+    """One search for a linearization of `history`."""
 
     def __init__(self, history: Sequence[Call], model: Model[State], max_visited: int) -> None:
         self._calls = history
@@ -118,7 +124,7 @@ class _Search(Generic[State]):
         self._stuck: tuple[int, ...] = ()
 
     def _link(self) -> _Event:
-        """All events in the order of their times. At equal times begins come first: who cannot be told apart was concurrent."""
+        """Link all events in time order. At equal times begins come first, so that the operations are concurrent."""
         timed: list[tuple[float, bool, int, _Event]] = []
         for number, call in enumerate(self._calls):
             end = None if call.end is None else _Event(number, None)
@@ -135,7 +141,7 @@ class _Search(Generic[State]):
         return head
 
     def run(self) -> Finding:
-        """Search."""
+        """Search depth-first, with backtracking."""
         calls, step, head = self._calls, self._model.step, self._head
         state, placed = self._model.initial, 0
         missing = sum(1 for call in calls if call.end is not None)
@@ -157,22 +163,22 @@ class _Search(Generic[State]):
                 self._stack.append((event, state))
                 placed, state = known
                 missing -= call.end is not None
-                self._lift(event)
+                self._unlink(event)
                 event = head.next
-            else:  # something ended that is not in the order yet, or nothing is left to try
+            else:  # An operation ended before it was placed, or no candidate is left: backtrack.
                 self._remember()
                 if not self._stack:
                     return self._finding(Verdict.NOT_LINEARIZABLE, visited)
                 event, state = self._stack.pop()
                 placed ^= 1 << event.number
                 missing += calls[event.number].end is not None
-                self._lower(event)
+                self._relink(event)
                 event = event.next
         return Finding(Verdict.LINEARIZABLE, visited, tuple(calls[each.number] for each, _ in self._stack))
 
     @staticmethod
-    def _lift(begin: _Event) -> None:
-        """Take an operation out of the list."""
+    def _unlink(begin: _Event) -> None:
+        """Unlink an operation's events from the list."""
         for event in (begin, begin.end):
             if event is not None:
                 event.previous.next = event.next
@@ -180,8 +186,8 @@ class _Search(Generic[State]):
                     event.next.previous = event.previous
 
     @staticmethod
-    def _lower(begin: _Event) -> None:
-        """Put it back, where it was."""
+    def _relink(begin: _Event) -> None:
+        """Undo `_unlink`."""
         for event in (begin.end, begin):
             if event is not None:
                 event.previous.next = event
@@ -189,7 +195,7 @@ class _Search(Generic[State]):
                     event.next.previous = event
 
     def _remember(self) -> None:
-        """Keep the order that came farthest, and what stood there."""
+        """Keep the longest order so far, and the operations that could not follow it."""
         if self._stuck and len(self._stack) <= len(self._best):
             return
         self._best = tuple(event.number for event, _ in self._stack)
@@ -208,15 +214,15 @@ class _Search(Generic[State]):
 
 
 def check(history: Sequence[Call], model: Model[State], max_visited: int = MAX_VISITED) -> Finding:
-    """Judge `history`, in any order, against `model`.
+    """Check `history` against `model`.
 
     Args:
-        history: what happened, from an empty state on.
-        model: what the data should do.
-        max_visited: states to visit before giving up.
+        history: The operations, in any order, starting from the model's initial state.
+        model: The sequential specification.
+        max_visited: The number of states to visit before giving up.
 
     Returns:
-        A finding; only one that is `ok` says that the history is linearizable.
+        A finding. The history is known to be linearizable only if the finding is `ok`.
     """
     return _Search(history, model, max_visited).run()
 
@@ -224,16 +230,16 @@ def check(history: Sequence[Call], model: Model[State], max_visited: int = MAX_V
 def check_by_key(
     history: Iterable[Call], model: Model[State], key_of: Callable[[Any], Hashable], max_visited: int = MAX_VISITED
 ) -> dict[Hashable, Finding]:
-    """Judge the operations on each key on their own. The whole is linearizable exactly if each part is; see `overall`.
+    """Check the operations of each key separately. The history is linearizable if every part is; see `overall`.
 
     Args:
-        history: what happened on all keys.
-        model: what one key should do.
-        key_of: the key of an operation.
-        max_visited: states to visit for each key before giving up.
+        history: The operations on all keys.
+        model: The sequential specification of one key.
+        key_of: Returns the key of an operation.
+        max_visited: The number of states to visit for each key before giving up.
 
     Returns:
-        The finding of each key.
+        The finding for each key.
     """
     parts: dict[Hashable, list[Call]] = {}
     for call in history:
@@ -242,7 +248,7 @@ def check_by_key(
 
 
 def overall(findings: Iterable[Finding]) -> Verdict:
-    """What the findings of the keys say of the whole: one bad key condemns it, and without one an undecided key leaves it undecided."""
+    """Combine the findings of all keys. A failed key takes precedence over an undecided one."""
     verdicts = {finding.verdict for finding in findings}
     for verdict in (Verdict.NOT_LINEARIZABLE, Verdict.UNDECIDED):
         if verdict in verdicts:
@@ -251,8 +257,11 @@ def overall(findings: Iterable[Finding]) -> Verdict:
 
 
 class StringKey:
-    """One key of raftkv. Operations are requests as clients write them: ("SET", key, value), ("GET", key), ("DEL", key) and
-    ("INCR", key), with the answers that redis-py gives: True, bytes or None, int."""
+    """The model of one string key.
+
+    Operations are ("SET", key, value), ("GET", key), ("DEL", key) and ("INCR", key). Results are those of redis-py:
+    True, bytes or None, and int.
+    """
 
     initial: bytes | None = None
 

@@ -1,12 +1,11 @@
-"""The committed log, understood a second time: what the state must be after each entry, and what each command must have answered.
+"""An independent model of the state machine: the state after each committed entry, and the reply to each command.
 
-It knows only the commands that the workload uses, and does them in the plainest way, on dicts that keep every version. It shares with
-the product only the decoding of a batch and where an entry is full (`sim.checkers.model_deferrals`).
-What is checked against it was therefore computed twice.
+The model implements only the commands that the workloads use, in the simplest way, on dicts that keep every version. It
+shares with the product only the decoding of batches and the point at which an entry is full
+(`sim.checkers.model_deferrals`).
 
-A command that changes something carries a *tag* that is never used twice: the value that it sets, or the second key that it deletes
-(which never exists). So it is known for each one where in the log it took effect, and that it did so once. A transaction has one tag, in
-its last command.
+Most writes carry a unique *tag*: the value that they set, or a second, nonexistent key that they delete. The tag shows
+where in the log a write took effect, and that it did so only once. A transaction has one tag, in its last command.
 """
 
 from __future__ import annotations
@@ -35,13 +34,13 @@ from raftkv.sim.checkers.model_values import Elements, SortedSet, Value
 from raftkv.sim.trace import Violation
 
 TAG = b"tag:"
-"""What the second key of a DEL begins with."""
+"""The prefix of a tag, such as the second key of a DEL."""
 
 POPPED = b"popped:"
-"""What the tag of a blocking pop begins with that took an element; the element follows."""
+"""The tag of a blocking pop that took an element is this prefix followed by the element."""
 
 Version = tuple[int, Value]
-"""An index, and the value of a key from then on."""
+"""A log index, and the value of a key from that index on."""
 
 
 class _Session:
@@ -51,62 +50,62 @@ class _Session:
 
 
 class Model:
-    """The state after the newest entry that any node has applied, with its history."""
+    """The state after the newest entry that any node has applied, with all earlier versions."""
 
     def __init__(
         self, command_failed: Callable[[bool], None] = lambda followed: None, entry_load: int = ENTRY_LOAD
     ) -> None:
         self._deferrals = (
             Deferrals(entry_load) if entry_load < ENTRY_LOAD else None
-        )  # the workload never fills an ordinary entry
+        )  # The workloads never fill an entry of the default size.
         self.index = 0
         self.clock_ms = 0
         self._sessions_ms = 0
         """The clock by which sessions age."""
         self.commands = 0
         self.repeated = 0
-        """Commands that were in the log again and must not take effect again."""
+        """The number of duplicate commands in the log, which must not take effect again."""
         self.effects: dict[bytes, tuple[int, Reply]] = {}
-        """Tag to the index where it took effect, and the reply."""
+        """For each tag: the index at which its command took effect, and the reply."""
         self.counted: dict[tuple[bytes, int], int] = {}
-        """Counter and number to the index where it reached that number."""
+        """For each (counter, value): the index at which the counter reached that value."""
         self.popped: dict[tuple[bytes, bytes | None], list[int]] = {}
-        """List and element, None where there was none, to the indices where it was taken away."""
+        """For each (list, element): the indexes at which it was popped. The element is None for an empty list."""
         self.aborted: dict[bytes, int] = {}
-        """Tag of a transaction that was stopped by a change of what it watched, to the index where that was found."""
+        """For the tag of each transaction that a watched key aborted: the index of the abort."""
         self.summed: dict[tuple[bytes, bytes, float], list[int]] = {}
-        """Sorted set, member and score to the indices where an increment came to that score."""
+        """For each (sorted set, member, score): the indexes at which an increment resulted in that score."""
         self.refused: set[bytes] = set()
-        """Tags of commands whose clients were told that they did not happen."""
+        """The tags of commands whose clients received a definite error."""
         self.versions: dict[bytes, list[Version]] = {}
         self._between: dict[bytes, list[Version]] = {}
-        """What keys were when the log read them, between the writes of an entry."""
+        """The values that logged reads saw between the writes of one entry."""
         self._changed: dict[bytes, int] = {}
-        """Key to the index where a command changed it last; that it expired is no change of its own."""
-        self._due: dict[bytes, int] = {}
+        """For each key: the index at which a command last changed it. Expiry does not count as a change."""
+        self._expires_at: dict[bytes, int] = {}
         self._expiries: list[tuple[int, bytes]] = []
-        self._fields_due: dict[bytes, dict[bytes, int]] = {}
-        """Hash to those of its fields that expire, with their times."""
+        self._fields_expire_at: dict[bytes, dict[bytes, int]] = {}
+        """For each hash: the expiry times of its fields."""
         self._sessions: dict[bytes, _Session] = {}
         self._client_sessions: dict[bytes, _Session] = {}
         self._command_failed = command_failed
 
-    # Questions.
+    # Queries
 
     def value(self, key: bytes) -> Value:
-        """The value of `key` now."""
+        """Return the current value of `key`."""
         versions = self.versions.get(key)
         return versions[-1][1] if versions else None
 
     def string(self, key: bytes) -> bytes | None:
-        """The string at `key` now, if there is one."""
+        """Return the current value of `key` if it is a string, else None."""
         value = self.value(key)
         return value if isinstance(value, bytes) else None
 
     def first_index_with(
         self, key: bytes, value: object, low: int, high: int, view: Callable[[Value], object] = lambda content: content
     ) -> int | None:
-        """The first index from `low` to `high` after which the `view` of `key` was `value`; None when there is none."""
+        """Return the first index from `low` to `high` at which `view` of the key's content equals `value`, or None."""
         versions = self.versions.get(key, [])
         at = bisect_right(versions, low, key=lambda version: version[0]) - 1
         if view(versions[at][1] if at >= 0 else None) == value:
@@ -116,15 +115,17 @@ class Model:
         return min((index for index, content in later if index <= high and view(content) == value), default=None)
 
     def explain(self, key: bytes, low: int, high: int) -> str:
-        """The versions of `key` that matter between two indices, in words."""
+        """Describe the versions of `key` around the two indexes, for an error message."""
         return str([version for version in self.versions.get(key, []) if low - 20 <= version[0] <= high + 20][-20:])
 
-    # The log.
+    # Applying the log
 
     def apply(self, index: int, payload: bytes | None) -> None:
-        """The entry at `index` is committed; `payload` is its batch, None when it has none."""
+        """Apply the committed entry at `index`. `payload` is its batch, or None for other kinds of entries."""
         if index != self.index + 1:
-            raise Violation("log order", f"entry {index} is applied somewhere, and nobody has applied {self.index + 1}")
+            raise Violation(
+                "log order", f"entry {index} is applied somewhere, but no node has applied {self.index + 1}"
+            )
         self.index = index
         applied = None if self._deferrals is None else self._deferrals.apply(index, payload)
         if payload is None:
@@ -134,13 +135,13 @@ class Model:
         self.clock_ms += passed_ms
         self._sessions_ms += min(passed_ms, LIMITS.advance_ms)
         while self._expiries and self._expiries[0][0] < self.clock_ms:
-            due_ms, key = heapq.heappop(self._expiries)
-            if self._due.get(key) == due_ms:
+            expires_at_ms, key = heapq.heappop(self._expiries)
+            if self._expires_at.get(key) == expires_at_ms:
                 changed = self._changed[key]
                 self._put(key, None)
                 self._changed[key] = changed
-        for key, fields in list(self._fields_due.items()):
-            gone = [field for field, due_ms in fields.items() if due_ms < self.clock_ms]
+        for key, fields in list(self._fields_expire_at.items()):
+            gone = [field for field, expires_at_ms in fields.items() if expires_at_ms < self.clock_ms]
             if gone:
                 self._put_fields(
                     key, frozenset(item for item in elements_of(self.value(key)) if item[0] not in gone), gone
@@ -153,7 +154,7 @@ class Model:
                 del table[name]
 
     def _apply_group(self, group: SessionBatch, applied: int) -> None:
-        """Commands after the first `applied` are deferred: they use up their numbers and do nothing."""
+        """Apply a session batch. Commands after the first `applied` are deferred: they only use up their numbers."""
         session = self._sessions.get(group.session)
         if session is None:
             if group.first != 1:
@@ -178,7 +179,7 @@ class Model:
                 self._command_failed(sequence < last)
 
     def _apply_write(self, write: Write) -> bool:
-        """Do one command; False when it has to fail."""
+        """Apply one command. Return False if it must fail."""
         match write:
             case Set(key=key, value=value):
                 self._put(key, value)
@@ -195,17 +196,17 @@ class Model:
                 if not isinstance(before, bytes) or not before.isdigit():
                     return False
                 number = int(before) + amount
-                self._put(key, b"%d" % number, self._due.get(key, 0))
+                self._put(key, b"%d" % number, self._expires_at.get(key, 0))
                 self.counted[key, number] = self.index
             case ListPush(key=key, elements=(element,), left=False):
                 pushed = (*self._list(key), element)
-                self._put(key, pushed, self._due.get(key, 0))
+                self._put(key, pushed, self._expires_at.get(key, 0))
                 self._took_effect(element, len(pushed))
             case ListPop(key=key, left=True, count=None):
                 elements = self._list(key)
                 self.popped.setdefault((key, elements[0] if elements else None), []).append(self.index)
                 if elements:
-                    self._put(key, elements[1:] or None, self._due.get(key, 0))
+                    self._put(key, elements[1:] or None, self._expires_at.get(key, 0))
             case BlockingPop(keys=(key,), left=True):
                 self._pop_for_waiter(key)
             case AddMembers(key=key, elements=elements, options=0):
@@ -264,14 +265,14 @@ class Model:
         self._took_effect(tag, reply)
 
     def _put_fields(self, key: bytes, elements: Elements, touched: Sequence[bytes]) -> None:
-        """The hash or set at `key` has `elements` now; of a hash `touched` are gone, or new, and then they stay."""
+        """Store the elements of a hash or set. The `touched` fields were deleted or overwritten, and lose their TTL."""
         for field in touched:
-            self._fields_due.get(key, {}).pop(field, None)
-        self._put(key, elements or None, self._due.get(key, 0))
+            self._fields_expire_at.get(key, {}).pop(field, None)
+        self._put(key, elements or None, self._expires_at.get(key, 0))
 
-    def _expire_field(self, key: bytes, field: bytes, due_ms: int) -> None:
+    def _expire_field(self, key: bytes, field: bytes, expires_at_ms: int) -> None:
         if field in dict(elements_of(self.value(key))):
-            self._fields_due.setdefault(key, {})[field] = due_ms
+            self._fields_expire_at.setdefault(key, {})[field] = expires_at_ms
             self._changed[key] = self.index
 
     def _apply_once(self, once: Once) -> bool:
@@ -283,7 +284,7 @@ class Model:
             return True
         [inner] = decode_logged(once.command)
         if once.waits and isinstance(inner, BlockingPop) and not any(map(self._list, inner.keys)):
-            return True  # its client goes on waiting, and the number is free
+            return True  # The client keeps waiting, and the sequence number stays unused.
         known.last, known.used_ms = once.sequence, self._sessions_ms
         return isinstance(inner, Write) and self._apply_write(inner)
 
@@ -296,8 +297,11 @@ class Model:
             self.aborted[tag] = self.index
 
     def _unchanged(self, key: bytes, revision: int) -> bool:
-        """Whether `key` is as it was when it had `revision`: of a key that is there the index that wrote it; of another one, what is left
-        of an index behind which nothing has touched it."""
+        """Return whether `key` is unchanged since it had `revision`.
+
+        The revision of an existing key is the index that wrote it. That of a missing key is -1 - i, where no command
+        has changed the key after index i.
+        """
         changed = self._changed.get(key, 0)
         if self.value(key) is not None:
             return changed == revision
@@ -325,7 +329,7 @@ class Model:
     def _pop_for_waiter(self, key: bytes) -> None:
         elements = self._list(key)
         if elements:
-            self._put(key, elements[1:] or None, self._due.get(key, 0))
+            self._put(key, elements[1:] or None, self._expires_at.get(key, 0))
             self._took_effect(POPPED + elements[0], None)
 
     def _list(self, key: bytes) -> tuple[bytes, ...]:
@@ -338,27 +342,25 @@ class Model:
 
     def _put_scores(self, key: bytes, scores: dict[bytes, float]) -> None:
         pairs = tuple(sorted(scores.items(), key=lambda item: (item[1], item[0])))
-        self._put(key, SortedSet(pairs) if pairs else None, self._due.get(key, 0))
+        self._put(key, SortedSet(pairs) if pairs else None, self._expires_at.get(key, 0))
 
     def _took_effect(self, tag: bytes, reply: Reply) -> None:
         if tag in self.effects:
             raise Violation("exactly once", f"{tag!r} took effect at {self.effects[tag][0]} and again at {self.index}")
         if tag in self.refused:
-            raise Violation(
-                "definite refusal", f"{tag!r} took effect at {self.index}; its client was told that it did not happen"
-            )
+            raise Violation("definite refusal", f"{tag!r} took effect at {self.index}; its client got a definite error")
         self.effects[tag] = (self.index, reply)
 
-    def _put(self, key: bytes, value: Value, due_ms: int = 0) -> None:
+    def _put(self, key: bytes, value: Value, expires_at_ms: int = 0) -> None:
         self._changed[key] = self.index
         versions = self.versions.setdefault(key, [])
         if versions and versions[-1][0] == self.index:
             versions[-1] = (self.index, value)
         else:
             versions.append((self.index, value))
-        self._due.pop(key, None)
+        self._expires_at.pop(key, None)
         if value is None:
-            self._fields_due.pop(key, None)
-        if due_ms and value is not None:
-            self._due[key] = due_ms
-            heapq.heappush(self._expiries, (due_ms, key))
+            self._fields_expire_at.pop(key, None)
+        if expires_at_ms and value is not None:
+            self._expires_at[key] = expires_at_ms
+            heapq.heappush(self._expiries, (expires_at_ms, key))

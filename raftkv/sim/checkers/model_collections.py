@@ -1,4 +1,8 @@
-"""x"""
+"""The model's implementation of hashes and sets, independent of the product's.
+
+A hash is a frozen set of (field, value) pairs, and a set is a frozen set of its members. To model another command, add
+it to `WRITES` or `READS`, and to `CHOICES` in `sim.workloads.hashes_and_sets`.
+"""
 
 from __future__ import annotations
 
@@ -38,21 +42,21 @@ WRITES: Final[Mapping[type[Write], Callable[[Elements, Any], tuple[Elements, int
     AddMembers: _add_members,
     RemoveMembers: _remove_members,
 }
-"""What each write makes of the elements of its key, what it answers, and its tag."""
+"""For each write, a function that returns the key's new elements, the reply, and the write's tag."""
 
 READS: Final[Mapping[str, Callable[[Elements, list[bytes]], object]]] = {
     "hget": lambda elements, arguments: dict(elements).get(arguments[2]),
     "hgetall": lambda elements, arguments: dict(elements),
     "smembers": lambda elements, arguments: elements,
 }
-"""What each read answers, by the elements of its key and its arguments; a set is compared in no order."""
+"""For each read, a function from the key's elements and the arguments to the expected reply."""
 
 
 def normal(reply: Reply) -> object:
-    """A reply to one of `READS`, as these answer."""
+    """Convert a reply to the form that `READS` return, in which a set has no order."""
     return frozenset(reply.members) if isinstance(reply, SetReply) else reply
 
 
 def elements_of(value: Value) -> Elements:
-    """The elements of a key that holds some or nothing."""
+    """Return the elements of a hash or set, or none for any other value."""
     return value if isinstance(value, frozenset) else frozenset()

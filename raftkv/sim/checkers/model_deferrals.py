@@ -1,7 +1,8 @@
-"""Tells the model which commands of the committed log are deferred.
+"""Finds, for the model, which commands of the committed log are deferred.
 
-Where an entry is full depends on how the state machine counts its load, which the model does not repeat. So a state machine of its own
-applies the log, and the model takes from it only that one number per session batch. Order, effects and replies are still checked.
+The point at which an entry is full depends on how the state machine counts load, which the model does not reimplement.
+A separate state machine therefore applies the log, and the model takes only one number per session batch from it.
+Order, effects and replies are still checked independently.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ class Deferrals:
         self._machine = KvMachine(ModelStore(SimDisk(random.Random(0)), "deferrals"), entry_load=entry_load)
 
     def apply(self, index: int, payload: bytes | None) -> list[int]:
-        """For each session batch of the next entry, how many of its commands precede the deferred ones."""
+        """Apply the next entry. Return how many commands of each session batch precede its deferred ones."""
         if payload is None:
             self._machine.apply_empty(index, 1)
             return []

@@ -1,4 +1,4 @@
-"""The values of keys, as the model of the committed log has them and as replies tell them. They can be compared, and never change."""
+"""Immutable, comparable values of keys, as the model stores them and as replies are converted to them."""
 
 from __future__ import annotations
 
@@ -10,25 +10,28 @@ from raftkv.kv.replies import Pairs, Reply
 
 
 class SortedSet(Struct, frozen=True):
-    """Members and scores, in order."""
+    """(member, score) pairs in sorted order."""
 
     pairs: tuple[tuple[bytes, float], ...]
 
 
 Elements = frozenset[Any]
-"""A hash, as its fields with their values, or a set, as its members."""
+"""A hash as a set of (field, value) pairs, or a set as its members."""
 
 Value = bytes | tuple[bytes, ...] | SortedSet | Elements | None
-"""A string, a list, a sorted set, a hash or a set, or nothing."""
+"""A string, a list, a sorted set, a hash or set, or None for a missing key."""
 
 
 def value_of_reply(reply: Reply) -> Value:
-    """The value of a key, as a reply tells it; one that no key has if it is none. An empty collection is nothing."""
+    """Convert the reply to a read into a `Value`.
+
+    An empty collection becomes None. A reply of an unexpected type becomes b"", which no workload stores.
+    """
     if isinstance(reply, list):
         return tuple(each for each in reply if isinstance(each, bytes)) or None
     if isinstance(reply, Pairs):
-        told = [
+        pairs = [
             (member, score) for member, score in reply.pairs if isinstance(member, bytes) and isinstance(score, float)
         ]
-        return SortedSet(tuple(told)) if told else None
+        return SortedSet(tuple(pairs)) if pairs else None
     return reply if isinstance(reply, bytes) or reply is None else b""

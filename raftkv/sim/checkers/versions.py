@@ -10,14 +10,17 @@ from raftkv.sim.trace import Violation
 
 
 class Installation(Protocol):
-    """What is installed on a machine; see `sim.host.Host`."""
+    """The release and settings installed on a machine; see `sim.host.Host`."""
 
     supported_version: int
     max_version: int
 
 
 class VersionChecker:
-    """Is given each committed entry once, in order. Every method raises `Violation` when a rule of `raftkv.membership.upgrade` is broken."""
+    """Receives each committed entry once, in order, and raises `Violation` when an upgrade rule is broken.
+
+    Every `Host` adds itself to `machines`.
+    """
 
     def __init__(self) -> None:
         self.machines: dict[NodeId, Installation] = {}
@@ -27,7 +30,7 @@ class VersionChecker:
         """The members in the newest configuration."""
 
     def check_batch(self, index: Index, version: int) -> None:
-        """The version never falls, and rises only as far as every member supports and allows."""
+        """Check that the version never falls, and rises only as far as every member supports and allows."""
         if version < self.version:
             raise Violation(
                 "version order", f"entry {index} has version {version}, after an entry of version {self.version}"
@@ -42,7 +45,7 @@ class VersionChecker:
                 )
 
     def check_configuration(self, index: Index, members: tuple[Member, ...]) -> None:
-        """No node becomes a member that cannot apply the log."""
+        """Check that every member can apply the log."""
         self.members = members
         self._check_support(index)
 

@@ -1,11 +1,11 @@
-"""The failure points: every place on the disk in the middle of which a node can die, by name.
+"""The failure points: the named disk operations in which a node can crash.
 
-A point is a kind of operation on a class of files ("rename of manifest"). The table holds all that the product has, so one that no
-storm has reached is seen as such. Each point says under which circumstances it is reached at all (`Needs`): a storm that aims at it
-sees to them.
+A point is a kind of operation on a class of files, such as "rename of manifest". The table lists all points of the
+product, so that the report also shows those that no run has reached. Each point names its precondition (`Needs`), which
+a seed that targets the point arranges. The names are keys of the JSON report.
 
-Not in the table, because the model of the state store has one file where RocksDB has many: a file of an older snapshot that is taken
-over for a newer one.
+One operation is missing, because the model store has a single file where RocksDB has many: reusing a file of an older
+snapshot for a newer one.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ from raftkv.storage.wal.hard_state import SLOT_BYTES
 
 
 class Needs(enum.Enum):
-    """What must happen for a point to be reached."""
+    """What must happen before a failure point can be reached."""
 
     NOTHING = "any write of a client"
     CREATION = "a directory that is new"
     AGAIN = "a directory that is new, and what a crash has left in it"
     ELECTIONS = "elections, or restarts"
-    COMPACTION = "a log that is cut"
+    COMPACTION = "a log compaction"
     ROTATION = "a segment that is full"
     SNAPSHOT = "a snapshot that is sent"
-    LAGGING = "a snapshot that takes the place of a state"
-    CORRUPT_STATE = "a state store that has rotted"
-    CORRUPT_STAGED = "a snapshot that has rotted on its way"
+    LAGGING = "a snapshot that replaces a state"
+    CORRUPT_STATE = "a corrupt state store"
+    CORRUPT_STAGED = "a snapshot that was corrupted in transit"
 
 
 class Point(Struct, frozen=True):
-    """One point of the table. `before` is where the process has to die for its next life to come to this point at all."""
+    """A failure point. If `before` is set, it is reached only after the previous process has crashed at that point."""
 
     name: str
     needs: Needs
@@ -44,7 +44,7 @@ class Point(Struct, frozen=True):
 
 
 _REPLACED: Final = ("create", "preallocate", "write", "sync", "rename")
-"""The steps of `replace_file`, but for the sync of the directory."""
+"""The steps of `replace_file`, except for the directory sync."""
 
 _TABLE: Final[dict[str, tuple[tuple[str, ...], Needs]]] = {
     "hard state": (("create", "preallocate"), Needs.CREATION),
@@ -149,7 +149,7 @@ _SPECIAL: Final[dict[tuple[str, str], str]] = {
     ("rmdir", "directories of damaged state"): "damaged state",
     ("unlink", "directories of damaged state"): "files of damaged state",
 }
-"""Where the same place means something else for a kind of operation."""
+"""The (operation, file class) pairs that have a more specific name."""
 
 
 @functools.lru_cache(4_096)
@@ -158,7 +158,7 @@ def _place(path: str) -> str:
 
 
 def point_of(kind: str, path: str, offset: int) -> str:
-    """The point that an operation is."""
+    """Return the name of the failure point for a disk operation."""
     what = _place(path)
     if what == "hard state" and kind in ("write", "sync"):
         what = "hard state slot 1" if offset < SLOT_BYTES else "hard state slot 2"

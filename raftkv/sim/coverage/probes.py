@@ -1,6 +1,7 @@
-"""How often the situation of each hazard arose: observers outside of the product, which change nothing.
+"""Counts how often the situation of each hazard arises. The probes only observe, from outside the product.
 
-`ProbedRaft` looks at each message and each step before the core does. The rest is told by the node, its disk and its clients.
+`ProbedRaft` inspects each message and call before the Raft core handles it. The simulated node, network, faults and
+clients report everything else to `Probes`. `sim.coverage.hazards` describes the situations.
 """
 
 from __future__ import annotations
@@ -44,16 +45,16 @@ _HINT_US: Final = 50_000
 
 
 class Probes:
-    """The counts of one cluster, by the numbers of the hazards."""
+    """The hazard counts of one cluster, by name. Each method is called when the event in its docstring happens."""
 
     def __init__(self, schedule: Schedule, leaders: dict[Term, NodeId]) -> None:
         self.hits: Counter[str] = Counter()
         self.newest_term: Term = 0
         self.is_alive: Callable[[NodeId], bool] = lambda node: True
         self.is_sending: Callable[[NodeId], bool] = lambda node: False
-        """Whether a node sends a snapshot."""
+        """Returns whether a node is sending a snapshot."""
         self.is_member: Callable[[NodeId, Incarnation], bool] = lambda node, incarnation: True
-        """Whether the node of that name is the member, and not one that came after."""
+        """Returns whether this incarnation is the member of that name, and not its successor."""
         self.leaders = leaders
         self._schedule = schedule
         self._applied: dict[NodeId, Index] = {}
@@ -61,10 +62,10 @@ class Probes:
         self._forwarded: dict[tuple[NodeId, bytes, int], NodeId] = {}
         self._compacted: set[NodeId] = set()
 
-    # Starts and ends.
+    # Starts and crashes
 
     def opens(self, name: NodeId, log: RecoveredLog, machine: KvMachine, installed: SnapshotMeta | None) -> None:
-        """A node has read its disk, and has not compared log and state yet."""
+        """A node has read its disk, but has not yet reconciled its log and its state."""
         applied = machine.applied_index
         self._compacted.discard(name)
         if applied < self._applied.get(name, 0):
@@ -77,18 +78,18 @@ class Probes:
             self.hits["membership-from-log"] += 1
 
     def crashes(self, point: str) -> None:
-        """A node dies at this failure point."""
+        """A node crashes at this failure point."""
         if "hard state slot" in point:
             self.hits["atomic-term-and-vote"] += 1
         elif point.endswith(_INSTALLING):
             self.hits["snapshot-position"] += 1
 
     def dies(self, replica: Replica) -> None:
-        """A node is about to be gone."""
+        """A node's process is about to end."""
         self._applied[replica.node] = replica.applied_index
 
     def loses_power(self, replica: Replica, wal: Wal, disk: SimDisk) -> None:
-        """The machine of a node is about to lose power."""
+        """A node's machine is about to lose power."""
         raft = replica.raft
         waiting = raft.persisted_index < raft.last_index
         if any(ready.messages_after_persist for ready in replica._unpersisted):
@@ -104,7 +105,7 @@ class Probes:
             self.hits["flush-before-compaction"] += 1
 
     def store_crashes(self, lost: int) -> None:
-        """The state store has lost so many batches in a crash."""
+        """The state store has lost `lost` batches in a crash."""
         self.hits["model-store-fidelity"] += lost > 0
 
     def persists(self, replica: Replica, number: int) -> None:
@@ -116,10 +117,10 @@ class Probes:
                 message.to == replica.node and message.term < replica.term for message in ready.messages_after_persist
             )
 
-    # Clients and other nodes.
+    # Clients and peers
 
     def asked(self, raft: Raft, requests: Sequence[Sequence[bytes]]) -> None:
-        """A client asks a node."""
+        """A node receives `requests` from a client."""
         reads = sum(request[0] in _READS for request in requests)
         if raft.role is not Role.LEADER:
             self.hits["connection-order"] += 0 < reads < len(requests)
@@ -128,26 +129,26 @@ class Probes:
             self.hits["read-after-first-commit"] += raft.log.term_at(raft.committed) != raft.term
 
     def forwards(self, name: NodeId, to: NodeId, value: ForwardWrites) -> None:
-        """A node forwards a group to `to`."""
+        """A node forwards a session batch to `to`."""
         key = (name, value.group.session, value.group.first)
         self.hits["resend-keeps-session"] += self._forwarded.setdefault(key, to) != to
         self._forwarded[key] = to
 
     def reply_for_nobody(self) -> None:
-        """A reply leaves for a client that is gone."""
+        """A reply is sent to a client that has disconnected."""
         self.hits["client-failure"] += 1
 
     def compares(self, apart_ms: int) -> None:
-        """Two nodes, whose wall clocks are so far apart, are found in the same state."""
+        """The states of two nodes whose wall clocks differ by `apart_ms` are compared."""
         self.hits["deterministic-apply"] += apart_ms > 1_000
 
     def command_failed(self, followed: bool) -> None:
-        """A command fails while it is applied; `followed` by another of its group."""
+        """A command fails while it is applied. `followed` is true if its session batch has more commands."""
         self.hits["failing-command"] += 1
         self.hits["atomic-command"] += followed
 
     def leads(self, raft: Raft, apart_ms: int) -> None:
-        """A node begins to lead; its wall clock is so far from the middle one."""
+        """A node becomes leader. Its wall clock is `apart_ms` from the median."""
         self.newest_term = max(self.newest_term, raft.term)
         self.hits["log-clock-outlier"] += apart_ms > 86_400_000
         index = raft.membership.index
@@ -156,33 +157,33 @@ class Probes:
         )
 
     def steps_down(self, raft: Raft, before: Role) -> None:
-        """A node follows within its term that was something else `before`."""
+        """A node changes from the role `before` to follower, within the same term."""
         self.hits["step-down-keeps-vote"] += before in (Role.CANDIDATE, Role.LEADER)
 
     def overtakes(self) -> None:
-        """Something small leaves while something large is on its way."""
+        """A control message overtakes a bulk message."""
         self.hits["control-before-bulk"] += 1
 
     def replicas_differ(self) -> None:
-        """A leader finds that the digests of the others are not all what it has itself."""
+        """A leader finds that the replicas' digests differ."""
         self.hits["quarantine-minority"] += 1
 
     def refuses_change(self, raft: Raft) -> None:
-        """A leader does not change the membership now."""
+        """A leader refuses a membership change."""
         self.hits["one-change-at-a-time"] += raft.membership.index > raft.committed or bool(raft.configuration.outgoing)
 
     def removes(self, in_trouble: bool) -> None:
-        """A member is removed, while nodes are down and links cut if the cluster is `in_trouble`."""
+        """A member is removed. `in_trouble` is true if nodes are down and links are cut at the time."""
         self.hits["removal-under-faults"] += in_trouble
 
     def loses_one(self, leads: bool) -> None:
-        """Two nodes lose each other, and nobody else; one of them `leads`, perhaps."""
+        """The link between two nodes is cut. `leads` is true if one of them is the leader."""
         self.hits["partial-partition"] += leads
 
-    # The core.
+    # The Raft core
 
     def lost_connection(self, raft: Raft, peer: NodeId) -> None:
-        """A follower has lost its leader."""
+        """A follower has lost the connection to its leader."""
         name, at_us = self._hinted
         now_us = self._schedule.now_us
         self.hits["split-vote"] += name != raft.node and now_us - at_us < _HINT_US
@@ -190,7 +191,7 @@ class Probes:
         self.hits["lease-survives-disconnect"] += raft.configuration.lease_reads and self.is_alive(peer)
 
     def compacted(self, name: NodeId) -> None:
-        """A log has been cut."""
+        """A node has compacted its log."""
         self._compacted.add(name)
         self.hits["snapshot-transfer-ends"] += self.is_sending(name)
 
@@ -301,7 +302,7 @@ def _install(raft: ProbedRaft, message: InstallSnapshot, hits: Counter[str]) -> 
         hits["stale-snapshot"] += 1
 
 
-_LOOKS: Final[dict[type, Callable[..., None]]] = {
+_MESSAGE_PROBES: Final[dict[type, Callable[..., None]]] = {
     Vote: _vote,
     PreVote: _pre_vote,
     VoteResponse: _vote_response,
@@ -315,7 +316,7 @@ _LOOKS: Final[dict[type, Callable[..., None]]] = {
 
 
 class ProbedRaft(Raft):
-    """The core, seen by `probes` before each of its steps."""
+    """A Raft core that reports to `probes` before each step."""
 
     def __init__(self, config: Config, stored: Stored, rng: random.Random, probes: Probes) -> None:
         self.probes = probes
@@ -325,14 +326,14 @@ class ProbedRaft(Raft):
 
     @property
     def leading(self) -> Leader | None:
-        """Its role, if it leads."""
+        """The leader's state, or None in any other role."""
         role = self._role
         return role if isinstance(role, Leader) else None
 
     def step(self, message: Message) -> None:
-        look = _LOOKS.get(type(message))
-        if look is not None:
-            look(self, message, self.probes.hits)
+        probe = _MESSAGE_PROBES.get(type(message))
+        if probe is not None:
+            probe(self, message, self.probes.hits)
         if message.term > self.term and self.leading is not None and not isinstance(message, PreVote):
             self.probes.hits["disruptive-node"] += 1
         super().step(message)

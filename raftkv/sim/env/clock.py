@@ -1,7 +1,7 @@
-"""Simulated time: a queue of things to happen, in an order that is a function of the seed.
+"""Simulated time: an event queue whose order depends only on the seed.
 
-Time is an integer of microseconds and moves only from one event to the next. Two events of the same moment happen in the order in
-which they were scheduled.
+Time is an integer number of microseconds, and jumps from one event to the next. Events at the same time run in the
+order in which they were scheduled.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 
 class Schedule:
-    """The queue of events and the moment that it has reached."""
+    """The event queue and the current simulated time."""
 
     def __init__(self) -> None:
         self.now_us = 0
@@ -21,17 +21,17 @@ class Schedule:
         self._cancelled: set[int] = set()
 
     def after(self, delay_us: int, action: Callable[[], None]) -> int:
-        """Let `action` happen `delay_us` from now; returns a number to `cancel` it by."""
+        """Schedule `action` to run in `delay_us`. Return a handle for `cancel`."""
         self._order += 1
         heapq.heappush(self._queue, (self.now_us + delay_us if delay_us > 0 else self.now_us, self._order, action))
         return self._order
 
     def cancel(self, number: int) -> None:
-        """Make sure that an event does not happen, unless it has happened already."""
+        """Cancel an event, unless it has already run."""
         self._cancelled.add(number)
 
     def step(self) -> bool:
-        """Let the next event happen; False when there is none."""
+        """Run the next event. Return False if there is none."""
         while self._queue:
             at, number, action = heapq.heappop(self._queue)
             if number in self._cancelled:
@@ -44,7 +44,7 @@ class Schedule:
         return False
 
     def run_until(self, at_us: int) -> None:
-        """Let everything happen that is due up to `at_us`, and move there."""
+        """Run all events up to and including `at_us`, and advance the time to it."""
         while self._queue and self._queue[0][0] <= at_us:
             self.step()
         self.now_us = max(self.now_us, at_us)

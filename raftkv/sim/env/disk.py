@@ -1,16 +1,16 @@
-"""A disk in memory that keeps only what it was told to keep: `raftkv.storage.disk.Disk` with crashes, errors, rot and a full disk.
+"""An in-memory `raftkv.storage.disk.Disk` that simulates crashes, I/O errors, corruption and lack of space.
 
-The model, which is harsher than a journaling file system on a disk that keeps its promises, and no harsher than POSIX allows:
+The model is harsher than a journaling file system on a correct disk, but stays within what POSIX allows:
 
-- A write, a change of length or a change of names is seen at once by the running program and is *pending* until the file (for bytes
-  and lengths) or the directory (for names) is synced. Syncing a file does not make its name durable, nor the other way round.
-- A crash decides the fate of what is pending (`Survival`). Bytes survive or are lost by sectors of 512 bytes, names one change at a
-  time, a rename as one change.
-- A failed sync drops what was pending in that file from the set of what will ever be written, while the running program, and the
-  next one after a mere restart of the process, goes on seeing it: this is what Linux does.
-- Everything that is random comes from the generator that the caller gives.
+- A write, a change of length or a change of names is visible at once, but stays *pending* until the file (for data and
+  length) or the directory (for names) is synced. Syncing a file does not make its name durable, or vice versa.
+- In a crash, a `Survival` decides what happens to pending changes. Data survives or is lost in sectors of 512 bytes,
+  and names one change at a time. A rename is one change.
+- After a failed sync, the file's pending changes never become durable, but stay visible until the machine reboots.
+  Linux behaves this way.
+- All randomness comes from the caller's generator.
 
-What it does not do: delay anything (the caller's clock is the caller's), or keep files larger than memory.
+Operations take no simulated time; the caller models latency.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ SECTOR_BYTES = 512
 
 
 class Crashed(BaseException):
-    """The machine stopped in the middle of an operation. Not an `Exception`: no program can handle its own crash.
+    """The machine crashed during a disk operation. This is not an `Exception`, so that the product cannot handle it.
 
-    `survival` is what was planned for what was pending; None leaves it to who owns the disk.
+    `survival` is what should happen to pending changes. None leaves the choice to the owner of the disk.
     """
 
     def __init__(self, what: str, survival: Survival | None = None) -> None:
@@ -39,7 +39,7 @@ class Crashed(BaseException):
 
 
 class Survival(enum.Enum):
-    """What becomes of pending changes in a crash."""
+    """What happens to pending changes in a crash."""
 
     CLEAN = "all of them survive, as when only the process dies"
     LOST = "none survives"
@@ -48,36 +48,36 @@ class Survival(enum.Enum):
 
 
 class _File:
-    """The content of a file, whatever its names."""
+    """The content of a file, like an inode: `seen` is what reads return, and `durable` what survives a crash."""
 
     def __init__(self) -> None:
         self.seen = bytearray()
         self.durable = bytearray()
         self.pending: list[_Change] = []
         self.abandoned = False
-        """A sync has failed: what is seen may never become durable."""
-        self.spoiled: set[int] = set()
-        """Blocks that cannot be read, until all of a block is written or the file is cut off before it."""
+        """Whether a sync has failed, so that visible data may never become durable."""
+        self.unreadable: set[int] = set()
+        """Blocks that stay unreadable until they are completely overwritten or truncated away."""
 
     def blocks(self, offset: int, length: int) -> set[int]:
-        """The spoiled blocks of a stretch."""
+        """Return the unreadable blocks in a byte range."""
         return (
-            self.spoiled.intersection(range(offset // BLOCK_BYTES, -(-(offset + length) // BLOCK_BYTES)))
-            if self.spoiled
+            self.unreadable.intersection(range(offset // BLOCK_BYTES, -(-(offset + length) // BLOCK_BYTES)))
+            if self.unreadable
             else set()
         )
 
     def see(self, change: _Change) -> None:
-        """Let the running program see a change. Only whole blocks are written where one cannot be read."""
+        """Make a change visible. The caller has checked that it overwrites unreadable blocks only as a whole."""
         change.apply(self.seen)
         if change.data is None:
-            self.spoiled = {block for block in self.spoiled if block * BLOCK_BYTES < change.offset}
+            self.unreadable = {block for block in self.unreadable if block * BLOCK_BYTES < change.offset}
         else:
-            self.spoiled -= self.blocks(change.offset, len(change.data))
+            self.unreadable -= self.blocks(change.offset, len(change.data))
 
 
 class _Change:
-    """One pending change of a file's content: a write of `data` at `offset`, or (data None) a new length `offset`."""
+    """A pending change of a file: a write of `data` at `offset` or, if `data` is None, the new length `offset`."""
 
     def __init__(self, offset: int, data: bytes | None) -> None:
         self.offset = offset
@@ -96,7 +96,7 @@ class _Change:
         content[self.offset : end] = self.data
 
     def pieces(self) -> list[_Change]:
-        """The change cut at the boundaries of sectors."""
+        """Split the change at sector boundaries."""
         if self.data is None:
             return [self]
         parts: list[_Change] = []
@@ -109,15 +109,15 @@ class _Change:
 
 
 class _Directory:
-    """The names in a directory."""
+    """The visible and the durable entries of a directory."""
 
     def __init__(self) -> None:
         self.seen: dict[str, _File | _Directory] = {}
         self.durable: dict[str, _File | _Directory] = {}
 
 
-class _Naming:
-    """One pending change of names: each (directory, name) now means this, or nothing."""
+class _NameChange:
+    """An atomic pending change of names. Each (directory, name) is bound to a file or directory, or removed."""
 
     def __init__(self, *assignments: tuple[_Directory, str, _File | _Directory | None]) -> None:
         self.assignments = assignments
@@ -142,7 +142,7 @@ def _assign(names: dict[str, _File | _Directory], name: str, node: _File | _Dire
 
 
 class SimFile:
-    """An open file of a `SimDisk`. It dies with the crash or restart of the disk."""
+    """An open file of a `SimDisk`. A crash or restart invalidates it."""
 
     def __init__(self, disk: SimDisk, path: str, file: _File) -> None:
         self._disk = disk
@@ -157,15 +157,15 @@ class SimFile:
 
     @property
     def is_open(self) -> bool:
-        """Whether the program has not given it up."""
+        """Whether `close` has not been called."""
         return self._open
 
     def write_at(self, offset: int, data: bytes) -> None:
         self._check()
         grown = max(0, offset + len(data) - len(self._file.seen))
-        spoiled = self._file.blocks(offset, len(data))
+        unreadable = self._file.blocks(offset, len(data))
         if any(
-            not offset <= block * BLOCK_BYTES < (block + 1) * BLOCK_BYTES <= offset + len(data) for block in spoiled
+            not offset <= block * BLOCK_BYTES < (block + 1) * BLOCK_BYTES <= offset + len(data) for block in unreadable
         ):
             raise StorageError(f"cannot write {self._path}: Input/output error")
         change = _Change(offset, bytes(data))
@@ -207,7 +207,7 @@ class SimFile:
 
 
 class SimLock:
-    """One share of a lock of a `SimDisk`."""
+    """One holder's share of a lock on a `SimDisk`."""
 
     def __init__(self, disk: SimDisk, path: str) -> None:
         self._disk: SimDisk | None = disk
@@ -221,9 +221,10 @@ class SimLock:
 
 
 class SimDisk:
-    """A disk. Operations that change something are counted in `operations`, from 1; errors and crashes are planned by that number.
+    """A simulated disk. `operations` counts modifying operations from 1, and faults are planned by that number.
 
-    `capacity_bytes` bounds the sum of all file lengths; None is no bound. With `lying` set, syncs report success and keep nothing.
+    `capacity_bytes` limits the sum of all file lengths; None means no limit. While `lying` is set, syncs report success
+    but make nothing durable.
     """
 
     def __init__(self, rng: random.Random, *, capacity_bytes: int | None = None) -> None:
@@ -235,50 +236,52 @@ class SimDisk:
         self.locked_elsewhere: set[str] = set()
         """Lock files that another process holds."""
         self.history: list[str] = []
-        """What each counted operation was, for messages of tests."""
+        """The kind and path of every counted operation."""
         self.before_operation: Callable[[str, str], None] | None = None
-        """Called with the kind and path of each operation that changes something, before it happens."""
+        """Called with the kind and path before each modifying operation."""
         self.ask_crash: Callable[[str, str, int], Survival | None] | None = None
-        """Asked with the kind, path and offset of each such operation: is this where the machine stops, and what survives? The offset
-        of a sync is that of the newest write that it would make durable."""
+        """Called with the kind, path and offset of each modifying operation. Returns a `Survival` to crash there, else
+        None. The offset of a sync is that of the file's newest pending write."""
         self._rng = rng
         self._copies = 0
         self._root = _Directory()
-        self._naming: list[_Naming] = []
-        self._changed: dict[int, _File] = {}  # files of which the durable content may differ from what is seen
+        self._name_changes: list[_NameChange] = []
+        self._changed: dict[int, _File] = {}  # Files whose durable content may differ from their visible content.
         self._crash_at: int | None = None
         self._errors: dict[int, StorageError] = {}
         self._read_errors: set[str] = set()
         self._next_read_error: StorageError | None = None
         self._down = False
 
-    # Faults.
+    # Fault injection
 
     def crash_at(self, operation: int) -> None:
-        """Raise `Crashed` in operation number `operation` instead of finishing it: a write or a change of names is pending then, a
-        sync has not happened."""
+        """Raise `Crashed` in the operation with this number.
+
+        An interrupted write or change of names is left pending. An interrupted sync has no effect.
+        """
         self._crash_at = operation
 
     def fail_at(self, operation: int, error: StorageError) -> None:
-        """Raise `error` in operation number `operation`. A failed sync drops what was pending; other operations have no effect."""
+        """Raise `error` in the operation with this number, which has no effect. A failed sync drops pending changes."""
         self._errors[operation] = error
 
     def fail_next_read(self, error: StorageError) -> None:
-        """Raise `error` when something is read the next time, whatever it is."""
+        """Raise `error` in the next read of any file."""
         self._next_read_error = error
 
     def disarm(self) -> None:
-        """Forget planned crashes and errors."""
+        """Cancel all planned crashes and errors."""
         self._crash_at = None
         self._errors.clear()
         self._next_read_error = None
 
     def fail_reads(self, path: str) -> None:
-        """From now on reading the file at `path` is an error of the medium."""
+        """Make every later read of `path` fail with an I/O error."""
         self._read_errors.add(path)
 
     def put(self, path: str, content: bytes) -> None:
-        """From outside: a durable file with this content, and the directories that it needs. A file that is there is replaced."""
+        """Create or replace a durable file and its parent directories, without counting an operation."""
         directory = self._root
         *above, name = path.split("/")
         for part in above:
@@ -292,62 +295,67 @@ class SimDisk:
         directory.seen[name] = directory.durable[name] = file
 
     def flip(self, path: str, offset: int, mask: int = 1) -> None:
-        """Rot: the byte at `offset` is changed where it lies, in `mask`'s bits."""
+        """Corrupt the byte at `offset` by flipping the bits in `mask`."""
         file = self._file(path)
         for content in (file.seen, file.durable):
             if offset < len(content):
                 content[offset] ^= mask
 
     def spoil(self, path: str, offset: int) -> None:
-        """Rot, of which the disk itself tells: the block at `offset` cannot be read."""
-        self._file(path).spoiled.add(offset // BLOCK_BYTES)
+        """Make the block that contains `offset` unreadable."""
+        self._file(path).unreadable.add(offset // BLOCK_BYTES)
 
     def overwrite(self, path: str, offset: int, data: bytes) -> None:
-        """Rot, of a stretch."""
+        """Corrupt a range of bytes, without changing the file's length."""
         file = self._file(path)
         for content in (file.seen, file.durable):
             content[offset : offset + len(data)] = data[: max(0, len(content) - offset)]
 
     def shorten(self, path: str, size: int) -> None:
-        """Damage: the file is cut to `size`."""
+        """Damage a file by truncating it durably to `size`."""
         file = self._file(path)
         del file.seen[size:]
         del file.durable[size:]
 
     def delete(self, path: str) -> None:
-        """Damage: the file is gone, durably."""
+        """Damage the directory by deleting a file durably."""
         directory, name = self._parent(path)
         directory.seen.pop(name)
         directory.durable.pop(name, None)
 
     def image(self) -> SimDisk:
-        """A copy of the disk as it is now, for `restore`."""
+        """Return a copy of the whole disk, for `restore`."""
         image = SimDisk(self._rng)
-        image._root, image._naming, changed = copy.deepcopy((self._root, self._naming, list(self._changed.values())))
+        image._root, image._name_changes, changed = copy.deepcopy(
+            (self._root, self._name_changes, list(self._changed.values()))
+        )
         image._changed = {id(file): file for file in changed}
         image._copies = self._copies
         return image
 
     def restore(self, image: SimDisk, *, by_file: bool) -> None:
-        """Put `image` back while the process is down: `by_file` as a copying tool does, else block by block, which leaves no trace."""
-        self._root, self._naming, self._changed = image._root, image._naming, image._changed
+        """Restore `image` while the process is down.
+
+        With `by_file`, the files get new fingerprints, as with a copying tool. A block-level restore leaves no trace.
+        """
+        self._root, self._name_changes, self._changed = image._root, image._name_changes, image._changed
         self._copies = max(self._copies, image._copies) + 1 if by_file else image._copies
 
     def forget_pending(self) -> None:
-        """A lie: what is pending in files will never be durable, though it goes on being seen."""
+        """Make the pending changes of all files never become durable, although they stay visible."""
         for file in self._changed.values():
             file.pending.clear()
             file.abandoned = True
 
     def restart(self) -> None:
-        """The process dies and the machine goes on: handles and locks are gone, nothing else."""
+        """Simulate the death of the process: open files and locks are lost, but pending changes are not."""
         self._down = False
         self.disarm()
         self.boot += 1
         self.locks.clear()
 
     def crash(self, survival: Survival) -> None:
-        """The machine loses power and comes back: what was pending survives as `survival` says."""
+        """Simulate a power failure and a reboot. `survival` decides which pending changes are kept."""
         if survival is not Survival.CLEAN:
             self._lose_files(survival)
             self._lose_names(survival)
@@ -355,45 +363,45 @@ class SimDisk:
 
     @property
     def pending_renames(self) -> int:
-        """Renames of which no directory has been synced yet."""
-        return sum(len(naming.assignments) > 1 for naming in self._naming)
+        """The number of renames that no directory sync has made durable yet."""
+        return sum(len(name_change.assignments) > 1 for name_change in self._name_changes)
 
     def content(self, path: str) -> bytes:
-        """What the file at `path` holds as the running program sees it."""
+        """Return the visible content of a file."""
         return bytes(self._file(path).seen)
 
     def files(self) -> dict[str, bytes]:
-        """Every file with its content as the running program sees it."""
+        """Return the visible content of every file, by path."""
         found: dict[str, bytes] = {}
         self._walk(self._root, "", found)
         return found
 
-    # The interface of `Disk`.
+    # The `Disk` interface
 
     def create(self, path: str) -> SimFile:
-        self._observe()
+        self._check_up()
         directory, name = self._parent(path)
         if name in directory.seen:
             raise StorageError(f"cannot create {path}: it exists")
         file = _File()
-        self._rename("create", path, _Naming((directory, name, file)))
+        self._rename("create", path, _NameChange((directory, name, file)))
         return SimFile(self, path, file)
 
     def open(self, path: str) -> SimFile:
-        self._observe()
+        self._check_up()
         return SimFile(self, path, self._file(path))
 
     def exists(self, path: str) -> bool:
-        self._observe()
+        self._check_up()
         return self._find(path) is not None
 
     def fingerprint(self, path: str) -> Fingerprint:
-        self._observe()
+        self._check_up()
         self._file(path)
         return Fingerprint(self._copies)
 
     def list(self, path: str) -> list[str]:
-        self._observe()
+        self._check_up()
         return sorted(self._directory(path).seen)
 
     def rename(self, source: str, target: str) -> None:
@@ -402,27 +410,28 @@ class SimDisk:
             raise StorageError(f"cannot rename {source}: there is no such file")
         from_directory, from_name = self._parent(source)
         to_directory, to_name = self._parent(target)
-        self._rename("rename", target, _Naming((from_directory, from_name, None), (to_directory, to_name, node)))
+        self._rename("rename", target, _NameChange((from_directory, from_name, None), (to_directory, to_name, node)))
 
     def hard_link(self, source: str, target: str) -> None:
         directory, name = self._parent(target)
         if name in directory.seen:
             raise StorageError(f"cannot link {target}: it exists")
-        self._rename("link", target, _Naming((directory, name, self._file(source))))
+        self._rename("link", target, _NameChange((directory, name, self._file(source))))
 
     def unlink(self, path: str) -> None:
         self._file(path)
-        self._rename("unlink", path, _Naming((*self._parent(path), None)))
+        self._rename("unlink", path, _NameChange((*self._parent(path), None)))
 
     def deferred_free(self, paths: Collection[str]) -> AbstractContextManager[None]:
-        return nullcontext()  # space that comes back late is no other than space that somebody else takes for a while
+        # Space that is freed late looks like a disk that is full for a while, which is simulated already.
+        return nullcontext()
 
     def mkdir(self, path: str) -> None:
         found = self._find(path)
         if isinstance(found, _File):
             raise StorageError(f"cannot create {path}: there is a file")
         if found is None:
-            self._rename("mkdir", path, _Naming((*self._parent(path), _Directory())))
+            self._rename("mkdir", path, _NameChange((*self._parent(path), _Directory())))
 
     def remove_tree(self, path: str) -> None:
         found = self._find(path)
@@ -433,7 +442,7 @@ class SimDisk:
                     self.remove_tree(below)
                 else:
                     self.unlink(below)
-            self._rename("rmdir", path, _Naming((*self._parent(path), None)))
+            self._rename("rmdir", path, _NameChange((*self._parent(path), None)))
 
     def sync_directory(self, path: str) -> None:
         directory = self._directory(path)
@@ -445,21 +454,24 @@ class SimDisk:
         self.operate("sync_directory", path, 0, keep)
 
     def _keep_names(self, directory: _Directory) -> None:
-        """Make the pending changes of names in `directory` durable, and earlier ones of the same names elsewhere: a rename out of it
-        must not be undone by what was done to its target before."""
-        kept: list[_Naming] = []
+        """Make the pending changes of names in `directory` durable, with the earlier changes of the same names
+        elsewhere.
+
+        Otherwise an older pending change of a rename's target could undo that rename in a crash.
+        """
+        kept: list[_NameChange] = []
         names: set[tuple[int, str]] = set()
-        for naming in reversed(self._naming):
-            own = {(id(changed), name) for changed, name, _ in naming.assignments}
-            if naming.touches(directory) or own & names:
-                kept.append(naming)
+        for name_change in reversed(self._name_changes):
+            own = {(id(changed), name) for changed, name, _ in name_change.assignments}
+            if name_change.touches(directory) or own & names:
+                kept.append(name_change)
                 names |= own
-        for naming in reversed(kept):
-            naming.keep()
-            self._naming.remove(naming)
+        for name_change in reversed(kept):
+            name_change.keep()
+            self._name_changes.remove(name_change)
 
     def lock(self, path: str) -> SimLock:
-        self._observe()
+        self._check_up()
         if path in self.locked_elsewhere:
             raise DirectoryInUse(f"the directory is in use by another process (it holds {path})")
         self.locks[path] = self.locks.get(path, 0) + 1
@@ -468,11 +480,11 @@ class SimDisk:
     def free_space(self) -> int:
         return 1 << 40 if self.capacity_bytes is None else max(0, self.capacity_bytes - self._used())
 
-    # What the files use.
+    # Used by `SimFile`
 
     def observe(self, kind: str, path: str) -> None:
-        """Something is read."""
-        self._observe()
+        """Raise the planned read error, if there is one."""
+        self._check_up()
         error, self._next_read_error = self._next_read_error, None
         if error is not None:
             raise error
@@ -480,8 +492,8 @@ class SimDisk:
             raise StorageError(f"cannot {kind} {path}: Input/output error")
 
     def operate(self, kind: str, path: str, grown: int, change: Callable[[], None], offset: int = 0) -> None:
-        """Something is changed: count it, and fail, crash or do it."""
-        self._observe()
+        """Count a modifying operation, and then fail, crash or perform it."""
+        self._check_up()
         self.operations += 1
         self.history.append(f"{kind} {path}")
         if self.before_operation is not None:
@@ -501,13 +513,13 @@ class SimDisk:
             raise Crashed(f"in operation {self.operations}: {kind} {path}", survival)
 
     def change_file(self, file: _File, change: _Change) -> None:
-        """Let the running program see a change, and have it pending."""
+        """Make a change of a file visible and pending."""
         file.see(change)
         file.pending.append(change)
         self._changed[id(file)] = file
 
     def sync_file(self, path: str, file: _File) -> None:
-        """Make what is pending in a file durable."""
+        """Make the pending changes of a file durable."""
 
         def keep() -> None:
             if self.lying:
@@ -521,19 +533,19 @@ class SimDisk:
         try:
             self.operate("sync", path, 0, keep, file.pending[-1].offset if file.pending else 0)
         except StorageError:
-            # The kernel forgets which pages it could not write.
+            # The kernel marks the pages that it failed to write as clean.
             file.pending.clear()
             file.abandoned = True
             raise
 
-    def _observe(self) -> None:
+    def _check_up(self) -> None:
         if self._down:
             raise Crashed("the machine is down")
 
-    def _rename(self, kind: str, path: str, naming: _Naming) -> None:
+    def _rename(self, kind: str, path: str, name_change: _NameChange) -> None:
         def change() -> None:
-            naming.see()
-            self._naming.append(naming)
+            name_change.see()
+            self._name_changes.append(name_change)
 
         self.operate(kind, path, 0, change)
 
@@ -562,21 +574,21 @@ class SimDisk:
     def _lose_names(self, survival: Survival) -> None:
         match survival:
             case Survival.TORN:
-                kept = self._naming[: self._rng.randrange(len(self._naming) + 1)]
+                kept = self._name_changes[: self._rng.randrange(len(self._name_changes) + 1)]
             case Survival.REORDERED:
-                kept = [naming for naming in self._naming if self._rng.random() < 0.5]
+                kept = [name_change for name_change in self._name_changes if self._rng.random() < 0.5]
             case _:
                 kept = []
-        for naming in kept:
-            naming.keep()
-        self._naming.clear()
-        self._forget(self._root)
+        for name_change in kept:
+            name_change.keep()
+        self._name_changes.clear()
+        self._reset_to_durable(self._root)
 
-    def _forget(self, directory: _Directory) -> None:
+    def _reset_to_durable(self, directory: _Directory) -> None:
         directory.seen = dict(directory.durable)
         for node in directory.seen.values():
             if isinstance(node, _Directory):
-                self._forget(node)
+                self._reset_to_durable(node)
 
     def _used(self) -> int:
         used, directories = 0, [self._root]

@@ -1,18 +1,22 @@
-"""A simulated network: connections between processes as `server.peer_transport` makes them, over links that lose, delay and partition.
+"""A simulated network: connections like those of `server.peer_transport`, over links that delay, lose and partition.
 
-What it keeps is what the product's transport promises, and no more. Each process dials every other; what A says to B travels on the
-connection that A dialed. Values of one stream arrive in order, without gaps, until the connection breaks; control overtakes bulk. A
-process is told that another is connected while both directions are open to the same process of it, and that it is not as soon as one
-of them breaks; the two ends may notice that at very different times. Nothing of an older process arrives once a newer one was met.
-Who is no member for a process is a *guest* there: dialed while he is connected, and left alone after.
+It guarantees exactly what the real transport guarantees:
 
-A link that is cut (in one direction or both) delivers nothing: what was sent waits, and arrives when the link is mended, unless the
-connection has been given up by then. A dead machine says nothing; a dead process resets its connections.
+- Each process dials every other. Messages from A to B travel on the connection that A dialed.
+- The messages of one stream arrive in order and without gaps until the connection breaks. Control messages overtake
+  bulk messages.
+- A peer counts as connected while both directions are open to the same process of that peer. The two ends may notice a
+  break at very different times.
+- No message of an older process arrives once a newer process of that node has connected.
+- A peer that is not a member is a *guest*: it is dialed only while its own connection is open.
 
-On top of that, values that the sender marks as *loose* (messages of the core, which may not rely on any transport) are lost,
-duplicated and reordered at random, also across a break.
+A cut link delivers nothing. Messages wait at the cut and arrive when it heals, unless the connection has timed out by
+then. A dead machine is silent, whereas a dead process resets its connections.
 
-The bookkeeping of one end (`_Link`) follows the class of the same name in `server.peer_transport`.
+In addition, messages that the sender marks as *loose* are randomly lost, duplicated and reordered, even across
+reconnections. These are the Raft core's messages, which must not rely on any guarantee of the transport.
+
+`_Link` mirrors the real transport's bookkeeping for one peer.
 """
 
 from __future__ import annotations
@@ -20,6 +24,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Collection
+from functools import partial
 from typing import Protocol
 
 from msgspec import Struct
@@ -30,66 +35,66 @@ from raftkv.sim.env.clock import Schedule
 
 REDIAL_US = (5_000, 500_000)
 SILENCE_US = (3_000_000, 6_000_000)
-"""How long the two ends of a dead connection go on believing in it."""
+"""How long it takes to notice that a silent connection is dead."""
 
 
 class Endpoint(Protocol):
-    """A process, as the network sees it."""
+    """The callbacks of a process that is attached to the network."""
 
     def deliver(self, sender: NodeId, data: bytes) -> None:
-        """`data` has arrived from `sender`."""
+        """Handle `data` from `sender`."""
 
     def peer_connected(self, node: NodeId) -> None:
-        """Both directions to `node` are open."""
+        """Handle that both directions to `node` are now open."""
 
     def peer_disconnected(self, node: NodeId) -> None:
-        """They no longer are."""
+        """Handle that a direction to `node` has broken."""
 
 
 class NetworkFaults(Struct, frozen=True, kw_only=True):
-    """What goes wrong, as probabilities and delays in microseconds. The first three concern loose values only."""
+    """Probabilities of message faults, and delays in microseconds. The first three apply only to loose messages."""
 
     loss: float = 0.0
     duplication: float = 0.0
     reordering: float = 0.0
     refusal: float = 0.0
-    """How often a value is not taken, as when too much waits already."""
+    """The probability that `send` refuses a message, as with a full queue."""
     delay_us: tuple[int, int] = (100, 1_000)
     slow_delay_us: tuple[int, int] = (5_000, 60_000)
     bytes_per_ms: int = 0
-    """How much of a stream a connection carries; 0 for any amount."""
+    """The bandwidth of each stream of a connection; 0 means unlimited."""
 
 
 NO_FAULTS = NetworkFaults()
 
 
 class _Connection:
-    """One direction: what `dialer` says to `acceptor`."""
+    """A one-way connection from `dialer` to `acceptor`."""
 
     def __init__(self, dialer: _Process, acceptor: _Process) -> None:
         self.dialer = dialer
         self.acceptor = acceptor
         self.dead = False
-        """Nothing more arrives."""
+        """Whether the connection has broken and delivers nothing more."""
         self.arrival_us: dict[Stream, int] = {}
         self.held: list[bytes] = []
-        """What has arrived at the cut."""
+        """Messages that wait at a cut link."""
 
 
 class _Link:
-    """Everything that one process knows of another node."""
+    """One process's connections to and from a peer."""
 
     def __init__(self) -> None:
         self.outgoing: _Connection | None = None
         self.incoming: _Connection | None = None
-        self.met: _Process | None = None
+        self.newest: _Process | None = None
         self.connected = False
         self.dialing = False
         self.guest = False
 
 
 class _Process:
-    """A process that listens."""
+    """A running process of a node."""
 
     def __init__(self, node: NodeId, boot: int, endpoint: Endpoint) -> None:
         self.node = node
@@ -107,7 +112,7 @@ class SimNetwork:
         self.faults = faults
         self.fired: Counter[str] = Counter()
         self.overtakes: Callable[[], None] = lambda: None
-        """Told when something small is sent and will arrive before something large that is on its way."""
+        """Called when a control message is sent that will arrive before a bulk message in flight."""
         self._schedule = schedule
         self._rng = rng
         self._names = names
@@ -115,10 +120,10 @@ class SimNetwork:
         self._cut: dict[tuple[NodeId, NodeId], int] = {}
         self._cuts = 0
 
-    # Processes.
+    # Processes
 
     def attach(self, node: NodeId, boot: int, endpoint: Endpoint) -> None:
-        """A process of `node` listens and dials. `boot` grows with each process of the node."""
+        """Let a new process of `node` listen and dial. `boot` must increase with each process of the node."""
         process = _Process(node, boot, endpoint)
         self._processes[node] = process
         for peer in self._names:
@@ -127,7 +132,7 @@ class SimNetwork:
                 self._dial_soon(process, peer, (100, 5_000))
 
     def detach(self, node: NodeId, *, silent: bool) -> None:
-        """The process of `node` is gone. If `silent` its machine is gone too, and the others find out late."""
+        """Remove the process of `node`. With `silent`, its machine has died too, and peers notice only by timeout."""
         process = self._processes.pop(node, None)
         if process is None:
             return
@@ -135,16 +140,16 @@ class SimNetwork:
             for connection in (link.outgoing, link.incoming):
                 if connection is not None:
                     connection.dead = True
-                    self._tell(connection, process, silent=silent)
+                    self._notify_other_end(connection, process, silent=silent)
 
-    def _tell(self, connection: _Connection, gone: _Process, *, silent: bool) -> None:
+    def _notify_other_end(self, connection: _Connection, gone: _Process, *, silent: bool) -> None:
         other = connection.acceptor if connection.dialer is gone else connection.dialer
         cut = self.is_cut(gone.node, other.node)
         delay = self._rng.randint(*SILENCE_US) if silent or cut else self._delay()
         self._schedule.after(delay, lambda: self._notice(connection, other))
 
     def set_peers(self, node: NodeId, peers: Collection[NodeId]) -> None:
-        """For the process of `node` these are the members."""
+        """Set the members that `node` keeps dialing. All other nodes become its guests."""
         process = self._processes[node]
         for peer, link in process.links.items():
             if peer not in peers:
@@ -153,33 +158,31 @@ class SimNetwork:
                 self.seek(node, peer)
 
     def seek(self, node: NodeId, peer: NodeId) -> None:
-        """Let the process of `node` dial `peer`, whether that is a member or not."""
+        """Make `node` dial `peer`, even if that is not a member."""
         process = self._processes[node]
         link = process.links[peer]
         link.guest = False
         if link.outgoing is None:
             self._dial_soon(process, peer)
 
-    # Links.
+    # Links
 
     def cut(self, sender: NodeId, receiver: NodeId, *, reset: bool = False) -> None:
-        """From now on nothing gets from `sender` to `receiver`. With `reset` both ends notice soon."""
+        """Block all traffic from `sender` to `receiver`. With `reset`, both ends notice at once, not by timeout."""
         self._cuts += 1
         number = self._cuts
         self._cut[sender, receiver] = number
         self.fired["cut"] += 1
         for one, other in ((sender, receiver), (receiver, sender)):
             delay = self._delay() if reset else self._rng.randint(*SILENCE_US)
-            self._schedule.after(
-                delay, lambda one=one, other=other: self._give_up(sender, receiver, number, one, other)
-            )  # type: ignore[misc]
+            self._schedule.after(delay, partial(self._time_out, sender, receiver, number, one, other))
 
-    def _give_up(self, sender: NodeId, receiver: NodeId, number: int, one: NodeId, other: NodeId) -> None:
+    def _time_out(self, sender: NodeId, receiver: NodeId, number: int, one: NodeId, other: NodeId) -> None:
         if self._cut.get((sender, receiver)) == number:
             self.break_connection(one, other)
 
     def heal_link(self, sender: NodeId, receiver: NodeId) -> None:
-        """The link works again; what waited at the cut arrives."""
+        """Heal a cut link, and deliver the messages that waited at it."""
         if self._cut.pop((sender, receiver), None) is None:
             return
         process = self._processes.get(sender)
@@ -188,7 +191,7 @@ class SimNetwork:
             self._schedule.after(self._delay(), lambda: self._release(connection))
 
     def _release(self, connection: _Connection) -> None:
-        """What waited at a cut arrives, in order."""
+        """Deliver the messages that waited at a cut, in order."""
         while (
             connection.held
             and self._may_arrive(connection)
@@ -197,16 +200,16 @@ class SimNetwork:
             connection.acceptor.endpoint.deliver(connection.dialer.node, connection.held.pop(0))
 
     def heal(self) -> None:
-        """Every link works again."""
+        """Heal all links."""
         for sender, receiver in list(self._cut):
             self.heal_link(sender, receiver)
 
     def is_cut(self, sender: NodeId, receiver: NodeId) -> bool:
-        """Whether nothing gets from `sender` to `receiver`."""
+        """Return whether traffic from `sender` to `receiver` is blocked."""
         return (sender, receiver) in self._cut
 
     def break_connection(self, sender: NodeId, receiver: NodeId) -> None:
-        """The connection that `sender` dialed to `receiver` breaks: what is under way is lost, and each end notices in its time."""
+        """Break the connection from `sender` to `receiver`, losing messages in flight. Each end notices separately."""
         process = self._processes.get(sender)
         connection = process.links[receiver].outgoing if process is not None else None
         if connection is None or connection.dead:
@@ -218,7 +221,7 @@ class SimNetwork:
             delay = self._rng.randint(20_000, 1_000_000) if late else self._delay()
             self._schedule.after(delay, lambda end=end: self._notice(connection, end))  # type: ignore[misc]
 
-    # One end of a connection.
+    # Connection setup and teardown
 
     def _dial_soon(self, process: _Process, peer: NodeId, delay_us: tuple[int, int] = REDIAL_US) -> None:
         link = process.links[peer]
@@ -241,11 +244,11 @@ class SimNetwork:
     def _accept(self, connection: _Connection) -> None:
         dialer, acceptor = connection.dialer, connection.acceptor
         link = dialer.links[acceptor.node]
-        here = acceptor.links[dialer.node]
+        accepting = acceptor.links[dialer.node]
         newer = (
-            here.met is not None
-            and dialer.boot < here.met.boot
-            and (here.outgoing is not None or here.incoming is not None)
+            accepting.newest is not None
+            and dialer.boot < accepting.newest.boot
+            and (accepting.outgoing is not None or accepting.incoming is not None)
         )
         cut = self.is_cut(dialer.node, acceptor.node) or self.is_cut(acceptor.node, dialer.node)
         if not self._runs(dialer) or not self._runs(acceptor) or newer or cut:
@@ -254,15 +257,15 @@ class SimNetwork:
                 self._dial_soon(dialer, acceptor.node)
             return
         self._schedule.after(self._delay(), lambda: self._welcome(connection))
-        self._meet(acceptor, here, dialer)
-        before, here.incoming = here.incoming, connection
+        self._register_process(acceptor, accepting, dialer)
+        before, accepting.incoming = accepting.incoming, connection
         if before is not None:
-            self._down(acceptor, here, dialer.node)
+            self._down(acceptor, accepting, dialer.node)
             before.dead = True
             self._notice_later(before, before.dialer)
-        if here.outgoing is None:
+        if accepting.outgoing is None:
             self._dial_soon(acceptor, dialer.node, (100, 1_000))
-        self._update(acceptor, here, dialer.node)
+        self._update(acceptor, accepting, dialer.node)
 
     def _welcome(self, connection: _Connection) -> None:
         dialer, acceptor = connection.dialer, connection.acceptor
@@ -275,13 +278,13 @@ class SimNetwork:
             self._notice_later(connection, acceptor)
             self._dial_soon(dialer, acceptor.node)
             return
-        self._meet(dialer, link, acceptor)
+        self._register_process(dialer, link, acceptor)
         link.outgoing = connection
         self._update(dialer, link, acceptor.node)
 
-    def _meet(self, process: _Process, link: _Link, other: _Process) -> None:
-        """`other` is the newest process of its node: connections of any other end."""
-        before, link.met = link.met, other
+    def _register_process(self, process: _Process, link: _Link, other: _Process) -> None:
+        """Record `other` as the newest process of its node, and close the connections to any earlier one."""
+        before, link.newest = link.newest, other
         if before is not None and before is not other:
             for connection in (link.outgoing, link.incoming):
                 if connection is not None:
@@ -292,7 +295,7 @@ class SimNetwork:
         self._schedule.after(self._delay(), lambda: self._notice(connection, end))
 
     def _notice(self, connection: _Connection, end: _Process) -> None:
-        """One end finds out that the connection is gone."""
+        """Let one end notice that the connection has broken."""
         if not self._runs(end):
             return
         other = connection.acceptor if end is connection.dialer else connection.dialer
@@ -321,14 +324,14 @@ class SimNetwork:
     def _runs(self, process: _Process) -> bool:
         return self._processes.get(process.node) is process
 
-    # Values.
+    # Messages
 
     def send(self, sender: NodeId, receiver: NodeId, stream: Stream, data: bytes, *, loose: bool) -> bool:
-        """Send `data`; False when it surely does not leave.
+        """Send `data`. Return False if it was certainly not sent.
 
         Args:
-            stream: which values it keeps its order with.
-            loose: it may also be lost, doubled and overtaken.
+            stream: The stream within which the message keeps its order.
+            loose: Whether the message may also be lost, duplicated or reordered.
         """
         process = self._processes.get(sender)
         link = process.links.get(receiver) if process is not None else None
@@ -377,15 +380,19 @@ class SimNetwork:
         self._schedule.after(at_us - now_us, arrive)
 
     def _may_arrive(self, connection: _Connection) -> bool:
-        here = connection.acceptor
-        return not connection.dead and self._runs(here) and here.links[connection.dialer.node].incoming is connection
+        accepting = connection.acceptor
+        return (
+            not connection.dead
+            and self._runs(accepting)
+            and accepting.links[connection.dialer.node].incoming is connection
+        )
 
     def _arrive_loosely(self, connection: _Connection, data: bytes) -> None:
         dialer, acceptor = connection.dialer, connection.acceptor
 
         def arrive() -> None:
             cut = self.is_cut(dialer.node, acceptor.node)
-            if self._runs(acceptor) and not cut and acceptor.links[dialer.node].met is dialer:
+            if self._runs(acceptor) and not cut and acceptor.links[dialer.node].newest is dialer:
                 acceptor.endpoint.deliver(dialer.node, data)
 
         self._schedule.after(self._rng.randint(*self.faults.slow_delay_us), arrive)

@@ -1,4 +1,4 @@
-"""The random numbers of a simulation, as those of Python's own generator and sooner."""
+"""A faster `random.Random` that draws the same numbers."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import random
 
 
 class FastRandom(random.Random):
-    """A source of random numbers that is asked for whole numbers most of the time."""
+    """A generator with a faster `randint`, which almost every simulated event calls."""
 
     def randint(self, a: int, b: int) -> int:
-        """The number that the base class would give, sooner: at most events something is drawn."""
+        """Return the same number as the base class, with less overhead."""
         width = b - a + 1
         if width < 1:
-            raise ValueError(f"there is nothing between {a} and {b}")
+            raise ValueError(f"empty range from {a} to {b}")
         bits = width.bit_length()
         found = self.getrandbits(bits)
         while found >= width:

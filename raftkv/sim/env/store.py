@@ -1,11 +1,10 @@
-"""A model of the state store, for tests and simulation: what RocksDB promises, and nothing more.
+"""A model of the state store for tests and simulation. It guarantees what RocksDB guarantees, and no more.
 
-It keeps its rows in memory and its flushed rows in one file of a `Disk`, so that the same code that looks after RocksDB's
-directories looks after its own. A crash loses a suffix of the batches that were not flushed, possibly none and possibly all
-(RocksDB flushes when it likes, too), and never a batch out of the middle. It can be told to refuse writes for a while, as RocksDB
-does under load.
+Rows are kept in memory, and flushed rows in one file on a `Disk`, so the code that manages RocksDB's directories also
+manages the model's. A crash loses a suffix of the unflushed batches: possibly none, because RocksDB also flushes on its
+own, and possibly all, but never a batch in the middle. The model can also refuse writes, as RocksDB does under load.
 
-Costs grow with the number of rows; it is not for production.
+Its costs grow with the number of rows, so it is unfit for production.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ _decoder = msgspec.msgpack.Decoder(dict[bytes, bytes])
 
 
 class ModelView:
-    """Rows at one instant."""
+    """A point-in-time view of the rows."""
 
     def __init__(self, rows: dict[bytes, bytes], keys: list[bytes]) -> None:
         self._rows = rows
@@ -66,16 +65,16 @@ class ModelView:
 
 
 class ModelStore(ModelView):
-    """The model.
+    """The model store.
 
     Args:
-        disk: where its flushed rows are.
-        path: its directory there; made if it does not exist.
-        rng: if given, it flushes by itself now and then, and `refusals` of its writes are refused.
-        refusals: the share of writes that are refused with Busy.
+        disk: The disk that holds the flushed rows.
+        path: The store's directory, which is created if it is missing.
+        rng: If given, the store flushes on its own at random, and may refuse writes.
+        refusals: The fraction of writes that are refused with `Busy`.
 
     Raises:
-        StateDamaged: its file is not what was written.
+        StateDamaged: The store's file is corrupt.
     """
 
     def __init__(self, disk: Disk, path: str, rng: Random | None = None, refusals: float = 0.0) -> None:
@@ -86,7 +85,7 @@ class ModelStore(ModelView):
         disk.mkdir(path)
         disk.sync_directory(
             path
-        )  # RocksDB does that, too, when it begins a manifest at each start: a name may not be durable yet
+        )  # RocksDB also syncs its directory at each start, for its new manifest. A name in it may not be durable yet.
         self._flushed = _load(disk, f"{path}/{ROWS_FILE}")
         self._unflushed: list[tuple[Writes, tuple[tuple[bytes, bytes], ...]]] = []
         super().__init__(dict(self._flushed), sorted(self._flushed))
@@ -104,7 +103,7 @@ class ModelStore(ModelView):
     def prepare(self, writes: Writes, clear: Ranges = ()) -> Callable[[], None]:
         return partial(
             self.write, dict(writes), tuple(clear)
-        )  # as they are now: RocksDB has made its batch of them, too
+        )  # Copy the arguments now, as RocksDB does when it builds its write batch.
 
     def view(self) -> ModelView:
         self._check()
@@ -123,14 +122,16 @@ class ModelStore(ModelView):
         _store(self._disk, f"{path}/{ROWS_FILE}", self._rows)
 
     def crash(self, rng: Random) -> None:
-        """Stop as a crash does: some of the batches written since the last flush are lost, the newest first. The store is closed,
-        and what is left is found by opening another one. `unflushed` says then how many were lost."""
+        """Close the store as a crash would, losing a random suffix of the unflushed batches.
+
+        Open a new store to read what is left. Afterwards, `unflushed` is the number of lost batches.
+        """
         self._save(rng.randint(0, len(self._unflushed)))
         self._closed = True
 
     @property
     def unflushed(self) -> int:
-        """How many batches a crash may lose."""
+        """The number of batches that a crash may lose."""
         return len(self._unflushed)
 
     def _save(self, batches: int) -> None:
@@ -140,12 +141,13 @@ class ModelStore(ModelView):
         for writes, clear in self._unflushed[:batches]:
             _apply(flushed, None, writes, clear)
         _store(self._disk, f"{self._path}/{ROWS_FILE}", flushed)
-        self._flushed = flushed  # only now: what a full disk refused has to be flushed another time
+        # Only after the write succeeded: if the disk was full, the batches must be flushed again.
+        self._flushed = flushed
         del self._unflushed[:batches]
 
 
 class ModelEngine:
-    """Makes model stores, for `storage.state.directory`. See `ModelStore` for the arguments."""
+    """Opens model stores for `storage.state.directory`. See `ModelStore` for the arguments."""
 
     def __init__(self, disk: Disk, rng: Random | None = None, refusals: float = 0.0) -> None:
         self._disk = disk
@@ -164,7 +166,7 @@ class ModelEngine:
 
 
 def _apply(rows: dict[bytes, bytes], keys: list[bytes] | None, writes: Writes, clear: Ranges) -> None:
-    """Do one batch to `rows`, and to their sorted `keys`."""
+    """Apply one batch to `rows` and to their sorted `keys`."""
     for start, end in clear:
         for key in [key for key in rows if start <= key < end]:
             del rows[key]

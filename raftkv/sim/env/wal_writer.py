@@ -1,9 +1,9 @@
-"""The thread that writes the log, on simulated time: `storage.wal.writer.WalWriter` with its promises, and a disk that takes its time.
+"""The simulated counterpart of `storage.wal.writer.WalWriter`: the same guarantees, on simulated time.
 
-Everything queued when the writer becomes free goes into one `Wal.write`, which happens at a later moment; that it is durable is told
-later still, in order. Silence seals the log. The space of the next segment is taken ahead; when there is none, that is told, and tried
-again. A full disk keeps the writes queued and is tried again. After any other error nothing is written and nothing is told but the
-error.
+The writes that are queued when the writer becomes free go into one `Wal.write` after a simulated latency. Their
+durability is reported in order, in a later event. An idle log is sealed. Space for the next segment is reserved in
+advance. A full disk is reported and retried while the writes stay queued. After any other error, nothing more is
+written and only that error is reported.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ from raftkv.storage.wal.write_plan import LogWrite
 
 IDLE_US = 50_000
 RETRY_US = 200_000
-MAX_GROUP = 32
+MAX_BATCH_WRITES = 32
 
 Later = Callable[[int, Callable[[], None]], None]
-_Order = LogWrite | Callable[[], None]
+_Job = LogWrite | Callable[[], None]
 
 
 class SimWalWriter:
     """The replica's `DurableLog` in a simulation.
 
     Args:
-        wal: the open log.
-        later: lets something happen after so many microseconds, in the life of this process.
-        latency_us: draws how long the disk takes for the next write.
-        on_persisted, on_error, on_full: as in `WalWriter`; called on the node's loop.
+        wal: The open log.
+        later: Schedules an action after a delay in microseconds, unless the process has died by then.
+        latency_us: Draws the duration of the next write.
+        on_persisted, on_error, on_full: As for `WalWriter`; called on the node's event loop.
     """
 
     def __init__(
@@ -49,11 +49,11 @@ class SimWalWriter:
         self._on_persisted = on_persisted
         self._on_error = on_error
         self._on_full = on_full
-        self._queue: deque[_Order] = deque()
+        self._queue: deque[_Job] = deque()
         self._busy = False
         self._full = False
         self._waited = False
-        """The last round found no space."""
+        """Whether the last attempt to write failed for lack of space."""
         self._retry_due = False
         self._failed: StorageError | None = None
         self._puts = 0
@@ -75,11 +75,11 @@ class SimWalWriter:
     def clear_uncertain_tail(self) -> None:
         self._put(self._wal.clear_uncertain_tail)
 
-    def _put(self, order: _Order) -> None:
+    def _put(self, job: _Job) -> None:
         if self._failed is not None:
             raise StorageError(f"the log is not written any more: {self._failed}")
         self._puts += 1
-        self._queue.append(order)
+        self._queue.append(job)
         self._begin()
 
     def _begin(self) -> None:
@@ -91,25 +91,25 @@ class SimWalWriter:
             return
         self._busy = True
         writes: list[LogWrite] = []
-        while self._queue and len(writes) < MAX_GROUP and isinstance(write := self._queue[0], LogWrite):
+        while self._queue and len(writes) < MAX_BATCH_WRITES and isinstance(write := self._queue[0], LogWrite):
             writes.append(write)
             self._queue.popleft()
-        orders: list[_Order] = [*writes] or [self._queue.popleft()]
-        self._later(self._latency_us(), lambda: self._carry_out(orders))
+        jobs: list[_Job] = [*writes] or [self._queue.popleft()]
+        self._later(self._latency_us(), lambda: self._perform(jobs))
 
-    def _carry_out(self, orders: list[_Order]) -> None:
-        """The disk does what it was given, all of it in one moment."""
-        writes = [order for order in orders if isinstance(order, LogWrite)]
+    def _perform(self, jobs: list[_Job]) -> None:
+        """Perform `jobs` on the WAL, all at one instant of simulated time."""
+        writes = [job for job in jobs if isinstance(job, LogWrite)]
         try:
             if writes:
                 self._wal.write(writes)
-            for order in orders:
-                if not isinstance(order, LogWrite):
-                    order()
+            for job in jobs:
+                if not isinstance(job, LogWrite):
+                    job()
         except DiskFull:
-            self._queue.extendleft(reversed(orders))
+            self._queue.extendleft(reversed(jobs))
             self._waited = True
-            self._tell_full(True)
+            self._report_full(True)
             self._later(RETRY_US, self._retry)
             return
         except StorageError as error:
@@ -129,20 +129,20 @@ class SimWalWriter:
         self._begin()
 
     def _reserve(self) -> None:
-        """See that the space of the next segment is taken, and tell when that changes."""
+        """Reserve space for the next segment, and report when the disk becomes full or has space again."""
         if self._failed is not None:
             return
         try:
             self._wal.reserve()
         except DiskFull:
-            self._tell_full(True)
+            self._report_full(True)
             if not self._retry_due:
                 self._retry_due = True
                 self._later(RETRY_US, self._reserve_again)
         except StorageError as error:
             self._fail(error)
         else:
-            self._tell_full(False)
+            self._report_full(False)
 
     def _reserve_again(self) -> None:
         self._retry_due = False
@@ -156,7 +156,7 @@ class SimWalWriter:
         self._failed = error
         self._later(0, lambda: self._on_error(error))
 
-    def _tell_full(self, full: bool) -> None:
+    def _report_full(self, full: bool) -> None:
         if full != self._full:
             self._full = full
             self._later(0, lambda: self._on_full(full))

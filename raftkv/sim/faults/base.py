@@ -1,8 +1,8 @@
-"""What all kinds of faults share: whom they may hit, how they are undone, and what a node that died does next.
+"""What all fault kinds share: choosing a victim, undoing a fault, crashing at a disk operation, and restarting.
 
-A storm does only what the design promises to survive. At any time the nodes that have lost something (a wiped directory, a lost state, a
-log with an end that cannot be judged) are at most a minority. What they lost was acknowledged by others, too. Where the members change,
-`sim.faults.budget` says what a minority is.
+The simulator injects only what the design promises to survive. A node is *impaired* while it has lost data: its
+directory, its state, or possibly the tail of its log. At most a minority is impaired at any time, so everything
+acknowledged survives on another node. When the membership changes, `sim.faults.budget` defines that minority.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from raftkv.sim.swarm import Swarm
 from raftkv.sim.trace import Trace
 
 RESTARTS_MS = ((1, 50), (100, 1_500), (500, 4_000))
-"""How long a dead node stays down: one of these ranges."""
+"""A dead node stays down for a time drawn from one of these ranges."""
 
 
 class FaultContext:
-    """The surroundings of the faults of one cluster. Each fault brings the random stream `rng` of its firing."""
+    """The cluster as the fault functions see it. Every fault passes its own random stream as `rng`."""
 
     def __init__(
         self,
@@ -47,41 +47,41 @@ class FaultContext:
         self.probes = probes
         self.ended = False
         self.pending_point_crashes: deque[random.Random] = deque()
-        """For each node that is to be crashed at the point that the seed aims at: what decides about its crash."""
+        """One random stream for each crash that waits for a node to reach the target failure point."""
         self._seed = seed
         self._cut_off: set[str] = set()
         self.left_out: set[str] = set()
-        """Who is of no use to the core, and does not come back before everything is healed."""
+        """The nodes outside the core. They do not restart until everything is healed."""
         self._before = POINTS[swarm.target].before if swarm.target else ""
         self._primed: dict[str, int] = {}
-        """Nodes that have died before the point, and in which life, so that the next one comes to it."""
+        """The start count at which each node last crashed at `Point.before`. Its next process can reach the target."""
         self.budget = FaultBudget(machines, machines[0].world.checker) if swarm.spares else None
         for machine in machines:
             machine.died = self._died
-            machine.ask_crash = self._crashes
+            machine.ask_crash = self._crash_in_operation
 
     @property
     def nodes(self) -> list[SimNode]:
-        """The machines that are in use."""
+        """The machines that are in use, that is, not spare."""
         return [machine for machine in self.machines if not machine.spare]
 
     @property
     def has_formed(self) -> bool:
-        """Whether the cluster has."""
+        """Whether the cluster has formed."""
         return self.machines[0].world.checker.formed
 
     @property
     def member_names(self) -> set[str]:
-        """The members, as far as a configuration says so that is committed; nobody before the cluster has formed."""
+        """The members of the newest committed configuration; empty until the cluster has formed."""
         return {member.id for member in self.machines[0].world.checker.members}
 
     def fired(self, who: SimNode | str, kind: str, *facts: object) -> None:
-        """A fault of this kind happens now."""
+        """Count and trace a fault of this kind."""
         self.trace.faults[kind] += 1
         self.trace.note(who if isinstance(who, str) else who.name, f"FAULT {kind}", *facts)
 
     def corrupt(self, node: SimNode, kind: str, path: str, offset: int, rng: random.Random, mask: int = 0x10) -> bool:
-        """The byte at `offset` changes where it lies, in the bits of `mask`; or its block cannot be read any more, and True is returned."""
+        """Corrupt `path` at `offset`: flip the bits in `mask`, or make the block unreadable and return True."""
         unreadable = rng.random() < self.swarm.unreadable
         if unreadable:
             self.fired(node, kind, path, "at", offset, "which cannot be read")
@@ -92,7 +92,7 @@ class FaultContext:
         return unreadable
 
     def undo(self, rng: random.Random, delay_ms: tuple[int, int], action: Callable[[], None]) -> None:
-        """Let `action` end a fault later, unless the end of the storm has done that."""
+        """Run `action` after a random delay, unless the fault phase has ended by then."""
 
         def act() -> None:
             if not self.ended:
@@ -101,7 +101,7 @@ class FaultContext:
         self.schedule.after(rng.randint(*delay_ms) * 1_000, act)
 
     def pick_victim(self, rng: random.Random) -> SimNode:
-        """A node: often the one that leads."""
+        """Return a random node, with a bias towards the leader."""
         if rng.random() < 0.4:
             leading = [node for node in self.nodes if node.serves and node.replica.role == "leader"]
             if leading:
@@ -109,28 +109,31 @@ class FaultContext:
         return rng.choice(self.nodes)
 
     def pick_impairable(self, rng: random.Random) -> SimNode | None:
-        """A node that runs and may lose something; often one that has lost something already."""
+        """Return a running node that may lose data, preferably one that is impaired already, or None."""
         impaired = [node for node in self.nodes if node.alive and node.impaired]
         node = rng.choice(impaired) if impaired and rng.random() < 0.7 else self.pick_victim(rng)
         return node if node.alive and self.may_impair(node) else None
 
     def may_impair(self, victim: SimNode) -> bool:
-        """Whether a majority is still whole when `pick_victim` has lost something."""
+        """Return whether a majority stays intact if `victim` loses data."""
         if self.budget is not None and self.has_formed:
             return self.budget.may_lose(victim.name)
         impaired = {node.name for node in self.nodes if node.impaired}
         return len(impaired | {victim.name}) <= (len(self.nodes) - 1) // 2
 
     def survival(self, node: SimNode, rng: random.Random) -> Survival:
-        """What becomes of what is not durable when the power of `node` fails. A log may end so that nobody can judge it only when the
-        cluster has formed: until then it needs every node, and a node that doubts its log does not vote."""
+        """Draw what happens to the unsynced data of `node` in a power failure.
+
+        A torn write can leave the log tail uncertain, and such a node does not vote. Forming a cluster needs every
+        node's vote, so writes are torn only after the cluster has formed.
+        """
         kinds = [Survival.LOST, Survival.REORDERED]
         if self.has_formed and self.may_impair(node):
             kinds.append(Survival.TORN)
         return rng.choice(kinds)
 
-    def _crashes(self, node: SimNode, kind: str, path: str, offset: int) -> Survival | None:
-        """Whether `node` dies in this operation of its disk."""
+    def _crash_in_operation(self, node: SimNode, kind: str, path: str, offset: int) -> Survival | None:
+        """Return what survives if `node` is to crash in this disk operation, or None if it is not."""
         if self.ended:
             return None
         rng: random.Random | None = None
@@ -154,7 +157,7 @@ class FaultContext:
         return Survival.CLEAN if rng.random() < 0.2 else self.survival(node, rng)
 
     def _died(self, node: SimNode) -> None:
-        """A node's life has ended, whatever the reason: there will be another."""
+        """Schedule the restart of a node whose process has ended for any reason."""
         rng = stream(self._seed, "restart", node.name, node.start_count)
         hurry = self.swarm.target and rng.random() < 0.85
         delay_ms = rng.randint(*(RESTARTS_MS[0] if hurry else rng.choice(RESTARTS_MS)))

@@ -1,4 +1,4 @@
-"""Where the log on a simulated disk may rot."""
+"""Finds the places in a simulated node's WAL where corruption may be injected."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftkv.storage.wal.segment import ScannedBatch, SegmentScan, read_header, s
 
 
 def wal_batches(disk: SimDisk) -> list[tuple[str, ScannedBatch, bool]]:
-    """The sound groups of the log on `disk`: the file, the group, and whether something behind it tells that it was durable."""
+    """Return (path, batch, durable) for each intact WAL batch. `durable` means that later data proves it was synced."""
     found: list[tuple[str, ScannedBatch, bool]] = []
     for listed in load_manifest(disk, MANIFEST_PATH).segments if disk.exists(MANIFEST_PATH) else ():
         path = segment_path(LOG_DIRECTORY, listed.id)
@@ -26,17 +26,17 @@ def wal_batches(disk: SimDisk) -> list[tuple[str, ScannedBatch, bool]]:
 
 
 def repairable_ranges(disk: SimDisk) -> list[tuple[str, int, int]]:
-    """Where a log may rot so that it can be repaired, or does not need to be: (file, begin, end) of groups that hold a row of entries
-    and were durable."""
-    stretches: list[tuple[str, int, int]] = []
+    """Return the byte ranges (path, begin, end) in which corruption is repairable or harmless.
+
+    These are the records of durable WAL batches that hold only consecutive entries.
+    """
+    ranges: list[tuple[str, int, int]] = []
     for path, group, durable in wal_batches(disk):
         records = [located.record for located in group.records]
-        row = all(
+        consecutive = all(
             record.type == RecordType.ENTRY and record.index == records[0].index + n for n, record in enumerate(records)
         )
-        if durable and row:
+        if durable and consecutive:
             last = group.records[-1]
-            stretches.append(
-                (path, group.records[0].offset, last.offset + RECORD_HEADER_BYTES + len(last.record.payload))
-            )
-    return stretches
+            ranges.append((path, group.records[0].offset, last.offset + RECORD_HEADER_BYTES + len(last.record.payload)))
+    return ranges

@@ -1,8 +1,8 @@
-"""Faults of disks: slow ones, failing ones, full ones, and bytes that change where they lie.
+"""Disk faults: slowness, I/O errors, lack of space, lost data and corruption.
 
-What has rotted is found when it is read. Where the product repairs it (a slot of the hard state, a copy of the identity, the state
-store, a snapshot on its way) nobody has to do anything. Where it refuses to start, an operator does what the message says: the
-directory is moved away, and the node comes back with an empty one.
+A node detects corruption when it reads the data. It repairs a hard state slot, a copy of the identity, the state store
+or a snapshot in transit by itself. If it refuses to start, the simulated operator follows the error message: the
+directory is moved away and the node restarts with an empty one.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from raftkv.storage.wal.hard_state import HARD_STATE_PATH, SLOT_BYTES
 from raftkv.storage.wal.replay import MANIFEST_PATH
 
 _SLOT_READ_BYTES = 24
-"""Of a slot of the hard state, so much is surely read."""
+"""The prefix of a hard state slot that is always read, so corruption there is always detected."""
 
 
 def slow_disk(context: FaultContext, rng: random.Random) -> None:
-    """Each write takes long."""
+    """Make every write of a node slow for a while."""
     _slow_down(context, rng, "slow_disk", (100, 3_000))
 
 
 def hung_disk(context: FaultContext, rng: random.Random) -> None:
-    """Each write takes longer than an election."""
+    """Make every write of a node take longer than an election timeout, for a while."""
     _slow_down(context, rng, "hung_disk", (100, 2_000))
 
 
@@ -41,7 +41,7 @@ def _slow_down(context: FaultContext, rng: random.Random, kind: str, lasts_ms: t
 
 
 def disk_error(context: FaultContext, rng: random.Random) -> None:
-    """One of the next operations that change something fails."""
+    """Make one of a node's next modifying disk operations fail."""
     node = context.pick_victim(rng)
     if node.alive:
         context.fired(node, "disk_error")
@@ -50,7 +50,7 @@ def disk_error(context: FaultContext, rng: random.Random) -> None:
 
 
 def read_error(context: FaultContext, rng: random.Random) -> None:
-    """The next thing that is read cannot be; perhaps at the next start."""
+    """Make a node's next disk read fail, in half of the cases during a restart."""
     node = context.pick_victim(rng)
     if node.alive:
         context.fired(node, "read_error")
@@ -61,7 +61,7 @@ def read_error(context: FaultContext, rng: random.Random) -> None:
 
 
 def full_disk(context: FaultContext, rng: random.Random) -> None:
-    """There is no space for a while, or little."""
+    """Leave a node with little or no free space for a while."""
     node = context.pick_victim(rng)
     if node.disk.capacity_bytes is None:
         context.fired(node, "full_disk")
@@ -71,7 +71,7 @@ def full_disk(context: FaultContext, rng: random.Random) -> None:
 
 
 def lose_state(context: FaultContext, rng: random.Random) -> None:
-    """The state store of a node is gone."""
+    """Kill a node and delete its state store."""
     node = context.pick_impairable(rng)
     if node is not None and node.disk.exists("state"):
         context.fired(node, "lose_state")
@@ -82,7 +82,7 @@ def lose_state(context: FaultContext, rng: random.Random) -> None:
 
 
 def wipe(context: FaultContext, rng: random.Random) -> None:
-    """A node comes back with an empty directory, and perhaps dies once more while it fills it."""
+    """Restart a node with an empty directory, and possibly crash it again while it fills that directory."""
     node = context.pick_impairable(rng)
     if node is not None:
         context.fired(node, "wipe")
@@ -93,8 +93,10 @@ def wipe(context: FaultContext, rng: random.Random) -> None:
 
 
 def restore(context: FaultContext, rng: random.Random) -> None:
-    """A running node's disk is copied, and the copy is put back later: file by file, which the node has to notice, or as an image of the
-    machine, which the operator declares."""
+    """Copy a running node's disk, and restore the copy later.
+
+    The node must detect a file-by-file restore by itself. A restored disk image is declared by the operator.
+    """
     node = context.pick_victim(rng)
     if not (node.serves and context.has_formed) or node.impaired or node.faulty_disk:
         return
@@ -114,15 +116,18 @@ def restore(context: FaultContext, rng: random.Random) -> None:
 
 
 def corrupt_log(context: FaultContext, rng: random.Random) -> None:
-    """Up to three bytes of a log rot while its node is down. The other nodes have what was there, if it still counts; before the cluster
-    has formed, which takes every node, there may be no other copy, and a node in repair then waits for its operator. A block that cannot be
-    read may have held several groups, or the header of a segment: then the node refuses to start."""
+    """Kill a node and corrupt up to 3 bytes of its log.
+
+    Other nodes have copies of all committed entries. Before the cluster has formed there may be no other copy and the
+    repair would wait for an operator, so nothing is corrupted then. An unreadable block may cover several WAL batches
+    or a segment header, in which case the node refuses to start.
+    """
     node = context.pick_impairable(rng)
     if node is None or not node.world.checker.formed:
         return
     node.kill()
-    stretches = repairable_ranges(node.disk)
-    for path, begin, end in rng.sample(stretches, min(len(stretches), rng.randint(1, 3))):
+    ranges = repairable_ranges(node.disk)
+    for path, begin, end in rng.sample(ranges, min(len(ranges), rng.randint(1, 3))):
         node.unrecoverable |= context.corrupt(
             node, "rot_log", path, rng.randrange(begin, end), rng, 1 << rng.randrange(8)
         )
@@ -130,7 +135,7 @@ def corrupt_log(context: FaultContext, rng: random.Random) -> None:
 
 
 def corrupt_hard_state(context: FaultContext, rng: random.Random) -> None:
-    """One slot of the hard state rots while the node is down. The other one holds the same."""
+    """Kill a node and corrupt one slot of its hard state. The other slot holds the same value."""
     node = context.pick_victim(rng)
     if node.alive:
         slot = rng.randrange(2)
@@ -140,7 +145,7 @@ def corrupt_hard_state(context: FaultContext, rng: random.Random) -> None:
 
 
 def corrupt_identity(context: FaultContext, rng: random.Random) -> None:
-    """One copy of the identity rots while the node is down."""
+    """Kill a node and corrupt one copy of its identity."""
     node = context.pick_victim(rng)
     if node.alive:
         path = rng.choice(IDENTITY_PATHS)
@@ -148,7 +153,7 @@ def corrupt_identity(context: FaultContext, rng: random.Random) -> None:
 
 
 def corrupt_manifest(context: FaultContext, rng: random.Random) -> None:
-    """The manifest of the log rots while the node is down: it refuses to start, and its directory is moved away."""
+    """Kill a node and corrupt its WAL manifest. It refuses to start, and its directory is moved away."""
     node = context.pick_impairable(rng)
     if node is not None:
         _kill_and_corrupt(
@@ -158,7 +163,7 @@ def corrupt_manifest(context: FaultContext, rng: random.Random) -> None:
 
 
 def corrupt_state(context: FaultContext, rng: random.Random) -> None:
-    """The state store rots while the node is down: it is set aside, and had again from the log or from another node."""
+    """Kill a node and corrupt its state store. It sets the store aside and rebuilds it from its log or a peer."""
     node = context.pick_impairable(rng)
     if node is None:
         return
@@ -178,6 +183,6 @@ def _kill_and_corrupt(
 
 
 def corrupt_snapshot(context: FaultContext, rng: random.Random) -> None:
-    """The next snapshot that this node sends or receives rots meanwhile."""
+    """Corrupt the next snapshot that a node sends or receives, during the transfer."""
     node = rng.choice(context.nodes)
     node.corrupt_next_snapshot = lambda path, offset: context.corrupt(node, "rot_snapshot", path, offset, rng)

@@ -1,8 +1,8 @@
-"""What operators do to the membership in a storm: nodes join, are removed, replaced, promoted and demoted, several at once too.
+"""Membership changes by simulated operators: join, remove, replace, promote, demote, and several at once.
 
-They ask whoever believes that it leads, and as careful ones do: a change is proposed only if the cluster can go on with it, whatever else
-the storm may do (`sim.faults.budget`). Most of the machines are in use at first, and a machine whose node was removed takes the next one that
-joins, with another directory and under the same name.
+An operator asks any node that believes that it is the leader. Operators are careful: they propose a change only if the
+new configuration keeps an intact quorum (`sim.faults.budget`). The machine of a removed node becomes spare, and a later
+join reuses it with the same name and an empty directory.
 """
 
 from __future__ import annotations
@@ -21,20 +21,20 @@ from raftkv.sim.faults.disk import wipe
 from raftkv.sim.node import SimNode
 
 STANDBYS = 0.35
-"""The share of nodes that join without wanting a vote."""
+"""The fraction of joining nodes that become standbys."""
 
 TRIES = 8
-"""How often an operator asks for a change that is not possible at the time."""
+"""How often an operator tries a change that is not possible at the moment."""
 
-LEAST_VOTERS = (1, 3, 3, 4)
-"""How many voters an operator wants to keep: one of these."""
+MIN_VOTERS = (1, 3, 3, 4)
+"""Each change draws from these the minimum number of voters to keep."""
 
-PATIENCE = 20
-"""The same for one who waits for a node to come back."""
+REPLACE_TRIES = 20
+"""The number of tries for a replacement, which must wait for the wiped node to restart."""
 
 
 def join(context: FaultContext, rng: random.Random) -> None:
-    """A new node joins the cluster, by way of one of its members."""
+    """Start a new node on a spare machine. It joins through one of the members."""
     spare = [machine for machine in context.machines if machine.spare]
     if spare and context.has_formed:
         node = rng.choice(spare)
@@ -46,7 +46,7 @@ def join(context: FaultContext, rng: random.Random) -> None:
 
 
 def remove(context: FaultContext, rng: random.Random) -> None:
-    """One or two members are removed, dead or alive, often the leader."""
+    """Remove one or two members, dead or alive, often including the leader."""
 
     def change(raft: Raft) -> Change:
         nodes = raft.view.nodes
@@ -57,29 +57,29 @@ def remove(context: FaultContext, rng: random.Random) -> None:
 
 
 def replace(context: FaultContext, rng: random.Random) -> None:
-    """A node that has come back without its data takes the place of the one that it was; if there is none, one loses its data first."""
+    """Replace a member by its wiped successor. If no member is wiped, wipe one first."""
     if context.has_formed:
         members = context.member_names
         if not any(node.wiped and node.name in members for node in context.nodes):
             wipe(context, rng)
-        _ask(context, rng, "replace", _successors, PATIENCE)
+        _ask(context, rng, "replace", _successors, REPLACE_TRIES)
 
 
 def promote(context: FaultContext, rng: random.Random) -> None:
-    """A standby is to vote."""
+    """Promote a standby to a voter."""
     _ask(context, rng, "promote", lambda raft: Change(voters=_some(rng, raft.configuration.standbys)))
 
 
 def demote(context: FaultContext, rng: random.Random) -> None:
-    """A voter becomes a standby."""
+    """Demote a voter to a standby."""
     _ask(context, rng, "demote", lambda raft: Change(standbys=_some(rng, raft.configuration.voters)))
 
 
 def reshape(context: FaultContext, rng: random.Random) -> None:
-    """Several members change what they are, all at once."""
+    """Change the roles of several members in one change."""
 
     def change(raft: Raft) -> Change:
-        named = {member.id: member for member in _strangers(raft)}
+        named = {member.id: member for member in _new_incarnations(raft)}
         roles: dict[str, list[Member]] = {"voters": [], "joining": [], "standbys": [], "removed": []}
         for name in raft.view.nodes:
             if rng.random() < 0.5:
@@ -93,11 +93,11 @@ def reshape(context: FaultContext, rng: random.Random) -> None:
             removed=tuple(member.id for member in roles["removed"]),
         )
 
-    _ask(context, rng, "reshape", change)  # which replaces, too
+    _ask(context, rng, "reshape", change)  # This also replaces wiped members.
 
 
 def allow_leases(context: FaultContext) -> None:
-    """Have leaders read by leases: again and again, until all nodes know of it."""
+    """Enable lease reads. Retry every 100 ms, because a proposal may be lost with its leader."""
     for node in _leading(context):
         if not node.replica.raft.configuration.lease_reads:
             node.run(lambda node=node: _allow_leases(node))  # type: ignore[misc]
@@ -111,8 +111,10 @@ def _allow_leases(node: SimNode) -> None:
 
 
 def handle_orphans(context: FaultContext) -> None:
-    """Nodes that know no member that answers cannot find out what has become of them. One that has never had a log is started again, to
-    join by way of another member; one that was removed is thrown away."""
+    """Restart or retire the non-members that know no reachable member and so cannot learn their status.
+
+    A node without a log restarts and joins through another member. A removed node becomes a spare machine.
+    """
     members = context.member_names
     silent = {
         node.name for node in context.nodes if node.name in context.left_out and node.disk_slowdown != "slow_disk"
@@ -130,8 +132,8 @@ def _some(rng: random.Random, names: tuple[str, ...]) -> tuple[Member, ...]:
     return (Member(rng.choice(names)),) if names else ()
 
 
-def _strangers(raft: Raft) -> tuple[Member, ...]:
-    """Nodes that have come under the names of members, with other directories."""
+def _new_incarnations(raft: Raft) -> tuple[Member, ...]:
+    """Return the nodes that have a member's name but another incarnation."""
     return tuple(
         Member(name, peer.incarnation)
         for name, peer in sorted(raft.progress().items())
@@ -140,12 +142,12 @@ def _strangers(raft: Raft) -> tuple[Member, ...]:
 
 
 def _successors(raft: Raft) -> Change:
-    """Each of them takes the place of the one that had its name, with a vote or without."""
+    """Return the change that gives each new incarnation the role of the member whose name it has."""
     standbys = raft.configuration.standbys
-    strangers = _strangers(raft)
+    successors = _new_incarnations(raft)
     return Change(
-        joining=tuple(member for member in strangers if member.id not in standbys),
-        standbys=tuple(member for member in strangers if member.id in standbys),
+        joining=tuple(member for member in successors if member.id not in standbys),
+        standbys=tuple(member for member in successors if member.id in standbys),
     )
 
 
@@ -156,8 +158,8 @@ def _leading(context: FaultContext) -> list[SimNode]:
 def _ask(
     context: FaultContext, rng: random.Random, kind: str, change: Callable[[Raft], Change], tries: int = TRIES
 ) -> None:
-    """Have a leader begin the change that `change` makes of what it knows. When there is none, or it cannot, ask again soon."""
-    least = rng.choice(LEAST_VOTERS)
+    """Ask a leader to propose `change(raft)`. Retry shortly if there is no leader or it refuses."""
+    least = rng.choice(MIN_VOTERS)
 
     def again(left: int) -> None:
         if left:
@@ -175,8 +177,10 @@ def _ask(
 
 
 def _propose(context: FaultContext, node: SimNode, kind: str, change: Callable[[Raft], Change], least: int) -> bool:
-    """Propose it at `node`, unless a careful operator would not, or wants to keep at least so many voters. Whether it has begun. A node
-    that was paused may only come to it when the storm is over, and who must do without the others has been chosen."""
+    """Propose the change at `node`, unless it is unsafe or leaves fewer than `least` voters. Return whether it began.
+
+    A paused node may get here after the fault phase. It must not propose then, because the core has been chosen.
+    """
     raft, members = node.replica.raft, context.budget
     if members is None or context.ended or raft.role is not Role.LEADER:
         return False

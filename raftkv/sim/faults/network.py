@@ -1,4 +1,4 @@
-"""Faults of the network that come and go. What may befall any single message is in `sim.env.network`."""
+"""Temporary faults of network links. Faults of single messages are in `sim.env.network`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ LASTS_MS = (50, 4_000)
 
 
 def partition(context: FaultContext, rng: random.Random) -> None:
-    """Two sides do not hear each other."""
+    """Split the nodes into two sides that cannot reach each other."""
     side = {node.name for node in context.nodes if rng.random() < 0.5}
     reset = rng.random() < 0.3
     links = [
@@ -26,7 +26,7 @@ def partition(context: FaultContext, rng: random.Random) -> None:
 
 
 def one_way(context: FaultContext, rng: random.Random) -> None:
-    """One node does not hear another, which hears it."""
+    """Cut the link between two nodes in one direction only."""
     if len(context.nodes) > 1:
         one, other = rng.sample([node.name for node in context.nodes], 2)
         context.fired(one, "one_way", "to", other)
@@ -34,7 +34,7 @@ def one_way(context: FaultContext, rng: random.Random) -> None:
 
 
 def partial(context: FaultContext, rng: random.Random) -> None:
-    """Two nodes do not hear each other, and the others hear both."""
+    """Cut the link between two nodes, both of which still reach all others."""
     if len(context.nodes) > 2:
         one = context.pick_victim(rng).name
         other = rng.choice([node.name for node in context.nodes if node.name != one])
@@ -46,7 +46,7 @@ def partial(context: FaultContext, rng: random.Random) -> None:
 
 
 def reset(context: FaultContext, rng: random.Random) -> None:
-    """A connection breaks."""
+    """Reset one connection."""
     if len(context.nodes) > 1:
         one, other = rng.sample([node.name for node in context.nodes], 2)
         context.fired(one, "reset", "to", other)
@@ -57,8 +57,8 @@ def _cut(context: FaultContext, rng: random.Random, links: list[tuple[NodeId, No
     for one, other in links:
         context.network.cut(one, other, reset=reset)
 
-    def heal_link() -> None:
+    def heal() -> None:
         for one, other in links:
             context.network.heal_link(one, other)
 
-    context.undo(rng, LASTS_MS, heal_link)
+    context.undo(rng, LASTS_MS, heal)

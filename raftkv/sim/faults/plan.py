@@ -1,8 +1,7 @@
-"""Which faults a storm brings, and when: a plan that can be thinned out.
+"""The fault plan of a seed: which faults are injected, and when.
 
-A *firing* is one fault at one time. Its number, with the seed, names a random stream of its own, from which its time and every choice
-that it makes are drawn. So leaving firings out changes nothing about the others, and a plan that breaks something can be reduced to
-the firings that it takes (`sim.shrink`).
+The seed and a fault's number name the random streams from which that fault draws its time and all its choices. Leaving
+out some faults therefore changes nothing about the others, which lets `sim.shrink` reduce a failing plan.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from raftkv.sim.swarm import Rates
 
 
 class PlannedFault(Struct, frozen=True):
-    """One fault. `at_ms` counts from the beginning of the storm."""
+    """One fault of a plan. `at_ms` counts from the start of the fault phase."""
 
     number: int
     kind: str
@@ -24,18 +23,17 @@ class PlannedFault(Struct, frozen=True):
 
 
 def stream(seed: int, *names: object) -> random.Random:
-    """A random stream that is a function of the seed and of what it is for."""
+    """Return a random stream that depends only on `seed` and `names`."""
     return random.Random("/".join(map(str, (seed, *names))))
 
 
 def choices(seed: int, planned: PlannedFault) -> random.Random:
-    """The stream from which a firing draws its choices."""
+    """Return the stream from which a planned fault draws its choices."""
     return stream(seed, "firing", planned.number, "choices")
 
 
 def draw_plan(seed: int, rates: Rates, fault_phase_ms: int) -> tuple[PlannedFault, ...]:
-    """The firings of a storm that is `fault_phase_ms` long, in the order of their time. Each kind comes as often as a process without memory
-    that has the rate of that kind."""
+    """Draw the faults of a fault phase, sorted by time. Each kind is a Poisson process with the mean in `rates`."""
     planned_faults: list[PlannedFault] = []
     for kind in rates.__struct_fields__:
         mean_ms: int = getattr(rates, kind)
@@ -51,13 +49,13 @@ def draw_plan(seed: int, rates: Rates, fault_phase_ms: int) -> tuple[PlannedFaul
 
 
 class PlanSubset(Struct, frozen=True):
-    """A part of a plan: only the firings `keep` (None: all), and nothing after `fault_phase_ms` (None: the whole storm)."""
+    """Selects the faults whose numbers are in `keep` and that come before `fault_phase_ms`. None means no limit."""
 
     keep: tuple[int, ...] | None = None
     fault_phase_ms: int | None = None
 
     def of(self, planned_faults: Collection[PlannedFault]) -> tuple[PlannedFault, ...]:
-        """What is left of `planned_faults`."""
+        """Return the selected faults."""
         kept = None if self.keep is None else set(self.keep)
         return tuple(
             planned

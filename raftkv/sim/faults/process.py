@@ -1,4 +1,4 @@
-"""Faults of processes, machines and clocks, and what operators do at awkward times."""
+"""Faults of processes, machines and clocks, and operator actions at inconvenient times."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from raftkv.sim.faults.base import FaultContext
 from raftkv.sim.node import SimNode
 
 DOWN_JUMP = 0.15
-"""The share of clock steps that happen while the whole cluster is down."""
+"""The fraction of clock steps that happen while the whole cluster is down."""
 YEAR_MS = 365 * 86_400_000
 
 
 def kill(context: FaultContext, rng: random.Random) -> None:
-    """A process dies at once."""
+    """Kill a node's process."""
     node = context.pick_victim(rng)
     if node.alive:
         context.fired(node, "kill")
@@ -24,7 +24,7 @@ def kill(context: FaultContext, rng: random.Random) -> None:
 
 
 def power(context: FaultContext, rng: random.Random) -> None:
-    """The power of a machine fails."""
+    """Cut the power of one machine."""
     node = context.pick_victim(rng)
     if node.alive:
         survival = context.survival(node, rng)
@@ -33,7 +33,7 @@ def power(context: FaultContext, rng: random.Random) -> None:
 
 
 def blackout(context: FaultContext, rng: random.Random) -> None:
-    """The power of all machines fails at once."""
+    """Cut the power of all machines at once."""
     context.fired("all", "blackout")
     for node in context.nodes:
         survival = rng.choice((Survival.LOST, Survival.REORDERED))
@@ -42,7 +42,7 @@ def blackout(context: FaultContext, rng: random.Random) -> None:
 
 
 def crash_in_operation(context: FaultContext, rng: random.Random) -> None:
-    """A node dies in the middle of one of its next operations on the disk, or of those of its next start."""
+    """Crash a node in one of its next disk operations, possibly during a restart."""
     node = context.pick_victim(rng)
     if node.alive and node.crash_in is None:
         node.crash_in = rng.randint(1, 40), rng
@@ -51,12 +51,12 @@ def crash_in_operation(context: FaultContext, rng: random.Random) -> None:
 
 
 def crash_at_point(context: FaultContext, rng: random.Random) -> None:
-    """The next node that reaches the failure point that the seed aims at dies there."""
+    """Crash the next node that reaches the seed's target failure point."""
     context.pending_point_crashes.append(rng)
 
 
 def pause(context: FaultContext, rng: random.Random) -> None:
-    """A process stands still for a while."""
+    """Suspend a node's process for a while."""
     node = context.pick_victim(rng)
     if node.alive and not node.paused:
         context.fired(node, "pause")
@@ -65,7 +65,7 @@ def pause(context: FaultContext, rng: random.Random) -> None:
 
 
 def transfer(context: FaultContext, rng: random.Random) -> None:
-    """An operator has the leadership handed over."""
+    """Request a leadership transfer."""
     for node in context.nodes:
         if node.serves and node.replica.role == "leader":
             context.fired(node, "transfer")
@@ -74,7 +74,7 @@ def transfer(context: FaultContext, rng: random.Random) -> None:
 
 
 def compact(context: FaultContext, rng: random.Random) -> None:
-    """A node cuts its log now, whatever its size."""
+    """Make a node compact its log now, whatever its size."""
     node = context.pick_victim(rng)
     if node.serves:
         context.fired(node, "compact")
@@ -82,9 +82,11 @@ def compact(context: FaultContext, rng: random.Random) -> None:
 
 
 def diverge(context: FaultContext, rng: random.Random) -> None:
-    """A machine computes something else than the others at the next entry that it applies, as with a bug that does not always show, or
-    with a bit that flips in memory. Once: what follows from that is wrong, too, until the state is replaced. The nodes that are right stay
-    a majority, so it does not happen to one that is about to be a member."""
+    """Make a node compute a wrong state for its next entry, as a nondeterministic bug or a bit flip in memory would.
+
+    The state stays wrong until it is replaced. Correct nodes must remain a majority, so a node that is still joining is
+    never chosen.
+    """
     node = context.pick_impairable(rng)
     if node is not None and context.budget is not None and node.name not in context.member_names:
         return
@@ -99,7 +101,7 @@ def diverge(context: FaultContext, rng: random.Random) -> None:
 
 
 def clock_jump(context: FaultContext, rng: random.Random) -> None:
-    """Wall clocks step forward or back: one, a majority, all, or those of the nodes that do not vote. Some steps are corrected later."""
+    """Step the wall clock of one node, a majority, all nodes or the non-voters. Half of the steps are undone later."""
     if rng.random() < DOWN_JUMP:
         _restart_with_wrong_clocks(context, rng)
         return
@@ -110,7 +112,7 @@ def clock_jump(context: FaultContext, rng: random.Random) -> None:
 
 
 def _restart_with_wrong_clocks(context: FaultContext, rng: random.Random) -> None:
-    """All processes die, and start again with one slow wall clock, or with all of them stepped. A forward step counts as downtime."""
+    """Kill all nodes, then set one wall clock back or step all of them. A forward step counts as downtime."""
     for node in context.nodes:
         if node.alive:
             node.kill()
@@ -136,7 +138,7 @@ def _step(context: FaultContext, rng: random.Random, nodes: Sequence[SimNode], s
 
 
 def clock_rate(context: FaultContext, rng: random.Random) -> None:
-    """A monotonic clock runs faster or slower from now on."""
+    """Change the rate of a node's monotonic clock."""
     node = context.pick_victim(rng)
     rate = rng.choice((1.0, rng.uniform(0.95, 1.05), rng.uniform(0.8, 1.25)))
     context.fired(node, "clock_rate", f"{rate:.3f}")

@@ -1,8 +1,8 @@
-"""The faults of a storm: each firing of the plan at its time, and the end of all of them.
+"""Injects the planned faults at their times, and heals the cluster for the liveness phase.
 
-The calm has two parts. First only a *core* is healed, a majority of nodes that have lost nothing: these run, hear each other, and have
-prompt disks. Each of the others is as bad off as the seed says, for as long as that part lasts. Then everything is healed. Where the
-members change, the core is a majority in every configuration that may still decide.
+Healing has two steps. First only the *core* is healed: a majority of intact nodes, which then run, reach each other and
+have fast disks. Every other node stays dead, partitioned, paused or slow. The second step heals everything. When the
+membership changes, the core is a quorum in every configuration that may still be used.
 """
 
 from __future__ import annotations
@@ -59,30 +59,32 @@ KINDS: Final[dict[str, Callable[[FaultContext, Random], None]]] = {
     "roll_back": upgrades.roll_back,
     "restore": disk.restore,
 }
-"""What each kind of `swarm.Rates` does."""
+"""The function that injects each fault kind of `swarm.Rates`."""
 
 MESSAGE_FAULTS: Final = ("loss", "duplication", "reordering", "refusal", "held")
-"""What the network does to single messages, and counts."""
+"""Faults of single messages, which the network injects and counts itself."""
 
 
 class FaultScheduler(FaultContext):
-    """Makes the faults of one cluster, and ends them."""
+    """Injects the faults of one cluster, and ends them."""
 
     def begin(self, planned_faults: Sequence[PlannedFault]) -> None:
-        """Let the storm begin."""
+        """Start the fault phase."""
         self.network.faults = self.swarm.network
         for planned in planned_faults:
-            self.schedule.after(planned.at_ms * 1_000, lambda planned=planned: self._happen(planned))  # type: ignore[misc]
+            self.schedule.after(planned.at_ms * 1_000, lambda planned=planned: self._inject(planned))  # type: ignore[misc]
         if self.swarm.leases:
             membership.allow_leases(self)
 
-    def _happen(self, planned: PlannedFault) -> None:
+    def _inject(self, planned: PlannedFault) -> None:
         if not self.ended:
             KINDS[planned.kind](self, choices(self._seed, planned))
 
     def end(self, formed: bool) -> list[SimNode]:
-        """The storm is over. Choose the core and heal it, and tell what it is: all nodes if the cluster has not `formed`, because
-        that takes all of them."""
+        """End the fault phase, then choose, heal and return the core.
+
+        If the cluster has not `formed`, the core is all nodes, because forming needs every node.
+        """
         self.ended = True
         self.pending_point_crashes.clear()
         self.network.faults = NO_FAULTS
@@ -101,20 +103,25 @@ class FaultScheduler(FaultContext):
         return core
 
     def _core(self, rng: Random) -> list[SimNode]:
-        """A majority that can do without the others: of nodes that have lost nothing, or, where there is one, of a kind that is the
-        hardest: some have no state, and their logs hold all that the others need."""
+        """Choose a majority that must recover without the other nodes.
+
+        The hardest case is preferred: some of its nodes have lost their state, but their logs hold all that the others
+        need. Otherwise the core consists of intact nodes.
+        """
         if self.budget is not None:
             return self.budget.core(rng)
         majority = len(self.nodes) // 2 + 1
         hard = [chosen for chosen in combinations(self.nodes, majority) if _lacks_only_states(chosen)]
         if hard and majority < len(self.nodes):
             return list(rng.choice(hard))
-        whole = [node for node in self.nodes if not node.impaired]
-        return sorted(rng.sample(whole, majority), key=lambda node: node.name) if len(whole) > majority else whole
+        intact = [node for node in self.nodes if not node.impaired]
+        return sorted(rng.sample(intact, majority), key=lambda node: node.name) if len(intact) > majority else intact
 
     def _leave_out(self, node: SimNode, rng: Random) -> None:
-        """`node` is of no use to the core: dead, cut off, paused, or slow. Who is no member is not slow, for it would soon be one, and
-        needed."""
+        """Make `node` useless to the core: dead, partitioned, paused or slow.
+
+        A non-member is always killed. If it were only slow, it would soon join and be needed for a quorum.
+        """
         how = rng.choice(("dead", "cut off", "paused", "slow"))
         if self.budget is not None and node.name not in self.member_names:
             how = "dead"
@@ -136,7 +143,7 @@ class FaultScheduler(FaultContext):
                 node.disk_slowdown = "slow_disk"
 
     def heal(self) -> None:
-        """Undo everything, and start every node that is down."""
+        """Undo all faults, and start every node that is down."""
         self.network.heal()
         self.left_out.clear()
         for node in self.nodes:
@@ -152,14 +159,16 @@ class FaultScheduler(FaultContext):
 
 
 def _lacks_only_states(nodes: Sequence[SimNode]) -> bool:
-    """Whether some of these nodes have lost their states, not all, and their logs go back far enough to bring every other up to date."""
+    """Return whether some but not all `nodes` lack a state, and their logs reach back far enough for the others."""
     if not all(node.serves and not node.wiped and not node.diverged and node.replica.raft.counts for node in nodes):
         return False
     rafts = [node.replica.raft for node in nodes]
-    fenced = [raft for raft in rafts if raft.fenced is not None]
-    return 0 < len(fenced) < len(rafts) and all(_meets(raft.log.begin, other) for raft in fenced for other in rafts)
+    stateless = [raft for raft in rafts if raft.fenced is not None]
+    return 0 < len(stateless) < len(rafts) and all(
+        _can_catch_up(raft.log.begin, other) for raft in stateless for other in rafts
+    )
 
 
-def _meets(begin: SnapshotMeta, other: Raft) -> bool:
-    """Whether a log that begins after `begin` and goes on far enough brings `other` up to date without a snapshot."""
+def _can_catch_up(begin: SnapshotMeta, other: Raft) -> bool:
+    """Return whether a log that starts after `begin` can bring `other` up to date without a snapshot."""
     return begin.index <= other.log.begin.index or other.log.term_at(begin.index) == begin.term

@@ -1,7 +1,7 @@
-"""Rolling upgrades in the simulator: operators install the new release one node at a time, hold the version back, and roll back.
+"""Rolling upgrades in the simulator: operators install the new release node by node, hold the version, and roll back.
 
-The old release is simulated by this code with `supported_version` 1. Operators follow docs/upgrading.md: they roll back only a member that
-holds the version, and only while the cluster is at version 1.
+The old release is simulated by this code with `supported_version` 1. Operators follow the upgrade guide: they roll back
+only a member that holds the version, and only while the cluster is at version 1.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Violation
 
 HOLDING = 0.5
-"""The share of upgrades after which the node holds the version back."""
+"""The fraction of upgrades after which the node holds the version back."""
 
 RAISE_MS = 10_000
 """Simulated time within which an idle, fully upgraded cluster must have raised its version."""
 
 
 def upgrade(context: FaultContext, rng: random.Random) -> None:
-    """One node is restarted with the new release, or without its version limit."""
+    """Restart one node with the new release, or without its version limit."""
     pending = [node for node in context.nodes if node.max_version < MACHINE_VERSION]
     if pending:
         node = rng.choice(pending)
@@ -31,7 +31,7 @@ def upgrade(context: FaultContext, rng: random.Random) -> None:
 
 
 def roll_back(context: FaultContext, rng: random.Random) -> None:
-    """A member that holds the version back is restarted with the old release."""
+    """Restart a member that holds the version back with the old release."""
     checker = context.machines[0].world.checker.versions
     members = {(member.id, member.incarnation) for member in checker.members}
     holding = [
@@ -46,7 +46,7 @@ def roll_back(context: FaultContext, rng: random.Random) -> None:
 
 
 def upgrade_refused(context: FaultContext) -> None:
-    """Upgrade the nodes that the cluster has left behind, as its refusal tells operators to."""
+    """Upgrade the nodes that are too old for the cluster, as the cluster's refusal advises."""
     for node in context.nodes:
         if node.supported_version < node.world.checker.versions.version:
             _install(node, MACHINE_VERSION, MACHINE_VERSION)
@@ -56,7 +56,7 @@ def finish_upgrade(context: FaultContext) -> None:
     """Upgrade every remaining node of a healthy, idle cluster, and wait for the version to rise.
 
     Raises:
-        Violation: it does not rise, although every member runs with its own data.
+        Violation: The version does not rise, although every member runs with its own data.
     """
     for node in context.nodes:
         if node.max_version < MACHINE_VERSION:

@@ -1,23 +1,26 @@
-"""Every interleaving of three Raft cores within bounds: what can happen to them, all of it, by breadth.
+"""A bounded model checker: explores every interleaving of three Raft cores, breadth-first.
 
-The nodes are the production core, taken apart into values (`frozen`, `core_node`). A state is three such values, the history that the
-rules need, the messages that were ever sent, and what is left of the bounds. From every state each of these is tried: a message arrives;
-the oldest write on its way to a disk is durable; a node crashes and starts with what is durable; an election timeout passes; a leader's
-heartbeat is due; a leader is given an entry. Every rule is checked at every edge and in every state (`core_node`, `rules`). States are
-compared whole, so none is taken for another; the search is breadth-first, so the way to a violation is a shortest one.
+The nodes are the production core, converted to immutable values (`freeze`, `node`). A state consists of three such
+values, the history that the invariants need, the set of messages ever sent, and the remaining budget of events. These
+events are tried in every state: a message arrives, the oldest pending write becomes durable, a node crashes and
+restarts, an election timeout expires, a leader sends heartbeats, and a leader receives a proposal. The invariants are
+checked on every edge and in every state (`node`, `invariants`). States are compared in full, not by hash. The search is
+breadth-first, so a counterexample is a shortest one.
 
-The network loses, delays, reorders and doubles without bound: what was sent once may arrive at any later time, any number of times, or
-never. So a message is never taken out of it, and the loss of one needs no event.
+The network loses, delays, reorders and duplicates without limit: a message that was sent may arrive at any later time,
+any number of times, or never. Messages therefore never leave the set, and a loss needs no event.
 
-A state is *covered* by another with the same nodes and the same history, in which at least as many messages may arrive and at least as
-much is left: whatever can happen in the first can happen in the second. A state that is covered by one met before is not explored. A
-message that changes nothing at its receiver but what that will say leads to a state that covers the one before, so it arrives at once,
-together with what put it in flight, and is no event of its own. In the first state the nodes differ by their names only, so what begins
-at one begins at each, and is followed at one only.
+Three reductions keep the search small:
 
-Not explored: snapshots and compaction, members that come and go (votes are taken and given back, if that is asked for), reads, transfers,
-CheckQuorum, suspect and fenced nodes, several sizes of messages, disks that hang. The simulator's storms and the golden traces deal with
-them.
+- A state is *covered* by another that has the same nodes and history, a superset of its messages, and at least its
+  budget. Whatever can happen in the first can happen in the second, so a state covered by a visited one is skipped.
+- A message that only makes its receiver send more messages leads to a covering state. It is therefore delivered at
+  once, as part of the event that sent it.
+- In the initial state the nodes differ only by name, so the first event is tried on one node only.
+
+Not explored: snapshots and compaction, adding or removing members (`Bounds.changes` only demotes and promotes them),
+reads, leadership transfers, CheckQuorum, uncertain log tails, quarantine, different message sizes, and hung disks. The
+simulator and the golden traces cover those.
 """
 
 from __future__ import annotations
@@ -40,25 +43,25 @@ _COUNT = len(NODES)
 
 
 class Bounds(Struct, frozen=True, kw_only=True):
-    """How far an exploration goes. All but `states` bound what happens on one path, after the prefix."""
+    """The limits of an exploration. All except `states` apply to each path, after the prefix."""
 
     states: int = 30_000
-    """Distinct states, after which it ends."""
+    """The number of distinct states at which the search stops."""
     timeouts: int = 2
-    """Election timeouts: no path sees more elections, and no term is higher by more."""
+    """Election timeouts. This also limits the number of elections and the growth of the term."""
     proposals: int = 1
     entries: int = 3
-    """The longest log."""
+    """The maximum length of a log."""
     crashes: int = 1
     heartbeats: int = 1
     slow_writes: int = 1
-    """How often a node that has nothing on its way to the disk writes something that is not durable before anything else happens."""
+    """How often a node without pending writes may leave a write pending, so that other events come first."""
     changes: int = 0
-    """Changes of the membership that a leader is told to make."""
+    """Membership changes that leaders are asked to make."""
 
 
 class Counterexample(Struct, frozen=True, kw_only=True):
-    """A rule that does not hold, and the shortest way there, one event a line."""
+    """A broken rule, and the shortest path to it with one line per event."""
 
     rule: str
     what: str
@@ -66,7 +69,7 @@ class Counterexample(Struct, frozen=True, kw_only=True):
 
 
 class Exploration(Struct, frozen=True, kw_only=True):
-    """What an exploration came to."""
+    """The result of an exploration."""
 
     bounds: Bounds
     prefix: list[str]
@@ -74,25 +77,25 @@ class Exploration(Struct, frozen=True, kw_only=True):
     """Distinct states."""
     edges: int
     depth: int
-    """Events on the longest of the shortest ways to a state."""
+    """The largest number of events needed to reach a state."""
     complete: bool
-    """Everything within the other bounds was explored: the bound on states was not met."""
+    """Whether all states within the other bounds were explored before `Bounds.states` was reached."""
     node_states: int
     """Distinct states of a single node."""
     messages: int
     """Distinct messages."""
     steps: int
-    """How often the core ran."""
+    """How often the Raft core was run."""
     elected: int
-    """States in whose past a leader was elected."""
+    """States whose history has an elected leader."""
     committed: int
-    """States in whose past an entry was committed."""
+    """States whose history has a committed entry."""
     seconds: float
     violation: Counterexample | None
 
     @property
     def states_per_second(self) -> float:
-        """How fast it went."""
+        """The speed of the search."""
         return self.states / max(self.seconds, 1e-9)
 
 
@@ -111,25 +114,31 @@ STARTS: dict[str, tuple[str, ...]] = {
     ),
     "figure 8": ("elect n1 n2", "n1 propose", "n1 crash", "lose", "elect n3 n2", "n3 crash", "lose", "elect n1 n2"),
 }
-"""Where an exploration may begin: before anything; with a vote under way for an election that its candidate may give up; with a leader;
-with one that was deposed and does not know it, and has an entry of its own; and in the third picture of the paper's figure 8."""
+"""Named prefixes from which an exploration can start.
+
+- "start": a new cluster.
+- "late vote": a vote is in flight for an election that its candidate may abandon.
+- "leader": a leader has been elected.
+- "old leader": a deposed leader does not know it yet, and has an entry that no other node has.
+- "figure 8": step (c) of figure 8 in the Raft paper.
+"""
 
 
 _State = tuple[int, int, int, int, int, int]
-"""The numbers of the three nodes' values and of the history, what is left of the bounds, and the messages that were sent."""
+"""The numbers of the three node states and of the history, the remaining budget, and the set of sent messages."""
 
 _DIGIT = 16
 _COSTS = (0, 1, _DIGIT, _DIGIT**2, _DIGIT**3, _DIGIT**5)
-"""What each `Event` takes of what is left: one digit for each bound."""
+"""The cost of each `Event` in the budget, which is an integer with one base-16 digit per bound."""
 _SLOW = _DIGIT**4
-"""What it takes that a write is not durable before anything else happens."""
+"""The cost of leaving a write pending."""
 
 
 class Explorer:
-    """One exploration: `begin` leads it to where it begins, `run` does it.
+    """One exploration. `begin` sets the initial state, and `run` searches from there.
 
     Raises:
-        InvalidSettings: a bound is too large to be counted.
+        InvalidSettings: A bound does not fit into its digit of the budget.
     """
 
     def __init__(self, bounds: Bounds) -> None:
@@ -145,7 +154,7 @@ class Explorer:
             bounds.slow_writes,
         )
         if not all(0 <= count < _DIGIT for count in counts):
-            raise InvalidSettings(f"bounds on what happens on a path are from 0 to {_DIGIT - 1}: {bounds}")
+            raise InvalidSettings(f"the bounds of a path must be from 0 to {_DIGIT - 1}: {bounds}")
         left = sum(count * cost for count, cost in zip(counts, (*_COSTS[1:], _SLOW), strict=True))
         self._first: _State = (one, two, three, tables.history(History()), left, 0)
         self._prefix: list[str] = []
@@ -157,20 +166,20 @@ class Explorer:
         self._checked: set[tuple[int, ...]] = set()
 
     def begin(self, prefix: Sequence[str]) -> None:
-        """Begin where `prefix` leads to, with all bounds untouched. Writes are durable at once on the way.
+        """Start from the state that `prefix` leads to. The prefix uses no budget, and its writes are durable at once.
 
         Args:
-            prefix: lines, each of which is one of
+            prefix: Lines of these forms:
 
-                - ``n1 timeout``, or another of `Event`;
-                - ``n1>n2 Vote``: the newest message of that kind arrives;
-                - ``settle n1 n2``: what is in flight between these nodes arrives, until nothing changes;
-                - ``elect n1 n2``: n1 times out and what is said about elections between these nodes arrives, until n1 leads;
-                - ``lose``: what is in flight never arrives.
+                - ``n1 timeout``, or any other `Event`;
+                - ``n1>n2 Vote``: the newest message of that type arrives;
+                - ``settle n1 n2``: messages between these nodes arrive until nothing changes;
+                - ``elect n1 n2``: n1 times out, and election messages between these nodes arrive until n1 leads;
+                - ``lose``: all messages in flight are lost.
 
         Raises:
-            InvalidRequest: a line says something else, or what it says cannot happen.
-            Violation: the prefix breaks a rule.
+            InvalidRequest: A line is malformed, or describes something that cannot happen.
+            Violation: The prefix breaks a rule.
         """
         left = self._first[4]
         for line in prefix:
@@ -203,7 +212,7 @@ class Explorer:
         raise InvalidRequest(f"no exploration can begin with {line!r}")
 
     def _settled(self, state: _State, places: Sequence[int], kind: str) -> _State:
-        """After everything has arrived that is in flight between the nodes at `places` and of which the name contains `kind`."""
+        """Deliver all messages between the nodes at `places` whose type name contains `kind`. Return the new state."""
         names = {NODES[place] for place in places}
         for number, message in enumerate(self.tables.messages):
             wanted = {message.sender, message.to} <= names and kind in type(message).__name__
@@ -213,10 +222,10 @@ class Explorer:
                     return self._settled(after, places, kind)
         return state
 
-    # One edge.
+    # Edges
 
     def _follow(self, state: _State, at: int, event: int, slow: bool) -> _State | None:
-        """The state after `event` at node `at`; None when nothing comes of it, or it leads beyond the bounds."""
+        """Return the state after `event` at node `at`, or None if nothing changes or a bound is exceeded."""
         tables = self.tables
         node = state[at]
         outcome = tables.outcome(node, event, slow)
@@ -227,7 +236,7 @@ class Explorer:
         left = state[4] - _COSTS[event] if event > 0 else state[4]
         if slow and not tables.writing[node]:
             if not tables.writing[after]:
-                return None  # it had nothing to write, so it is as if it were prompt
+                return None  # Nothing was written, so this edge equals the one without a slow write.
             left -= _SLOW
         if len(tables.facts[after].log) > self.bounds.entries:
             return None
@@ -241,8 +250,10 @@ class Explorer:
         return one, two, three, history, left, sent
 
     def _with_answers(self, nodes: list[int], sent: int) -> int:
-        """Deliver every message after which a node only says more than it would, now or when it is durable: the state afterwards
-        covers the one before. Returns what is in flight then, and puts what the nodes are then into `nodes`."""
+        """Deliver every message whose only effect is to make its receiver send more, at once or after a write.
+
+        The resulting state covers the previous one. Update `nodes` in place, and return the new set of sent messages.
+        """
         tables = self.tables
         more = True
         while more:
@@ -261,7 +272,7 @@ class Explorer:
         return sent
 
     def _check(self, nodes: tuple[int, int, int]) -> None:
-        """The rules between nodes: they look at views only, and few of these differ."""
+        """Check the invariants between nodes, once for each distinct combination of their `Facts`."""
         views = self.tables.views
         key = tuple([views[node] for node in nodes])
         if key not in self._checked:
@@ -269,7 +280,7 @@ class Explorer:
             check_logs(NODES, [self.tables.facts[node] for node in nodes])
 
     def _events(self, state: _State) -> Iterator[tuple[int, int, bool]]:
-        """What may happen in `state`: a node's place, an event as `Tables.outcome` takes it, and whether it is slow to be durable."""
+        """Yield the possible edges of `state`: the node's position, an event for `Tables.outcome`, and `slow`."""
         tables, left = self.tables, state[4]
         may_be_slow = left // _SLOW % _DIGIT > 0
         for at in range(_COUNT):
@@ -289,19 +300,19 @@ class Explorer:
                     yield at, -lowest.bit_length(), True
 
     def _is_covered(self, state: _State) -> bool:
-        """Whether a state that was met covers `state`; if not, it is met now."""
+        """Return whether a visited state covers `state`. If none does, record `state` as visited."""
         one, two, three, history, left, sent = state
         known = self._covered.setdefault((one, two, three, history), [])
         for other_left, other_sent in known:
-            if sent | other_sent == other_sent and _leaves_as_much(other_left, left):
+            if sent | other_sent == other_sent and _has_budget_of(other_left, left):
                 return True
         known.append((left, sent))
         return False
 
-    # The search.
+    # The search
 
     def run(self) -> Exploration:
-        """Explore by breadth, until everything within the bounds is known or something is found."""
+        """Search breadth-first until all states are explored, the state limit is reached, or a rule is broken."""
         begin = time.perf_counter()
         self._is_covered(self._first)
         self._found = found = [self._first]
@@ -317,7 +328,7 @@ class Explorer:
         return self._report(at, depth, time.perf_counter() - begin, violation)
 
     def _expand(self, at: int) -> Counterexample | None:
-        """Take every edge from state number `at`."""
+        """Follow every edge from the state with the number `at`."""
         state, found = self._found[at], self._found
         for place, event, slow in list(self._events(state)):
             if at == 0 and place > 0 and not self._prefix:
@@ -356,18 +367,18 @@ class Explorer:
             violation=violation,
         )
 
-    # Ways.
+    # Counterexamples
 
     def _path(self, number: int) -> list[str]:
-        """How state `number` was reached, in words."""
-        way = []
+        """Describe the path to the state with this number, one line per event."""
+        numbers = []
         while number > 0:
-            way.append(number)
+            numbers.append(number)
             number = self._parents[number]
         lines = list(self._prefix)
-        for reached in reversed(way):
+        for reached in reversed(numbers):
             before = self._found[self._parents[reached]]
-            lines.append(self._described(before, *_taken(self._actions[reached]), self._found[reached]))
+            lines.append(self._described(before, *_unpack_action(self._actions[reached]), self._found[reached]))
         return lines
 
     def _described(self, state: _State, at: int, event: int, slow: bool, after: _State | None = None) -> str:
@@ -381,8 +392,8 @@ class Explorer:
 
 
 @lru_cache(maxsize=4096)
-def _leaves_as_much(one: int, other: int) -> bool:
-    """Whether no digit of `one` is below that of `other`."""
+def _has_budget_of(one: int, other: int) -> bool:
+    """Return whether every digit of the budget `one` is at least that of `other`."""
     while other:
         if one % _DIGIT < other % _DIGIT:
             return False
@@ -391,11 +402,11 @@ def _leaves_as_much(one: int, other: int) -> bool:
 
 
 def _action(at: int, event: int, slow: bool) -> int:
-    """A place, an event and how it is written, as one number."""
+    """Pack a node's position, an event and `slow` into one integer."""
     return ((event + (1 << 32)) * _COUNT + at) * 2 + slow
 
 
-def _taken(action: int) -> tuple[int, int, bool]:
-    """The opposite of `_action`."""
+def _unpack_action(action: int) -> tuple[int, int, bool]:
+    """Unpack the result of `_action`."""
     event, at = divmod(action // 2, _COUNT)
     return at, event - (1 << 32), bool(action % 2)

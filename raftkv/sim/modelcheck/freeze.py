@@ -1,11 +1,11 @@
-"""A Raft core as a value: taken apart into a tuple that can be compared and hashed, and put together again.
+"""Converts a Raft core to a hashable tuple (`freeze`) and back (`thaw`).
 
-Freezing walks the objects of a core by their attributes, so it knows no protocol. What is in `_EXCLUDED` is not part of the value; it is
-set to a constant when a core is thawed. So whatever two equal values are used for, they behave in the same way: what the value leaves
-out is not in the core either. Left out are clocks and the timeouts measured by them (whoever explores cores makes time pass as an event
-of its own), counters for operators, and what only lease reads use.
+Freezing walks the attributes of the core's objects, and knows nothing about the protocol. The attributes in `_EXCLUDED`
+are left out of the value and reset to constants by `thaw`, so equal values always behave identically. They are the tick
+counters and timeouts (the model checker treats the passing of time as an event), statistics, and the state of lease
+reads.
 
-What it does not do: freeze a core in the middle of a verb, or one whose configuration was handed in by a snapshot under way.
+A core cannot be frozen in the middle of a method call, or while it takes its configuration from a pending snapshot.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ HEARTBEAT_TICKS = 2
 CONFIG = Config(
     election_ticks=ELECTION_TICKS, heartbeat_ticks=HEARTBEAT_TICKS, lease_ticks=ELECTION_TICKS - 1, max_append_bytes=1
 )
-"""Entries with a payload travel alone, so that they can overtake one another."""
+"""Each entry with a payload travels in its own message, so that entries can be reordered."""
 
 
 class Earliest(random.Random):
-    """Chance that always draws the least: every timeout is as short as it can be."""
+    """A generator that always returns the minimum, which makes every timeout as short as possible."""
 
     def randrange(self, start: int, stop: int | None = None, step: int = 1) -> int:
         return start
@@ -73,14 +73,14 @@ _EXCLUDED: dict[type, dict[str, Callable[[], object]]] = {
     Progress: {"recently_active": lambda: True, "incarnation": lambda: 1},
     ReadIndexTracker: {"_lease_until": lambda: -1, "_rounds": deque, "_began": deque},
 }
-"""What is left out, and the constant that takes its place."""
+"""The attributes that are not part of the value, each with a factory for its constant replacement."""
 
 _CLASSES = (Raft, Log, _Write, Membership, Follower, PreCandidate, Candidate, Leader, Progress, ReadIndexTracker)
 _ATOMS = (int, str, bytes, type(None), enum.Enum, Struct, tuple)
 _COMMON = frozenset(
     {int, bool, str, bytes, type(None), tuple, HardState, EntryId, Entry, RoleChange, SnapshotMeta, Configuration}
 )
-"""Types of `_ATOMS` that are met most: looking one up is faster than asking for its bases."""
+"""The most frequent `_ATOMS` types. A set lookup is faster than `isinstance`."""
 _CORE = "its core"
 
 
@@ -91,14 +91,14 @@ def _view(configuration: Configuration) -> View:
 
 @lru_cache(maxsize=64)
 def _names(kind: type, attributes: tuple[str, ...]) -> tuple[tuple[str, ...], Callable[[object], tuple[object, ...]]]:
-    """The names of the attributes that belong to the value, and a function that gets them all."""
+    """Return the names of the attributes that belong to the value, and a function that gets all of them."""
     excluded = _EXCLUDED.get(kind, {})
     names = tuple(name for name in attributes if name not in excluded)
     return names, attrgetter(*names)
 
 
 def freeze(raft: Raft) -> Frozen:
-    """The value of `raft`."""
+    """Return `raft` as a hashable value."""
     frozen = _freeze(raft, raft)
     if not isinstance(frozen, tuple):
         raise InvariantBroken("a core freezes to a tuple")
@@ -106,7 +106,7 @@ def freeze(raft: Raft) -> Frozen:
 
 
 def thaw(frozen: Frozen) -> Raft:
-    """A core of that value."""
+    """Build a core from a frozen value."""
     raft = Raft.__new__(Raft)
     _fill(raft, frozen, raft)
     return raft
@@ -127,7 +127,7 @@ def _freeze(value: object, raft: Raft) -> Hashable:
     if isinstance(value, _ATOMS):
         return value
     if kind not in _CLASSES:
-        raise InvariantBroken(f"a core holds a {kind.__name__}, of which nobody has said how it is frozen")
+        raise InvariantBroken(f"a core holds a {kind.__name__}, which the model checker cannot freeze")
     names, get = _names(
         kind, tuple(vars(value)) if hasattr(value, "__dict__") else tuple(getattr(kind, "__slots__", ()))
     )
@@ -136,7 +136,7 @@ def _freeze(value: object, raft: Raft) -> Hashable:
 
 
 def _thaw(frozen: Hashable, raft: Raft) -> object:
-    """Tuples that begin with a class are what `_freeze` made; other tuples are values of the core."""
+    """Invert `_freeze`. A tuple that starts with a class was made by `_freeze`; any other is the core's own data."""
     if type(frozen) is not tuple or not frozen or type(frozen[0]) is not type:
         return frozen
     kind = frozen[0]

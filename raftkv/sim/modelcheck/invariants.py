@@ -1,6 +1,7 @@
-"""What must hold between the nodes of an exploration, and what has to be remembered of the past to say so (Raft paper, figure 3).
+"""The invariants between the nodes of an exploration (Raft paper, figure 3), and the history that they need.
 
-`History` is part of an explored state: who led which term, and what is known to be committed. It only grows, and outlives crashes.
+`History` is part of each explored state. It records who led each term and what is committed. It only grows, and
+survives crashes.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from raftkv.sim.trace import Violation
 
 
 class Leadership(Struct, frozen=True):
-    """Who was elected in `term`, and the log that it was elected with."""
+    """The leader of `term`, and its log at the time of the election."""
 
     term: Term
     node: NodeId
@@ -24,24 +25,24 @@ class Leadership(Struct, frozen=True):
 
 
 class CommittedEntry(Struct, frozen=True):
-    """A committed entry, and the term in which that was first known."""
+    """A committed entry, and the term in which the commit was first seen."""
 
     entry: Entry
     seen: Term
 
 
 class History(Struct, frozen=True):
-    """What has happened."""
+    """All elections and commits so far."""
 
     leaderships: tuple[Leadership, ...] = ()
     committed: tuple[CommittedEntry, ...] = ()
 
 
 def updated_history(history: History, node: NodeId, news: News) -> History:
-    """The history after `node` has told of `news`.
+    """Return `history` extended by the `news` from `node`.
 
     Raises:
-        Violation: the two contradict each other.
+        Violation: The news contradicts the history.
     """
     if isinstance(news, Elected):
         leadership = Leadership(news.term, node, news.log)
@@ -72,15 +73,16 @@ def _check_complete(leadership: Leadership, commit: CommittedEntry) -> None:
     if commit.seen < leadership.term and leadership.log[entry.index - 1 : entry.index] != (entry,):
         raise Violation(
             "leader completeness",
-            f"{leadership.node} was elected in term {leadership.term} without {entry.id}, committed in term {commit.seen}",
+            f"{leadership.node} was elected in term {leadership.term} without {entry.id}, "
+            f"committed in term {commit.seen}",
         )
 
 
 def check_logs(nodes: Sequence[NodeId], facts: Sequence[Facts]) -> None:
-    """Compare the logs of all nodes.
+    """Check log matching between all nodes, and that each node's last committed entry is durable on a quorum.
 
     Raises:
-        Violation: they cannot be the logs of one cluster.
+        Violation: One of these does not hold.
     """
     for at, one in enumerate(facts):
         for other_at in range(at + 1, len(facts)):
@@ -100,7 +102,7 @@ def check_logs(nodes: Sequence[NodeId], facts: Sequence[Facts]) -> None:
 
 
 def _views(nodes: Sequence[NodeId], log: tuple[Entry, ...]) -> Iterator[View]:
-    """The configurations by which a leader with this log may have counted: at first all nodes vote."""
+    """Yield the configurations by which a leader with this log may have counted. Initially, all nodes vote."""
     yield View(Configuration(voters=tuple(nodes)))
     for entry in log:
         if entry.kind is EntryKind.CONFIGURATION:

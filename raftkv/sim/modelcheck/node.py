@@ -1,10 +1,11 @@
-"""One node of an exploration: a production `Raft`, the plainest durable log, and what is on its way there, stepped one event at a time.
+"""One node of the model checker: a production `Raft`, a minimal durable log, and the writes pending for it.
 
-It does with a Ready what `replica` does, in the same order. The log keeps of every Ready what `persist` has reached, and a crash leaves
-nothing else: neither what is on its way nor the state machine, which starts again at the log's begin. Entries are applied at once.
+The node handles a Ready in the same order as the replica. A write becomes durable only through a PERSIST event. A crash
+keeps only the durable log: pending writes are lost, and applying restarts at the first entry. Committed entries are
+applied at once.
 
-`step` is a function: of a node's value and one event it makes the node's next value, what it sends, and what its rules have to say. It
-checks what can be seen at one node alone; what concerns several is for `rules`.
+`step` is a pure function from a node's value and an event to the next value, the messages sent, and news for the
+history. It checks the invariants of a single node; those between nodes are in `invariants`.
 """
 
 from __future__ import annotations
@@ -37,41 +38,41 @@ from raftkv.sim.modelcheck.freeze import CONFIG, EARLIEST, ELECTION_TICKS, HEART
 from raftkv.sim.trace import Violation
 
 MAX_READIES = 64
-"""A core that has more to say than this in one event will not stop at all."""
+"""A core that produces more Readies than this for one event is assumed to loop forever."""
 
 
 class Event(enum.IntEnum):
-    """What can happen to a node, apart from the arrival of a message."""
+    """The events of a node other than the arrival of a message."""
 
     PERSIST = 0
-    """The oldest Ready on its way to the disk is durable, and the core is told."""
+    """The oldest pending write becomes durable, and the core is notified."""
     CRASH = 1
-    """Only what is durable is left, and the node starts with it."""
+    """The node restarts from its durable state."""
     TIMEOUT = 2
-    """The election timeout passes in silence."""
+    """The election timeout expires."""
     HEARTBEAT = 3
-    """A leader's heartbeat is due."""
+    """A leader sends heartbeats."""
     PROPOSE = 4
-    """A leader is given an entry."""
+    """A leader receives a proposal."""
     CHANGE = 5
-    """A leader is told to take the votes of all others, or to give them back."""
+    """A leader is asked to demote all other nodes, or to promote them again."""
 
 
 class Disk(Struct, frozen=True):
-    """What is durable."""
+    """The durable state of a node."""
 
     hard_state: HardState = HardState()
     entries: tuple[Entry, ...] = ()
     commit: Index = 0
 
     def with_write(self, write: Write) -> Disk:
-        """The disk after `write`."""
+        """Return the disk after `write`."""
         kept = self.entries[: write.entries[0].index - 1] if write.entries else self.entries
         return Disk(write.hard_state or self.hard_state, kept + write.entries, max(self.commit, write.commit))
 
 
 class Write(Struct, frozen=True):
-    """A Ready on its way to the disk. What later Readies say when it is durable, and they have nothing to write, is among `messages`."""
+    """A Ready that is not yet durable. `messages` includes those of later Readies that have nothing to write."""
 
     number: int
     hard_state: HardState | None
@@ -81,7 +82,7 @@ class Write(Struct, frozen=True):
 
 
 class NodeState(Struct, frozen=True):
-    """The value of one node: its core, its disk, and what is on its way there."""
+    """The value of one node: its core, its disk, and its pending writes."""
 
     core: Frozen
     disk: Disk
@@ -89,7 +90,7 @@ class NodeState(Struct, frozen=True):
 
 
 class Facts(Struct, frozen=True):
-    """What rules look at: where a node stands."""
+    """The part of a node's state that the invariants read."""
 
     role: Role
     term: Term
@@ -106,7 +107,7 @@ class Elected(Struct, frozen=True):
 
 
 class Committed(Struct, frozen=True):
-    """In `term` the node has learnt that these entries are committed."""
+    """In `term`, the node has learned that these entries are committed."""
 
     term: Term
     entries: tuple[Entry, ...]
@@ -116,7 +117,7 @@ News = Elected | Committed
 
 
 class Step(Struct, frozen=True):
-    """What an event came to."""
+    """The result of one event."""
 
     state: NodeState
     sent: tuple[Message, ...]
@@ -125,7 +126,7 @@ class Step(Struct, frozen=True):
 
 
 def first_state(node: NodeId, configuration: Configuration) -> NodeState:
-    """A node that has just been made."""
+    """Return the value of a new node."""
     return NodeState(freeze(_restarted(node, configuration, Disk())), Disk())
 
 
@@ -155,13 +156,13 @@ def _restarted(node: NodeId, configuration: Configuration, disk: Disk) -> Raft:
 
 
 def _change(raft: Raft) -> Change:
-    """The leader alone votes from now on, or everybody again: no two majorities of these share a node."""
+    """Make the leader the only voter, or all nodes voters again. The two configurations have disjoint quorums."""
     others = tuple(Member(node) for node in raft.view.nodes if node != raft.node)
     return Change(standbys=others) if len(raft.configuration.voters) > 1 else Change(voters=others)
 
 
 class CoreNode:
-    """A node at work. `step` makes one from its value, and takes the value of it afterwards; tests keep one alive all the time."""
+    """A live node. `step` builds one from a value for each event; tests also keep one across events."""
 
     def __init__(self, raft: Raft, disk: Disk, pending: tuple[Write, ...]) -> None:
         self.raft = raft
@@ -171,10 +172,10 @@ class CoreNode:
         self.news: list[News] = []
 
     def happen(self, event: Event | Message) -> None:
-        """Let `event` happen, with all that follows from it at once.
+        """Handle `event` and all of its immediate consequences.
 
         Raises:
-            Violation: the node did what it must not.
+            Violation: The node broke an invariant.
         """
         before, disk = self.raft, self.disk
         term, role, committed, log = before.term, before.role, before.committed, entries_of(before)
@@ -214,7 +215,7 @@ class CoreNode:
             case Event.PROPOSE:
                 raft.propose(b"entry")
             case Event.CHANGE:
-                with suppress(Busy):  # then nothing happens
+                with suppress(Busy):  # A change is already in progress, so the event has no effect.
                     raft.propose_change(_change(raft))
             case _:
                 raft.step(event)
@@ -229,7 +230,7 @@ class CoreNode:
         for _ in range(MAX_READIES):
             if not self.raft.has_ready():
                 return
-            self.raft.tell_commit()  # as somebody will in the end
+            self.raft.tell_commit()  # The replica also does this eventually.
             ready = self.raft.ready()
             self._send(ready.messages)
             if ready.must_persist:
@@ -243,11 +244,13 @@ class CoreNode:
                 self._send(ready.messages_after_persist)
             if ready.committed:
                 self._apply(ready.committed)
-        raise Violation("no error", f"{self.raft.node} has always something to say")
+        raise Violation("no error", f"{self.raft.node} never stops producing Readies")
 
     def _wait_with(self, write: Write, ready: Ready) -> None:
-        """A Ready without anything to write is through when those before it are. What was to be said already is not said twice:
-        whoever explores may deliver it twice. What goes to others arrives in any order anyway."""
+        """Merge a Ready that has nothing to write into the pending write before it.
+
+        Duplicates are dropped, and messages to other nodes are sorted: the network duplicates and reorders them anyway.
+        """
         messages = {*write.messages, *ready.messages_after_persist}
         own = [message for message in (*write.messages, *ready.messages_after_persist) if message.to == self.raft.node]
         others = sorted(messages.difference(own), key=repr)
@@ -269,10 +272,10 @@ class CoreNode:
             else:
                 self.sent.append(message)
 
-    # Rules of one node.
+    # Invariants of a single node
 
     def _check_vote(self, message: Message) -> None:
-        """Whom a node says that it votes for is whom its disk says (paper, figure 2)."""
+        """Check that a vote is durable before it is sent (paper, figure 2)."""
         if isinstance(message, Vote):
             candidate = message.sender
         elif isinstance(message, VoteResponse) and message.granted:
@@ -312,15 +315,15 @@ class CoreNode:
 
 
 def entries_of(raft: Raft) -> tuple[Entry, ...]:
-    """The whole log of a core that has compacted nothing."""
+    """Return the whole log of a core that has never compacted."""
     return tuple(raft.log._window)
 
 
 def step(state: NodeState, event: Event | Message, prompt: bool = False) -> Step:
-    """Let `event` happen to a node; `prompt`: and what it writes is durable at once.
+    """Apply `event` to a node. With `prompt`, its writes become durable at once.
 
     Raises:
-        Violation: the node did what it must not.
+        Violation: The node broke an invariant.
     """
     node = CoreNode(thaw(state.core), state.disk, state.pending)
     node.happen(event)
@@ -330,14 +333,16 @@ def step(state: NodeState, event: Event | Message, prompt: bool = False) -> Step
 
 
 def facts_of(node: CoreNode) -> Facts:
-    """Where `node` stands."""
+    """Return the `Facts` of `node`."""
     raft = node.raft
     return Facts(raft.role, raft.term, entries_of(raft), node.disk.entries, raft.committed)
 
 
 def value_of(node: CoreNode) -> NodeState:
-    """The value of `node`. Writes are counted backwards from the newest, so that two nodes that differ only in how many Readies there
-    have been are equal."""
+    """Return the value of `node`.
+
+    Writes are renumbered backwards from the newest, so that the number of earlier Readies does not distinguish nodes.
+    """
     raft, newest = node.raft, len(node.pending)
     pending = [
         Write(number - newest, write.hard_state, write.entries, write.commit, write.messages)
@@ -355,8 +360,10 @@ def value_of(node: CoreNode) -> NodeState:
 
 
 def covers(one: NodeState, other: NodeState) -> bool:
-    """Whether `one` is `other`, but for more that others will be told when it is durable, and need not hear. What a node tells itself
-    it does hear."""
+    """Return whether `one` equals `other`, except for extra messages to other nodes in its pending writes.
+
+    The network may lose such messages, but a node's messages to itself always arrive, so those must be equal.
+    """
     if one.core != other.core or one.disk != other.disk or len(one.pending) != len(other.pending):
         return False
     return all(

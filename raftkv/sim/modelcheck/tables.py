@@ -1,8 +1,8 @@
-"""The tables of an exploration: every value that was met, by number, and what every event does to it.
+"""Numbers the values that an exploration visits, and memoizes the effect of each event on them.
 
-A core is a function of its value and the event, so what an event does to a node is computed once, however many states of the whole have
-the node in it. Numbers are given in the order in which values are met, so that one exploration is like another. A set of messages is an
-integer with the bit of each message's number.
+A core is a pure function of its value and an event, so each effect is computed once, however many cluster states
+contain that node state. Values are numbered in order of discovery, which makes explorations reproducible. A set of
+messages is an integer with one bit per message number.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ CONFIGURATION = Configuration(tuple(Member(name, 1, f"{name}:7000") for name in 
 
 
 class Outcome(Struct, frozen=True):
-    """What an event does to a node: the number of its next value, what it sends (a set of messages), and what it tells."""
+    """The effect of an event on a node: the number of its next state, the set of messages sent, and its news."""
 
     node: int
     sent: int
@@ -29,23 +29,23 @@ class Outcome(Struct, frozen=True):
 
 
 class Tables:
-    """Every value that was met, by number, and what every event does to it."""
+    """The numbered node states, messages and histories, and the memoized transitions."""
 
     def __init__(self) -> None:
         self.steps = 0
         self.facts: list[Facts] = []
         self.enabled: list[tuple[Event, ...]] = []
         self.views: list[int] = []
-        """For each node state the number of what others can tell of it: of its `Facts`."""
+        """For each node state, the number of its distinct `Facts`."""
         self.messages: list[Message] = []
         self.addressed = [0] * len(NODES)
-        """For each node the messages that are addressed to it."""
+        """For each node, the set of messages addressed to it."""
         self.inert: list[int] = []
-        """For each node state the messages that are known to change nothing and to be answered by nothing."""
+        """For each node state, the messages known to have no effect and to get no response."""
         self.harmless: list[int] = []
-        """For each node state the messages of which it is known that they only have the node say more, now or when it is durable."""
+        """For each node state, the messages known to do nothing but cause more messages, at once or after a write."""
         self.writing: list[bool] = []
-        """For each node state whether something is on its way to the disk."""
+        """For each node state, whether a write is pending."""
         self.histories: list[History] = []
         self.nodes: list[NodeState] = []
         self._node_numbers: dict[NodeState, int] = {}
@@ -57,11 +57,11 @@ class Tables:
         self._updated_histories: dict[tuple[int, int, News], int] = {}
 
     def first(self, at: int) -> int:
-        """The number of the value of a new node, by its place in `NODES`."""
+        """Return the number of the initial state of the node at position `at` in `NODES`."""
         return self.node(first_state(NODES[at], CONFIGURATION), Facts(Role.FOLLOWER, 0, (), (), 0))
 
     def node(self, state: NodeState, facts: Facts) -> int:
-        """The number of a node's value."""
+        """Return the number of a node state, assigning one if the state is new."""
         number = self._node_numbers.setdefault(state, len(self.nodes))
         if number == len(self.nodes):
             self.nodes.append(state)
@@ -74,7 +74,7 @@ class Tables:
         return number
 
     def message(self, message: Message) -> int:
-        """The number of a message."""
+        """Return the number of a message, assigning one if the message is new."""
         number = self._message_numbers.setdefault(message, len(self.messages))
         if number == len(self.messages):
             self.messages.append(message)
@@ -82,21 +82,21 @@ class Tables:
         return number
 
     def history(self, history: History) -> int:
-        """The number of a history."""
+        """Return the number of a history, assigning one if the history is new."""
         number = self._history_numbers.setdefault(history, len(self.histories))
         if number == len(self.histories):
             self.histories.append(history)
         return number
 
     def outcome(self, node: int, event: int, slow: bool) -> Outcome:
-        """What happens to the node whose value has the number `node`.
+        """Return the effect of `event` on the node state with the number `node`.
 
         Args:
-            event: an `Event`, or a message that arrives, by its number counted downwards from -1.
-            slow: what it writes is not durable at once.
+            event: An `Event`, or -1 - n for the arrival of message number n.
+            slow: Whether writes stay pending instead of becoming durable at once.
 
         Raises:
-            Violation: a rule that one node can break.
+            Violation: The node broke an invariant.
         """
         outcomes = self._slow if slow else self._prompt
         known = outcomes.get((node, event))
@@ -114,10 +114,10 @@ class Tables:
         return known
 
     def updated_history(self, history: int, at: int, news: tuple[News, ...]) -> int:
-        """The history after the node `at` has told of `news`.
+        """Return the number of the history after the `news` from the node at position `at`.
 
         Raises:
-            Violation: a rule of the past.
+            Violation: The news contradicts the history.
         """
         for one in news:
             known = self._updated_histories.get((history, at, one))
@@ -130,27 +130,27 @@ class Tables:
 
     @property
     def node_states(self) -> int:
-        """How many values of nodes were met."""
+        """The number of distinct node states."""
         return len(self.nodes)
 
 
 def _enabled(state: NodeState, facts: Facts) -> tuple[Event, ...]:
-    """The events that can happen at a node."""
+    """Return the events that can happen at a node."""
     events = [Event.PERSIST] if state.pending else []
     leads = facts.role is Role.LEADER
     return (*events, Event.CRASH, *((Event.PROPOSE, Event.HEARTBEAT, Event.CHANGE) if leads else (Event.TIMEOUT,)))
 
 
-# In words.
+# Formatting
 
 
 def format_entries(entries: tuple[Entry, ...]) -> str:
-    """Entries by index and term."""
+    """Format entries as index@term."""
     return " ".join(f"{entry.index}@{entry.term}" for entry in entries) or "none"
 
 
 def format_message(message: Message) -> str:
-    """A message in a line."""
+    """Format a message as one line."""
     facts = {name: value for name, value in asdict(message).items() if name not in ("sender", "to", "incarnation")}
     if isinstance(message, Append):
         facts["entries"] = f"[{format_entries(message.entries)}]"
@@ -160,7 +160,7 @@ def format_message(message: Message) -> str:
 
 
 def format_facts(facts: Facts) -> str:
-    """Where a node stands, in a line."""
+    """Format a node's facts as one line."""
     return (
         f"{facts.role} of term {facts.term}, log {format_entries(facts.log)}, durable {format_entries(facts.durable)}, "
         f"commit {facts.committed}"

@@ -1,11 +1,11 @@
-"""The corruption grid: every combination of rotten entries on the nodes of a small cluster, each run until it recovers or refuses.
+"""The corruption grid: runs a small cluster with every combination of corrupt log entries on its nodes.
 
-The experiment of Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST'18, section 5.1): a few nodes with the same
-short log, each entry in a group of its own, nothing of it in their states. All nodes start at once. The right outcome is known before:
-a cluster recovers if, and only if, every committed entry has an intact copy on some node; whatever happens, none is lost, and nobody
-serves without one.
+This is the experiment of Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST'18, section
+5.1). A few nodes have the same short log, with each entry in its own WAL batch and nothing applied. All nodes start at
+once. The expected outcome is known: the cluster recovers if and only if every committed entry has an intact copy on
+some node. In no case may a committed entry be lost, or a node serve without it.
 
-The nodes are those of the simulator: the production code on simulated disks, with real bytes. Each case takes some milliseconds.
+The nodes are the simulator's: production code on simulated disks.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ from raftkv.storage.identity import Identity, cluster_id, create_identity
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
 
 LATEST_MS = 12_000
-"""Simulated time after which a cluster that has not recovered will not: longer than a node waits before it lets a leader relieve it, and
-than that takes."""
+"""Simulated time after which a cluster counts as not recovering. It covers the time that a repairing node waits before
+it lets a leader replace its log, and that replacement."""
 
 LEADERLESS_MS = 7_000
-"""The same for a cluster without a leader: longer than a lost question and an election take."""
+"""The same limit for a cluster without a leader. It covers one lost request and an election."""
 
 STEP_MS = 100
 TERM = 1
@@ -71,29 +71,32 @@ class GridNode(SimNode):
 
 
 class GridReport(Struct):
-    """What became of the cases. A case is told by its number: its bits are the entries of the nodes, first node and entry first."""
+    """The results of the grid.
+
+    Each bit of a case's number says whether one entry is corrupt. The lowest bit is the first entry of the first node.
+    """
 
     cases: int = 0
     recovered: int = 0
     refused: int = 0
-    """Nobody leads, and nothing is lost: as it should be where an entry is intact nowhere."""
+    """Cases without a leader and without loss. This is correct if some committed entry has no intact copy."""
     stuck: int = 0
-    """A leader serves and holds everything, and some node is not with it yet."""
+    """Cases in which a leader has all entries, but another node has not caught up."""
     lost: int = 0
     unexpected: list[str] = []
-    """The cases that did not end as they must: lost, stuck, refused in vain, or recovered although that cannot be."""
+    """The cases with a wrong outcome: lost, stuck, refused needlessly, or recovered without an intact copy."""
     slowest_ms: int = 0
-    """Simulated time until the slowest case that recovered had."""
+    """The longest simulated time that a case took to recover."""
 
 
 class Grid:
-    """A cluster to let rot again and again.
+    """The intact disks of a cluster, from which each case is made.
 
     Args:
-        lengths: how many entries the log of each node has. What a majority has is committed.
-        sealed: whether the logs end with a seal, as after a moment of silence.
-        header: whether headers of records rot, instead of payloads.
-        node_class: instead of `GridNode`: for tests that break a node on purpose.
+        lengths: The number of entries in each node's log. Entries that a majority holds count as committed.
+        sealed: Whether the logs end with a seal, as they do after a moment without writes.
+        header: Whether to corrupt record headers instead of payloads.
+        node_class: Replaces `GridNode`, for tests that break a node on purpose.
     """
 
     def __init__(
@@ -111,13 +114,13 @@ class Grid:
         self.entries = _entries(self.members, max(lengths))
         self._node_class = node_class
         self._contents: list[dict[str, bytes]] = []
-        self._rot: list[tuple[int, Index, str, int]] = []
+        self._corruptible: list[tuple[int, Index, str, int]] = []
         for number, (member, length) in enumerate(zip(self.members, lengths, strict=True)):
             disk = self._written(member.id, number, self.entries[:length], sealed)
             self._contents.append(disk.files())
             for path, group, _ in wal_batches(disk):
                 offset = group.records[0].offset + (8 if header else RECORD_HEADER_BYTES)
-                self._rot.append((number, group.head.last.index, path, offset))
+                self._corruptible.append((number, group.head.last.index, path, offset))
 
     def _written(self, name: NodeId, number: int, entries: Sequence[Entry], sealed: bool) -> SimDisk:
         disk = SimDisk(random.Random(number))
@@ -134,36 +137,36 @@ class Grid:
 
     @property
     def bits(self) -> int:
-        """How many entries there are on all nodes together."""
-        return len(self._rot)
+        """The total number of entries on all nodes, which is the number of bits in a case."""
+        return len(self._corruptible)
 
-    def rotten(self, case: int) -> list[tuple[int, Index]]:
-        """The entries that are rotten in `case`: (node, index), nodes from 0."""
-        return [(node, index) for bit, (node, index, _, _) in enumerate(self._rot) if case >> bit & 1]
+    def corrupt_entries(self, case: int) -> list[tuple[int, Index]]:
+        """Return the corrupt entries of `case` as (node, index), with nodes counted from 0."""
+        return [(node, index) for bit, (node, index, _, _) in enumerate(self._corruptible) if case >> bit & 1]
 
     def must_recover(self, case: int) -> bool:
-        """Whether every committed entry has an intact copy."""
-        bad = set(self.rotten(case))
+        """Return whether every committed entry has an intact copy in `case`."""
+        bad = set(self.corrupt_entries(case))
         return all(
             any(length >= index and (node, index) not in bad for node, length in enumerate(self.lengths))
             for index in range(1, self.committed + 1)
         )
 
     def disks(self, case: int) -> list[SimDisk]:
-        """The disks of the nodes in `case`."""
+        """Return the nodes' disks with the corruption of `case`."""
         disks: list[SimDisk] = []
         for number, contents in enumerate(self._contents):
             disk = SimDisk(random.Random(number))
             for path, content in contents.items():
                 disk.put(path, content)
             disks.append(disk)
-        for bit, (number, _, path, offset) in enumerate(self._rot):
+        for bit, (number, _, path, offset) in enumerate(self._corruptible):
             if case >> bit & 1:
                 disks[number].flip(path, offset, 1)
         return disks
 
     def run(self, cases: Iterable[int] | None = None) -> GridReport:
-        """Run `cases`, or all."""
+        """Run `cases`, or all cases by default."""
         report = GridReport(unexpected=[])
         for case in range(1 << self.bits) if cases is None else cases:
             trial = Trial(self, self.disks(case), self._node_class)
@@ -173,12 +176,12 @@ class Grid:
             if verdict == "recovered":
                 report.slowest_ms = max(report.slowest_ms, trial.now_ms)
             if verdict != ("recovered" if self.must_recover(case) else "refused"):
-                report.unexpected.append(f"case {case}, rotten {self.rotten(case)}: {verdict}: {detail}")
+                report.unexpected.append(f"case {case}, corrupt {self.corrupt_entries(case)}: {verdict}: {detail}")
         return report
 
 
 class Trial:
-    """One run of a cluster on given disks."""
+    """One run of a cluster on the given disks."""
 
     def __init__(self, grid: Grid, disks: list[SimDisk], node_class: type[GridNode] = GridNode) -> None:
         names = tuple(member.id for member in grid.members)
@@ -207,7 +210,7 @@ class Trial:
         return self._schedule.now_us // 1_000
 
     def run(self, until: Callable[[], bool] | None = None) -> tuple[str, str]:
-        """Start all nodes. The verdict ("recovered", "refused", "stuck" or "lost"), and why."""
+        """Start all nodes and run. Return the verdict ("recovered", "refused", "stuck" or "lost") and details."""
         done = until or self.has_recovered
         with capture_logs(self._trace, self._world):
             try:
@@ -225,7 +228,7 @@ class Trial:
         return ("stuck" if self._leaders() else "refused"), self._trace.text()
 
     def has_recovered(self) -> bool:
-        """Everybody serves the same log."""
+        """Return whether there is one leader and all nodes have applied the same log."""
         if not all(node.serves for node in self.nodes) or len(self._leaders()) != 1:
             return False
         rafts = [node.replica.raft for node in self.nodes]
@@ -240,7 +243,7 @@ class Trial:
         return [node for node in self.nodes if node.serves and node.replica.raft.role is Role.LEADER]
 
     def _lacking(self) -> str:
-        """What a node that leads, or has applied, does not hold although it was committed."""
+        """Return an error message if a leader lacks a committed entry, else an empty string."""
         wanted = self._grid.entries[: self._grid.committed]
         for node in self._leaders():
             if tuple(node.wal.read(1, len(wanted), 1 << 20)) != wanted:
@@ -249,17 +252,17 @@ class Trial:
 
 
 class _NoClients:
-    """Nobody asks."""
+    """The `Replies` of a cluster without clients."""
 
     def replied(self, node: SimNode, connection: int, replies: list[Reply], close: bool) -> None:
-        """Nobody was asked for anything."""
+        """Do nothing."""
 
     def node_died(self, node: SimNode) -> None:
-        """Nobody is connected."""
+        """Do nothing."""
 
 
 def _entries(members: tuple[Member, ...], count: int) -> tuple[Entry, ...]:
-    """A log: the configuration that forms the cluster, then batches."""
+    """Return a log of `count` entries: the first configuration, followed by empty batches."""
     formed = Configuration(
         tuple(Member(member.id, number, member.peer_address) for number, member in enumerate(members, 1)),
         tuple(member.id for member in members),
@@ -274,5 +277,5 @@ def _entries(members: tuple[Member, ...], count: int) -> tuple[Entry, ...]:
 def run_grid(
     lengths: Sequence[int] = (4, 4, 4), cases: Iterable[int] | None = None, *, sealed: bool = True, header: bool = False
 ) -> GridReport:
-    """Run the grid of nodes whose logs have these `lengths`: all cases, or those whose numbers are given."""
+    """Run the grid for logs of these `lengths`: the numbered `cases`, or all of them."""
     return Grid(lengths, sealed=sealed, header=header).run(cases)

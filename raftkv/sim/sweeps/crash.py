@@ -1,11 +1,13 @@
-"""The crash sweep: every workload again for every operation of a node's disk, with a crash, or an error, in exactly that operation.
+"""The crash sweep: reruns each workload with a crash or an I/O error at every disk operation of one node.
 
-A workload is run once without faults, which counts the operations of the swept node's disk. Then it is run for each of them and for each
-`Survival`: the machine stops in the operation, what was not synced survives or not, the node starts again, and the workload goes on to
-its end. In the end everything that was acknowledged is there, all nodes have the same state, and the judge (`checker`) has seen nothing
-that must not be. The same with an error of the disk instead of a crash. After an error, and after a crash that only the process did not
-survive, the power fails once more when all is well again: what the running system showed to the next process and the disk does not hold
-must not be needed. For the smallest workload each operation of each recovery is crashed as well.
+A first run without faults lists the disk operations of the swept node. The workload is then rerun for each operation
+and each `Survival`: the machine crashes in that operation, the node restarts, and the workload continues. At the end
+every acknowledged write must be present, all states must be equal, and no checker may have failed. Each operation is
+also run with an I/O error instead of a crash.
+
+After an I/O error or a crash of only the process, the power fails once more when the cluster has recovered. This shows
+that the node did not rely on data that was only in the page cache. For the smallest workload, every operation of every
+recovery is crashed as well.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ SURVIVALS = tuple(Survival)
 
 
 class Row(Struct, kw_only=True):
-    """What became of the faults in one kind of operation on one class of files."""
+    """The results for one kind of operation on one class of files."""
 
     operation: str
     file: str
@@ -36,12 +38,12 @@ class Row(Struct, kw_only=True):
 
 
 class WorkloadReport(Struct, kw_only=True):
-    """One workload."""
+    """The results for one workload."""
 
     workload: str
     swept: NodeId
     operations: int
-    """Of the swept node's disk, those asked for; each `every`-th of them was swept."""
+    """The swept node's disk operations that match `only`. One fault in `every` was run for them."""
     crash_runs: int = 0
     error_runs: int = 0
     double_runs: int = 0
@@ -50,19 +52,19 @@ class WorkloadReport(Struct, kw_only=True):
 
 
 class Failed(Struct, frozen=True, kw_only=True):
-    """A run that did not end well."""
+    """A run that broke a rule."""
 
     workload: str
     operation: int
     what: str
-    """The operation in words."""
+    """The kind and path of the operation."""
     fault: str
     rule: str
     message: str
 
 
 class Sweep(Struct, frozen=True, kw_only=True):
-    """What a sweep came to."""
+    """The report of a sweep."""
 
     every: int
     only: str
@@ -75,13 +77,13 @@ class Sweep(Struct, frozen=True, kw_only=True):
 
 
 class Sweeper:
-    """Runs a sweep and counts.
+    """Runs a sweep and collects the results.
 
     Args:
-        every: only every so many operations are swept, beginning with a different one for each survival.
-        only: only operations in whose words this is found, such as ``sync wal/``.
-        node_class: instead of `SweptNode`: for tests that break a node on purpose.
-        stop_early: end at the first run that fails.
+        every: Sweep only every n-th operation, at another offset for each kind of fault.
+        only: Sweep only the operations whose description contains this text, such as ``sync wal/``.
+        node_class: Replaces `SweptNode`, for tests that break a node on purpose.
+        stop_early: Stop at the first run that fails.
     """
 
     def __init__(
@@ -96,7 +98,7 @@ class Sweeper:
         self._reports: list[WorkloadReport] = []
 
     def run(self, workloads: Sequence[Workload] = WORKLOADS, double: str | None = "first start") -> Sweep:
-        """Sweep `workloads`, the one named `double` with two crashes too."""
+        """Sweep `workloads`. The one named `double` is also swept with a second crash during recovery."""
         begin = time.perf_counter()
         for workload in workloads:
             if not (self._stop_early and self._failed):
@@ -139,7 +141,7 @@ class Sweeper:
                     yield Fault(operation, survival)
 
     def _try(self, workload: Workload, fault: Fault, history: list[str], report: WorkloadReport) -> int | None:
-        """One run; how many operations of the disk the recovery from its crash took."""
+        """Run one fault. Return the number of disk operations in the recovery, or None if the run failed."""
         row = self._row(history[fault.operation - 1])
         row.runs += 1
         if fault.survival is None:
@@ -167,10 +169,10 @@ class Sweeper:
         return harness.recovery[1] - harness.recovery[0]
 
     def _run(self, workload: Workload, fault: Fault | None) -> Harness:
-        """The workload from its beginning to a settled cluster.
+        """Run the workload from the start until the cluster has converged.
 
         Raises:
-            Violation: something happened that must not, or the fault did not happen.
+            Violation: A rule was broken, or the planned crash did not happen.
         """
         harness = Harness(workload.swept, fault, workload.tuning, self._node_class)
         with capture_logs(harness.trace, harness.world):
@@ -183,7 +185,7 @@ class Sweeper:
             except Violation as violation:
                 raise Violation(
                     violation.rule,
-                    f"{str(violation).removeprefix(violation.rule + ': ')}\nafter these events:\n{harness.trace.text()}",
+                    f"{violation.what}\nafter these events:\n{harness.trace.text()}",
                 ) from violation
         if fault is not None and fault.survival is not None and not harness.crashes:
             raise Violation("the sweep", f"operation {fault.operation} did not happen again")
@@ -196,7 +198,7 @@ class Sweeper:
 
 
 def file_class(path: str) -> str:
-    """What a file of a data directory is."""
+    """Return the class of a path in a data directory, as the report names it."""
     top, _, rest = path.partition("/")
     if top == "wal":
         return "manifest" if "manifest" in rest else "segment" if rest else "directory of the log"

@@ -1,7 +1,7 @@
-"""The workloads of the crash sweep: what a node's disk is used for, one thing at a time, in scripts for a `Harness`.
+"""The workloads of the crash sweep: one `Harness` script for each way in which a node uses its disk.
 
-Each says which node is swept, and `begin`s when that for which it is there begins. Everything that a node ever does to its disk is in one
-of them.
+Each workload names the swept node, and calls `begin` when its setup is done. Together they are meant to cover every
+disk operation of a node.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from raftkv.sim.sweeps.harness import TUNING, Harness, Script
 
 
 class Workload(Struct, frozen=True, kw_only=True):
-    """One workload."""
+    """A script, and the node whose disk operations are swept."""
 
     name: str
     swept: NodeId
@@ -57,7 +57,7 @@ def _compaction(harness: Harness) -> None:
 
 
 def _compacted(harness: Harness, name: NodeId, index: Index) -> None:
-    """Write until the log of a node begins after `index`."""
+    """Write until the node `name` has compacted its log past `index`."""
 
     def begins_later() -> bool:
         harness.write(1, 300)
@@ -67,7 +67,7 @@ def _compacted(harness: Harness, name: NodeId, index: Index) -> None:
 
 
 def _fall_behind(harness: Harness) -> None:
-    """n3 is stopped and loses its state, and the others go on without it until its log is of no use either."""
+    """Make n3 need a snapshot: stop it, delete its state, and let n1 compact past the end of its log."""
     harness.form()
     _compacted(harness, "n3", 0)
     harness.stop("n3")
@@ -98,16 +98,16 @@ def _full_disk(harness: Harness) -> None:
     harness.write(2, 2_500)
 
 
-def _suspicion(harness: Harness) -> None:
+def _uncertain_tail(harness: Harness) -> None:
     harness.form()
     harness.write(2)
     node = harness["n3"]
 
-    def last_group_is_unsealed() -> bool:
+    def last_batch_is_unsealed() -> bool:
         harness.write(1)
         return not node.wal.is_sealed
 
-    harness.until("the end of the log of n3 is not sealed", last_group_is_unsealed)
+    harness.until("the end of the log of n3 is not sealed", last_batch_is_unsealed)
     harness.stop("n3")
     path = max(path for path in node.disk.files() if path.endswith(".log"))
     node.disk.flip(path, len(node.disk.content(path).rstrip(b"\0")) - 8)
@@ -126,5 +126,5 @@ WORKLOADS: tuple[Workload, ...] = (
     Workload(name="snapshot sent", swept="n1", script=_snapshot_sent, tuning=COMPACTING),
     Workload(name="snapshot received", swept="n3", script=_snapshot_sent, tuning=COMPACTING),
     Workload(name="full disk", swept="n1", script=_full_disk),
-    Workload(name="suspicion", swept="n3", script=_suspicion),
+    Workload(name="suspicion", swept="n3", script=_uncertain_tail),
 )

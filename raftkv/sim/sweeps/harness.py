@@ -1,8 +1,8 @@
-"""Three simulated nodes and a client, driven by a script: the bench on which the crash sweep works.
+"""The harness of the crash sweep: three simulated nodes and a client, driven by a script.
 
-Nothing here is drawn at random that the seed of the bench does not decide, so two runs are the same up to the first fault that differs.
-One node is *swept*: a fault happens in a chosen operation of its disk, and if that ends its life it is started again soon afterwards, as
-an operator or a service manager would. A script waits for what it has asked for, with a deadline, whatever happens meanwhile.
+All randomness comes from a fixed seed, so two runs are identical up to the first fault in which they differ. One node
+is *swept*: a fault hits a chosen operation of its disk. If the node dies, it is restarted shortly afterwards, as a
+service manager would do. Each step of a script waits for its result, up to a timeout, whatever happens meanwhile.
 """
 
 from __future__ import annotations
@@ -42,16 +42,16 @@ TUNING = Tuning(
 )
 RESTART_US = 30_000
 TIMEOUT_MS = 30_000
-"""Simulated time within which a script must get what it waits for."""
+"""Simulated time within which a step of a script must complete."""
 
 
 class Fault(Struct, frozen=True):
-    """What happens to the disk of the swept node.
+    """The fault to inject into the swept node's disk.
 
     Args:
-        operation: in which of its operations, counted from 1.
-        survival: what becomes of what is pending; None: no crash, but an error of the disk.
-        again: one more crash in that operation of the recovery, counted from 1.
+        operation: The number of the disk operation, counted from 1.
+        survival: What happens to pending changes in the crash. None injects an I/O error instead of a crash.
+        again: If given, the node crashes again in this operation of its recovery, counted from 1.
     """
 
     operation: int
@@ -60,7 +60,7 @@ class Fault(Struct, frozen=True):
 
 
 class SweptNode(SimNode):
-    """A node whose crashes end as a fault says."""
+    """A node whose crashes use the `survival` of the planned fault."""
 
     survival = Survival.CLEAN
 
@@ -69,13 +69,13 @@ class SweptNode(SimNode):
 
 
 class Harness:
-    """The nodes n1, n2 and n3, a client, and the judge. Implements `sim.environment.Replies`.
+    """The nodes n1, n2 and n3, a client, and the checker. Implements `sim.node.Replies`.
 
     Args:
-        swept: which of the nodes is.
-        fault: what happens to it, if anything.
-        tuning: the settings of all nodes.
-        node_class: instead of `SweptNode`: for tests that break a node on purpose.
+        swept: The name of the swept node.
+        fault: The fault to inject, or None.
+        tuning: The settings of all nodes.
+        node_class: Replaces `SweptNode`, for tests that break a node on purpose.
     """
 
     def __init__(
@@ -100,11 +100,11 @@ class Harness:
         self.swept = self[swept]
         self.fault = fault
         self.first = 0
-        """The operation after which the sweep begins; it is the script that says so."""
+        """The last disk operation before the script called `begin`."""
         self.crashes = 0
         self.acknowledged: dict[bytes, bytes] = {}
         self.recovery: tuple[int, int] = (0, 0)
-        """The operations of the swept node's disk between which it recovered from the first crash."""
+        """The swept node's operation count before and after its recovery from the first crash."""
         self._down: set[NodeId] = set()
         self._asked: dict[int, list[tuple[bytes, bytes]]] = {}
         self._answers: Counter[str] = Counter()
@@ -118,14 +118,14 @@ class Harness:
 
     @property
     def leader(self) -> SweptNode | None:
-        """Who leads, if exactly one node believes that it does."""
+        """The leader, if exactly one node believes that it leads."""
         leading = [node for node in self.nodes if node.alive and node.replica.role is Role.LEADER]
         return leading[0] if len(leading) == 1 else None
 
-    # The fault.
+    # Fault injection
 
     def begin(self) -> None:
-        """The sweep begins here: what happened before is not swept."""
+        """Mark the end of the script's setup. Only later disk operations are swept."""
         self.first = self.swept.disk.operations
         self._arm()
 
@@ -159,10 +159,10 @@ class Harness:
             if node is self.swept and self.crashes == 1:
                 self.recovery = (self.recovery[0], node.disk.operations)
 
-    # What scripts do.
+    # Steps of scripts
 
     def form(self) -> None:
-        """Start everything, and have n1 lead."""
+        """Start all nodes, and make n1 the leader."""
         self.start_all()
         self.lead("n1")
 
@@ -173,7 +173,7 @@ class Harness:
         self.until("the cluster has formed", lambda: self.checker.formed and not convergence_problems(self.nodes))
 
     def lead(self, name: NodeId) -> None:
-        """Have the node `name` lead."""
+        """Transfer the leadership to `name`."""
 
         def leads() -> bool:
             leader = self.leader
@@ -186,20 +186,20 @@ class Harness:
         self.until(f"{name} leads", leads)
 
     def stop(self, name: NodeId) -> None:
-        """Kill the process of a node, and leave it down."""
+        """Kill a node's process, and keep it down."""
         self._down.add(name)
         self[name].kill()
 
     def go(self, name: NodeId) -> None:
-        """Start it again."""
+        """Restart a node after `stop`."""
         self._down.discard(name)
         self[name].start()
 
     def write(self, count: int, size_bytes: int = 20, timeout_ms: int = TIMEOUT_MS) -> bool:
-        """Have `count` new keys acknowledged, asking again with others where that is refused or uncertain.
+        """Write until `count` new keys are acknowledged. A refused or uncertain write is replaced by one to a new key.
 
         Returns:
-            Whether it came to that in time; with the standard patience it must.
+            Whether that happened within `timeout_ms`. With the default timeout, a failure raises `Violation` instead.
         """
         wanted = len(self.acknowledged) + count
 
@@ -224,11 +224,11 @@ class Harness:
         node.submit(self._connections, [[b"SET", key, value] for key, value in asked])
 
     def wait(self, duration_ms: int) -> None:
-        """Let time pass."""
+        """Run the simulation for `duration_ms`."""
         self.schedule.run_until(self.schedule.now_us + duration_ms * 1_000)
 
     def until(self, what: str, condition: Callable[[], bool], timeout_ms: int = TIMEOUT_MS, must: bool = True) -> bool:
-        """Let time pass until `condition` holds; it must within `timeout_ms`, unless `must` is not set."""
+        """Run until `condition` holds. After `timeout_ms`, raise `Violation` if `must` is set, else return False."""
         end_us = self.schedule.now_us + timeout_ms * 1_000
         while self.schedule.now_us < end_us:
             if condition():
@@ -237,17 +237,18 @@ class Harness:
         if must:
             raise Violation(
                 "liveness",
-                f"after {timeout_ms} ms: {what} is not so; {'; '.join(convergence_problems(self.nodes)) or 'all is well'}",
+                f"after {timeout_ms} ms: still waiting until {what}; "
+                f"{'; '.join(convergence_problems(self.nodes)) or 'the cluster has converged'}",
             )
         return False
 
-    # The end.
+    # Final checks
 
     def settle(self) -> None:
-        """Wait until the cluster has recovered from everything, and check that nothing acknowledged is missing.
+        """Wait until the cluster has converged, and check that every acknowledged write is present.
 
         Raises:
-            Violation: it has not, or something is.
+            Violation: The cluster does not converge, or a write is missing.
         """
         self.until("the cluster has recovered", lambda: not convergence_problems(self.nodes))
         compare_states(self.nodes, self.checker.model)
@@ -259,10 +260,10 @@ class Harness:
                         "acknowledged writes", f"{key!r} is {found!r} at {node.name}; it was acknowledged as {value!r}"
                     )
 
-    # Replies.
+    # The `Replies` interface
 
     def replied(self, node: SimNode, connection: int, replies: list[Reply], close: bool) -> None:
-        """Replies to the client."""
+        """Record which writes were acknowledged."""
         asked = self._asked.get(connection)
         if asked is None:
             return
@@ -278,7 +279,7 @@ class Harness:
             self._asked.pop(connection)
 
     def node_died(self, node: SimNode) -> None:
-        """What is not answered yet never is."""
+        """Give up on all unanswered writes."""
         self._asked.clear()
 
 

@@ -1,0 +1,7 @@
+"""The simulated clients, which send requests and check the replies.
+
+- `clients`: pipelines of Redis commands, checked for linearizability against the model.
+- `bank`: transfers in transactions. `hashes_and_sets`: requests on those types.
+- `client_library`: programs that use the real client core, with its retries and sessions.
+- `subscribers`: pub/sub.
+"""

@@ -1,9 +1,8 @@
-"""What the clients of a simulated cluster do in transactions: money goes from one account to another, and is counted.
+"""The bank workload: clients transfer money between accounts in transactions, and the total must stay 0.
 
-A transfer reads two accounts that it watches, and in a later pipeline writes both, in a transaction. Half of them watch a key besides that
-others set, delete and let expire. All accounts together hold nothing, at any moment; a look at all of them in a transaction shows it.
-
-Each transaction ends with a DEL of a *tag*, a key that never exists, by which the model knows it.
+A transfer watches and reads two accounts, and in a later pipeline writes both in a transaction. Half of the transfers
+also watch a key that other clients set, delete and expire. An audit reads all accounts in one transaction and checks
+the total. Each transaction ends with a DEL of a *tag*, a nonexistent key that identifies it to the model.
 """
 
 from __future__ import annotations
@@ -20,44 +19,44 @@ Arguments = list[bytes]
 
 
 class Transfer:
-    """One transfer, from its first read to its EXEC. `ready` says that both balances are known."""
+    """One transfer, from its first read to its EXEC."""
 
-    __slots__ = ("_amount", "_balances", "_giver", "_taker", "_watched")
+    __slots__ = ("_amount", "_balances", "_source", "_target", "_watched")
 
     def __init__(self, rng: random.Random, keys: int) -> None:
-        self._giver, self._taker = rng.sample(ACCOUNTS, 2)
+        self._source, self._target = rng.sample(ACCOUNTS, 2)
         self._amount = rng.randint(1, 99)
-        self._watched = [self._giver, self._taker]
+        self._watched = [self._source, self._target]
         if rng.random() < 0.5:
             self._watched.append(b"key:%d" % rng.randrange(keys))
         self._balances: dict[bytes, int] = {}
 
     def preparations(self) -> list[Arguments]:
-        """What to ask first: nothing watched before counts, and the last two are reads."""
-        return [[b"UNWATCH"], [b"WATCH", *self._watched], [b"GET", self._giver], [b"GET", self._taker]]
+        """Return the commands that start the transfer: UNWATCH, WATCH, and a GET of each account."""
+        return [[b"UNWATCH"], [b"WATCH", *self._watched], [b"GET", self._source], [b"GET", self._target]]
 
     def read(self, account: bytes, balance: Reply) -> None:
-        """An account holds this."""
+        """Record the balance that a GET returned."""
         self._balances[account] = int(balance) if isinstance(balance, bytes) else 0
 
     @property
     def ready(self) -> bool:
-        """Whether it can be made."""
+        """Whether both balances are known."""
         return len(self._balances) == 2
 
     def changes(self) -> list[Arguments]:
-        """What to do in the transaction."""
+        """Return the commands of the transaction."""
         return [
-            [b"SET", self._giver, b"%d" % (self._balances[self._giver] - self._amount)],
-            [b"SET", self._taker, b"%d" % (self._balances[self._taker] + self._amount)],
+            [b"SET", self._source, b"%d" % (self._balances[self._source] - self._amount)],
+            [b"SET", self._target, b"%d" % (self._balances[self._target] + self._amount)],
         ]
 
 
-def look() -> list[Arguments]:
-    """What to do in a transaction that looks at all accounts."""
+def audit() -> list[Arguments]:
+    """Return the commands of a transaction that reads all accounts."""
     return [[b"GET", account] for account in ACCOUNTS]
 
 
-def together(balances: Sequence[Reply]) -> int:
-    """What these accounts hold."""
+def total_balance(balances: Sequence[Reply]) -> int:
+    """Return the sum of the balances."""
     return sum(int(balance) for balance in balances if isinstance(balance, bytes))

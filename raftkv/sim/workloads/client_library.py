@@ -1,20 +1,21 @@
-"""Programs that use the client library in a simulated cluster: the real core of `raftkv.client`, with the simulated network under it.
+"""Simulated programs that use the real core of `raftkv.client` over simulated connections.
 
-Each has one lane of a client and a counter that nobody else changes. It sends increments and reads, alone and in pipelines, to whatever
-node the library chooses, and what it is told must be true:
+Each program has its own connection and a counter that only it changes. It sends increments and reads, singly and in
+pipelines, to the node that the library chooses. The results must satisfy:
 
-- An increment that was answered happened once, in order, after all that was answered before it.
-- One that was refused never happens; one that is uncertain happens once or not at all.
-- A read sees everything that was answered before it, and nothing that was asked for after it.
+- An acknowledged increment happened once, after all increments acknowledged before it.
+- A refused increment never happens, and an uncertain one happens at most once.
+- A read sees everything acknowledged before it, and nothing sent after it.
 
-Now and then a program adds one to a number that all of them share, in a transaction: it watches the number, reads it, and writes what it
-read and one more, besides an increment of its own counter. That happens once or not at all, and not if another program was faster: so the
-number counts the transactions that happened. A DEL of a *tag*, a key that never exists, tells the model which transaction it is.
+Sometimes a program increments a shared number in a transaction: it watches and reads the number, writes it back plus 1,
+and increments its own counter. The transaction happens at most once, and not at all if another program was faster, so
+the number counts the committed transactions. A DEL of a *tag*, a nonexistent key, identifies the transaction to the
+model.
 
-Every other program reads in a session, at whatever node chance chooses, and it must be as true.
+Every second program uses session reads on random nodes, and must see the same guarantees.
 
-All of them push to one queue and pop from it, waiting where it is empty. An element is told to one of them, once; one that was popped and
-told to nobody was taken by a call whose outcome is uncertain.
+All programs push to one queue and pop from it with BLPOP. Each element is delivered at most once. An element that was
+popped but not delivered must be explained by a call with an uncertain outcome.
 """
 
 from __future__ import annotations
@@ -42,43 +43,43 @@ PORT = 7000
 TIMEOUT_S = 2.0
 THINK_US = (1_000, 80_000)
 DELAY_US = (100, 3_000)
-"""How long it takes until a node has a connection or a request, or the library an answer."""
-MOST_COMMANDS = 8
+"""The latency of opening a connection, of a request, and of a reply."""
+MAX_COMMANDS = 8
 TRANSACTIONS = 0.3
-"""The share of calls that are transactions."""
+"""The fraction of calls that are transactions."""
 QUEUED = 0.25
-"""The share of calls that push to the queue or pop from it."""
+"""The fraction of the other calls that push to the queue or pop from it."""
 WAIT_S = 0.3
 QUEUE = b"library:queue"
-"""What all programs work off."""
+"""The queue that all programs share."""
 SHARED = b"library:all"
-"""The number that all programs count in transactions."""
+"""The number that all programs increment in transactions."""
 
 
 SESSION = View(reads="session", spread=RandomChoice())
 
 
 class Nodes(Protocol):
-    """Where the nodes are found."""
+    """Provides the nodes that clients can connect to."""
 
     @property
     def running(self) -> list[SimNode]: ...
 
 
 def addresses(names: tuple[str, ...]) -> tuple[Address, ...]:
-    """Where the library is told that the nodes are."""
+    """Return the addresses of the nodes, for the library's settings."""
     return tuple(Address(name, PORT) for name in names)
 
 
 class LibraryClient:
-    """One program, its lane and its connection.
+    """One program with its connection.
 
     Args:
-        number: tells it from the others.
-        core: the client that it shares with them.
-        schedule, trace, rng, model: of the simulation.
-        nodes: where the nodes are found.
-        connect: draws the number of a connection whose replies are to come here.
+        number: Distinguishes it from the other programs.
+        core: The client core that all programs share.
+        schedule, trace, rng, model: Those of the simulation.
+        nodes: Returns the provider of running nodes.
+        connect: Allocates a connection number whose replies are routed to this program.
     """
 
     def __init__(
@@ -95,15 +96,15 @@ class LibraryClient:
         self.key = b"library:%d" % number
         self.stopped = False
         self.answered = 0
-        """Increments that were answered."""
+        """The number of acknowledged increments."""
         self.counted = 0
-        """Transactions that were answered."""
+        """The number of acknowledged transactions."""
         self.possible = 0
-        """Transactions that may have happened."""
+        """The number of transactions that may have happened."""
         self.popped: list[bytes] = []
-        """What it was told to have popped."""
+        """The elements that its pops returned."""
         self.lost = 0
-        """Pops that may have taken an element without telling."""
+        """The number of uncertain pops, each of which may have taken an element."""
         self._model = model
         self._pushed = 0
         self._seen = 0
@@ -127,20 +128,20 @@ class LibraryClient:
         self._possible = 0
 
     def begin(self) -> None:
-        """Think, and then make a call."""
+        """Schedule the next call after a think time."""
         self._schedule.after(self._rng.randint(*THINK_US), self._call)
 
     def waits_for(self, node: SimNode) -> int:
-        """How many answers of `node` it waits for."""
+        """Return the number of replies that it awaits from `node`."""
         return self._awaited - len(self._answers) if node is self._node else 0
 
-    # A call.
+    # Making a call
 
     def _call(self) -> None:
         if self.stopped:
             return
         rng = self._rng
-        count = 1 if rng.random() < 0.5 else rng.randint(2, MOST_COMMANDS)
+        count = 1 if rng.random() < 0.5 else rng.randint(2, MAX_COMMANDS)
         increment: AnyCommand = write(as_integer, "INCR", self.key)
         look: AnyCommand = read(as_string_or_none, "GET", self.key)
         if rng.random() < TRANSACTIONS:
@@ -151,15 +152,15 @@ class LibraryClient:
             else:
                 self._commands = [increment if rng.random() < 0.7 else look for _ in range(count)]
             if self._view == SESSION:
-                self._take_place()
+                self._choose_node()
             self._flow = self._core.perform(self._slot, self._commands, TIMEOUT_S, self._view)
-        self._go_on(None)
+        self._resume(None)
 
-    def _take_place(self) -> None:
-        """Have a connection to the node that the call is for, or none, as the pool of a client does."""
+    def _choose_node(self) -> None:
+        """Close the connection unless it leads to the node chosen for this call, as the client's pool would."""
         target = self._core.target(self._commands, self._view)
         if target not in (None, self._slot.address):
-            self._leave()
+            self._disconnect()
             self._slot.address, self._slot.target = None, target
 
     def _push(self) -> AnyCommand:
@@ -167,7 +168,7 @@ class LibraryClient:
         return write(as_integer, "RPUSH", QUEUE, b"%s:%d" % (self.key, self._pushed))
 
     def _transaction(self, increment: AnyCommand) -> Generator[Effect, Outcome, list[Any]]:
-        """Count one more in the shared number. Returns no outcomes: what was told is judged here."""
+        """Increment the shared number and check the result. Return no outcomes, so that none is checked twice."""
         attempt = Attempt(self._core, self._slot, (SHARED,), TIMEOUT_S)
         begun = yield from attempt.begin()
         looked = (
@@ -176,7 +177,7 @@ class LibraryClient:
             else (yield from attempt.look(read(as_string_or_none, "GET", SHARED)))
         )
         if isinstance(looked, RaftkvError) or isinstance(looked[0], RaftkvError):
-            self._judge_step(looked if isinstance(looked, RaftkvError) else looked[0])
+            self._check_step(looked if isinstance(looked, RaftkvError) else looked[0])
             return []
         before = int(looked[0] or 0)
         if before < self._seen:
@@ -188,29 +189,29 @@ class LibraryClient:
         self.possible += 1
         outcomes = yield from attempt.commit(commands)
         self._commands = []
-        self._judge_transaction(tag, before, outcomes)
+        self._check_transaction(tag, before, outcomes)
         return []
 
-    def _go_on(self, outcome: Outcome) -> None:
-        """Hand `outcome` to the core, and carry out what it wants next."""
+    def _resume(self, outcome: Outcome) -> None:
+        """Resume the core's flow with `outcome`, and perform the next effect that it requests."""
         if self._flow is None:
             return
         try:
             effect = self._flow.send(outcome)
         except StopIteration as stop:
             self._flow = None
-            self._judge(stop.value)
+            self._check_outcomes(stop.value)
             self.begin()
             return
         match effect:
             case Open(address):
-                self._leave()
+                self._disconnect()
                 self._later(lambda: self._open(address.host))
             case Close():
-                self._leave()
-                self._later(lambda: self._go_on(None))
+                self._disconnect()
+                self._later(lambda: self._resume(None))
             case Pause(seconds):
-                self._schedule.after(int(seconds * 1_000_000) + 1, lambda: self._go_on(None))
+                self._schedule.after(int(seconds * 1_000_000) + 1, lambda: self._resume(None))
             case Exchange(data, count, timeout_s):
                 self._answers, self._awaited = [], count
                 self._timer = self._schedule.after(
@@ -226,39 +227,40 @@ class LibraryClient:
     def _open(self, name: str) -> None:
         node = next((node for node in self._nodes().running if node.name == name), None)
         if node is None:
-            self._go_on(Broken("the node does not run"))
+            self._resume(Broken("the node does not run"))
             return
         self._node, self._connection = node, self._connect(self)
         node.open_client(self._connection)
-        self._go_on(None)
+        self._resume(None)
 
-    def _leave(self) -> None:
+    def _disconnect(self) -> None:
         node, self._node = self._node, None
         if node is not None:
             node.close_client(self._connection)
 
     def _ask(self, connection: int, requests: list[list[bytes]]) -> None:
-        if connection != self._connection:  # it broke while they were on their way, and the client has another by now
+        # The connection broke while the requests were in flight, and the client has reconnected.
+        if connection != self._connection:
             return
         if self._node is None:
             self._end_exchange("the node died")
         else:
             self._node.submit(self._connection, requests)
 
-    # What nodes do.
+    # Callbacks from nodes
 
     def replied(self, connection: int, replies: list[Reply]) -> None:
-        """Answers have come, in the middle of the node's work."""
+        """Collect replies. The flow resumes in a later event, because the node is still running."""
         if connection != self._connection or self._node is None or not self._awaited:
             return
         self._answers += map(answer_of, replies)
         if len(self._answers) >= self._awaited:
             answers = self._answers
             self._stop_waiting()
-            self._later(lambda: self._go_on(answers))
+            self._later(lambda: self._resume(answers))
 
     def node_died(self, node: SimNode) -> None:
-        """All connections to `node` have broken."""
+        """Handle the loss of all connections to `node`."""
         if node is self._node:
             self._node = None
             if self._awaited:
@@ -268,69 +270,70 @@ class LibraryClient:
         if self._awaited:
             answers = self._answers
             self._stop_waiting()
-            self._leave()
-            self._go_on(Broken(reason, answers))
+            self._disconnect()
+            self._resume(Broken(reason, answers))
 
     def _stop_waiting(self) -> None:
         self._schedule.cancel(self._timer)
         self._answers, self._awaited = [], 0
 
-    # What it was told.
+    # Checking results
 
-    def _judge_step(self, error: RaftkvError) -> None:
-        """Nothing has been asked for that has an effect."""
+    def _check_step(self, error: RaftkvError) -> None:
+        """Check the error of a watch or read. These have no effect, so the error must be definite."""
         if not isinstance(error, Refused):
-            raise Violation("known errors", f"the library tells {error!r} of a watch or a read")
+            raise Violation("known errors", f"the library returns {error!r} of a watch or a read")
 
-    def _judge_transaction(self, tag: bytes, before: int, outcomes: list[Any] | RaftkvError) -> None:
-        self._trace.note(f"library {self.key.decode()}", "is told", f"{tag.decode()}: {str(outcomes)[:60]}")
+    def _check_transaction(self, tag: bytes, before: int, outcomes: list[Any] | RaftkvError) -> None:
+        self._trace.note(f"library {self.key.decode()}", "receives", f"{tag.decode()}: {str(outcomes)[:60]}")
         effect = self._model.effects.get(tag)
         match outcomes:
             case [True, int(own), 0]:
                 if effect is None or not self._highest < own <= self._possible + 1:
-                    told = f"{tag!r} of the library gives {outcomes} after {self._highest}"
-                    raise Violation("transactions", f"{told}; in the log it is {effect}")
+                    summary = f"{tag!r} of the library gives {outcomes} after {self._highest}"
+                    raise Violation("transactions", f"{summary}; in the log it is {effect}")
                 self._highest, self._seen = own, before + 1
                 self._possible += 1
                 self.counted += 1
             case Refused():
                 if effect is not None or (isinstance(outcomes, WatchFailed) and tag not in self._model.aborted):
                     raise Violation(
-                        "definite refusal", f"the library tells {outcomes!r} of {tag!r}; in the log it is {effect}"
+                        "definite refusal", f"the library returns {outcomes!r} of {tag!r}; in the log it is {effect}"
                     )
                 self._model.refused.add(tag)
                 self.possible -= 1
             case RaftkvError() if not isinstance(outcomes, ReplyError):
                 self._possible += 1
             case _:
-                raise Violation("known errors", f"the library tells {outcomes!r} of {tag!r}")
+                raise Violation("known errors", f"the library returns {outcomes!r} of {tag!r}")
 
-    def _judge(self, outcomes: list[object]) -> None:
-        told = ", ".join(str(outcome)[:40] for outcome in outcomes)
-        self._trace.note(f"library {self.key.decode()}", "is told", told)
+    def _check_outcomes(self, outcomes: list[object]) -> None:
+        summary = ", ".join(str(outcome)[:40] for outcome in outcomes)
+        self._trace.note(f"library {self.key.decode()}", "receives", summary)
         for command, outcome in zip(self._commands, outcomes, strict=True):
             if command.args[1] == QUEUE:
-                self._judge_queue(command, outcome)
+                self._check_queue(command, outcome)
                 continue
             counts = command.name == "INCR"
             if isinstance(outcome, Refused):
                 continue
             self._possible += counts
             if isinstance(outcome, ReplyError) or not isinstance(outcome, RaftkvError | int | bytes | None):
-                raise Violation("known errors", f"the library tells {outcome!r} of {command.name} {self.key!r}")
+                raise Violation("known errors", f"the library returns {outcome!r} of {command.name} {self.key!r}")
             if isinstance(outcome, RaftkvError):
                 continue
             value = int(outcome or 0)
             if not self._highest + counts <= value <= self._possible:
                 raise Violation(
                     "counters",
-                    f"{command.name} {self.key!r} of the library gives {value} after {self._highest}; {self._possible} may have happened",
+                    f"{command.name} {self.key!r} of the library gives {value} after {self._highest}; "
+                    f"{self._possible} may have happened",
                 )
             self._highest = value
             self.answered += counts
         self._commands = []
 
-    def _judge_queue(self, command: AnyCommand, outcome: object) -> None:
+    def _check_queue(self, command: AnyCommand, outcome: object) -> None:
         effects = self._model.effects
         element = command.args[2]
         match outcome:
@@ -345,43 +348,45 @@ class LibraryClient:
             case RaftkvError() if not isinstance(outcome, ReplyError | Refused):
                 self.lost += command.name == "BLPOP"
             case _:
-                raise Violation("blocking pops", f"{command.name} of {self.key!r} is told {outcome!r}")
+                raise Violation("blocking pops", f"{command.name} of {self.key!r} returns {outcome!r}")
 
     def check(self) -> None:
-        """The counter in the end. What a call that has not ended asked for may have happened."""
+        """Check the final value of the counter. The commands of an unfinished call may have happened."""
         self.lost += sum(command.name == "BLPOP" for command in self._commands)
         value = int(self._model.string(self.key) or 0)
         possible = self._possible + sum(command.name == "INCR" for command in self._commands)
         if not self._highest <= value <= possible:
             raise Violation(
-                "counters", f"{self.key!r} is {value}; {self._highest} were told and {possible} may have happened"
+                "counters",
+                f"{self.key!r} is {value}; {self._highest} were acknowledged and {possible} may have happened",
             )
 
 
 def check_shared(libraries: Sequence[LibraryClient], model: Model) -> None:
-    """The number that all of them count in transactions, and the queue, in the end."""
+    """Check the final value of the shared number, and that the queue has neither lost nor duplicated an element."""
     value = int(model.string(SHARED) or 0)
     counted, possible = sum(library.counted for library in libraries), sum(library.possible for library in libraries)
     if not counted <= value <= possible:
         raise Violation(
-            "counters", f"{SHARED!r} is {value}; {counted} transactions were told and {possible} may have happened"
+            "counters",
+            f"{SHARED!r} is {value}; {counted} transactions were acknowledged and {possible} may have happened",
         )
     popped = [element for library in libraries for element in library.popped]
     taken = sum(tag.startswith(POPPED) for tag in model.effects)
     lost = sum(library.lost for library in libraries)
     if len(set(popped)) != len(popped) or taken > len(popped) + lost:
         raise Violation(
-            "blocking pops", f"{taken} elements were popped, and {sorted(popped)} told; {lost} may have been lost"
+            "blocking pops", f"{taken} elements were popped, and {sorted(popped)} delivered; {lost} may have been lost"
         )
 
 
 def new_core(names: tuple[str, ...], schedule: Schedule, rng: random.Random) -> Core:
-    """A client of the nodes `names`, with the time and the chance of the simulation."""
+    """Return a client core for the nodes `names` that uses simulated time and randomness."""
     return Core(Settings(addresses=addresses(names)), lambda: schedule.now_us / 1_000_000, rng, rng.randbytes)
 
 
 def answer_of(reply: Reply) -> Answer:
-    """A reply as a client reads it from the wire."""
+    """Convert a node's reply to the value that a client would decode from RESP."""
     if isinstance(reply, Failure):
         return ReplyError(f"{reply.code} {reply.message}")
     if isinstance(reply, Simple):

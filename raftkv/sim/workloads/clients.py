@@ -1,19 +1,19 @@
-"""Clients of a simulated cluster, what they were told, and whether that can be true.
+"""The simulated clients: they send requests and check every reply against the model of the committed log.
 
-Each client has one connection at a time, to any node, and sends pipelines of commands; when the node dies it goes to another one. What
-is checked of each reply, at the moment when it leaves the node:
+Each client has one connection at a time, to any node, and sends pipelines of commands. When its node dies, it connects
+to another. Replies are checked at the moment they leave the node:
 
-- A write that is acknowledged took effect, once, with this reply, after everything that was finished when it was asked for.
-- A read equals the state at some index that is not before what was finished when it was asked for, nor before what this connection
-  has seen; the smallest such index is taken, which leaves the most room to those that come later, so a history passes exactly if
-  there is a linearization along the log.
-- A read on a READONLY connection equals some state, and never goes back. One that may be old, but not older than so many milliseconds, or
-  than an index that the client names, equals a state that is not.
-- A command that was definitely refused never takes effect.
-- Replies come in the order of the requests: each has the type and content of its request.
-- An element of a list is told to have been taken away once, and only if it was.
-- A counter is never above what was asked for, and never below what was acknowledged.
-- A transaction answers what the model says of it, all of it or nothing; accounts hold the same together, always (`sim.workloads.bank`).
+- An acknowledged write took effect once, with this reply, after every operation that had finished when it was sent.
+- A read returns the state at an index that is at least that of every operation finished when it was sent, and at least
+  the newest index that its connection has seen. The checker picks the smallest such index, which constrains later
+  operations least. A history therefore passes exactly if it has a linearization in log order.
+- A read on a READONLY connection returns some state, and never an older one than before. A bounded or session read
+  returns a state within its age limit, or at or after the index that the client named.
+- A command that was refused with a definite error never takes effect.
+- Replies come in the order of the requests.
+- A list element is returned by at most one pop, and only if it was removed.
+- A counter lies between the number of acknowledged increments and the number of increments sent.
+- A transaction is atomic and replies as the model does. The total of all accounts stays 0 (`sim.workloads.bank`).
 """
 
 from __future__ import annotations
@@ -33,19 +33,19 @@ from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.rng import FastRandom
 from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Trace, Violation
-from raftkv.sim.workloads.bank import ACCOUNTS, Transfer, look, together
+from raftkv.sim.workloads.bank import ACCOUNTS, Transfer, audit, total_balance
 from raftkv.sim.workloads.client_library import LibraryClient, Nodes, check_shared, new_core
 from raftkv.sim.workloads.hashes_and_sets import draw
 
 _SLOWEST_CLOCK = 1.3
-"""How much longer than it thinks a time may be that a node measures."""
+"""The factor by which an interval may really be longer than a node with a slow clock measures."""
 _ANY_AGE_US = 1 << 62
 
 _DEFINITE = {"CLUSTERDOWN", "OVERLOADED"}
 
 
 class Load(Struct, frozen=True, kw_only=True):
-    """What the clients do. Times are in microseconds."""
+    """The client load of a seed."""
 
     clients: int = 6
     keys: int = 4
@@ -53,35 +53,35 @@ class Load(Struct, frozen=True, kw_only=True):
     pipeline: int = 6
     think_us: tuple[int, int] = (1_000, 60_000)
     bursts: int = 0
-    """If not 0, a client sends so many pipelines at once, and then none for as many times."""
+    """If not 0, a client sends this many pipelines at once, and then pauses for as many think times."""
     hot: float = 0.0
-    """The share of commands that are about the first key."""
+    """The fraction of commands that go to the first key."""
     retry: float = 0.0
-    """How often a client asks again, elsewhere, for a value to be set of which it does not know whether it was."""
+    """The probability that a client sets a key again, on a new connection, after a SET with an unknown outcome."""
     value_bytes: tuple[int, int] = (0, 64)
     readonly: float = 0.1
-    """The share of connections that read locally."""
+    """The fraction of connections that send READONLY."""
     relaxed: float = 0.0
-    """The share of other connections that ask for less than linearizable reads, or for leases (`router.consistency`)."""
+    """The fraction of other connections that request lease, bounded or session reads (`router.consistency`)."""
     leave: float = 0.02
-    """How often a client leaves in the middle of something."""
+    """The probability that a client disconnects before a pipeline, even if replies are outstanding."""
     ttl_ms: tuple[int, int] = (20, 1_500)
     libraries: int = 0
-    """Programs that use the client library, besides the clients."""
+    """The number of programs that use the client library, in addition to `clients`."""
     failing: float = 0.0
-    """The share of further commands that fail when they are applied, most of the time: they count with a key that holds a text."""
+    """The fraction of commands that usually fail when applied: INCR of a key that holds text."""
     lists: float = 0.0
-    """The share of further commands that are about lists."""
+    """The fraction of the remaining commands that use lists."""
     transfers: float = 0.0
-    """The share of pipelines that begin a transfer between two accounts, or look at all of them, in a transaction."""
+    """The fraction of pipelines that start a transfer between two accounts, or an audit of all accounts."""
     sorted_sets: float = 0.0
-    """The share of further commands that are about sorted sets."""
+    """The fraction of the remaining commands that use sorted sets."""
     elements: float = 0.0
-    """The share of pipelines that are followed by commands on hashes and sets."""
+    """The fraction of pipelines that end with commands on hashes and sets."""
 
 
 class Request:
-    """One command that a client sent."""
+    """One command that a client sent. `floor` is the oldest index whose state it may see."""
 
     __slots__ = ("amount", "arguments", "floor", "key", "kind", "tag", "transfer")
 
@@ -106,22 +106,22 @@ class Client:
         self.connection = 0
         self.readonly = False
         self.relaxed = False
-        """Whether what it reads may be old, though not any state."""
+        """Whether it uses bounded or session reads."""
         self.age_us = 0
-        """How old it may be at most."""
+        """The maximum age of the state that it reads."""
         self.seen = 0
-        """The index that this connection has seen."""
+        """The newest index that this connection has seen."""
         self.waiting: list[Request] = []
         self.again: list[bytes] = []
-        """Keys that are to be set again."""
+        """Keys to set again, because the outcome of their last SET is unknown."""
         self.transfer: Transfer | None = None
-        """The transfer that has begun."""
+        """The transfer in progress."""
         self.acts = 0
         self.stopped = False
 
 
 class Workload:
-    """All clients. Implements `sim.environment.Replies`."""
+    """All clients of a cluster. Implements `sim.node.Replies`."""
 
     def __init__(
         self, load: Load, schedule: Schedule, trace: Trace, checker: ClusterChecker, rng: random.Random
@@ -129,9 +129,9 @@ class Workload:
         self.load = load
         self.outcomes: Counter[str] = Counter()
         self.floor = 0
-        """No operation that begins now may see a state before this index."""
+        """The newest index that a finished operation has seen. No operation that starts now may see an older state."""
         self._floors: list[tuple[int, int]] = [(0, 0)]
-        """What that was at some times, in microseconds."""
+        """Earlier values of `floor`, as (time in microseconds, floor)."""
         self.nodes: Nodes
         self._schedule = schedule
         self._trace = trace
@@ -145,11 +145,11 @@ class Workload:
         self._connections = 0
         self._tags = 0
         self._counted: dict[bytes, list[int]] = {}
-        self._sums_told: Counter[tuple[bytes, bytes, float]] = Counter()
-        """For each counter: the sums acknowledged, and not refused."""
+        self._sums_returned: Counter[tuple[bytes, bytes, float]] = Counter()
+        """How many replies to ZINCRBY have reported each (sorted set, member, score)."""
 
     def begin(self, names: tuple[str, ...]) -> None:
-        """Let the clients begin; `names` are those of all nodes."""
+        """Start the clients. `names` lists all nodes."""
         for client in self._clients:
             self._think(client)
         if self.load.libraries:
@@ -175,18 +175,18 @@ class Workload:
         return self._connections
 
     def stop(self) -> None:
-        """Let the clients ask for nothing new."""
+        """Make the clients send no new requests."""
         for client in self._clients:
             client.stopped = True
         for library in self.libraries:
             library.stopped = True
 
     def waiting(self, nodes: Collection[SimNode]) -> int:
-        """Requests to one of `nodes` without a reply."""
+        """Return the number of unanswered requests to `nodes`."""
         libraries = sum(library.waits_for(node) for library in self.libraries for node in nodes)
         return libraries + sum(len(client.waiting) for client in self._clients if client.node in nodes)
 
-    # Asking.
+    # Sending requests
 
     def _think(self, client: Client) -> None:
         self._schedule.after(client.rng.randint(*self.load.think_us), lambda: self._act(client))
@@ -212,7 +212,7 @@ class Workload:
                 return
             requests = [self._request(client) for _ in range(rng.randint(1, self.load.pipeline))]
             if self.load.elements and rng.random() < self.load.elements:
-                requests += [self._about_elements(client) for _ in range(rng.randint(1, 3))]
+                requests += [self._hash_or_set_request(client) for _ in range(rng.randint(1, 3))]
             if self.load.transfers:
                 requests += self._transaction(client)
             if client.relaxed:
@@ -237,7 +237,7 @@ class Workload:
             node.submit(client.connection, [asks])
 
     def _level(self, client: Client) -> list[bytes] | None:
-        """What a client says of how new the state must be that it reads, if anything."""
+        """Draw the client's read consistency. Return the command that selects it, or None for the default."""
         rng = client.rng
         if rng.random() >= self.load.relaxed:
             return None
@@ -253,7 +253,7 @@ class Workload:
         return [b"RAFTKV.READ", level, b"%d" % age_ms]
 
     def _allow_age(self, client: Client, requests: list[Request]) -> None:
-        """Reads of `client` may see what was finished some time ago, and nothing later."""
+        """Lower the floor of the client's reads to what had finished `age_us` ago."""
         now_us = self._schedule.now_us
         if self._floors[-1][1] != self.floor:
             self._floors.append((now_us, self.floor))
@@ -270,7 +270,7 @@ class Workload:
             node.close_client(client.connection)
 
     def _disconnect(self, client: Client) -> None:
-        """What has no reply never gets one."""
+        """Drop the client's connection. The outcome of its unanswered requests is unknown."""
         self._by_connection.pop(client.connection, None)
         client.node = client.transfer = None
         for request in client.waiting:
@@ -291,9 +291,9 @@ class Workload:
         if load.failing and rng.random() < load.failing:
             return Request("bad", [b"INCR", key], key, b"", self.floor)
         if load.lists and rng.random() < load.lists:
-            return self._about_a_list(rng, tag)
+            return self._list_request(rng, tag)
         if load.sorted_sets and rng.random() < load.sorted_sets:
-            return self._about_a_sorted_set(rng, tag)
+            return self._sorted_set_request(rng, tag)
         if choice < 0.34:
             return Request("get", [b"GET", key], key, b"", self.floor)
         if choice < 0.42:
@@ -320,7 +320,7 @@ class Workload:
             )
         return Request("set", [b"SET", key, value], key, value, self.floor)
 
-    def _about_a_list(self, rng: random.Random, tag: bytes) -> Request:
+    def _list_request(self, rng: random.Random, tag: bytes) -> Request:
         key = b"list:%d" % rng.randrange(self.load.keys)
         kind, arguments = rng.choices(
             [
@@ -335,7 +335,7 @@ class Workload:
         return Request(kind, arguments, key, tag if tag in arguments else b"", self.floor)
 
     def _transaction(self, client: Client) -> list[Request]:
-        """What a client does for a transfer now, if anything."""
+        """Return the client's next commands for the bank workload, if there are any."""
         rng, transfer, floor = client.rng, client.transfer, self.floor
         if transfer is not None:
             if not transfer.ready:
@@ -345,8 +345,8 @@ class Workload:
         if rng.random() >= self.load.transfers:
             return []
         if rng.random() < 0.3:
-            # A WATCH that failed would stop it.
-            return [Request("ok", [b"UNWATCH"], b"", b"", floor), *self._multi("look", look())]
+            # Send UNWATCH first, because an earlier WATCH that failed would abort the audit.
+            return [Request("ok", [b"UNWATCH"], b"", b"", floor), *self._multi("audit", audit())]
         transfer = client.transfer = Transfer(rng, self.load.keys)
         unwatch, watch_keys, *reads = transfer.preparations()
         return [
@@ -356,7 +356,7 @@ class Workload:
         ]
 
     def _multi(self, kind: str, inside: list[list[bytes]]) -> list[Request]:
-        """A transaction, whose last command names it."""
+        """Return a MULTI/EXEC block of the commands `inside`, followed by the DEL of a tag."""
         self._tags += 1
         tag = b"%s%d:" % (TAG, self._tags)
         return [
@@ -365,7 +365,7 @@ class Workload:
             Request(kind, [b"EXEC"], b"", tag, self.floor),
         ]
 
-    def _about_a_sorted_set(self, rng: random.Random, tag: bytes) -> Request:
+    def _sorted_set_request(self, rng: random.Random, tag: bytes) -> Request:
         key = b"sorted set:%d" % rng.randrange(self.load.keys)
         member, score, other = b"m%d" % rng.randrange(3), b"%d" % rng.randint(-2, 2), b"%.1f" % rng.uniform(-2, 2)
         kind, arguments = rng.choices(
@@ -381,16 +381,16 @@ class Workload:
         )[0]
         return Request(kind, arguments, key, tag if tag in arguments else b"", self.floor)
 
-    def _about_elements(self, client: Client) -> Request:
+    def _hash_or_set_request(self, client: Client) -> Request:
         self._tags += 1
         tag = b"%s%d:" % (TAG, self._tags)
         kind, arguments = draw(client.rng, tag, self.load.ttl_ms)
         return Request(kind, arguments, arguments[1], tag if arguments[-1] == tag else b"", self.floor)
 
-    # Replies.
+    # Checking replies
 
     def node_died(self, node: SimNode) -> None:
-        """All connections to `node` have broken."""
+        """Handle the loss of all connections to `node`."""
         for client in self._clients:
             if client.node is node:
                 self._disconnect(client)
@@ -398,7 +398,7 @@ class Workload:
             library.node_died(node)
 
     def replied(self, node: SimNode, connection: int, replies: list[Reply], close: bool) -> None:
-        """`replies` leave `node` on `connection`."""
+        """Check `replies` as they leave `node` on `connection`."""
         library = self._libraries_by_connection.get(connection)
         if library is not None:
             library.replied(connection, replies)
@@ -406,7 +406,7 @@ class Workload:
         client = self._by_connection.get(connection)
         if client is None:
             self._checker.probes.reply_for_nobody()
-            return  # the client has left, and does not read them
+            return  # The client has disconnected.
         if len(replies) > len(client.waiting):
             raise Violation(
                 "one reply each",
@@ -414,12 +414,12 @@ class Workload:
             )
         answered, client.waiting = client.waiting[: len(replies)], client.waiting[len(replies) :]
         pairs = list(zip(answered, replies, strict=True))
-        told = ", ".join([f"{request.kind} {request.key.decode()} {str(reply)[:40]}" for request, reply in pairs])
-        self._trace.note(client.name, "is told", f"{node.name}:", told)
+        summary = ", ".join([f"{request.kind} {request.key.decode()} {str(reply)[:40]}" for request, reply in pairs])
+        self._trace.note(client.name, "receives", f"{node.name}:", summary)
         for request, reply in pairs:
-            self._judge(client, node, request, reply)
+            self._check_reply(client, node, request, reply)
 
-    def _judge(self, client: Client, node: SimNode, request: Request, reply: Reply) -> None:
+    def _check_reply(self, client: Client, node: SimNode, request: Request, reply: Reply) -> None:
         if isinstance(reply, Failure) and not (request.kind == "bad" and reply.code == "ERR"):
             self._failed(client, node, request, reply)
             return
@@ -430,13 +430,14 @@ class Workload:
                 self._read(client, request, reply, about)
                 if request.transfer is not None:
                     request.transfer.read(request.key, reply)
-            case "exec" | "look":
+            case "exec" | "audit":
                 self._executed(client, request, reply, about)
             case "incr":
                 index = self._model.counted.get((request.key, reply)) if isinstance(reply, int) else None
                 if index is None:
-                    raise Violation("acknowledged writes", f"{about}; the log never came to that")
-                del self._model.counted[request.key, reply]  # type: ignore[arg-type]  # it was found by this
+                    raise Violation("acknowledged writes", f"{about}; the log never reached that value")
+                # The lookup above has shown that `reply` is an int.
+                del self._model.counted[request.key, reply]  # type: ignore[arg-type]
                 self._counted[request.key][0] += 1
                 self._written(client, request, index, about)
             case "pop":
@@ -485,7 +486,10 @@ class Workload:
             self.floor = max(self.floor, index)
 
     def _popped(self, client: Client, request: Request, reply: Reply, about: str) -> None:
-        """An element is taken away once. That there was none is told only as often as it happened, at an index that is not known."""
+        """Check a pop by matching it with an unmatched pop in the log.
+
+        The index of a pop that found the list empty is ambiguous, so it does not raise the floor.
+        """
         value = value_of_reply(reply)
         indices = self._model.popped.get((request.key, value), []) if value is None or isinstance(value, bytes) else []
         index = next((index for index in indices if index > request.floor), None)
@@ -502,22 +506,24 @@ class Workload:
             if index is None:
                 raise Violation("transactions", f"{about}; in the log it is {effect}")
         elif effect is None or effect[1] != reply:
-            raise Violation("transactions", f"{about}; in the log it is {effect}, or was stopped at {index}")
+            raise Violation("transactions", f"{about}; in the log it is {effect}, or was aborted at {index}")
         else:
             index = effect[0]
             self.outcomes["transactions"] += 1
-        if request.kind == "look" and isinstance(reply, list) and together(reply):
-            raise Violation("transactions", f"{about}: the accounts hold {together(reply)} together")
+        if request.kind == "audit" and isinstance(reply, list) and total_balance(reply):
+            raise Violation("transactions", f"{about}: the accounts hold {total_balance(reply)} together")
 
     def _summed(self, client: Client, request: Request, reply: Reply, about: str) -> None:
-        """Each increment comes to its score once. Which of several that came to the same one it was is not known, so no more is taken for
-        seen than the first that it may have been."""
+        """Check a ZINCRBY. No score may be returned more often than the log reached it.
+
+        If several increments reached the same score, the earliest possible one is assumed.
+        """
         sum_ = request.key, request.arguments[-1], reply if isinstance(reply, float) else float("nan")
         indices = self._model.summed.get(sum_, [])
         first = next((index for index in indices if index > max(request.floor, client.seen - 1)), None)
-        self._sums_told[sum_] += 1
-        if first is None or self._sums_told[sum_] > len(indices):
-            raise Violation("acknowledged writes", f"{about}; the log never came to that after {request.floor}")
+        self._sums_returned[sum_] += 1
+        if first is None or self._sums_returned[sum_] > len(indices):
+            raise Violation("acknowledged writes", f"{about}; the log never reached that value after {request.floor}")
         self._written(client, request, first, about)
 
     def _written(self, client: Client, request: Request, index: int, about: str) -> None:
@@ -559,15 +565,15 @@ class Workload:
     def _unknown(self, request: Request) -> None:
         self.outcomes["unknown"] += 1
 
-    # The end.
+    # Final checks
 
     def check(self) -> None:
-        """Compare the counters with what the clients were told, and count the money."""
+        """Check the final counters against the replies, and the total of all accounts."""
         for library in self.libraries:
             library.check()
         check_shared(self.libraries, self._model)
         accounts = [self._model.string(account) for account in ACCOUNTS]
-        if together(accounts):
+        if total_balance(accounts):
             raise Violation("transactions", f"the accounts hold {accounts}")
         for counter, (acknowledged, possible) in sorted(self._counted.items()):
             value = int(self._model.string(counter) or 0)
@@ -578,7 +584,7 @@ class Workload:
                 )
 
     def probe(self, node: SimNode) -> None:
-        """Ask `node` for a write and a read, as a new client."""
+        """Send a write and a read to `node` from a new client."""
         self._connections += 1
         client = Client(1000 + self._connections, random.Random(0))
         client.stopped = True

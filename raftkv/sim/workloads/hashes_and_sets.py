@@ -1,9 +1,6 @@
-"""What the clients of a simulated cluster do with hashes and sets, and what must come of it, done a second time in the plainest way.
+"""Draws client requests on hashes and sets. `sim.checkers.model_collections` models their effects.
 
-A hash is a frozen set of (field, value), a set one of its members; like every value, it is None when there is nothing in it. What another
-family of commands needs is a row in `WRITES`, `READS` and `CHOICES` each.
-
-The last argument of each write is its *tag*, which is never used twice: a value, a new member, or a name that is not there.
+The last argument of each write is its unique *tag*: a value, a new member, or a name that does not exist.
 """
 
 from __future__ import annotations
@@ -16,14 +13,23 @@ KEYS: Final = 2
 
 
 CHOICES: Final = (
-    ("hset", b"hash", 3), ("hdel", b"hash", 1), ("hget", b"hash", 2), ("hgetall", b"hash", 2), ("sadd", b"set", 3), ("srem", b"set", 2),
-    ("smembers", b"set", 2), ("del", b"hash", 1), ("del", b"set", 1), ("expire", b"hash", 1), ("expire", b"set", 1),
-)  # fmt: skip
-"""What clients ask for, of which keys, and how often."""
+    ("hset", b"hash", 3),
+    ("hdel", b"hash", 1),
+    ("hget", b"hash", 2),
+    ("hgetall", b"hash", 2),
+    ("sadd", b"set", 3),
+    ("srem", b"set", 2),
+    ("smembers", b"set", 2),
+    ("del", b"hash", 1),
+    ("del", b"set", 1),
+    ("expire", b"hash", 1),
+    ("expire", b"set", 1),
+)
+"""The requests to draw from: (kind, key prefix, weight)."""
 
 
 def draw(rng: random.Random, tag: bytes, ttl_ms: tuple[int, int]) -> tuple[str, list[bytes]]:
-    """A request about a hash or a set: its kind and its arguments, of which the second is the key. `tag` is in it if it is a write."""
+    """Draw a request. Return its kind and its arguments, of which the second is the key. Writes end with `tag`."""
     kind, family, _ = rng.choices(CHOICES, [weight for _, _, weight in CHOICES])[0]
     key = b"%s:%d" % (family, rng.randrange(KEYS))
     name = rng.choice(NAMES)

@@ -1,10 +1,11 @@
-"""Publishers and subscribers in a simulated cluster, and the checker for what subscribers are promised.
+"""Simulated publishers and subscribers, and the check of the guarantees that subscribers get.
 
-Every node has one subscriber, which subscribes again when it is closed. Messages are published at random nodes. The checker requires:
+Every node has one subscriber, which subscribes again when its connection is closed. Messages are published at random
+nodes. The check requires:
 
-- Messages that one process publishes arrive in order and without a gap on any one subscriber connection.
-- In the end, a subscriber that is still connected has every message that was published since it subscribed, by a process
-  that still runs. The last messages of a process that died may be lost without a trace.
+- On any one subscriber connection, the messages published by one process arrive in order and without a gap.
+- At the end, a subscriber that is still connected has every message that a process that still runs has published since
+  the subscription. The last messages of a process that died may be lost silently.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ from raftkv.sim.node import Replies, SimNode
 from raftkv.sim.trace import Violation
 
 _FIRST_CONNECTION: Final = 1 << 40
-"""Above the connections of all other clients."""
+"""Higher than the connection numbers of all other clients."""
 
 _INTERVAL_US: Final = (10_000, 200_000)
 _SETTLE_MS: Final = 2 * MARKER_INTERVAL_MS
 
 _Process = tuple[NodeId, int]
-"""A node and the number of its life."""
+"""A node's name and its start count."""
 
 
 class _Subscriber:
@@ -35,11 +36,12 @@ class _Subscriber:
         self.process: _Process = node.name, node.start_count
         self.connection = connection
         self.expected: dict[_Process, int] | None = None
-        """By publishing process, the last number that it need not receive or has received; None until it is subscribed."""
+        """For each publishing process, the last message number received or published before the subscription. None
+        until the subscription is confirmed."""
 
 
 class Subscribers:
-    """Stands between the nodes and `others`, the remaining clients, and takes the replies to its own connections."""
+    """Handles the replies to its own connections, and passes all other replies on to `others`."""
 
     def __init__(self, schedule: Schedule, rng: random.Random, others: Replies) -> None:
         self._schedule = schedule
@@ -109,14 +111,14 @@ class Subscribers:
         self._others.node_died(node)
 
     def stop(self) -> None:
-        """Publish and subscribe no more, so that no later message reveals a gap."""
+        """Stop publishing and subscribing, so that no later message reveals a gap."""
         self._stopped = True
 
     def check(self) -> None:
         """Let markers arrive in the healed cluster, then check the subscribers that are still connected.
 
         Raises:
-            Violation: one has missed a message.
+            Violation: A subscriber has missed a message.
         """
         if not self._published:
             return

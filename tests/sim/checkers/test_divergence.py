@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from raftkv.codec.peer_messages import SnapshotOffer
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import SnapshotMeta
-from raftkv.sim.checkers.divergence import STRAY_ROW, DivergenceChecker
+from raftkv.sim.checkers.divergence import DIVERGED_ROW, DivergenceChecker
 from raftkv.sim.cluster import Cluster, Run, simulate
 from raftkv.sim.coverage.probes import Probes
 from raftkv.sim.env.clock import Schedule
@@ -74,7 +74,7 @@ def test_a_row_that_is_left_over_is_noticed() -> None:
     """Equal digests do not hide rows that differ."""
     cluster = _cluster(1, SHORT)
     compare_states(cluster.nodes, cluster.checker.model)
-    cluster.nodes[1].replica.machine._store.write({STRAY_ROW: b"wrong"})
+    cluster.nodes[1].replica.machine._store.write({DIVERGED_ROW: b"wrong"})
     with pytest.raises(Violation, match="the rows are not"):
         compare_states(cluster.nodes, cluster.checker.model)
 

@@ -161,7 +161,7 @@ def test_rotten_metadata_on_one_node_and_entries_on_the_others() -> None:
         disks = grid.disks(case)
         damaged(disks[2], "the manifest")
         verdict, detail = Trial(grid, disks).run()
-        gone = any({(0, index), (1, index)} <= set(grid.rotten(case)) for index in (1, 2))
+        gone = any({(0, index), (1, index)} <= set(grid.corrupt_entries(case)) for index in (1, 2))
         assert verdict == ("refused" if gone else "stuck"), (case, detail)
 
 
